@@ -1,21 +1,7 @@
-//! foca beneath the member table.
+//! Our own incarnation, which foca keeps.
 //!
-//! foca holds the member list, decides which of two words about a member takes
-//! precedence (SWIM §4.2), and owns our own incarnation and the rule by which a
-//! suspicion raises it. Everything that travels is ours, so its packets stay in here:
-//!
-//! - **Suspect never enters it**, except about ourselves: it would run the timer of
-//!   the accuser alone. Down enters only after our own rule.
-//! - Its timers are ignored, because its probe cycle inserts Suspect by itself; the
-//!   one exception is handed back when the table forgets a member.
-//! - Down is final for an identity in foca, and no incarnation beats it. A member
-//!   that comes back therefore gets a new *epoch*, and with it a new identity.
-//! - It looks through its whole list at each change, and a list stands in each of
-//!   thousands of members of a simulation. So a member is listed from the second word
-//!   about it on: any word takes precedence over the first, that it lives and was never
-//!   suspected, whether foca knows that one or not.
-//!
-//! docs/adr/0001 says what would make it go.
+//! foca owns the number and the rule by which a suspicion raises it (SWIM §4.2). It is told of no other member,
+//! its timers are ignored, and its packets stay in here: everything that travels is ours (docs/adr/0001).
 
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
@@ -29,26 +15,22 @@ use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 use swimlet_protocol::{Incarnation, MemberKey};
 
-/// foca's member list and our own incarnation.
+/// Our own incarnation.
 pub(crate) struct Ledger {
     foca: Foca<Id, Tap, Xoshiro256PlusPlus, NoCustomBroadcast>,
     own: Incarnation,
     errors: u64,
 }
 
-/// A member as foca knows it: 16 bytes, because it copies them often.
+/// A member as foca knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Id {
-    key: MemberKey,
-    /// Grows each time the member comes back; see the module's head.
-    epoch: u64,
-}
+struct Id(MemberKey);
 
 impl Ledger {
     pub(crate) fn new(me: MemberKey, seed: u64) -> Self {
         let rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         Self {
-            foca: Foca::new(Id { key: me, epoch: 0 }, config(), rng, Tap),
+            foca: Foca::new(Id(me), config(), rng, Tap),
             own: Incarnation(0),
             errors: 0,
         }
@@ -72,7 +54,10 @@ impl Ledger {
             return None;
         }
         let me = *self.foca.identity();
-        self.apply(Member::new(me, accused_at.0, State::Suspect));
+        let suspicion = std::iter::once(Member::new(me, accused_at.0, State::Suspect));
+        // Without broadcast: what foca would queue nobody would ever send.
+        let applied = self.foca.apply_many(suspicion, false, Outlet::default());
+        self.errors += u64::from(applied.is_err());
         // The incarnation shows only in the head of a packet.
         let mut out = Outlet::default();
         if self.foca.announce(me, &mut out).is_err() {
@@ -82,60 +67,6 @@ impl Ledger {
         let raised = now > self.own;
         self.own = now;
         raised.then_some(now)
-    }
-
-    /// A member lives, in this epoch and at this incarnation. `false` if what is
-    /// known takes precedence.
-    pub(crate) fn alive(&mut self, key: MemberKey, epoch: u64, at: Incarnation) -> bool {
-        if (epoch, at) == (0, Incarnation(0)) && self.standing(key).is_none() {
-            return true;
-        }
-        let id = Id { key, epoch };
-        self.apply(Member::new(id, at.0, State::Alive));
-        self.standing(key).is_some_and(|now| {
-            *now.id() == id && now.incarnation() == at.0 && now.state() == State::Alive
-        })
-    }
-
-    /// A member is down. `false` if it was, or if a later epoch is known.
-    pub(crate) fn down(&mut self, key: MemberKey, epoch: u64, at: Incarnation) -> bool {
-        let was = self
-            .standing(key)
-            .is_some_and(|now| now.state() == State::Down);
-        let id = Id { key, epoch };
-        self.apply(Member::new(id, at.0, State::Down));
-        !was && self
-            .standing(key)
-            .is_some_and(|now| *now.id() == id && now.state() == State::Down)
-    }
-
-    /// Removes a member.
-    pub(crate) fn forget(&mut self, key: MemberKey, epoch: u64) {
-        if self.standing(key).is_none() {
-            return;
-        }
-        // Only who is down is removed.
-        self.apply(Member::down(Id { key, epoch }));
-        let timer = Timer::RemoveDown(Id { key, epoch });
-        if self.foca.handle_timer(timer, Outlet::default()).is_err() {
-            self.errors += 1;
-        }
-    }
-
-    fn apply(&mut self, update: Member<Id>) {
-        // Without broadcast: what foca would queue nobody would ever send.
-        let applied = self
-            .foca
-            .apply_many(std::iter::once(update), false, Outlet::default());
-        if applied.is_err() {
-            self.errors += 1;
-        }
-    }
-
-    fn standing(&self, key: MemberKey) -> Option<&Member<Id>> {
-        self.foca
-            .iter_membership_state()
-            .find(|member| member.id().key == key)
     }
 }
 
@@ -147,11 +78,11 @@ impl Identity for Id {
     }
 
     fn addr(&self) -> MemberKey {
-        self.key
+        self.0
     }
 
-    fn win_addr_conflict(&self, adversary: &Self) -> bool {
-        self.epoch > adversary.epoch
+    fn win_addr_conflict(&self, _: &Self) -> bool {
+        false
     }
 }
 
@@ -229,21 +160,10 @@ impl Runtime<Id> for Outlet {
 mod tests {
     use super::*;
 
-    const A: MemberKey = MemberKey(1);
-    const B: MemberKey = MemberKey(2);
-
-    fn ledger() -> Ledger {
-        Ledger::new(MemberKey(9), 7)
-    }
-
     #[test]
     fn a_suspicion_is_refuted_once_and_an_old_one_not_again() {
-        let mut ledger = ledger();
-        // With and without anybody to tell.
-        for peers in [0, 1] {
-            if peers == 1 {
-                assert!(ledger.alive(A, 0, Incarnation(0)));
-            }
+        let mut ledger = Ledger::new(MemberKey(9), 7);
+        for _ in 0..2 {
             let own = ledger.incarnation();
             let raised = Incarnation(own.0 + 1);
             assert_eq!(ledger.refute(own), Some(raised));
@@ -260,61 +180,6 @@ mod tests {
             None,
             "nothing left to outbid it"
         );
-        assert_eq!(ledger.errors(), 0);
-    }
-
-    #[test]
-    fn down_is_final_within_an_epoch_and_ends_with_the_next() {
-        let mut ledger = ledger();
-        assert!(ledger.alive(A, 0, Incarnation(3)));
-        assert!(!ledger.alive(A, 0, Incarnation(2)), "an older word");
-        assert!(ledger.alive(B, 0, Incarnation(1)));
-        assert_eq!(ledger.foca.num_members(), 2);
-        assert!(ledger.down(A, 0, Incarnation(3)));
-        assert!(!ledger.down(A, 0, Incarnation(3)), "not news");
-        assert!(
-            !ledger.alive(A, 0, Incarnation(4)),
-            "no incarnation beats down"
-        );
-        assert_eq!(ledger.foca.num_members(), 1);
-        assert!(ledger.alive(A, 1, Incarnation(4)), "the next epoch does");
-        assert!(
-            !ledger.down(A, 0, Incarnation(9)),
-            "late news of the old one"
-        );
-        assert_eq!(ledger.foca.num_members(), 2);
-        assert_eq!(ledger.errors(), 0);
-    }
-
-    #[test]
-    fn a_member_is_listed_from_the_second_word_about_it_on() {
-        let mut ledger = ledger();
-        for key in 1..=4 {
-            assert!(ledger.alive(MemberKey(key), 0, Incarnation(0)));
-        }
-        assert_eq!(ledger.foca.iter_membership_state().len(), 0);
-        assert!(ledger.alive(A, 0, Incarnation(1)));
-        assert!(!ledger.alive(A, 0, Incarnation(0)), "the first word again");
-        assert!(ledger.down(B, 0, Incarnation(0)));
-        assert!(!ledger.alive(B, 0, Incarnation(0)), "it was down since");
-        assert_eq!(ledger.foca.iter_membership_state().len(), 2);
-        for key in 1..=4 {
-            ledger.forget(MemberKey(key), 0);
-        }
-        assert_eq!(ledger.foca.iter_membership_state().len(), 0);
-        assert_eq!(ledger.errors(), 0);
-    }
-
-    #[test]
-    fn a_forgotten_member_takes_no_memory() {
-        let mut ledger = ledger();
-        for epoch in 0..400 {
-            assert!(ledger.alive(A, epoch, Incarnation(0)));
-            assert!(ledger.down(A, epoch, Incarnation(0)));
-        }
-        assert_eq!(ledger.foca.iter_membership_state().len(), 1);
-        ledger.forget(A, 399);
-        assert_eq!(ledger.foca.iter_membership_state().len(), 0);
         assert_eq!(ledger.errors(), 0);
     }
 }

@@ -49,8 +49,6 @@ pub struct Member {
     pub(crate) overruled: Option<(Generation, Moment)>,
     /// The link over which it confirmed its generation itself; 0 for none.
     pub(crate) confirmed_by: u32,
-    /// How often it came back; see `foca_bridge`.
-    pub(crate) epoch: u64,
 }
 
 /// The table. Holds at most [`MEMBERS_MAX`] members, each name once, and knows who of
@@ -61,7 +59,7 @@ pub(crate) struct Table {
     rings: Rings,
     /// By id.
     members: Vec<Option<Entry>>,
-    /// What few members have: those that were linked to us, came back, or are hinted at.
+    /// What few members have: those that were linked to us, or are hinted at.
     asides: Few<Id, Aside>,
     len: usize,
     /// How many are held to be what.
@@ -103,7 +101,6 @@ struct Aside {
     seen_at: Option<SocketAddr>,
     hint: Option<Arc<MemberRecord>>,
     overruled: Option<(Generation, Moment)>,
-    epoch: u64,
 }
 
 /// Zones that are shared between records; more stay unshared. No provider has
@@ -173,7 +170,6 @@ impl Member {
             hint: aside.hint,
             overruled: aside.overruled,
             confirmed_by: entry.confirmed_by,
-            epoch: aside.epoch,
         }
     }
 
@@ -183,7 +179,6 @@ impl Member {
             seen_at: self.seen_at,
             hint: self.hint,
             overruled: self.overruled,
-            epoch: self.epoch,
         };
         let entry = Entry {
             record: self.record,
@@ -597,7 +592,6 @@ impl Table {
             hint: aside.and_then(|aside| aside.hint.clone()),
             overruled: aside.and_then(|aside| aside.overruled),
             confirmed_by: entry.confirmed_by,
-            epoch: aside.map_or(0, |aside| aside.epoch),
         })
     }
 

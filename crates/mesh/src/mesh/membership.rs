@@ -215,9 +215,6 @@ impl Mesh {
             self.stats.dropped_full += 1;
             return;
         }
-        if !self.ledger.alive(key, 0, at) {
-            self.stats.dropped_stale += 1;
-        }
         self.appeared(now, key, &[]);
     }
 
@@ -267,7 +264,7 @@ impl Mesh {
             // Somebody raised it. What spread cannot be taken back, only outbid.
             self.tell_held(key, state);
         } else if at > held {
-            self.set_incarnation(key, at, state == MemberState::Down);
+            self.set_incarnation(key, at);
             self.note_refutation(now, key);
             match state {
                 MemberState::Down => self.set_state(now, key, MemberState::Alive, Some(key)),
@@ -294,7 +291,7 @@ impl Mesh {
         }
         if state == MemberState::Down && by_aggregator && at > held {
             self.note_refutation(now, key);
-            self.set_incarnation(key, at, true);
+            self.set_incarnation(key, at);
             self.set_state(now, key, MemberState::Alive, Some(from));
             return;
         }
@@ -308,7 +305,7 @@ impl Mesh {
         if by_aggregator {
             self.note_refutation(now, key);
         }
-        self.set_incarnation(key, at, false);
+        self.set_incarnation(key, at);
         self.evaluate(now, key);
         if !by_aggregator || self.is_aggregator() {
             self.tell_alive(now, key);
@@ -407,14 +404,13 @@ impl Mesh {
             member.last_contact = None;
             member.hint = None;
             member.confirmed_by = 0;
-            member.epoch += 1;
             let backwards = record.generation < old.generation;
             if backwards {
                 member.overruled = Some((old.generation, now));
             }
-            (old, was, member.epoch, backwards)
+            (old, was, backwards)
         });
-        let Some((old, was, epoch, backwards)) = changed else {
+        let Some((old, was, backwards)) = changed else {
             return;
         };
         if backwards && self.is_aggregator() {
@@ -427,9 +423,6 @@ impl Mesh {
                     incarnation: at,
                 },
             );
-        }
-        if !self.ledger.alive(key, epoch, at) {
-            self.stats.dropped_stale += 1;
         }
         if was != MemberState::Alive {
             self.event(Event::StateChanged {

@@ -188,7 +188,7 @@ impl Mesh {
                 // Beyond the incarnation at which it went down: otherwise nobody could
                 // tell which of the two words is the later one.
                 let at = Incarnation(member.incarnation.0.saturating_add(1));
-                self.set_incarnation(subject, at, true);
+                self.set_incarnation(subject, at);
                 self.note_refutation(now, subject);
                 self.set_state(now, subject, MemberState::Alive, Some(self.key));
             }
@@ -216,18 +216,8 @@ impl Mesh {
         next
     }
 
-    /// Sets the incarnation; where foca's order would forbid it, in a new epoch.
-    pub(super) fn set_incarnation(&mut self, key: MemberKey, at: Incarnation, anew: bool) {
-        let epoch = self.table.update(key, |member| {
-            member.incarnation = at;
-            member.epoch += u64::from(anew);
-            (member.epoch, member.is_gone())
-        });
-        if let Some((epoch, false)) = epoch
-            && !self.ledger.alive(key, epoch, at)
-        {
-            self.stats.dropped_stale += 1;
-        }
+    pub(super) fn set_incarnation(&mut self, key: MemberKey, at: Incarnation) {
+        self.table.update(key, |member| member.incarnation = at);
     }
 
     /// Changes a member's state, and does what follows from it.
@@ -246,10 +236,9 @@ impl Mesh {
             let revived = member.is_gone() && to == MemberState::Alive;
             member.state = to;
             member.since = now;
-            member.epoch += u64::from(revived);
-            Some((from, revived, member.epoch, member.incarnation))
+            Some((from, revived))
         });
-        let Some((from, revived, epoch, incarnation)) = changed.flatten() else {
+        let Some((from, revived)) = changed.flatten() else {
             return;
         };
         self.event(Event::StateChanged { key, from, to, by });
@@ -260,7 +249,6 @@ impl Mesh {
             MemberState::Suspect => {}
             MemberState::Alive => {
                 if revived {
-                    self.ledger.alive(key, epoch, incarnation);
                     self.table.place(key);
                     self.links.may_dial_now(key);
                     // Its place may have been kept, but its watches were not.
@@ -271,7 +259,6 @@ impl Mesh {
                 }
             }
             MemberState::Down | MemberState::Left => {
-                self.ledger.down(key, epoch, incarnation);
                 if to == MemberState::Left {
                     self.event(Event::Left { key });
                 }
@@ -286,9 +273,7 @@ impl Mesh {
     }
 
     pub(super) fn forget(&mut self, key: MemberKey) {
-        if let Some(member) = self.table.remove(key) {
-            self.ledger.forget(key, member.epoch);
-        }
+        self.table.remove(key);
         self.rings_changed |= self.table.displace(key);
         self.suspicions.remove(&key);
         self.watches.remove(&key);

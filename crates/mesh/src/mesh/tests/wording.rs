@@ -214,8 +214,8 @@ fn nobody_brings_back_who_left_by_a_higher_incarnation() {
     net.kill(6);
     net.run(5 * SECOND);
     let key = net.key(6);
-    let epoch = |net: &Net, i: usize| net.nodes[i].mesh.member(key).unwrap().epoch;
-    let before: Vec<_> = net.living().iter().map(|&i| epoch(&net, i)).collect();
+    let since = |net: &Net, i: usize| net.nodes[i].mesh.member(key).unwrap().since;
+    let before: Vec<_> = net.living().iter().map(|&i| since(&net, i)).collect();
     for round in 1..=3 {
         let alive = Update::Changed {
             subject: key,
@@ -231,7 +231,7 @@ fn nobody_brings_back_who_left_by_a_higher_incarnation() {
         }
         net.run(SECOND);
     }
-    let after: Vec<_> = net.living().iter().map(|&i| epoch(&net, i)).collect();
+    let after: Vec<_> = net.living().iter().map(|&i| since(&net, i)).collect();
     assert_eq!(before, after);
     for i in net.living() {
         let member = net.nodes[i].mesh.member(key).unwrap();
