@@ -51,6 +51,7 @@ const PIECES: &[Piece] = &[
     often("decode 24 updates", || decode(&updates(1))),
     often("answer a probe among 5,000", answer_a_probe),
     once("hear 24 accusations among 5,000", hear_accusations),
+    once("hear of the last 20 of 5,000 restarts", hear_restarts),
     once("judge 1,667 of 5,000 for a second", judge_a_zone),
     often("build a link and close it", build_a_link),
 ];
@@ -182,6 +183,29 @@ fn hear_accusations() -> Work {
     let (mut mesh, from, frame) = (member(), key(1), updates(2));
     Box::new(move || {
         let frame = frame.clone();
+        take(&mut mesh, Moment::ORIGIN, Input::Frame { from, frame });
+    })
+}
+
+/// The end of a roll-out, which is to cost no more than its beginning.
+fn hear_restarts() -> Work {
+    let (mut mesh, from) = (member(), key(1));
+    let restart = |&index: &u64| Update::Joined {
+        record: Arc::new(MemberRecord {
+            generation: Generation(1_700_000_001_000),
+            ..record(index)
+        }),
+        incarnation: Incarnation(0),
+    };
+    let others: Vec<u64> = (2..MEMBERS).collect();
+    let frame = |some: &[u64]| Frame::Gossip(Bounded::fill(&mut some.iter().map(restart)));
+    let mut frames = others.chunks(20).map(frame);
+    let last = frames.next().unwrap();
+    for frame in frames {
+        take(&mut mesh, Moment::ORIGIN, Input::Frame { from, frame });
+    }
+    Box::new(move || {
+        let frame = last.clone();
         take(&mut mesh, Moment::ORIGIN, Input::Frame { from, frame });
     })
 }

@@ -2,8 +2,7 @@
 //! configuration for the size of the cluster, on the network model that our members run on.
 //!
 //! UDP instead of QUIC, one datagram a packet, no Kubernetes around it. It is what one
-//! gets by putting the library into a DaemonSet, and no criticism of it: foca is the core
-//! beneath our member table too.
+//! gets by putting the library into a DaemonSet, and no criticism of it.
 
 mod wire;
 
