@@ -7,18 +7,25 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use swimlet_protocol::MemberKey;
+use swimlet_protocol::{MemberKey, MemberRecord};
 
 use crate::constants::RINGS;
 
-/// Names shared by the members of one process.
+/// Names and records shared by the members of one process.
 ///
 /// What is in it changes no member's behaviour, only its memory and the time it takes. It
 /// grows with every name any of them ever knew, so it is for processes that end.
 #[derive(Clone, Debug, Default)]
-pub struct Commons(Arc<Mutex<Arc<Names>>>);
+pub struct Commons(Arc<Mutex<Shared>>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    names: Arc<Names>,
+    /// The record of each member that was heard last. 5,000 members would decode 25 million, and keep them.
+    records: HashMap<MemberKey, Arc<MemberRecord>, KeyHash>,
+}
 
 /// A name's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,21 +57,38 @@ impl Commons {
     /// Not needed, but cheaper than learning one after the other where most of the keys are
     /// known at once; where members join one by one it makes each look past the others.
     pub fn of(keys: impl IntoIterator<Item = MemberKey>) -> Self {
-        Self(Arc::new(Mutex::new(Arc::new(Names::of(keys)))))
+        Self(Arc::new(Mutex::new(Shared {
+            names: Arc::new(Names::of(keys)),
+            records: HashMap::default(),
+        })))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Shared> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// An equal record, which others may hold too.
+    fn share(&self, key: MemberKey, record: Arc<MemberRecord>) -> Arc<MemberRecord> {
+        let records = &mut self.lock().records;
+        if let Some(known) = records.get(&key).filter(|known| **known == record) {
+            return Arc::clone(known);
+        }
+        records.insert(key, Arc::clone(&record));
+        record
     }
 
     /// The newest names.
     fn names(&self) -> Arc<Names> {
-        Arc::clone(&self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.lock().names)
     }
 
     /// The newest names, with this one among them.
     fn names_with(&self, key: MemberKey) -> (Arc<Names>, Id) {
-        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = &mut self.lock().names;
         // Members that read the old names keep them until they need newer ones.
         let known = names.id(key);
-        let id = known.unwrap_or_else(|| Arc::make_mut(&mut names).insert(key));
-        (Arc::clone(&names), id)
+        let id = known.unwrap_or_else(|| Arc::make_mut(names).insert(key));
+        (Arc::clone(names), id)
     }
 }
 
@@ -198,6 +222,14 @@ impl Directory {
             return id;
         }
         Arc::make_mut(&mut self.names).insert(key)
+    }
+
+    /// The record as it is to be kept.
+    pub(crate) fn share(&self, key: MemberKey, record: Arc<MemberRecord>) -> Arc<MemberRecord> {
+        match &self.commons {
+            Some(commons) => commons.share(key, record),
+            None => record,
+        }
     }
 
     /// The name is not needed here any more. Shared names stay: others may hold them.

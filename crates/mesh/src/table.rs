@@ -309,6 +309,11 @@ impl Table {
         self.entry(key).map(|entry| &entry.record)
     }
 
+    /// A record as it is to be kept: once for all tables of this process.
+    pub(crate) fn share(&self, key: MemberKey, record: Arc<MemberRecord>) -> Arc<MemberRecord> {
+        self.directory.share(key, record)
+    }
+
     /// Everybody, in the order of their keys.
     pub(crate) fn members(&self) -> impl Iterator<Item = Member> {
         self.members_with(|_| true)
@@ -658,6 +663,21 @@ mod tests {
 
     fn set(table: &mut Table, key: u64, state: MemberState) {
         table.update(MemberKey(key), |member| member.state = state);
+    }
+
+    /// Guards thousands of members in one process: their memory, and that none learns what another has heard.
+    #[test]
+    fn tables_of_one_process_share_equal_records_alone() {
+        let commons = Commons::default();
+        let [a, b] = [8, 9].map(|owner| Table::new(MemberKey(owner), Some(commons.clone()), 7));
+        let heard = |table: &Table, generation| {
+            let mut record = member(1, Role::Agent).record;
+            Arc::make_mut(&mut record).generation = Generation(generation);
+            table.share(MemberKey(1), record)
+        };
+        assert!(Arc::ptr_eq(&heard(&a, 1), &heard(&b, 1)));
+        assert_eq!(heard(&a, 2).generation, Generation(2));
+        assert_eq!(heard(&b, 1).generation, Generation(1));
     }
 
     #[test]

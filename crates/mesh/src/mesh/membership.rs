@@ -51,6 +51,7 @@ impl Mesh {
             self.stats.dropped_stale += 1;
             return;
         }
+        let record = self.table.share(key, record);
         let Some(member) = self.table.member(key) else {
             self.add(now, from, key, record, at);
             return;
