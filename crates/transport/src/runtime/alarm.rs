@@ -27,6 +27,9 @@ use super::watch;
 
 /// The kernel takes no time at all for "never".
 const SOONEST: Duration = Duration::from_nanos(1);
+/// Between two rings, QUIC's timer granularity (RFC 9002, §6.1.2): a thread with thousands of timers would be
+/// woken for each.
+const GRANULARITY: Duration = Duration::from_millis(1);
 
 thread_local! {
     static ALARM: RefCell<Option<Alarm>> = const { RefCell::new(None) };
@@ -43,6 +46,8 @@ struct Alarm {
     kernel: OwnedFd,
     /// When it was last asked to ring.
     asked: Option<Instant>,
+    /// It does not ring before.
+    quiet_until: Instant,
     sleepers: Sleepers,
     /// Has [`keep`] look at them.
     keeper: Waker,
@@ -76,6 +81,7 @@ pub fn single_threaded() -> io::Result<Runtime> {
     ALARM.set(Some(Alarm {
         kernel,
         asked: None,
+        quiet_until: now(),
         sleepers: Sleepers::new(),
         keeper: Waker::noop().clone(),
     }));
@@ -133,8 +139,10 @@ fn with_alarm<T>(act: impl FnOnce(&mut Alarm) -> T) -> Option<T> {
 }
 
 impl Alarm {
+    /// When it is to ring next.
     fn first(&self) -> Option<Instant> {
-        self.sleepers.first_key_value().map(|(&(at, _), _)| at)
+        let (&(at, _), _) = self.sleepers.first_key_value()?;
+        Some(at.max(self.quiet_until))
     }
 
     /// Changes who sleeps.
@@ -167,8 +175,9 @@ impl Alarm {
 
     /// It rang: takes whoever has slept long enough.
     fn due(&mut self) -> Sleepers {
-        self.asked = None;
-        let later = self.sleepers.split_off(&(now(), u64::MAX));
+        let now = now();
+        (self.asked, self.quiet_until) = (None, now + GRANULARITY);
+        let later = self.sleepers.split_off(&(now, u64::MAX));
         std::mem::replace(&mut self.sleepers, later)
     }
 }
