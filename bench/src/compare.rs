@@ -133,7 +133,6 @@ mod tests {
                 cores: 2.0,
                 own: 0.2,
                 others,
-                yielding: 0.0,
             },
             ..Phase::default()
         };

@@ -10,19 +10,26 @@ use std::time::Duration;
 use swimlet::swarm::Tempo;
 use tokio::time::sleep;
 
-use crate::machine::{Load, Watch};
+use crate::machine::Ticks;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// The part of the processors that may be busy with faster clocks …
-const ROOM: f64 = 0.75;
-/// … and that with which members have too little.
-const FULL: f64 = 0.95;
-/// What members do about probes that they miss makes for more of it, and waits in their sockets until it is
-/// stale. So their clocks go so many times slower at once, before there is much of it …
-const BRAKE: f64 = 4.0;
-/// … and back in small steps. Timers that were set fire when they would have, and members that wake much too
-/// late hold their machine for one that stood still, and probe everybody.
-const RELEASE: f64 = 7.0 / 8.0;
+/// Well below the quarter of a second after which a member holds an answer for late.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// With less than this part of the processors to spare the machine is full.
+const SPARE_MIN: f64 = 0.075;
+/// That happens for a moment now and then, so the clocks go a little slower …
+const TOUCH: f64 = 1.1;
+/// … and so much with each further look in a row: where a zone dies they all but stand before they have gone on
+/// for half a second.
+const BRAKE: f64 = 2.0;
+/// They go faster by what there is to spare, and by this part at most. Work comes in bursts, as when an aggregator
+/// tells everybody something, and between them the machine would idle.
+const RELEASE_MAX: f64 = 0.3;
+
+struct Governor {
+    fastest: f64,
+    /// At the last look.
+    was_full: bool,
+}
 
 /// Lets a run go on with clocks that go as fast as this machine carries, and slower than its own by that much
 /// at least.
@@ -34,28 +41,30 @@ pub(crate) async fn governed<T>(tempo: &Tempo, fastest: f64, run: impl Future<Ou
 }
 
 async fn govern(tempo: &Tempo, fastest: f64) -> Infallible {
+    let mut governor = Governor {
+        fastest,
+        was_full: false,
+    };
+    let mut before = Ticks::now();
     loop {
-        let watch = Watch::start();
         sleep(LOOK_EVERY).await;
-        let slower = tempo.slower();
-        let next = next(slower, fastest, &watch.load());
-        if next != slower {
-            tempo.change(next);
-        }
+        let ticks = Ticks::now();
+        tempo.change(governor.next(tempo.slower(), ticks.spare_since(before)));
+        before = ticks;
     }
 }
 
-/// How many times slower they go after a second of that load.
-fn next(slower: f64, fastest: f64, load: &Load) -> f64 {
-    let others = load.others - load.yielding;
-    if load.own + others > FULL * load.cores {
-        return (slower * BRAKE).min(Tempo::SLOWEST);
-    }
-    let faster = (slower * RELEASE).max(fastest);
-    if load.own * slower / faster + others < ROOM * load.cores {
-        faster
-    } else {
-        slower
+impl Governor {
+    /// How many times slower the clocks go after a look that found this part of the processors to spare.
+    fn next(&mut self, slower: f64, spare: f64) -> f64 {
+        let is_full = spare < SPARE_MIN;
+        let was_full = std::mem::replace(&mut self.was_full, is_full);
+        let factor = match (is_full, was_full) {
+            (true, true) => BRAKE,
+            (true, false) => TOUCH,
+            (false, _) => 1.0 - (spare - SPARE_MIN).min(RELEASE_MAX),
+        };
+        (slower * factor).clamp(self.fastest, Tempo::SLOWEST)
     }
 }
 
@@ -63,29 +72,33 @@ fn next(slower: f64, fastest: f64, load: &Load) -> f64 {
 mod tests {
     use super::*;
 
-    /// The pace after so many looks at members that would keep so many of two processors busy with clocks
-    /// like the machine's.
-    fn after(looks: usize, wanted: f64, slower: f64) -> f64 {
-        (0..looks).fold(slower, |slower, _| {
-            let load = Load {
-                seconds: 1.0,
-                cores: 2.0,
-                own: (wanted / slower).min(1.9),
-                others: 1.0,
-                yielding: 0.9,
-            };
-            next(slower, 1.0, &load)
-        })
+    /// The pace after each look at members that would keep so many machines busy with clocks like the machine's.
+    fn paces(wanted: f64, slower: f64) -> Vec<f64> {
+        let mut governor = Governor {
+            fastest: 1.0,
+            was_full: false,
+        };
+        let next = |slower: &f64| Some(governor.next(*slower, 1.0 - wanted / slower));
+        std::iter::successors(Some(slower), next)
+            .take(400)
+            .collect()
     }
 
     /// Guards small machines: members that miss each other's probes for want of processor time never stop.
     #[test]
-    fn clocks_go_slower_while_the_machine_is_full_and_faster_as_there_is_room() {
-        assert_eq!(after(100, 1.0, 1.0), 1.0);
-        assert_eq!(after(1, 4.0, 1.0), BRAKE);
-        assert_eq!(after(100, 100.0, 1.0), Tempo::SLOWEST);
-        assert_eq!(after(100, 1.0, Tempo::SLOWEST), 1.0);
-        let slower = after(100, 1.8, Tempo::SLOWEST);
-        assert!((1.2..1.5).contains(&slower), "{slower}");
+    fn clocks_go_slower_before_a_probe_is_missed() {
+        let braking = paces(100.0, 1.0).into_iter();
+        let braking = braking.take_while(|slower| *slower < Tempo::SLOWEST);
+        let passed: Duration = braking.map(|slower| LOOK_EVERY.div_f64(slower)).sum();
+        assert!(passed < Duration::from_millis(500), "{passed:?}");
+    }
+
+    /// Guards figures of rest, which are of no one pace where it swings widely.
+    #[test]
+    fn clocks_settle_at_what_the_machine_carries() {
+        assert_eq!(paces(0.5, Tempo::SLOWEST).last(), Some(&1.0));
+        for slower in &paces(1.2, Tempo::SLOWEST)[20..] {
+            assert!((1.2..1.6).contains(slower), "{slower}");
+        }
     }
 }

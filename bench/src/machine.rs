@@ -23,9 +23,6 @@ pub(crate) struct Load {
     pub(crate) own: f64,
     /// Busy with anything else.
     pub(crate) others: f64,
-    /// The part of that which gives way to this run, and disturbs it by what both share alone.
-    #[serde(default)]
-    pub(crate) yielding: f64,
 }
 
 /// Looks at the processors from its making on.
@@ -33,18 +30,15 @@ pub(crate) struct Load {
 pub(crate) struct Watch {
     began: Instant,
     all: f64,
-    nice: f64,
     own: f64,
     threads: BTreeMap<String, f64>,
 }
 
 impl Watch {
     pub(crate) fn start() -> Self {
-        let [all, nice] = machine_cpu_s();
         Self {
             began: now(),
-            all,
-            nice,
+            all: Ticks::now().busy_s(),
             own: own_cpu_s(),
             threads: threads_cpu_s(Path::new(OWN_THREADS)),
         }
@@ -59,14 +53,13 @@ impl Watch {
     pub(crate) fn load(&self) -> Load {
         let seconds = self.seconds();
         let own = (own_cpu_s() - self.own).max(0.0) / seconds;
-        let [all, nice] = machine_cpu_s();
+        let all = Ticks::now().busy_s();
         let others = ((all - self.all) / seconds - own).max(0.0);
         Load {
             seconds,
-            cores: std::thread::available_parallelism().map_or(1.0, |n| n.get() as f64),
+            cores: cores(),
             own,
             others,
-            yielding: ((nice - self.nice) / seconds).min(others),
         }
     }
 
@@ -127,6 +120,11 @@ impl Load {
     }
 }
 
+/// Processors that this process may use.
+pub(crate) fn cores() -> f64 {
+    std::thread::available_parallelism().map_or(1.0, |n| n.get() as f64)
+}
+
 /// Memory that this process holds now, in megabytes.
 pub(crate) fn resident_mb() -> f64 {
     resident_of_mb(std::process::id())
@@ -140,17 +138,46 @@ pub(crate) fn resident_of_mb(process: u32) -> f64 {
     kib.unwrap_or_default() * 1_024.0 / 1_000_000.0
 }
 
-/// Time that all processors together were not idle, and the part of it that gave way to others.
-fn machine_cpu_s() -> [f64; 2] {
-    let stat = read("/proc/stat");
-    let fields = stat.lines().next().unwrap_or_default().split_whitespace();
-    let ticks: Vec<f64> = fields.skip(1).filter_map(|t| t.parse().ok()).collect();
-    // user, nice, system, idle, iowait, irq, softirq, steal (proc_stat(5)); guests are in user.
-    let busy = ticks.iter().enumerate().take(8);
-    let busy = busy.filter(|(index, _)| ![3, 4].contains(index));
-    let busy: f64 = busy.map(|(_, ticks)| ticks).sum();
-    let nice = ticks.get(1).copied().unwrap_or_default();
-    [busy, nice].map(|ticks| ticks / TICKS_PER_S)
+/// What all processors together did since the machine's start, in hundredths of a second.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Ticks {
+    all: f64,
+    idle: f64,
+    /// Work that gives way to any other.
+    nice: f64,
+    /// This process' part of it, in seconds.
+    own_s: f64,
+    at: Instant,
+}
+
+impl Ticks {
+    pub(crate) fn now() -> Self {
+        let stat = read("/proc/stat");
+        let fields = stat.lines().next().unwrap_or_default().split_whitespace();
+        let mut ticks = fields.filter_map(|field| field.parse().ok());
+        // user, nice, system, idle, iowait, irq, softirq, steal (proc_stat(5)); guests are in user.
+        let ticks: [f64; 8] = std::array::from_fn(|_| ticks.next().unwrap_or_default());
+        Self {
+            all: ticks.iter().sum(),
+            idle: ticks[3] + ticks[4],
+            nice: ticks[1],
+            own_s: swimlet_report::cpu_s(),
+            at: now(),
+        }
+    }
+
+    /// The part of the processors that was still to be had.
+    pub(crate) fn spare_since(self, before: Self) -> f64 {
+        let spare = self.idle + self.nice - before.idle - before.nice;
+        let of_machine = spare / (self.all - before.all).max(1.0);
+        // It may not be allowed all processors, or be the one that gives way.
+        let allowed_s = self.at.duration_since(before.at).as_secs_f64() * cores();
+        of_machine.min(1.0 - (self.own_s - before.own_s) / allowed_s)
+    }
+
+    fn busy_s(self) -> f64 {
+        (self.all - self.idle) / TICKS_PER_S
+    }
 }
 
 /// Memory that this process and those that it started hold now, in megabytes.
@@ -229,7 +256,6 @@ mod tests {
             cores: 2.0,
             own: 0.9,
             others: 0.1,
-            yielding: 0.0,
         };
         assert_eq!(quiet.distrust(), None);
         let disturbed = Load {
@@ -239,6 +265,21 @@ mod tests {
         assert!(disturbed.distrust().unwrap().contains("others took 45 %"));
         let full = Load { own: 1.8, ..quiet };
         assert!(full.distrust().unwrap().contains("95 % busy"));
+    }
+
+    /// Guards runs under `nice` or `taskset`, beside which the machine seems to have room.
+    #[test]
+    fn nothing_is_to_spare_for_who_takes_all_that_it_may() {
+        let before = Ticks::now();
+        let after = |own_s: f64| Ticks {
+            all: before.all + 200.0,
+            nice: before.nice + 200.0,
+            own_s: before.own_s + own_s,
+            at: before.at + std::time::Duration::from_secs(1),
+            ..before
+        };
+        assert!(after(0.0).spare_since(before) > 0.99);
+        assert!(after(cores()).spare_since(before) < 0.01);
     }
 
     #[test]

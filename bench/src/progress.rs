@@ -1,4 +1,4 @@
-//! How far it is: a line with the time left on a terminal, and a line for each step elsewhere.
+//! How far it is: a line with the time left, which a terminal shows in one place.
 
 use std::io::{IsTerminal, Write};
 use std::sync::Mutex;
@@ -8,6 +8,8 @@ use crate::machine::now;
 
 /// Between two looks of the line.
 const EVERY: Duration = Duration::from_secs(1);
+/// Between two lines in a file or a pipe, where they stay.
+const LOGGED_EVERY: Duration = Duration::from_secs(10);
 /// Before so much is done nobody can say how long the rest takes.
 const KNOWN_AFTER: f64 = 0.05;
 
@@ -49,7 +51,12 @@ impl Progress {
         let Ok(mut shown) = self.shown.lock() else {
             return;
         };
-        if !self.on_terminal || now().duration_since(*shown) < EVERY {
+        let (every, before, after) = if self.on_terminal {
+            (EVERY, CLEAR, "")
+        } else {
+            (LOGGED_EVERY, "", "\n")
+        };
+        if now().duration_since(self.began.max(*shown)) < every {
             return;
         }
         *shown = now();
@@ -57,9 +64,18 @@ impl Progress {
         let left = left(passed, done, self.of).map(|left| format!(", {left}"));
         let left = left.unwrap_or_default();
         write(&format!(
-            "{CLEAR}{}: {done} of {}{left}",
+            "{before}{}: {done} of {}{left}{after}",
             self.what, self.of
         ));
+    }
+
+    /// A step that is nothing but time.
+    pub(crate) async fn wait(&mut self, what: &str, time: Duration) {
+        self.begin(what, time.as_secs());
+        while let Some(left) = time.checked_sub(now().duration_since(self.began)) {
+            self.reached((time - left).as_secs());
+            tokio::time::sleep(left.min(EVERY)).await;
+        }
     }
 
     /// Takes the line away.

@@ -84,7 +84,6 @@ mod tests {
                 cores: 2.0,
                 own: 0.1,
                 others: 1.0,
-                yielding: 0.0,
             },
             ..Phase::default()
         };

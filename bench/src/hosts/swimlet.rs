@@ -13,6 +13,8 @@ use super::MEMBERS;
 
 /// How often it is looked what members noticed: the resolution of the figures.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How often all members are asked while they form, which is work for them.
+const ASK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
     cluster: &Cluster,
@@ -29,10 +31,10 @@ pub(super) async fn run(
         tempo: Tempo::of_machine(),
     })
     .await?;
-    swarm.add_nodes(cluster.members).await?;
+    swarm.add_nodes(cluster.members, |_| {}).await?;
     while !is_ready(&swarm).await {
         swarm.held();
-        sleep(LOOK_EVERY).await;
+        sleep(ASK_EVERY).await;
     }
     sleep(swarm.detection()).await;
     swarm.held();

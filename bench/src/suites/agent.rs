@@ -10,7 +10,6 @@ use anyhow::Context;
 use clap::Args;
 use swimlet::swarm::{Plan, Server, Swarm, Tempo};
 use swimlet_rig::{http_get, metric};
-use tokio::time::sleep;
 
 use super::swarm::{Span, whole};
 use crate::cli::How;
@@ -24,8 +23,8 @@ use crate::quic::{self, Alone};
 
 /// By this name this program is the product.
 pub(crate) const PRODUCT: &str = "swimlet";
-/// Each observer learns the way to a kubelet in the first two minutes; what is measured is rest.
-const SETTLED: Duration = Duration::from_mins(2);
+/// Links of the start are closed by then, and the ways to kubelets known; what is measured is rest.
+const SETTLED: Duration = Duration::from_mins(1);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(1));
 
 /// What meshes the agent is put into.
@@ -34,6 +33,9 @@ pub(crate) struct Options {
     /// Nodes; 50, 500 and 5,000, or 20 in a quick run.
     #[arg(long, value_delimiter = ',')]
     nodes: Vec<usize>,
+    /// For how long it is watched in each, in seconds; 300, or 10 in a quick run.
+    #[arg(long)]
+    rest: Option<u64>,
 }
 
 /// The agent's process, ended with this value.
@@ -52,11 +54,12 @@ pub(crate) fn run(
         [] => vec![50, 500, 5_000],
         sizes => sizes.to_vec(),
     };
+    let rest = Duration::from_secs(options.rest.unwrap_or(if how.quick { 10 } else { 300 }));
     let mut phases = Vec::new();
     let measuring = |nodes| {
         let (members, beside) = (runtime(MEMBERS)?, runtime(BESIDE)?);
         let tempo = Tempo::new(1.0);
-        let measuring = measure(nodes, how, beside.handle().clone(), tempo, progress);
+        let measuring = measure(nodes, rest, beside.handle().clone(), tempo, progress);
         let phase = members.block_on(within(LIMITS, governed(tempo, 1.0, measuring)));
         members.shutdown_background();
         beside.shutdown_background();
@@ -74,16 +77,11 @@ pub(crate) fn run(
 
 async fn measure(
     nodes: usize,
-    how: &How,
+    rest: Duration,
     beside: tokio::runtime::Handle,
     tempo: &'static Tempo,
     progress: &mut Progress,
 ) -> anyhow::Result<Phase> {
-    let (settled, rest) = if how.quick {
-        (Duration::from_secs(2), Duration::from_secs(10))
-    } else {
-        (SETTLED, Duration::from_mins(5))
-    };
     let what = format!("one agent among {nodes} nodes");
     progress.begin(&format!("{what}: the mesh forms"), nodes as u64);
     let folder = Folder::create()?;
@@ -99,13 +97,14 @@ async fn measure(
     .await?;
     let outside = swarm.add_process(&folder.0).await?;
     let agent = Agent::start(&folder.0, &outside.arguments)?;
-    swarm.add_nodes(nodes - 1).await?;
+    swarm
+        .add_nodes(nodes - 1, |begun| progress.reached(begun))
+        .await?;
     whole(&swarm, progress).await?;
-    progress.begin(&format!("{what}: it rests"), 2);
     let bare = Alone::start(&others)?;
-    sleep(settled).await;
-    progress.reached(1);
+    progress.wait("the mesh settles", SETTLED.min(rest)).await;
     let span = Span::begin(tempo);
+    let rest = progress.wait("the mesh rests", rest);
     let figures = rested(agent.0.id(), outside.admin, nodes, rest, &span).await?;
     let load = span.watch.load();
     bare.end()?;
@@ -124,12 +123,12 @@ async fn rested(
     process: u32,
     admin: SocketAddr,
     nodes: usize,
-    rest: Duration,
+    rest: impl Future<Output = ()>,
     span: &Span,
 ) -> anyhow::Result<Vec<Figure>> {
     let watch = ProcessWatch::start(process);
     let before = Sent::ask(admin).await?;
-    sleep(rest).await;
+    rest.await;
     let after = Sent::ask(admin).await?;
     let seconds = span.watch.seconds();
     let descriptors = std::fs::read_dir(format!("/proc/{process}/fd"))?.count();

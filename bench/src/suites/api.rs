@@ -68,6 +68,9 @@ pub(crate) struct Options {
     /// For how long requests are counted each time, in seconds; 200, or 20 in a quick run.
     #[arg(long)]
     rest: Option<u64>,
+    /// Leave out the loss of a zone.
+    #[arg(long)]
+    only_rest: bool,
 }
 
 pub(crate) fn run(
@@ -76,7 +79,7 @@ pub(crate) fn run(
     progress: &mut Progress,
 ) -> anyhow::Result<Findings> {
     let mut phases = Vec::new();
-    if !how.quick {
+    if !how.quick && !options.only_rest {
         phases.push(reports::mass(progress)?);
     }
     let (members, beside) = (runtime(MEMBERS)?, runtime(BESIDE)?);
@@ -141,6 +144,7 @@ struct Stage {
     nodes: usize,
     /// For how long requests are counted each time.
     rest: Duration,
+    only_rest: bool,
 }
 
 impl Stage {
@@ -163,6 +167,7 @@ impl Stage {
             beside: beside.clone(),
             nodes: options.nodes.unwrap_or(if how.quick { 60 } else { 5_000 }),
             rest: Duration::from_secs(rest),
+            only_rest: options.only_rest,
         })
     }
 
@@ -187,7 +192,7 @@ impl Stage {
         let span = Span::begin(tempo);
         let mut run = Run::new(Swarm::start(plan).await?, phases, progress);
         run.form(self.nodes, span).await?;
-        sleep(SETTLED).await;
+        run.progress.wait("the servers settle", SETTLED).await;
         let (span, servers) = (run.begin(), self.watch().await?);
         run.progress
             .begin("requests are counted", self.rest.as_secs());
@@ -196,7 +201,9 @@ impl Stage {
         cost.slower = span.slower();
         run.end_phase(self.phase("swimlet"), span, cost.figures());
         run.picture(cost.writes_over_time("swimlet"));
-        run.zone_dies().await?;
+        if !self.only_rest {
+            run.zone_dies().await?;
+        }
         run.swarm.stop().await;
         Ok(cost)
     }
@@ -208,10 +215,9 @@ impl Stage {
         phases: &mut Vec<Phase>,
         progress: &mut Progress,
     ) -> anyhow::Result<Cost> {
-        progress.begin(&self.phase(what), self.rest.as_secs());
-        sleep(SETTLED).await;
+        progress.wait("the servers settle", SETTLED).await;
         let (watch, servers) = (Watch::start(), self.watch().await?);
-        sleep(self.rest).await;
+        progress.wait(&self.phase(what), self.rest).await;
         let cost = servers.seen(&self.neighbour).await?;
         phases.push(Phase {
             name: self.phase(what),

@@ -17,25 +17,19 @@ use crate::machine::{Watch, now, resident_mb};
 use crate::progress::Progress;
 use crate::quic;
 
-/// Nodes that start before it is told how far it is.
-const STARTED_AT_ONCE: usize = 100;
 /// How often members are asked what they see: asking thousands costs a little too.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// For the mesh to become one after anything.
 const WHOLE_MAX: Duration = Duration::from_mins(20);
 /// Members whose gaps are told where the mesh does not become one.
 const GAPS_TOLD: usize = 5;
-/// For the dead to be written, on the busiest machine.
-const WRITTEN_MAX: Duration = Duration::from_mins(10);
+/// For the dead to be written, by the members' clocks.
+const WRITTEN_MAX: Duration = Duration::from_mins(5);
 /// In a quick run the members' clocks go so many times slower: any machine is to carry 300 of them,
 /// built without optimisation and beside other work.
 const SLOWER_QUICK: f64 = 3.0;
 /// With which clocks the first nodes start.
 const SLOWER_STARTING: f64 = 4.0;
-/// The clocks have found their pace when they have kept it for so long …
-const STEADY: Duration = Duration::from_secs(5);
-/// … and where they never do, each phase tells how slow they were.
-const STEADY_MAX: Duration = Duration::from_mins(2);
 /// Time for baselines and late news before anything is measured, if it is not a quick run. Judges are slower
 /// with a node that has come back for as long.
 const SETTLED: Duration = Duration::from_secs(30);
@@ -172,6 +166,7 @@ async fn measure(
         }
         run.zone_dies().await?;
         if !how.quick {
+            run.settle().await;
             run.roll().await?;
         }
     }
@@ -250,11 +245,9 @@ impl<'a> Run<'a> {
     pub(super) async fn form(&mut self, nodes: usize, span: Span) -> anyhow::Result<()> {
         let since = || span.watch.seconds();
         self.progress.begin("nodes start", nodes as u64);
-        while self.swarm.nodes() < nodes {
-            let count = STARTED_AT_ONCE.min(nodes - self.swarm.nodes());
-            self.swarm.add_nodes(count).await?;
-            self.progress.reached(self.swarm.nodes() as u64);
-        }
+        self.swarm
+            .add_nodes(nodes, |begun| self.progress.reached(begun))
+            .await?;
         let started = since();
         let mesh = self.whole("members get to know each other").await?;
         let formed = since();
@@ -303,7 +296,6 @@ impl<'a> Run<'a> {
         );
         // A new leader watches for this long before it writes.
         self.pass(self.swarm.detection()).await;
-        self.steady().await;
         Ok(())
     }
 
@@ -378,13 +370,12 @@ impl<'a> Run<'a> {
     async fn die(&mut self, what: &str, victims: &[usize], median_s: f64) -> anyhow::Result<()> {
         self.progress.begin(what, victims.len() as u64);
         let span = self.begin();
-        let given_up = now() + WRITTEN_MAX;
         self.dead
             .extend(victims.iter().map(|node| (*node, span.began)));
         self.swarm.crash(victims).await?;
         let mut written = BTreeMap::new();
         let mut false_writes = 0;
-        while written.len() < victims.len() && now() < given_up {
+        while written.len() < victims.len() && span.seconds() < WRITTEN_MAX.as_secs_f64() {
             for change in self.swarm.changes() {
                 if change.status != "Unknown" {
                     continue;
@@ -402,12 +393,16 @@ impl<'a> Run<'a> {
             sleep(Duration::from_millis(50)).await;
         }
         let booted = self.swarm.tempo().elapsed();
-        self.swarm.boot(victims).await?;
+        self.progress
+            .begin("they are switched on", victims.len() as u64);
+        self.swarm
+            .boot(victims, |begun| self.progress.reached(begun))
+            .await?;
         for victim in victims {
             self.dead.remove(victim);
             self.back.insert(*victim, self.swarm.tempo().elapsed());
         }
-        self.whole(&format!("{what}: they return")).await?;
+        self.whole("the others learn of it").await?;
         let healed = (self.swarm.tempo().elapsed() - booted).as_secs_f64();
         let never = victims.len() - written.len();
         let mut times: Vec<f64> = written.into_values().collect();
@@ -434,7 +429,6 @@ impl<'a> Run<'a> {
         ];
         self.end_phase(what.to_owned(), span, figures);
         self.picture(Series::distribution("writes", times));
-        self.steady().await;
         Ok(())
     }
 
@@ -471,19 +465,6 @@ impl<'a> Run<'a> {
     async fn whole(&mut self, what: &str) -> anyhow::Result<Mesh> {
         self.progress.begin(what, self.swarm.nodes() as u64);
         whole(&self.swarm, self.progress).await
-    }
-
-    /// Waits until the members' clocks keep their pace, so that one holds for the phase to come.
-    async fn steady(&self) {
-        let tempo = self.swarm.tempo();
-        let (mut slower, mut since) = (tempo.slower(), now());
-        let deadline = now() + STEADY_MAX;
-        while now() < (since + STEADY).min(deadline) {
-            sleep(LOOK_EVERY).await;
-            if tempo.slower() != slower {
-                (slower, since) = (tempo.slower(), now());
-            }
-        }
     }
 
     /// Lets time pass by the members' clocks, and tells how much.

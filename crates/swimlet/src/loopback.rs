@@ -78,16 +78,17 @@ impl Loopback {
         Ok((issued, self.authority.pem()))
     }
 
-    /// The agent beside the hollow kubelet with that port.
+    /// The agent beside the hollow kubelet with that port, which may say somewhere that it is well.
     pub(crate) fn agent(
         &self,
         place: Place,
         kubelet_port: u16,
+        healthz: Option<SocketAddr>,
         api: Seed,
     ) -> anyhow::Result<agent::Spec> {
         let kubelet = |port| SocketAddr::new(self.address(place.host), port);
         // Hollow kubelets serve no :10248; what never worked says nothing.
-        let (healthz, port) = (kubelet(10_248), kubelet(kubelet_port));
+        let (healthz, port) = (healthz.unwrap_or(kubelet(10_248)), kubelet(kubelet_port));
         Ok(agent::Spec {
             checks: agent::SelfChecks::of(place.name.clone(), healthz, port, Some(api)),
             member: self.member(Role::Agent, place, kubelet_port)?,

@@ -7,6 +7,9 @@ use rustix::time::{ClockId, clock_gettime};
 use swimlet_protocol::Moment;
 use tokio::time::Instant;
 
+/// For so long a timer counts on the pace of a crowd's clocks.
+const PACE_HOLDS: Duration = Duration::from_millis(250);
+
 /// A monotonic clock whose origin is its creation.
 ///
 /// Built on tokio's clock, so that tests may pause it. Copies share the origin:
@@ -67,13 +70,21 @@ impl Clock {
         Moment::ORIGIN + elapsed
     }
 
-    /// When `moment` is, for a timer.
+    /// When a timer for `moment` is to fire. In a crowd that may be too early, and then it is to be set again.
     #[must_use]
     pub fn instant(&self, moment: Moment) -> Instant {
         let since = moment.since(Moment::ORIGIN);
         match self.crowd {
             None => self.origin + since,
             Some((crowd, origin)) => crowd.instant(origin + since),
+        }
+    }
+
+    /// Completes when that time has passed by this clock.
+    pub async fn sleep(self, time: Duration) {
+        let until = self.now() + time;
+        while self.now() < until {
+            tokio::time::sleep_until(self.instant(until)).await;
         }
     }
 
@@ -92,7 +103,7 @@ impl Clock {
 
 impl Tempo {
     /// So many times slower than the machine's the clocks go at most.
-    pub const SLOWEST: f64 = 16.0;
+    pub const SLOWEST: f64 = 32.0;
 
     /// The tempo of clocks that go so many times slower than the machine's. It lasts as long as the process.
     #[must_use]
@@ -125,7 +136,7 @@ impl Tempo {
     }
 
     /// Lets the clocks go so many times slower than the machine's from now on. Timers that were set before
-    /// fire when they would have.
+    /// by [`Clock::instant`] are late by a quarter of a second at most.
     pub fn change(&self, slower: f64) {
         let mut stretch = self.stretch.write().unwrap_or_else(PoisonError::into_inner);
         let began = self.origin.elapsed();
@@ -148,11 +159,12 @@ impl Tempo {
         stretch.at(self.origin.elapsed())
     }
 
-    /// When the crowd's clock shows that; what it showed before the last change is past.
+    /// When to look whether the crowd's clock shows that. It may go faster by then, and a member that wakes much
+    /// too late holds its machine for one that stood still.
     fn instant(&self, shown: Duration) -> Instant {
-        let stretch = self.stretch();
-        let left = shown.saturating_sub(stretch.shown);
-        self.origin + stretch.began + left.mul_f64(stretch.slower)
+        let (stretch, elapsed) = (self.stretch(), self.origin.elapsed());
+        let left = shown.saturating_sub(stretch.at(elapsed));
+        self.origin + elapsed + left.mul_f64(stretch.slower).min(left.max(PACE_HOLDS))
     }
 }
 
@@ -184,9 +196,21 @@ mod tests {
         let clock = Clock::among(Tempo::new(4.0));
         let moment = Moment::ORIGIN + Duration::from_secs(3);
         let began = Instant::now();
-        tokio::time::sleep_until(clock.instant(moment)).await;
+        clock.sleep(Duration::from_secs(3)).await;
         assert_eq!(clock.now(), moment);
         assert_eq!(began.elapsed(), Duration::from_secs(12));
+    }
+
+    /// Guards crowds: agents whose next report is minutes late are all accused.
+    #[tokio::test(start_paused = true)]
+    async fn a_timer_is_not_late_where_the_clocks_go_faster_again() {
+        let tempo = Tempo::new(16.0);
+        let clock = Clock::among(tempo);
+        let moment = Moment::ORIGIN + Duration::from_secs(10);
+        let timer = tokio::time::sleep_until(clock.instant(moment));
+        tempo.change(1.0);
+        timer.await;
+        assert_eq!(clock.now(), moment);
     }
 
     /// Guards crowds: no clock jumps when the tempo changes.

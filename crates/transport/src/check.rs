@@ -16,7 +16,8 @@ use swimlet_protocol::NodeName;
 use swimlet_protocol::frame::PortAnswer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::task::coop::unconstrained;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -55,7 +56,15 @@ pub async fn kubelet_port<'a>(
     node: impl Into<Option<&'a NodeName>>,
     limit: Duration,
 ) -> PortAnswer {
-    let node = node.into();
+    kubelet_port_until(address, node.into(), sleep(limit)).await
+}
+
+/// The same as [`kubelet_port`], by a clock of the caller's.
+pub async fn kubelet_port_until(
+    address: SocketAddr,
+    node: Option<&NodeName>,
+    time_is_up: impl Future<Output = ()>,
+) -> PortAnswer {
     let mut connected = false;
     let tried = async {
         let stream = match TcpStream::connect(address).await {
@@ -70,10 +79,11 @@ pub async fn kubelet_port<'a>(
             None => PortAnswer::Accepts,
         }
     };
-    match timeout(limit, tried).await {
-        Ok(answer) => answer,
-        Err(_) if connected => PortAnswer::Accepts,
-        Err(_) => PortAnswer::Silent,
+    tokio::select! {
+        biased;
+        answer = tried => answer,
+        // A port that sends without end uses up this task's turn.
+        () = unconstrained(time_is_up) => if connected { PortAnswer::Accepts } else { PortAnswer::Silent },
     }
 }
 

@@ -207,7 +207,7 @@ impl DemoCluster {
             zone: zone.parse()?,
             host: index,
         };
-        let spec = hosts.agent(place, kubelet.port(), api)?;
+        let spec = hosts.agent(place, kubelet.port(), None, api)?;
         let (member, transport) = agent::assemble(spec, &mut self.tasks).await?;
         self.names.insert(member.key(), name.to_string());
         self.nodes.push(DemoNode {

@@ -6,6 +6,8 @@
 //! of others.
 
 use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swimlet_mesh::Input as MeshInput;
@@ -16,7 +18,7 @@ use swimlet_roles::member::{Event, Input, Member, Output};
 use swimlet_telemetry::Clock;
 use swimlet_transport::runtime::sleep_until;
 use swimlet_transport::{Event as LinkEvent, EventReceiver, Transport, check};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -69,6 +71,8 @@ pub(crate) struct Driver {
     outbox: Outbox,
     /// Checks of kubelet ports under way, with their tokens. The verifier bounds them.
     checks: JoinSet<(u64, PortAnswer)>,
+    /// In a crowd, what bounds those of all together.
+    check_places: Option<Arc<Semaphore>>,
     complaints: Complaints,
     gauges_due: Moment,
     /// Where somebody wants to know how long probes take.
@@ -119,6 +123,7 @@ impl Driver {
             commands: commands_receiver,
             outbox,
             checks: JoinSet::new(),
+            check_places: setup.crowd.as_ref().map(|crowd| crowd.check_places.clone()),
             complaints: Complaints::default(),
             gauges_due: Moment::ORIGIN,
             stopwatch: setup.crowd.map(|crowd| Stopwatch::new(crowd.round_trips)),
@@ -128,6 +133,8 @@ impl Driver {
 
     /// Runs until `stop`, or until the transport is gone.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
+        let transport = self.transport.clone();
+        let (mut stop, mut stopped) = (pin!(stop.cancelled()), pin!(transport.stopped()));
         loop {
             self.carry_out();
             self.outbox.make_up(|| self.member.census());
@@ -140,9 +147,9 @@ impl Driver {
             }
             tokio::select! {
                 biased;
-                () = stop.cancelled() => return,
+                () = &mut stop => return,
                 // Its events would never end: this task itself could still send some.
-                () = self.transport.stopped() => return,
+                () = &mut stopped => return,
                 taken = take(&mut self.links, &mut self.commands) => match taken {
                     Taken::Link(event) => self.on_link(event),
                     Taken::Command(command) => self.on_command(command),
@@ -153,7 +160,7 @@ impl Driver {
                     Some(addresses) => self.feed(Input::Mesh(MeshInput::Seeds(addresses))),
                     None => self.found = None,
                 },
-                () = sleep_until(self.clock.instant(wake).into_std()) => self.on_timer(wake).await,
+                () = sleep_until(self.clock.instant(wake).into_std()) => {}
             }
         }
     }
@@ -298,13 +305,16 @@ impl Driver {
 
     fn check(&mut self, token: u64, port: SocketAddr, node: Option<NodeName>, limit: Duration) {
         let is_parted = self.transport.is_parted_from(port.ip());
-        let limit = self.clock.takes(limit);
+        let time_is_up = self.clock.sleep(limit);
+        let place = self.check_places.clone().map(Semaphore::try_acquire_owned);
         self.checks.spawn(async move {
             let answer = if is_parted {
-                sleep(limit).await;
+                time_is_up.await;
                 PortAnswer::Silent
+            } else if matches!(&place, Some(Err(_))) {
+                PortAnswer::Untried
             } else {
-                check::kubelet_port(port, node.as_ref(), limit).await
+                check::kubelet_port_until(port, node.as_ref(), time_is_up).await
             };
             debug!(%port, ?node, ?answer, "checked a kubelet port");
             (token, answer)

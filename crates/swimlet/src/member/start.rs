@@ -13,7 +13,7 @@ use swimlet_roles::member::Event;
 use swimlet_telemetry::admin::OwnMetrics;
 use swimlet_telemetry::{Clock, Tempo, catalogue};
 use swimlet_transport::{Config as TransportConfig, Credentials, Enrolment, Transport};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -63,11 +63,14 @@ pub(crate) struct Tasks {
     pub(crate) crowd: Option<Crowd>,
 }
 
-/// What thousands of members in one process share. None of them behaves otherwise for it.
+/// What thousands of members in one process share.
 #[derive(Clone)]
 pub(crate) struct Crowd {
     pub(crate) names: Commons,
     pub(crate) round_trips: Arc<RoundTrips>,
+    /// Descriptors for checks of kubelets' ports. Where a zone dies these would take all that the process may
+    /// have, and leave the aggregators none to write with.
+    pub(crate) check_places: Arc<Semaphore>,
     /// How fast their clocks go.
     pub(crate) tempo: &'static Tempo,
 }

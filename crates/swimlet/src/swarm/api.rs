@@ -1,7 +1,7 @@
 //! The API server's side of a swarm: the stand-in and the hollow kubelets, which run on a runtime
 //! of their own, so that their work is told from the members'.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle as Runtime;
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{Tempo, index_of};
@@ -29,8 +29,9 @@ use crate::loopback::NAMESPACE;
 const RENEWALS_EACH: u32 = 4;
 /// Changes of Nodes that wait to be looked at, for each node: a crash, a return, and room.
 const CHANGES_EACH: usize = 8;
-/// `healthzPort`' default.
-const HEALTHZ_PORT: u16 = 10_248;
+/// Kubelets that say on one port that they are well. A port for each would be a third of the open files, and one
+/// for all would leave its clients no ports of their own.
+const HEALTHZ_SHARED_BY: usize = 50;
 const WELL: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok";
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -78,15 +79,15 @@ pub(super) struct ApiSide {
     /// What all kubelets speak through.
     client: Client,
     changes: mpsc::Receiver<Change>,
-    watching: JoinHandle<()>,
+    /// What stands for the kubelets' `:10248`.
+    healthz: Vec<SocketAddr>,
+    tasks: JoinSet<()>,
 }
 
 /// A node's kubelet.
 pub(super) struct Kubelet {
     beside: Runtime,
     hollow: Arc<HollowKubelet>,
-    /// Dropped with it.
-    _healthz: JoinSet<()>,
 }
 
 impl ApiSide {
@@ -124,7 +125,15 @@ impl ApiSide {
             anyhow::Ok((standin, seed, client, harness))
         };
         let (standin, seed, client, harness) = beside.spawn(starting).await??;
-        let watching = beside.spawn(watch(harness, tempo, sender));
+        let mut tasks = JoinSet::new();
+        tasks.spawn_on(watch(harness, tempo, sender), &beside);
+        let mut healthz = Vec::new();
+        for _ in 0..nodes.div_ceil(HEALTHZ_SHARED_BY) {
+            let binding = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
+            let listener = beside.spawn(binding).await??;
+            healthz.push(listener.local_addr()?);
+            tasks.spawn_on(serve_healthz(listener), &beside);
+        }
         Ok(Self {
             beside,
             seed,
@@ -132,7 +141,8 @@ impl ApiSide {
             standin: Arc::new(standin),
             client,
             changes,
-            watching,
+            healthz,
+            tasks,
         })
     }
 
@@ -144,6 +154,11 @@ impl ApiSide {
     /// Where agents look whether the API server is there.
     pub(super) fn seed(&self) -> Seed {
         self.seed.clone()
+    }
+
+    /// Where the agent of that node asks whether its kubelet is well.
+    pub(super) fn healthz(&self, index: usize) -> SocketAddr {
+        self.healthz[index % self.healthz.len()]
     }
 
     /// Starts a kubelet, which registers its Node.
@@ -162,17 +177,11 @@ impl ApiSide {
             ..KubeletSpec::new(name)
         };
         let (standin, client) = (self.standin.clone(), self.client.clone());
-        let starting = async move {
-            let healthz = TcpListener::bind((address, HEALTHZ_PORT)).await?;
-            anyhow::Ok((standin.kubelet_through(client, spec).await?, healthz))
-        };
-        let (hollow, healthz) = self.beside.spawn(starting).await??;
-        let mut serving = JoinSet::new();
-        serving.spawn_on(serve_healthz(healthz), &self.beside);
+        let starting = async move { standin.kubelet_through(client, spec).await };
+        let hollow = self.beside.spawn(starting).await??;
         Ok(Kubelet {
             beside: self.beside.clone(),
             hollow: Arc::new(hollow),
-            _healthz: serving,
         })
     }
 
@@ -182,8 +191,8 @@ impl ApiSide {
     }
 
     /// Stops it, and all kubelets.
-    pub(super) async fn stop(self) {
-        self.watching.abort();
+    pub(super) async fn stop(mut self) {
+        self.tasks.abort_all();
         if let Some(standin) = Arc::into_inner(self.standin) {
             let stopping = self.beside.spawn(standin.shutdown());
             if let Err(error) = stopping.await {
@@ -213,20 +222,24 @@ impl Kubelet {
     }
 }
 
-/// Says that the kubelet is well, as it does in the clear to its own host. Only the node's agent asks, and that
-/// dies with the node.
+/// Says that a kubelet is well, as it does in the clear to its own host. The agent of a dead one does not ask.
 async fn serve_healthz(listener: TcpListener) {
+    // One for each of its agents at most.
+    let mut answering = JoinSet::new();
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
             // Out of descriptors, most likely: trying again at once would spin.
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        let mut request = [0; 512];
-        if stream.read(&mut request).await.is_ok() {
-            // Whoever goes away before the answer needs none.
-            let _ = stream.write_all(WELL).await;
-        }
+        while answering.try_join_next().is_some() {}
+        answering.spawn(async move {
+            let mut request = [0; 512];
+            if stream.read(&mut request).await.is_ok() {
+                // Whoever goes away before the answer needs none.
+                let _ = stream.write_all(WELL).await;
+            }
+        });
     }
 }
 

@@ -2,8 +2,8 @@
 //! three aggregators as in production, over real sockets on loopback, beside the stand-in for
 //! the API server with a hollow kubelet for each node.
 //!
-//! A member differs from one in a process of its own in three things: names are stored once for
-//! all, all agents run on one runtime, and somebody looks how long probes take.
+//! A member differs from one in a process of its own in what it shares with the others: names and records,
+//! threads, the pace of its clock, and the limit of open files. And somebody looks how long probes take.
 //!
 //! | module | holds |
 //! | --- | --- |
@@ -26,14 +26,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use futures::{StreamExt, stream};
 use rustix::process::{Resource, getrlimit};
 use swimlet_mesh::{Commons, Event as MeshEvent};
 use swimlet_protocol::{MemberKey, MemberState, Role, Zone};
 use swimlet_transport::{Stats as TransportStats, Transport};
 use swimlet_verdict::{Profile, Verdict};
 use tokio::runtime::Handle as Runtime;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
 use crate::aggregator::{self, Aggregator};
@@ -55,13 +54,10 @@ pub use swimlet_telemetry::Tempo;
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
 /// Most nodes: two bytes of their addresses tell them apart.
 const NODES_MAX: usize = 60_000;
-/// Descriptors of one node: its mesh socket, its kubelet's two ports, and what a death or a check of
-/// a port takes for a while.
-const DESCRIPTORS_EACH: usize = 4;
+/// Descriptors of one node: its mesh socket and its kubelet's port. A dead one has one more.
+const DESCRIPTORS_EACH: usize = 2;
 /// Descriptors beside the nodes'.
 const DESCRIPTORS_MORE: usize = 1_000;
-/// Nodes that are killed or stopped at a time.
-const AT_ONCE: usize = 256;
 /// What members notice and nobody has looked at yet. More is missed, so a large mesh is not told of.
 const NOTICED_MAX: usize = 262_144;
 
@@ -176,12 +172,6 @@ impl Swarm {
             noting,
             tempo,
         } = plan;
-        raise_descriptor_limit();
-        let needed = nodes * DESCRIPTORS_EACH + DESCRIPTORS_MORE;
-        let limit = getrlimit(Resource::Nofile).current;
-        if limit.is_some_and(|limit| limit < needed as u64) {
-            bail!("{nodes} nodes need {needed} open files, and `ulimit -n` allows {limit:?}");
-        }
         let least = usize::from(AGGREGATORS);
         if !(least..=NODES_MAX).contains(&nodes) {
             bail!("a swarm has {least} to {NODES_MAX} nodes, not {nodes}");
@@ -208,6 +198,7 @@ impl Swarm {
             crowd: Crowd {
                 names: Commons::of(keys),
                 round_trips: Arc::new(RoundTrips::default()),
+                check_places: Arc::new(Semaphore::new(spare_descriptors(nodes)?)),
                 tempo,
             },
         };
@@ -229,13 +220,15 @@ impl Swarm {
         Ok(swarm)
     }
 
-    /// Starts so many more nodes, each with its kubelet and its agent, as fast as this machine can.
+    /// Starts so many more nodes, each with its kubelet and its agent, as fast as this machine can. It is
+    /// told how many have `begun`.
     ///
     /// # Errors
     /// If one of them cannot be started.
-    pub async fn add_nodes(&mut self, count: usize) -> anyhow::Result<()> {
+    pub async fn add_nodes(&mut self, count: usize, begun: impl Fn(u64)) -> anyhow::Result<()> {
         let first = self.nodes.len();
         let starting = (first..first + count).map(|index| {
+            begun(index as u64);
             let (builder, api) = (self.builder.clone(), &self.api);
             Node::start(builder, api, index)
         });
@@ -292,13 +285,16 @@ impl Swarm {
         self.each(indexes, Node::crash).await
     }
 
-    /// These dead nodes are switched on again, as fast as this machine can.
+    /// These dead nodes are switched on again, as fast as this machine can. It is told how many have `begun`.
     ///
     /// # Errors
     /// If a port is not to be had again.
-    pub async fn boot(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
+    pub async fn boot(&mut self, indexes: &[usize], begun: impl Fn(u64)) -> anyhow::Result<()> {
         let Self { nodes, pace, .. } = self;
-        let booting = chosen(nodes, indexes).map(Node::boot);
+        let booting = chosen(nodes, indexes).zip(0..).map(|(node, count)| {
+            begun(count);
+            node.boot()
+        });
         pace.each(self.builder.crowd.tempo, booting).await?;
         Ok(())
     }
@@ -374,10 +370,12 @@ impl Swarm {
             alive_min: usize::MAX,
             ..Mesh::default()
         };
-        for (member, transport) in agents.chain(aggregators) {
+        let asking = agents.chain(aggregators).map(async |(member, transport)| {
+            (member.stats().await.unwrap_or_default(), transport.stats())
+        });
+        for (stats, sent) in futures::future::join_all(asking).await {
             mesh.members += 1;
-            mesh.sent.add(transport.stats());
-            let stats = member.stats().await.unwrap_or_default();
+            mesh.sent.add(sent);
             let alive = usize::try_from(stats.members_alive).unwrap_or(usize::MAX);
             mesh.alive_min = mesh.alive_min.min(alive);
             mesh.links += stats.links;
@@ -462,17 +460,14 @@ impl Swarm {
         }
     }
 
-    /// Does something to these nodes, many at a time.
+    /// Does something to all of these nodes at once.
     async fn each(
         &mut self,
         indexes: &[usize],
         work: impl AsyncFn(&mut Node) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let working = chosen(&mut self.nodes, indexes).map(|node| work(node));
-        let mut done = stream::iter(working).buffer_unordered(AT_ONCE);
-        while let Some(result) = done.next().await {
-            result?;
-        }
+        futures::future::try_join_all(working).await?;
         Ok(())
     }
 
@@ -516,6 +511,20 @@ fn chosen<'a>(nodes: &'a mut [Node], indexes: &[usize]) -> impl Iterator<Item = 
     let indexes: HashSet<usize> = indexes.iter().copied().collect();
     let nodes = nodes.iter_mut().enumerate();
     nodes.filter_map(move |(index, node)| indexes.contains(&index).then_some(node))
+}
+
+/// Descriptors that so many nodes leave while a zone of them is dead; one for each node at least.
+fn spare_descriptors(nodes: usize) -> anyhow::Result<usize> {
+    raise_descriptor_limit();
+    let limit = getrlimit(Resource::Nofile).current;
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+    let limit = limit.unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
+    let taken = nodes * DESCRIPTORS_EACH + nodes / ZONES.len() + DESCRIPTORS_MORE;
+    let needed = taken + nodes;
+    if limit < needed {
+        bail!("{nodes} nodes need {needed} open files, and `ulimit -Hn` allows {limit}");
+    }
+    Ok(limit - taken)
 }
 
 fn processors() -> usize {

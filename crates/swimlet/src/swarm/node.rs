@@ -31,6 +31,7 @@ pub(super) struct Node {
     builder: Arc<Builder>,
     index: usize,
     api: Seed,
+    healthz: SocketAddr,
     kubelet: Kubelet,
     agent: Agent,
 }
@@ -80,6 +81,7 @@ impl Node {
             builder,
             index,
             api: api.seed(),
+            healthz: api.healthz(index),
             kubelet,
             agent: Agent::Gone,
         })
@@ -99,7 +101,7 @@ impl Node {
             format!("--advertise={ip}"),
             format!("--admin-bind={ip}:{ADMIN_PORT}"),
             format!("--kubelet-port={}", self.kubelet.port()),
-            format!("--kubelet-healthz={ip}:10248"),
+            format!("--kubelet-healthz={}", self.healthz),
             format!("--api-server={}", self.api),
         ];
         let seeds: Vec<_> = hosts.seeds().map(|seed| seed.to_string()).collect();
@@ -196,7 +198,7 @@ impl Node {
             if stats.subjects > 0 && stats.links >= stats.subjects {
                 break;
             }
-            sleep(LINK_PAUSE).await;
+            sleep(running.member.clock().takes(LINK_PAUSE)).await;
         }
         self.agent = Agent::Runs(running);
         Ok(())
@@ -205,7 +207,12 @@ impl Node {
     async fn try_start(&self) -> anyhow::Result<Running> {
         let place = place(node_name(self.index), self.index)?;
         let hosts = &self.builder.hosts;
-        let spec = hosts.agent(place, self.kubelet.port(), self.api.clone())?;
+        let spec = hosts.agent(
+            place,
+            self.kubelet.port(),
+            Some(self.healthz),
+            self.api.clone(),
+        )?;
         let mut tasks = self.builder.tasks();
         let lanes = &self.builder.lanes;
         let starting = async move {

@@ -8,12 +8,11 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use swimlet_telemetry::Tempo;
-use tokio::time::Instant;
 
 /// Even a busy machine builds the links of so many in time.
 const AT_ONCE_MIN: usize = 8;
-/// More together are no faster.
-const AT_ONCE_MAX: usize = 256;
+/// More together are no faster: three aggregators hand out 60 tables of 5,000 in a second.
+const AT_ONCE_MAX: usize = 32;
 /// A node that took no longer by the members' clocks leaves room for one more: on a machine at rest a
 /// member has its links after 0.7 s, most of which it waits for others …
 const QUICK: Duration = Duration::from_millis(900);
@@ -46,13 +45,13 @@ impl Pace {
             while starting.len() < self.0
                 && let Some((place, start)) = waiting.next()
             {
-                let began = Instant::now();
-                starting.push(async move { (place, start.await, began.elapsed()) });
+                let began = tempo.elapsed();
+                starting.push(async move { (place, start.await, tempo.elapsed() - began) });
             }
             let Some((place, outcome, time)) = starting.next().await else {
                 break;
             };
-            self.took(time.div_f64(tempo.slower()));
+            self.took(time);
             started.push((place, outcome?));
         }
         started.sort_unstable_by_key(|(place, _)| *place);
