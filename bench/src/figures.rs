@@ -117,6 +117,13 @@ impl Findings {
     }
 }
 
+impl Phase {
+    /// That of the figure of this name, if it came to it.
+    pub(crate) fn value(&self, name: &str) -> Option<f64> {
+        self.figures.iter().find(|it| it.name == name)?.value
+    }
+}
+
 impl Series {
     /// What part of these had come after how many seconds. What never came took infinitely long.
     pub(crate) fn distribution(name: impl Into<String>, mut seconds: Vec<f64>) -> Self {

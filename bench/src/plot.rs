@@ -131,9 +131,7 @@ fn of_peers(findings: &Findings) -> Vec<Picture> {
     let deaths = of_largest.flat_map(|(_, _, phase)| phase.series.clone());
     let mut cpu: Vec<Series> = Vec::new();
     for (members, peer, phase) in &clusters {
-        let mut figures = phase.figures.iter();
-        let figure = figures.find(|figure| figure.name == CPU_OF_A_MEMBER);
-        let Some(value) = figure.and_then(|figure| figure.value) else {
+        let Some(value) = phase.value(CPU_OF_A_MEMBER) else {
             continue;
         };
         let point = (f64::from(*members), value);

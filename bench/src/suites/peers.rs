@@ -1,35 +1,45 @@
 //! What people use today, beside swimlet, in one run: how soon a death is noticed, what a member
 //! costs at rest, and what members that are sick do to the others.
 //!
-//! Each cluster has a process of its own, one after the other. For swimlet a death is noticed when
+//! Each cluster has a process of its own, and several run at a time. For swimlet a death is noticed when
 //! the API server has it in writing; for the others when the median member holds the dead one dead.
 
 mod cluster;
+mod rounds;
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{Args, ValueEnum};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use swimlet_peer_host::Order;
 use swimlet_rig::GoProgram;
 use tokio::process::Command;
+use tokio::sync::Barrier;
 
 use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Series, Unit, percentile};
 use crate::limits::{Limits, within};
-use crate::machine::{Load, Watch};
+use crate::machine::{Load, Watch, cores};
 use crate::plot::CPU_OF_A_MEMBER;
 use crate::progress::Progress;
 use crate::suites::reports::cargo;
 use cluster::{Anomaly, Cluster, Harm, Patience, Rest, Wronged};
+use rounds::Entrant;
 
 /// Members that are sick at once where many are; an eighth of a small cluster.
 const SICK_MAX: usize = 16;
 
 /// Within so many seconds all is well again after an anomaly, on an idle machine.
 const HEALED_AIM_S: f64 = 15.0;
+/// For the start's news to be told to everybody …
+const SETTLED: Duration = Duration::from_secs(15);
+/// … and so much longer for each member: memberlist's members pass on each join up to 16 times.
+const SETTLED_EACH: Duration = Duration::from_millis(60);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(6));
 
 /// What is to be compared.
@@ -47,7 +57,7 @@ pub(crate) struct Options {
 }
 
 /// Whom it is compared with, and itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum Peer {
     Swimlet,
     Memberlist,
@@ -60,8 +70,6 @@ enum Peer {
 
 /// How much is done to each cluster.
 struct Effort {
-    /// For the start's news to be told to everybody.
-    settled: Duration,
     /// For how long it is watched at rest.
     rest: Duration,
     /// What its members suffer from, in turn.
@@ -69,6 +77,16 @@ struct Effort {
     patience: Patience,
     /// Members that die, one after the other.
     deaths: usize,
+}
+
+/// What clusters share that run at the same time.
+struct Round<'a> {
+    /// Nothing is measured while one of them forms …
+    formed: Barrier,
+    /// … nor for so long after that.
+    settled: Duration,
+    steps_done: Cell<u64>,
+    progress: &'a Progress,
 }
 
 /// What one cluster showed; what all figures of it are made of.
@@ -110,7 +128,6 @@ impl Effort {
             ..one
         };
         Self {
-            settled: seconds(2.0, 15.0),
             rest: seconds(3.0, 60.0),
             anomalies: vec![
                 ("a deaf member".to_owned(), deaf),
@@ -142,6 +159,13 @@ impl Effort {
     }
 }
 
+impl Round<'_> {
+    fn step(&self) {
+        self.steps_done.update(|done| done + 1);
+        self.progress.reached(self.steps_done.get());
+    }
+}
+
 impl Anomaly {
     /// What it is called where members are held.
     fn blocked(&self) -> String {
@@ -164,8 +188,8 @@ impl Peer {
         }
     }
 
-    /// Starts a cluster of them; builds it first where need be.
-    fn command(self, members: usize) -> anyhow::Result<Command> {
+    /// Starts a cluster of them, at that place in its round; builds it first where need be.
+    fn command(self, members: usize, place: usize) -> anyhow::Result<Command> {
         let host = |of| {
             let mut command = Command::new(std::env::current_exe()?);
             command.args(["host", of]);
@@ -180,8 +204,8 @@ impl Peer {
         if self == Self::MemberlistLean {
             command.arg("--lean");
         }
-        // Two runs at a time have different networks.
-        let network = 16 + std::process::id() % 32;
+        // Each has a network of its own, below those of ours.
+        let network = 1 + (std::process::id() as usize + place) % 63;
         let (members, network) = (members.to_string(), network.to_string());
         command.args(["--members", &members, "--network", &network]);
         Ok(command)
@@ -232,29 +256,31 @@ pub(crate) fn run(
         [] => Peer::value_variants().to_vec(),
         only => only.to_vec(),
     };
-    let mut efforts = Vec::new();
-    for members in sizes {
-        let effort = Effort::of(how, options, members);
-        let members_min = effort.members_min();
+    let mut entrants = Vec::new();
+    for &members in &sizes {
+        let members_min = Effort::of(how, options, members).members_min();
         if members < members_min {
             bail!("{members} members are too few for what is done to them: {members_min} are not");
         }
-        efforts.push((members, effort));
+        entrants.extend(peers.iter().map(|&peer| Entrant { members, peer }));
     }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let mut phases = Vec::new();
+    let (rounds, too_large) = rounds::deal(entrants, cores());
+    let mut measured: Vec<_> = too_large.into_iter().map(|it| (it, left_out(it))).collect();
     let measuring = async {
-        for (members, effort) in &efforts {
-            for peer in &peers {
-                phases.push(cluster(*peer, *members, effort, progress).await?);
-            }
-            phases.extend(side_by_side(*members, &phases));
+        for entrants in rounds {
+            round(&entrants, how, options, &mut measured, progress).await?;
         }
         Ok(())
     };
     let outcome = runtime.block_on(within(LIMITS, measuring));
+    measured.sort_by_key(|(entrant, _)| *entrant);
+    let mut phases: Vec<_> = measured.into_iter().map(|(_, phase)| phase).collect();
+    for members in sizes {
+        phases.extend(side_by_side(members, &phases));
+    }
     let versions = peers.iter().map(|peer| peer.name().to_owned()).collect();
     let findings = Findings {
         quick: how.quick,
@@ -265,19 +291,60 @@ pub(crate) fn run(
     findings.after(outcome)
 }
 
+/// Measures these clusters at the same time.
+async fn round(
+    entrants: &[Entrant],
+    how: &How,
+    options: &Options,
+    measured: &mut Vec<(Entrant, Phase)>,
+    progress: &mut Progress,
+) -> anyhow::Result<()> {
+    // What is built for them is not their work.
+    let mut ready = Vec::new();
+    for (place, &entrant) in entrants.iter().enumerate() {
+        let command = entrant.peer.command(entrant.members, place)?;
+        ready.push((entrant, command, Effort::of(how, options, entrant.members)));
+    }
+    let largest = entrants
+        .iter()
+        .map(|it| it.members)
+        .max()
+        .unwrap_or_default();
+    let what = format!("{} clusters of up to {largest} members", entrants.len());
+    progress.begin(&what, ready.iter().map(|(.., effort)| effort.steps()).sum());
+    let round = Round {
+        formed: Barrier::new(entrants.len()),
+        settled: SETTLED + SETTLED_EACH.mul_f64(largest as f64),
+        steps_done: Cell::new(0),
+        progress,
+    };
+    let run = |(entrant, command, effort)| {
+        cluster(entrant, command, effort, &round).map(move |phase| (entrant, phase))
+    };
+    let mut running: FuturesUnordered<_> = ready.into_iter().map(run).collect();
+    while let Some((entrant, phase)) = running.next().await {
+        measured.push((entrant, phase?));
+    }
+    Ok(())
+}
+
+fn left_out(entrant: Entrant) -> Phase {
+    Phase {
+        name: format!("left out, too large for this machine: {}", entrant.name()),
+        ..Phase::default()
+    }
+}
+
 /// One cluster, from its start to its end.
 async fn cluster(
-    peer: Peer,
-    members: usize,
-    effort: &Effort,
-    progress: &mut Progress,
+    entrant: Entrant,
+    command: Command,
+    effort: Effort,
+    round: &Round<'_>,
 ) -> anyhow::Result<Phase> {
-    let name = phase(members, peer);
-    progress.begin(&name, effort.steps());
-    // What is built for it is not its work.
-    let command = peer.command(members)?;
+    let (name, Entrant { members, peer }) = (entrant.name(), entrant);
     let watch = Watch::start();
-    let measuring = measure(peer, command, members, effort, progress);
+    let measuring = measure(peer, command, members, &effort, round);
     let seen = measuring.await.with_context(|| name.clone())?;
     Ok(match seen {
         Some(seen) => Phase {
@@ -304,38 +371,39 @@ fn unformed(peer: Peer) -> Figure {
     }
 }
 
-fn phase(members: usize, peer: Peer) -> String {
-    format!("{members} members of {}", peer.name())
-}
-
 /// Ours by memberlist's: what a busy machine changes least.
 fn side_by_side(members: usize, phases: &[Phase]) -> Option<Phase> {
     let of = |peer| {
-        let name = phase(members, peer);
+        let name = Entrant { members, peer }.name();
         phases.iter().find(|phase| phase.name == name)
     };
     let (ours, theirs) = (of(Peer::Swimlet)?, of(Peer::Memberlist)?);
-    let median = |phase: &Phase| {
-        let median = phase.figures.iter().find(|figure| figure.name == MEDIAN);
-        median?.value
+    let ratio = |what, name| {
+        let values = ours.value(name).zip(theirs.value(name));
+        let ratio = values.map(|(ours, theirs)| ours / theirs);
+        Figure::new(
+            format!("{what}, swimlet's by memberlist's"),
+            Unit::Ratio,
+            ratio,
+        )
     };
     // Its detection slows with the logarithm of its size, ours does not.
     let most = if members >= 500 { 0.45 } else { 0.65 };
-    let figure = Figure::new(
-        "crash to verdict, swimlet's by memberlist's",
-        Unit::Ratio,
-        median(ours)? / median(theirs)?,
-    );
     let busier = theirs.load.distrust().map_or(ours.load, |_| theirs.load);
     Some(Phase {
         name: format!("{members} members side by side"),
-        figures: vec![figure.aim(most)],
+        figures: vec![
+            ratio("crash to verdict", MEDIAN).aim(most),
+            ratio("processor time", CPU_OF_A_MEMBER).aim(1.0),
+            ratio("bytes sent", BYTES),
+        ],
         series: Vec::new(),
         load: busier,
     })
 }
 
 const MEDIAN: &str = "death to notice, median";
+const BYTES: &str = "bytes that it sends, IP and UDP headers included";
 
 impl Seen {
     /// That of the first part of which nothing is to be trusted, if there is one.
@@ -366,11 +434,7 @@ impl Seen {
                 Unit::PerSecond,
                 self.rest.datagrams,
             ),
-            Figure::new(
-                "bytes that it sends, IP and UDP headers included",
-                Unit::BytesPerSecond,
-                self.rest.bytes,
-            ),
+            Figure::new(BYTES, Unit::BytesPerSecond, self.rest.bytes),
             Figure::new(CPU_OF_A_MEMBER, Unit::CpuMillis, self.rest.cpu_ms),
         ];
         let all = self.wronged.iter();
@@ -416,34 +480,37 @@ async fn measure(
     command: Command,
     members: usize,
     effort: &Effort,
-    progress: &Progress,
+    round: &Round<'_>,
 ) -> anyhow::Result<Option<Seen>> {
     let Some(mut cluster) = Cluster::start(command, members).await? else {
+        round.formed.wait().await;
         return Ok(None);
     };
-    cluster.wait(effort.settled).await?;
+    tokio::select! {
+        _ = round.formed.wait() => {}
+        // What it tells meanwhile has to be read.
+        heard = cluster.wait(LIMITS.time) => heard?,
+    }
+    cluster.wait(round.settled).await?;
     cluster.wronged();
     let watch = Watch::start();
     let rest = cluster.rest(effort.rest).await?;
     let at_rest = cluster.wronged();
     let mut loads = vec![watch.load()];
-    let mut done = 1;
-    progress.reached(done);
+    round.step();
     let mut harms = Vec::new();
     for (what, anomaly) in &effort.anomalies {
         let watch = Watch::start();
         let harm = cluster.suffer(anomaly, effort.patience).await?;
         harms.push((what.clone(), harm));
         loads.push(watch.load());
-        done += 1;
-        progress.reached(done);
+        round.step();
     }
     let (mut deaths, watch) = (Vec::new(), Watch::start());
     // Neither the seeds and hosts of our aggregators, which are the first, nor who was sick.
     for victim in (0..members - effort.sick_max()).rev().take(effort.deaths) {
         deaths.push(cluster.kill(victim, peer == Peer::Swimlet).await?);
-        done += 1;
-        progress.reached(done);
+        round.step();
     }
     let by_deaths = cluster.wronged();
     loads.push(watch.load());

@@ -123,7 +123,7 @@ impl Cluster {
         if let Ok(Some(())) = formed {
             return Ok(Some(cluster));
         }
-        // The next one has the same addresses.
+        // It would disturb the others.
         cluster.stop().await?;
         Ok(None)
     }

@@ -1,0 +1,88 @@
+//! Which clusters run at the same time.
+//!
+//! What a member costs depends on how busy its machine is: waking a processor that sleeps takes more than the
+//! work that it is woken for. So those that are compared run together, and with them as many others as there is
+//! room for.
+
+use super::Peer;
+
+/// The part of the processors that clusters at rest may take; the others are for what sick members lead to.
+const ROOM: f64 = 0.6;
+
+/// A cluster that is to be measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Entrant {
+    pub(super) members: usize,
+    pub(super) peer: Peer,
+}
+
+impl Entrant {
+    pub(super) fn name(self) -> String {
+        format!("{} members of {}", self.members, self.peer.name())
+    }
+
+    /// How many processors it keeps busy at rest, roughly, by earlier runs. This plans a run, and is in none
+    /// of its figures.
+    fn cores(self) -> f64 {
+        let members = self.members as f64;
+        let each_ms = match self.peer {
+            Peer::Swimlet => 0.3,
+            Peer::Memberlist => 0.45,
+            Peer::MemberlistLean => 0.2,
+            Peer::Foca => 0.1,
+            // Each of its packets names every member.
+            Peer::Chitchat => 0.01 * members,
+        };
+        members * each_ms / 1_000.0
+    }
+}
+
+/// Deals clusters out to rounds for so many processors, and tells which would each want more than all of them.
+///
+/// Those of one size stay together, but for chitchat, which soon wants as much as all the others.
+pub(super) fn deal(mut all: Vec<Entrant>, cores: f64) -> (Vec<Vec<Entrant>>, Vec<Entrant>) {
+    all.sort_unstable_by_key(|it| (it.peer == Peer::Chitchat, *it));
+    all.dedup();
+    let too_large = all.extract_if(.., |it| it.cores() > cores).collect();
+    let wanted = |some: &[Entrant]| some.iter().map(|it| it.cores()).sum::<f64>();
+    let mut rounds: Vec<Vec<Entrant>> = Vec::new();
+    for group in all.chunk_by(|a, b| a.members == b.members && b.peer != Peer::Chitchat) {
+        let left = ROOM * cores - wanted(group);
+        match rounds.iter_mut().find(|round| wanted(round) <= left) {
+            Some(round) => round.extend(group),
+            None => rounds.push(group.to_vec()),
+        }
+    }
+    (rounds, too_large)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::ValueEnum;
+
+    use super::*;
+
+    /// Guards ratios of processor time, which hold for one moment of one machine alone.
+    #[test]
+    fn those_that_are_compared_run_together_and_nobody_is_lost() {
+        let of = |members| {
+            let peers = Peer::value_variants().iter();
+            peers.map(move |&peer| Entrant { members, peer })
+        };
+        let all: Vec<_> = [50, 200, 500, 1_000].into_iter().flat_map(of).collect();
+        for cores in [1.0, 2.0, 64.0] {
+            let (rounds, too_large) = deal(all.clone(), cores);
+            assert_eq!(rounds.len() == 1, cores == 64.0, "{rounds:?}");
+            assert_eq!(too_large.is_empty(), cores == 64.0, "{too_large:?}");
+            for round in &rounds {
+                for ours in round.iter().filter(|it| it.peer == Peer::Swimlet) {
+                    let peer = Peer::Memberlist;
+                    assert!(round.contains(&Entrant { peer, ..*ours }), "{round:?}");
+                }
+            }
+            let mut dealt = [rounds.concat(), too_large].concat();
+            dealt.sort_unstable();
+            assert_eq!(dealt, all);
+        }
+    }
+}
