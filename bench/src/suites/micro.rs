@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
-use super::reports::cargo;
+use super::reports::cargo_bench;
 use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Unit};
 use crate::machine::Watch;
@@ -21,12 +21,13 @@ const CALLGRIND: &str = "target.'cfg(all())'.runner = ['valgrind', '--tool=callg
 pub(crate) fn run(how: &How, progress: &mut Progress) -> anyhow::Result<Findings> {
     let valgrind = Command::new("valgrind").arg("--version").output();
     let valgrind = valgrind.context("valgrind is needed, and does not run: install it")?;
-    let pieces = output(bench().args(["--", "--pieces"]))?.0;
+    let pieces = output(cargo_bench("micro").args(["--", "--pieces"]))?.0;
     progress.begin("pieces counted", pieces.lines().count() as u64);
     let watch = Watch::start();
     let mut figures = Vec::new();
     for piece in pieces.lines() {
-        let (_, told) = output(bench().args(["--config", CALLGRIND, "--", "--count", piece]))?;
+        let (_, told) =
+            output(cargo_bench("micro").args(["--config", CALLGRIND, "--", "--count", piece]))?;
         let count = collected(&told).with_context(|| format!("{piece}: no count in {told}"))?;
         figures.push(Figure::new(piece, Unit::Instructions, count));
         progress.reached(figures.len() as u64);
@@ -42,19 +43,6 @@ pub(crate) fn run(how: &How, progress: &mut Progress) -> anyhow::Result<Findings
         }],
         ..Findings::default()
     })
-}
-
-fn bench() -> Command {
-    let mut command = cargo();
-    command.args([
-        "bench",
-        "--quiet",
-        "--package",
-        "swimlet-bench",
-        "--bench",
-        "micro",
-    ]);
-    command
 }
 
 /// What it says, on both ways.

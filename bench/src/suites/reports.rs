@@ -3,6 +3,7 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use serde_json::Value;
@@ -14,101 +15,32 @@ use crate::progress::Progress;
 
 /// What the rig runs.
 pub(super) const KUBERNETES: &str = "Kubernetes 1.37.2";
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A bench that leaves a report.
 struct Bench {
-    package: &'static str,
     bench: &'static str,
     report: &'static str,
     what: &'static str,
-    minutes: u64,
-    figures: &'static [Wanted],
-}
-
-/// A figure of a report by its JSON pointer.
-struct Wanted {
-    at: &'static str,
-    name: &'static str,
-    unit: Unit,
-    aim: Option<f64>,
-}
-
-const fn wanted(at: &'static str, name: &'static str, unit: Unit, aim: Option<f64>) -> Wanted {
-    Wanted {
-        at,
-        name,
-        unit,
-        aim,
-    }
+    /// About as long as it takes once it is built.
+    takes: Duration,
+    figures: fn(&Value) -> Vec<Figure>,
 }
 
 const E2E: Bench = Bench {
-    package: "swimlet",
     bench: "e2e_report",
     report: "e2e",
     what: "twelve real kubelets die, with swimlet and without",
-    minutes: 8,
-    figures: &[
-        wanted(
-            "/with_swimlet/crash_to_unknown_ms/p50",
-            "swimlet: crash to Unknown, median",
-            Unit::Millis,
-            Some(6_000.0),
-        ),
-        wanted(
-            "/with_swimlet/crash_to_endpoint_gone_ms/p50",
-            "swimlet: crash to endpoint gone, median",
-            Unit::Millis,
-            None,
-        ),
-        wanted(
-            "/in_tree/crash_to_unknown_ms/p50",
-            "Kubernetes alone: crash to Unknown, median",
-            Unit::Millis,
-            None,
-        ),
-        wanted(
-            "/in_tree/crash_to_endpoint_gone_ms/p50",
-            "Kubernetes alone: crash to endpoint gone, median",
-            Unit::Millis,
-            None,
-        ),
-    ],
+    takes: Duration::from_mins(6),
+    figures: of_e2e,
 };
 
 const MASS: Bench = Bench {
-    package: "swimlet-cluster",
     bench: "mass_report",
     report: "mass",
     what: "1,667 of 5,000 Nodes are written to a real API server at once",
-    minutes: 6,
-    figures: &[
-        wanted(
-            "/all_nodes_written_ms",
-            "until the last is written",
-            Unit::Millis,
-            Some(10_000.0),
-        ),
-        wanted("/nodes_per_second", "Nodes written", Unit::Throughput, None),
-        wanted(
-            "/bare_loop_nodes_per_second",
-            "Nodes written by a bare loop",
-            Unit::Throughput,
-            None,
-        ),
-        wanted(
-            "/all_pods_marked_ms",
-            "until the last of their pods is marked",
-            Unit::Millis,
-            None,
-        ),
-        wanted(
-            "/watching/resident_mib",
-            "memory of who watches them",
-            Unit::Megabytes,
-            Some(150.0),
-        ),
-    ],
+    takes: Duration::from_mins(5),
+    figures: of_mass,
 };
 
 /// Crash to endpoint gone beside the in-tree detection.
@@ -137,62 +69,107 @@ pub(super) fn cargo() -> Command {
     Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))
 }
 
+/// Builds and runs a bench. Features are those of the whole workspace, so that all benches share one build of
+/// what they depend on.
+pub(super) fn cargo_bench(name: &str) -> Command {
+    let mut command = cargo();
+    command.current_dir(env!("CARGO_MANIFEST_DIR"));
+    command.args(["bench", "--quiet", "--workspace", "--bench", name]);
+    command
+}
+
 impl Bench {
     fn phase(&self, progress: &mut Progress) -> anyhow::Result<Phase> {
-        progress.begin(&format!("{}, some {} minutes", self.what, self.minutes), 1);
+        progress.begin(&format!("{} is built", self.bench), 1);
+        self.run(cargo_bench(self.bench).arg("--no-run"), || {})?;
+        progress.begin(self.what, self.takes.as_secs());
         let watch = Watch::start();
-        let report = self.run()?;
+        self.run(&mut cargo_bench(self.bench), || {
+            progress.reached(watch.seconds() as u64)
+        })?;
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let path = root.join(format!("target/reports/{}.json", self.report));
+        let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+        let report: Value = serde_json::from_str(&text)?;
         Ok(Phase {
             name: self.what.to_owned(),
-            figures: self.read(&report),
+            figures: (self.figures)(&report["figures"]),
             series: Vec::new(),
             load: watch.load(),
         })
     }
 
-    /// Runs it, and gives the figures of its report.
-    fn run(&self) -> anyhow::Result<Value> {
-        let arguments = ["bench", "--package", self.package, "--bench", self.bench];
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        let status = cargo()
-            .args(arguments)
-            .current_dir(&root)
-            // What it prints is in its report.
-            .stdout(Stdio::null())
-            .status()
-            .context("cargo cannot be run")?;
-        if !status.success() {
-            let command = arguments.join(" ");
-            bail!("`cargo {command}` failed; its message stands above");
-        }
-        let path = root.join(format!("target/reports/{}.json", self.report));
-        let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-        let report: Value = serde_json::from_str(&text)?;
-        Ok(report["figures"].clone())
-    }
-
-    fn read(&self, report: &Value) -> Vec<Figure> {
-        let figure = |wanted: &Wanted| {
-            let value = report.pointer(wanted.at).and_then(Value::as_f64);
-            let figure = Figure::new(wanted.name, wanted.unit, value);
-            match wanted.aim {
-                Some(most) => figure.aim(most),
-                None => figure,
+    fn run(&self, cargo: &mut Command, meanwhile: impl Fn()) -> anyhow::Result<()> {
+        // What it prints is in its report.
+        let running = cargo.stdout(Stdio::null()).spawn();
+        let mut running = running.context("cargo cannot be run")?;
+        loop {
+            match running.try_wait()? {
+                Some(status) if status.success() => return Ok(()),
+                Some(_) => bail!("the bench {} failed; its message stands above", self.bench),
+                None => std::thread::sleep(LOOK_EVERY),
             }
-        };
-        let mut figures: Vec<Figure> = self.figures.iter().map(figure).collect();
-        if self.report == E2E.report {
-            let at = |side: &str| {
-                let pointer = format!("/{side}/crash_to_endpoint_gone_ms/p50");
-                report.pointer(&pointer).and_then(Value::as_f64)
-            };
-            let ratio = at("with_swimlet").zip(at("in_tree"));
-            let ratio = ratio.map(|(ours, theirs)| ours / theirs);
-            let name = "crash to endpoint gone, swimlet's by Kubernetes'";
-            figures.push(Figure::new(name, Unit::Ratio, ratio).aim(1.0 / 6.0));
+            meanwhile();
         }
-        figures
     }
+}
+
+fn of_e2e(report: &Value) -> Vec<Figure> {
+    let of = |side: &str, stage: &str| &report[side][format!("crash_to_{stage}_ms")];
+    let mut figures = Vec::new();
+    for (side, who) in [("with_swimlet", "swimlet"), ("in_tree", "Kubernetes alone")] {
+        for (stage, what) in [
+            ("unknown", "Unknown"),
+            ("tainted", "the first taint"),
+            ("pod_not_ready", "pod NotReady"),
+            ("endpoint_gone", "endpoint gone"),
+        ] {
+            let name = format!("{who}: crash to {what}, median");
+            let figure = Figure::new(name, Unit::Millis, of(side, stage)["p50"].as_f64());
+            figures.push(match (side, stage) {
+                ("with_swimlet", "unknown") => figure.aim(6_000.0),
+                _ => figure,
+            });
+        }
+    }
+    let [ours, theirs] = ["with_swimlet", "in_tree"].map(|side| of(side, "endpoint_gone"));
+    let name = "swimlet: endpoints of the dead that stayed";
+    figures.push(Figure::new(name, Unit::Count, ours["never"].as_f64()).must(0.0));
+    let medians = ours["p50"].as_f64().zip(theirs["p50"].as_f64());
+    let ratio = medians.map(|(ours, theirs)| ours / theirs);
+    let name = "crash to endpoint gone, swimlet's by Kubernetes'";
+    figures.push(Figure::new(name, Unit::Ratio, ratio).aim(1.0 / 6.0));
+    figures
+}
+
+fn of_mass(report: &Value) -> Vec<Figure> {
+    let figure =
+        |name, unit, at| Figure::new(name, unit, report.pointer(at).and_then(Value::as_f64));
+    vec![
+        figure(
+            "until the last is written",
+            Unit::Millis,
+            "/all_nodes_written_ms",
+        )
+        .aim(10_000.0),
+        figure("Nodes written", Unit::Throughput, "/nodes_per_second"),
+        figure(
+            "Nodes written by a bare loop",
+            Unit::Throughput,
+            "/bare_loop_nodes_per_second",
+        ),
+        figure(
+            "until the last of their pods is marked",
+            Unit::Millis,
+            "/all_pods_marked_ms",
+        ),
+        figure(
+            "memory of who watches them",
+            Unit::Megabytes,
+            "/watching/resident_mib",
+        )
+        .aim(150.0),
+    ]
 }
 
 #[cfg(test)]
@@ -204,12 +181,21 @@ mod tests {
     /// Guards a report whose fields were renamed: what is not there is no zero.
     #[test]
     fn a_report_is_read_by_its_names() {
-        let side = |ms: u64| json!({ "crash_to_unknown_ms": { "p50": ms }, "crash_to_endpoint_gone_ms": { "p50": ms } });
+        let side = |ms: u64| {
+            let stages = ["unknown", "tainted", "pod_not_ready", "endpoint_gone"];
+            let seen = |stage| {
+                (
+                    format!("crash_to_{stage}_ms"),
+                    json!({ "p50": ms, "never": 0 }),
+                )
+            };
+            Value::from_iter(stages.map(seen))
+        };
         let report = json!({ "with_swimlet": side(5_000), "in_tree": side(50_000) });
-        let figures = E2E.read(&report);
+        let figures = of_e2e(&report);
         assert!(figures.iter().all(|figure| figure.value.is_some()));
         assert_eq!(figures.last().unwrap().value, Some(0.1));
-        let figures = E2E.read(&json!({}));
+        let figures = of_e2e(&json!({}));
         assert!(figures.iter().all(|figure| figure.value.is_none()));
     }
 }

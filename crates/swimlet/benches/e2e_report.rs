@@ -28,19 +28,18 @@ use world::{Mode, Placing, World};
 
 /// Kubelets, each of which dies once.
 const NODES: usize = 12;
-/// How often the API server is asked; the resolution of every figure.
+/// Between two looks at the API server. With the requests of one it is the resolution of every figure.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// In-tree detection takes up to 60 s after the last heartbeat.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// Between two deaths of the in-tree round, so that they fall into different phases of its pass.
 const STAGGER: Duration = Duration::from_millis(1_700);
 
-/// When a dead node was seen Unknown, and its endpoint gone, since its death.
-#[derive(Clone, Copy, Debug, Default)]
-struct Seen {
-    unknown: Option<Duration>,
-    endpoint_gone: Option<Duration>,
-}
+/// What follows a death, as the report names it.
+const STAGES: [&str; 4] = ["unknown", "tainted", "pod_not_ready", "endpoint_gone"];
+
+/// How long after a death each of these was seen.
+type Seen = [Option<Duration>; STAGES.len()];
 
 fn main() {
     let runtime = tokio::runtime::Runtime::new().expect("a tokio runtime");
@@ -102,25 +101,40 @@ async fn serve_all(world: &World) {
 async fn watch(world: &World, killed: &[(Node, Instant)]) -> Vec<Seen> {
     let mut seen = vec![Seen::default(); killed.len()];
     let deadline = Instant::now() + PATIENCE;
-    let is_done = |seen: &Seen| seen.unknown.is_some() && seen.endpoint_gone.is_some();
-    while !seen.iter().all(is_done) && Instant::now() < deadline {
+    while seen.iter().flatten().any(Option::is_none) && Instant::now() < deadline {
         let serving = serving(world).await;
         for (seen, (node, at)) in seen.iter_mut().zip(killed) {
-            if seen.unknown.is_none()
-                && world
-                    .ready(node.name())
-                    .await
-                    .is_ok_and(|ready| ready.status == "Unknown")
-            {
-                seen.unknown = Some(at.elapsed());
+            if !seen.contains(&None) {
+                continue;
             }
-            if seen.endpoint_gone.is_none() && serving.get(&app(node)) == Some(&false) {
-                seen.endpoint_gone = Some(at.elapsed());
+            for (when, is_reached) in seen.iter_mut().zip(stages(world, node, &serving).await) {
+                *when = when.or(is_reached.then(|| at.elapsed()));
             }
         }
         sleep(LOOK_EVERY).await;
     }
     seen
+}
+
+/// Which of the [`STAGES`] a node has reached.
+async fn stages(
+    world: &World,
+    node: &Node,
+    serving: &BTreeMap<String, bool>,
+) -> [bool; STAGES.len()] {
+    let ready = world.ready(node.name()).await;
+    if !ready.is_ok_and(|ready| ready.status == "Unknown") {
+        // All else follows from it, and to ask would keep the API server busy.
+        return Default::default();
+    }
+    let taints = world.unreachable_taints(node.name()).await;
+    let pod = world.pod_is_ready(&app(node)).await;
+    [
+        true,
+        taints.is_ok_and(|taints| !taints.is_empty()),
+        pod.is_ok_and(|is_ready| !is_ready),
+        serving.get(&app(node)) == Some(&false),
+    ]
 }
 
 /// Whether each Service has a ready endpoint.
@@ -147,11 +161,11 @@ fn app(node: &Node) -> String {
 }
 
 fn figures(seen: &[Seen]) -> Value {
-    json!({
-        "deaths": seen.len(),
-        "crash_to_unknown_ms": figure(seen.iter().map(|s| s.unknown)),
-        "crash_to_endpoint_gone_ms": figure(seen.iter().map(|s| s.endpoint_gone)),
-    })
+    let mut figures = json!({ "deaths": seen.len() });
+    for (index, stage) in STAGES.iter().enumerate() {
+        figures[format!("crash_to_{stage}_ms")] = figure(seen.iter().map(|seen| seen[index]));
+    }
+    figures
 }
 
 fn figure(durations: impl Iterator<Item = Option<Duration>>) -> Value {
