@@ -12,10 +12,11 @@ use std::time::Duration;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use socket2::SockRef;
 use swimlet_protocol::NodeName;
 use swimlet_protocol::frame::PortAnswer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
@@ -96,9 +97,23 @@ pub async fn healthz(address: SocketAddr, limit: Duration) -> bool {
     matches!(timeout(limit, tried).await, Ok(Some(200)))
 }
 
-/// Whether a TCP connection to `address` is accepted within `limit`.
+/// Whether the host at `address` agrees to a TCP connection within `limit`.
+///
+/// A reset is sent in place of the handshake's last packet, as load balancers do it with their checks, so the
+/// program that listens there is not woken and has nothing to count or log. Only if this process is not run
+/// for a fifth of a second does the kernel finish the handshake by itself.
 pub async fn tcp(address: SocketAddr, limit: Duration) -> bool {
-    matches!(timeout(limit, TcpStream::connect(address)).await, Ok(Ok(_)))
+    let tried = async {
+        let socket = match address {
+            SocketAddr::V4(_) => TcpSocket::new_v4()?,
+            SocketAddr::V6(_) => TcpSocket::new_v6()?,
+        };
+        // A kernel that refuses these makes a whole connection, which tells the same.
+        let _ = SockRef::from(&socket).set_tcp_quickack(false);
+        let _ = socket.set_zero_linger();
+        socket.connect(address).await
+    };
+    matches!(timeout(limit, tried).await, Ok(Ok(_)))
 }
 
 /// The certificate that a server showed.

@@ -135,6 +135,23 @@ async fn a_port_that_accepts_and_says_nothing_accepts() {
     assert!(!healthz(address, SHORT).await);
 }
 
+/// Guards the API server, which every node checks: it would count each connection as a failed TLS handshake.
+#[tokio::test]
+async fn who_listens_does_not_hear_of_a_bare_check() {
+    const CHECKS: usize = 20;
+    let (listener, address) = listen().await;
+    for _ in 0..CHECKS {
+        assert!(tcp(address, LONG).await);
+    }
+    let last = TcpStream::connect(address).await.unwrap();
+    let mut heard = 0;
+    while listener.accept().await.unwrap().1 != last.local_addr().unwrap() {
+        heard += 1;
+    }
+    // Some come through on a machine that lets us wait.
+    assert!(heard < CHECKS / 2, "{heard} were whole connections");
+}
+
 /// Scenario 31: a refusal is a packet of a living host.
 #[tokio::test]
 async fn a_closed_port_refuses() {
