@@ -228,11 +228,13 @@ impl Swarm {
     pub async fn add_nodes(&mut self, count: usize, begun: impl Fn(u64)) -> anyhow::Result<()> {
         let first = self.nodes.len();
         let starting = (first..first + count).map(|index| {
-            begun(index as u64);
             let (builder, api) = (self.builder.clone(), &self.api);
             Node::start(builder, api, index)
         });
-        let started = self.pace.each(self.builder.crowd.tempo, starting).await?;
+        let started = self
+            .pace
+            .each(self.builder.crowd.tempo, starting, begun)
+            .await?;
         self.nodes.extend(started);
         Ok(())
     }
@@ -291,11 +293,8 @@ impl Swarm {
     /// If a port is not to be had again.
     pub async fn boot(&mut self, indexes: &[usize], begun: impl Fn(u64)) -> anyhow::Result<()> {
         let Self { nodes, pace, .. } = self;
-        let booting = chosen(nodes, indexes).zip(0..).map(|(node, count)| {
-            begun(count);
-            node.boot()
-        });
-        pace.each(self.builder.crowd.tempo, booting).await?;
+        let booting = chosen(nodes, indexes).map(Node::boot);
+        pace.each(self.builder.crowd.tempo, booting, begun).await?;
         Ok(())
     }
 
@@ -306,7 +305,8 @@ impl Swarm {
     pub async fn roll(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
         let Self { nodes, pace, .. } = self;
         let restarting = chosen(nodes, indexes).map(Node::restart_agent);
-        pace.each(self.builder.crowd.tempo, restarting).await?;
+        pace.each(self.builder.crowd.tempo, restarting, drop)
+            .await?;
         Ok(())
     }
 

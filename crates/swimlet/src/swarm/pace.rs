@@ -12,7 +12,7 @@ use swimlet_telemetry::Tempo;
 /// Even a busy machine builds the links of so many in time.
 const AT_ONCE_MIN: usize = 8;
 /// More together are no faster: three aggregators hand out 60 tables of 5,000 in a second.
-const AT_ONCE_MAX: usize = 32;
+const AT_ONCE_MAX: usize = 40;
 /// A node that took no longer by the members' clocks leaves room for one more: on a machine at rest a
 /// member has its links after 0.7 s, most of which it waits for others …
 const QUICK: Duration = Duration::from_millis(900);
@@ -32,11 +32,12 @@ impl Default for Pace {
 
 impl Pace {
     /// Has each node started by its future, as many at a time as it can be; gives what came of them, in their
-    /// order.
+    /// order. It is told how many have `begun`.
     pub(super) async fn each<T>(
         &mut self,
         tempo: &Tempo,
         starts: impl Iterator<Item = impl Future<Output = anyhow::Result<T>>>,
+        begun: impl Fn(u64),
     ) -> anyhow::Result<Vec<T>> {
         let mut waiting = starts.enumerate();
         let mut starting = FuturesUnordered::new();
@@ -45,6 +46,7 @@ impl Pace {
             while starting.len() < self.0
                 && let Some((place, start)) = waiting.next()
             {
+                begun(place as u64);
                 let began = tempo.elapsed();
                 starting.push(async move { (place, start.await, tempo.elapsed() - began) });
             }
