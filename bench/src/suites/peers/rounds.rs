@@ -31,7 +31,7 @@ impl Entrant {
             Peer::MemberlistLean => 0.2,
             Peer::Foca => 0.1,
             // Each of its packets names every member.
-            Peer::Chitchat => 0.01 * members,
+            Peer::Chitchat => 0.0086 * members,
         };
         members * each_ms / 1_000.0
     }
