@@ -60,6 +60,7 @@ impl Progress {
             return;
         }
         *shown = now();
+        let done = done.min(self.of);
         let passed = now().duration_since(self.began);
         let left = left(passed, done, self.of).map(|left| format!(", {left}"));
         let left = left.unwrap_or_default();
