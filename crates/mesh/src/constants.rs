@@ -61,8 +61,9 @@ pub const MISSING_INTERVAL: Duration = Duration::from_secs(1);
 pub const TURN_GRACE: Duration = Duration::from_millis(100);
 /// Shortest time between two probes that a subject's turns can ask for.
 pub const SLOT_MIN: Duration = Duration::from_millis(250);
-/// How often the link to an aggregator is probed that is kept for claims alone.
-pub const KEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// How often the link to an aggregator is probed that is kept for claims alone. A probe also goes with each
+/// self-report, every 10 s; this is a little more than half of that, so that every other probe does.
+pub const KEEP_INTERVAL: Duration = Duration::from_millis(5_050);
 /// Misses on the link to the home aggregator after which another one is taken.
 pub const HOME_MISSES_MAX: u32 = 2;
 /// How long a home aggregator that failed is not taken again.
@@ -210,6 +211,10 @@ pub const RESEED_LONELY: Duration = Duration::from_secs(10);
 /// … so in a large mesh each waits up to so long for each member, for aggregators that return must
 /// not be asked by thousands at once.
 pub const RESEED_EACH: Duration = Duration::from_millis(20);
+/// [`RANDOM_FAR`] and [`RESEED_INTERVAL`] hold up to so many members. Above that each looks out less often, so
+/// that a whole mesh makes at most 2 such dials and 0.8 such joins a second: one member that finds the lost is
+/// enough, and each try is a handshake.
+pub const LOOKOUTS_MAX: u32 = 250;
 
 /// Claims and reports of this time travel in one batch.
 pub const CLAIM_BATCH: Duration = Duration::from_millis(50);

@@ -19,7 +19,7 @@ pub(crate) struct Link {
     pub(crate) identity: Identity,
     /// Grows with each link; never 0.
     pub(crate) number: u32,
-    /// Whether we asked for it.
+    /// Whether we asked for it, by a dial or a join: then it is ours to close.
     pub(crate) dialed: bool,
     /// Frames that still carry our own record.
     pub(crate) hellos: u8,

@@ -15,9 +15,9 @@ use swimlet_protocol::{
 use crate::api::{Config, Event, Input, Output};
 use crate::claims::{Heard, Outbox};
 use crate::constants::{
-    GOSSIP_JOINS_RATE, GOSSIP_TICKS, OUTPUTS_MAX, PEERS_MAX, PULSE_INTERVAL, RANDOM_INTERVAL,
-    RESEED_INTERVAL, SEEDS_MAX, SUSPENDED_AFTER, SWEEP_INTERVAL, SWEEP_REST, SYNC_MEMBERS_BURST,
-    SYNC_MEMBERS_RATE,
+    GOSSIP_JOINS_RATE, GOSSIP_TICKS, LOOKOUTS_MAX, OUTPUTS_MAX, PEERS_MAX, PULSE_INTERVAL,
+    RANDOM_INTERVAL, RESEED_INTERVAL, SEEDS_MAX, SUSPENDED_AFTER, SWEEP_INTERVAL, SWEEP_REST,
+    SYNC_MEMBERS_BURST, SYNC_MEMBERS_RATE,
 };
 use crate::foca_bridge::Ledger;
 use crate::health::Health;
@@ -535,6 +535,12 @@ impl Mesh {
     /// Members that are not gone, ourselves included.
     fn size(&self) -> usize {
         self.table.active() + 1
+    }
+
+    /// How many times more seldom than in a small mesh a member looks out for those whom all may have lost.
+    fn lookout_divisor(&self) -> u32 {
+        let members = u32::try_from(self.size()).unwrap_or(u32::MAX);
+        members.div_ceil(LOOKOUTS_MAX)
     }
 
     /// `base`, give or take a quarter.

@@ -2,17 +2,22 @@
 
 use std::time::Duration;
 
+use swimlet_mesh::constants::KEEP_INTERVAL;
 use swimlet_protocol::frame::{Check, PortAnswer, SelfReport};
 use swimlet_protocol::{Generation, MemberKey, Moment};
 
 /// Between two reports. They are the aggregators' steady proof that this agent lives.
 pub const INTERVAL: Duration = Duration::from_secs(10);
+// A report comes before the second probe of the aggregator is due, and takes it along.
+const _: () = assert!(INTERVAL.as_millis() < 2 * KEEP_INTERVAL.as_millis());
 /// Between two reports while something fails, so that a recovery is seen soon.
 pub const INTERVAL_FAILING: Duration = Duration::from_secs(2);
-/// While a kubelet says that it is well, its port and the API server are tried with each third look alone: the
-/// TLS handshake is half of what these checks cost an agent, and 5,000 nodes would connect to the API server 500
+/// While all is well the API server is tried with each third look alone: 5,000 nodes would knock there 500
 /// times a second.
-pub const LOOKS_PER_FULL: u32 = 3;
+pub const LOOKS_PER_API: u32 = 3;
+/// A kubelet's port that works is tried every five minutes. No verdict rests on it while the kubelet says that it
+/// is well, and it takes a TLS handshake.
+pub const LOOKS_PER_PORT: u32 = 10 * LOOKS_PER_API;
 /// For each check. A kubelet under load answers slowly; the verdict needs 50 s of failure.
 pub const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -27,7 +32,7 @@ pub struct SelfChecks {
     healthz: Standing,
     port: Standing,
     api: Standing,
-    /// Looks at the kubelet's own health check alone that come before the next at everything.
+    /// Glances that come before the next look at everything.
     glances: u32,
     /// When to look next; `None` while a look is under way.
     due: Option<Moment>,
@@ -39,8 +44,13 @@ pub struct SelfChecks {
 pub enum Input {
     /// The answer to [`Output::Look`].
     Looked(Looked),
-    /// The answer to [`Output::Glance`]: whether the kubelet answered that it is well.
-    Glanced(bool),
+    /// The answer to [`Output::Glance`].
+    Glanced {
+        /// Whether the kubelet answered that it is well.
+        healthz: bool,
+        /// Whether the API server was reached; `None` if it was not tried.
+        api: Option<bool>,
+    },
     /// Time passed. Due at [`SelfChecks::next_wake`].
     Wake,
 }
@@ -51,8 +61,11 @@ pub enum Output {
     /// Do the three checks, each for [`TIMEOUT`] at most, and tell what they found. Never
     /// asked twice before it is answered.
     Look,
-    /// The same with the kubelet's own health check alone.
-    Glance,
+    /// The same without the kubelet's port.
+    Glance {
+        /// Whether the API server is tried too.
+        api: bool,
+    },
     /// Hand this to the mesh as [`swimlet_mesh::Input::SelfReport`], which fills in its own
     /// generation.
     Report(SelfReport),
@@ -102,22 +115,30 @@ impl SelfChecks {
                 if let Some(works) = looked.api {
                     self.api.note(works);
                 }
-                let is_well = looked.healthz && !self.is_failing();
-                self.glances = if is_well { LOOKS_PER_FULL - 1 } else { 0 };
+                self.glances = match (looked.healthz, self.port.last) {
+                    (false, _) => 0,
+                    (true, Check::Passing) => LOOKS_PER_PORT - 1,
+                    // Its failure counts only once it has worked, so that is not to be missed for long.
+                    (true, _) => LOOKS_PER_API - 1,
+                };
                 self.report(now);
             }
-            Input::Glanced(true) => {
+            Input::Glanced { healthz: true, api } => {
                 self.healthz.note(true);
+                if let Some(works) = api {
+                    self.api.note(works);
+                }
                 self.glances = self.glances.saturating_sub(1);
                 self.report(now);
             }
             // Only a look at everything tells what that means.
-            Input::Glanced(false) => self.output = Some(Output::Look),
+            Input::Glanced { healthz: false, .. } => self.output = Some(Output::Look),
             Input::Wake => {
                 if self.due.is_some_and(|due| due <= now) {
                     self.due = None;
                     self.output = Some(if self.glances > 0 {
-                        Output::Glance
+                        let api = self.glances.is_multiple_of(LOOKS_PER_API);
+                        Output::Glance { api }
                     } else {
                         Output::Look
                     });
@@ -145,9 +166,10 @@ impl SelfChecks {
         checks.contains(&Check::Failing) || healthz && self.port.last != Check::Passing
     }
 
-    /// Reports how the checks stand.
+    /// Reports how the checks stand. While one fails, all are made soon again.
     fn report(&mut self, now: Moment) {
         let interval = if self.is_failing() {
+            self.glances = 0;
             INTERVAL_FAILING
         } else {
             INTERVAL
@@ -186,29 +208,30 @@ mod tests {
         SelfChecks::new(Moment::ORIGIN, MemberKey(1))
     }
 
-    /// The next look, at everything or at the kubelet's own health check alone, and what it leads to.
+    /// The next look or glance, and what it leads to.
     fn next(
         checks: &mut SelfChecks,
         healthz: bool,
         port: PortAnswer,
     ) -> (Output, SelfReport, Duration) {
+        let api = None;
+        find(checks, Looked { healthz, port, api })
+    }
+
+    fn find(checks: &mut SelfChecks, looked: Looked) -> (Output, SelfReport, Duration) {
         let now = checks.next_wake().unwrap();
         checks.handle(now, Input::Wake);
         let wanted = checks.poll().expect("a look is due");
         assert_eq!(checks.next_wake(), None, "one look at a time");
-        let looked = Looked {
-            healthz,
-            port,
-            api: None,
-        };
-        if wanted == Output::Look {
-            checks.handle(now, Input::Looked(looked));
-        } else {
-            checks.handle(now, Input::Glanced(healthz));
+        if let Output::Glance { api } = wanted {
+            let (healthz, api) = (looked.healthz, looked.api.filter(|_| api));
+            checks.handle(now, Input::Glanced { healthz, api });
             if !healthz {
                 assert_eq!(checks.poll(), Some(Output::Look), "to see what that means");
                 checks.handle(now, Input::Looked(looked));
             }
+        } else {
+            checks.handle(now, Input::Looked(looked));
         }
         let Some(Output::Report(report)) = checks.poll() else {
             panic!("a look makes a report");
@@ -236,7 +259,7 @@ mod tests {
     fn what_fails_is_looked_at_again_soon() {
         let mut checks = checks();
         next(&mut checks, true, WELL);
-        let mut first = Output::Glance;
+        let mut first = Output::Glance { api: false };
         for failure in [
             PortAnswer::Accepts,
             PortAnswer::Refuses,
@@ -251,23 +274,36 @@ mod tests {
         }
     }
 
-    /// A port that fails while the kubelet says that it is well is found with the third look.
+    /// Guards what an agent costs at rest, and a kubelet that gets its serving certificate late.
     #[test]
-    fn a_kubelet_that_is_well_has_its_port_tried_now_and_then() {
+    fn a_port_is_tried_seldom_once_it_has_worked() {
         let mut checks = checks();
-        let mut wanted = Vec::new();
-        for _ in 0..7 {
-            let (look, report, pause) = next(&mut checks, true, WELL);
-            assert_eq!((report.kubelet_port, pause), (Check::Passing, INTERVAL));
-            wanted.push(look);
+        let mut looks = |count, port| -> Vec<u32> {
+            let is_look = |_: &u32| next(&mut checks, true, port).0 == Output::Look;
+            (0..count).filter(is_look).collect()
+        };
+        assert_eq!(looks(6, PortAnswer::Accepts), [0, 3]);
+        assert_eq!(looks(31, WELL), [0, 30]);
+        assert_eq!(looks(32, PortAnswer::Refuses), [29, 30, 31]);
+    }
+
+    /// Guards a node that is cut off from the API server, whenever that happens.
+    #[test]
+    fn the_api_server_is_missed_with_the_third_look_at_the_latest() {
+        let looked = |api| Looked {
+            healthz: true,
+            port: WELL,
+            api: Some(api),
+        };
+        for well in 1..2 * LOOKS_PER_PORT {
+            let mut checks = checks();
+            for _ in 0..well {
+                find(&mut checks, looked(true));
+            }
+            let mut cut_off = || find(&mut checks, looked(false));
+            assert!((0..3).any(|_| cut_off().1.api == Check::Failing), "{well}");
+            let (wanted, _, pause) = cut_off();
+            assert_eq!((wanted, pause), (Output::Look, INTERVAL_FAILING));
         }
-        let (look, glance) = (Output::Look, Output::Glance);
-        let round = [look.clone(), glance.clone(), glance];
-        assert_eq!(wanted, [&round[..], &round, &[look]].concat());
-        next(&mut checks, true, PortAnswer::Refuses);
-        next(&mut checks, true, PortAnswer::Refuses);
-        let (_, report, pause) = next(&mut checks, true, PortAnswer::Refuses);
-        assert_eq!(report.kubelet_port, Check::Failing);
-        assert_eq!(pause, INTERVAL_FAILING);
     }
 }

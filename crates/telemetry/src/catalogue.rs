@@ -140,7 +140,7 @@ catalogue! {
     CERTIFICATE_EXPIRY = All Gauge "swimlet_certificate_expiry_timestamp_seconds" {} "When this member's certificate expires, as Unix time in seconds.";
     CERTIFICATE_LIFETIME = All Gauge "swimlet_certificate_lifetime_seconds" {} "For how long this member's certificate is valid in all.";
     REVOKED = All Gauge "swimlet_revoked_nodes" {} "Nodes deleted within the last three days, whose certificates this member refuses.";
-    SELF_CHECK = Agents Gauge "swimlet_agent_check_passing" { "check": &["kubelet_healthz", "kubelet_port", "api"] } "1 if the agent's own check of its node passes, 0 if not. 0 also for a check that is not configured.";
+    SELF_CHECK = Agents Gauge "swimlet_agent_check_passing" { "check": &["kubelet_healthz", "kubelet_port", "api"] } "1 if the agent's own check of its node passes, 0 if not. 0 also for a check that is not configured. While all pass, the port is tried every five minutes.";
     QUEUE_DROPS = All Counter "swimlet_queue_dropped_total" { "queue": QUEUES } "Items dropped because a bounded queue inside the process was full.";
     LEADER = Aggregators Gauge "swimlet_aggregator_leader" {} "1 on the aggregator that holds the Lease, 0 on the others.";
     NODES = Aggregators Gauge "swimlet_nodes" { "verdict": STANDINGS } "Nodes by verdict.";

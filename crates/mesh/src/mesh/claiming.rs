@@ -117,6 +117,19 @@ impl Mesh {
         }
         self.outbox.report(now, report);
         self.send_claims(now);
+        self.probe_home_early(now);
+    }
+
+    /// Lets the next probe of our aggregator go in the packet that leaves for it now, and so its answer with
+    /// QUIC's acknowledgement. One whose observer we are, or that is missing, has its own times.
+    fn probe_home_early(&mut self, now: Moment) {
+        let Some(home) = self.home.filter(|home| self.links.is_up(*home)) else {
+            return;
+        };
+        let watch = self.watches.get(&home);
+        if watch.is_some_and(|watch| !watch.observed && !watch.is_missing()) {
+            self.probe_due(now, home);
+        }
     }
 
     /// Drops claims nobody may repeat any more, and what waits too long.

@@ -63,6 +63,7 @@ impl Mesh {
     /// Aggregators that all left and came back know nobody, and nobody dials who said
     /// goodbye: until a member asks where they were found at first, they are an island.
     pub(super) fn reseed(&mut self, now: Moment) {
+        use rand::RngExt;
         use rand::seq::IteratorRandom;
         let pause = if self.joins.lonely {
             self.lonely_pause()
@@ -70,6 +71,10 @@ impl Mesh {
             self.jittered(RESEED_INTERVAL)
         };
         self.timers.set(Timer::Reseed, now + pause);
+        let divisor = self.lookout_divisor();
+        if !self.joins.lonely && !self.rng.random_ratio(1, divisor) {
+            return;
+        }
         let mut seeds = self.joins.candidates(&self.me.addresses);
         if self.joins.lonely && !self.joins.seeds.is_empty() {
             seeds.retain(|seed| self.joins.seeds.contains(seed));

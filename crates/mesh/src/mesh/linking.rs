@@ -34,13 +34,14 @@ impl Mesh {
         }
         self.heard_at = now;
         self.links.came_up(peer, identity);
+        self.joins.link_up(peer, seen_at);
         if let Some(link) = self.links.link_mut(peer) {
+            link.dialed |= self.joins.is_answering(peer);
             link.news_place = self.news.recent();
         }
         if self.news.len() > 0 {
             self.gossip_soon(now);
         }
-        self.joins.link_up(peer, seen_at);
         self.table.update(peer, |member| {
             member.seen_at = Some(seen_at);
             member.heard = now;
@@ -277,7 +278,9 @@ impl Mesh {
             .map(|(key, _)| key)
             .filter(down)
             .choose(&mut self.rng);
-        let far = self.rng.random_ratio(1, RANDOM_FAR);
+        let far = self
+            .rng
+            .random_ratio(1, RANDOM_FAR * self.lookout_divisor());
         let far = far
             .then(|| self.table.sample(&mut self.rng, free))
             .flatten();

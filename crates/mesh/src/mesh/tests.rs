@@ -21,6 +21,7 @@ use crate::{Event, Input};
 
 mod invented;
 mod net;
+mod rest;
 mod scenarios;
 mod wording;
 mod words;

@@ -260,9 +260,11 @@ impl Net {
         while let Some(output) = it.checks.poll() {
             match output {
                 checks::Output::Look => it.checks.handle(now, checks::Input::Looked(looked)),
-                checks::Output::Glance => it
-                    .checks
-                    .handle(now, checks::Input::Glanced(looked.healthz)),
+                checks::Output::Glance { api } => {
+                    let (healthz, api) = (looked.healthz, looked.api.filter(|_| api));
+                    it.checks
+                        .handle(now, checks::Input::Glanced { healthz, api });
+                }
                 checks::Output::Report(report) => reports.push(report),
             }
         }

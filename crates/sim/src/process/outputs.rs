@@ -122,9 +122,10 @@ impl World {
                 };
                 self.check(check);
             }
-            checks::Output::Glance => {
-                let healthz = self.healthz(self.host_of(member));
-                self.checked_itself(member, checks::Input::Glanced(healthz));
+            checks::Output::Glance { api } => {
+                let node = self.host_of(member);
+                let (healthz, api) = (self.healthz(node), api.then(|| self.connects_to_api(node)));
+                self.checked_itself(member, checks::Input::Glanced { healthz, api });
             }
         }
     }
@@ -144,16 +145,19 @@ impl World {
         self.kubelet_works(node) && self.host(node).healthz
     }
 
-    /// An agent has looked at its own kubelet's port, and with it at the rest.
-    pub(super) fn looked(&mut self, member: MemberId, port: PortAnswer) {
-        let node = self.host_of(member);
-        let host = self.host(node);
-        let healthz = self.healthz(node);
-        let now = self.now();
+    /// Whether an agent's check of the API server passes.
+    fn connects_to_api(&self, node: NodeId) -> bool {
+        let (host, now) = (self.host(node), self.now());
         // A host whose packets are held connects as soon as they flow.
         let flowed = last_held(&host.history, now, Duration::ZERO, |truth| !truth.sick);
         let connects = flowed.is_some_and(|at| now.since(at) < checks::TIMEOUT);
-        let api = Some(self.api.down == 0 && self.net.api_open(node) && connects);
+        self.api.down == 0 && self.net.api_open(node) && connects
+    }
+
+    /// An agent has looked at its own kubelet's port, and with it at the rest.
+    pub(super) fn looked(&mut self, member: MemberId, port: PortAnswer) {
+        let node = self.host_of(member);
+        let (healthz, api) = (self.healthz(node), Some(self.connects_to_api(node)));
         let looked = checks::Looked { healthz, port, api };
         self.checked_itself(member, checks::Input::Looked(looked));
         self.drain(member);

@@ -79,9 +79,12 @@ impl SelfChecks {
                         let looked = self.look().await;
                         checks.handle(clock.now(), checks::Input::Looked(looked));
                     }
-                    Output::Glance => {
-                        let healthz = check::healthz(self.healthz, TIMEOUT).await;
-                        checks.handle(clock.now(), checks::Input::Glanced(healthz));
+                    Output::Glance { api } => {
+                        let (healthz, api) = tokio::join!(
+                            check::healthz(self.healthz, TIMEOUT),
+                            is_open(self.api.as_mut().filter(|_| api)),
+                        );
+                        checks.handle(clock.now(), checks::Input::Glanced { healthz, api });
                     }
                     Output::Report(report) => {
                         show(&report);
@@ -99,19 +102,18 @@ impl SelfChecks {
     }
 
     async fn look(&mut self) -> Looked {
-        let api = async {
-            match &mut self.api {
-                Some(path) => Some(path.is_open().await),
-                None => None,
-            }
-        };
         let (healthz, port, api) = tokio::join!(
             check::healthz(self.healthz, TIMEOUT),
             check::kubelet_port(self.port, Some(&self.node), TIMEOUT),
-            api,
+            is_open(self.api.as_mut()),
         );
         Looked { healthz, port, api }
     }
+}
+
+/// `None` where there is no way to try.
+async fn is_open(path: Option<&mut ApiPath>) -> Option<bool> {
+    Some(path?.is_open().await)
 }
 
 fn show(report: &SelfReport) {
