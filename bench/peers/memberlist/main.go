@@ -8,20 +8,19 @@ package main
 
 import (
 	"bufio"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"log"
 	"os"
+	"reflect"
 	"strconv"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 )
-
-// Members that join at a time.
-const joinedAtOnce = 16
 
 // All members are made within so long.
 const startWithin = time.Second
@@ -127,22 +126,29 @@ func run(count, network int, lean bool) error {
 	}
 }
 
-// join has all members join through the first, some at a time.
+// join has each member exchange its table with the first, twice: then everybody knows everybody.
+//
+// What they would gossip about that is dropped. Each would pass on each join 12 times or more, and
+// 500 members that do so on two cores miss their probes and never come to rest. Forming is not measured.
 func join(members []*memberlist.Memberlist, network int) error {
-	seed := fmt.Sprintf("%s:%d", address(network, 0), port)
-	places := make(chan struct{}, joinedAtOnce)
-	failed := make(chan error, len(members))
-	for _, member := range members[1:] {
-		places <- struct{}{}
-		go func() {
-			defer func() { <-places }()
-			_, err := member.Join([]string{seed})
-			failed <- err
-		}()
+	seed := []string{fmt.Sprintf("%s:%d", address(network, 0), port)}
+	queues := make([]*memberlist.TransmitLimitedQueue, len(members))
+	for i, member := range members {
+		// The type is public, the field is not.
+		field := reflect.ValueOf(member).Elem().FieldByName("broadcasts")
+		if !field.IsValid() || field.Type() != reflect.TypeOf(queues[i]) {
+			return errors.New("this release of memberlist keeps its broadcasts elsewhere")
+		}
+		queues[i] = (*memberlist.TransmitLimitedQueue)(field.UnsafePointer())
 	}
-	for range members[1:] {
-		if err := <-failed; err != nil {
-			return err
+	for range 2 {
+		for _, member := range members[1:] {
+			if _, err := member.Join(seed); err != nil {
+				return err
+			}
+			for _, queue := range queues {
+				queue.Reset()
+			}
 		}
 	}
 	return nil

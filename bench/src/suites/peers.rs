@@ -8,6 +8,7 @@ mod cluster;
 mod rounds;
 
 use std::cell::Cell;
+use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -19,12 +20,13 @@ use futures::{FutureExt, StreamExt};
 use swimlet_peer_host::Order;
 use swimlet_rig::GoProgram;
 use tokio::process::Command;
-use tokio::sync::Barrier;
+use tokio::sync::{Barrier, Mutex};
+use tokio::time::{sleep, timeout};
 
 use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Series, Unit, percentile};
 use crate::limits::{Limits, within};
-use crate::machine::{Load, Watch, cores};
+use crate::machine::{Load, Ticks, Watch, cores};
 use crate::plot::CPU_OF_A_MEMBER;
 use crate::progress::Progress;
 use crate::suites::reports::cargo;
@@ -36,21 +38,29 @@ const SICK_MAX: usize = 16;
 
 /// Within so many seconds all is well again after an anomaly, on an idle machine.
 const HEALED_AIM_S: f64 = 15.0;
-/// For the start's news to be told to everybody …
+/// For the start's news to be told to everybody.
 const SETTLED: Duration = Duration::from_secs(15);
-/// … and so much longer for each member: memberlist's members pass on each join up to 16 times.
-const SETTLED_EACH: Duration = Duration::from_millis(60);
+/// The next cluster starts when this part of the processors was to spare …
+const SPARE_TO_START: f64 = 0.4;
+/// … for so long, which is longer than any of them takes to get busy …
+const SPARE_FOR: Duration = Duration::from_secs(3);
+/// … or after so long for each member of the largest, on a machine that has other work.
+const TURN_MAX_EACH: Duration = Duration::from_millis(200);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(6));
 
 /// What is to be compared.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Sizes of the clusters; 50, 200, 500 and 1000, or 20 in a quick run.
+    /// Sizes of the clusters; 50, 128, 200, 500 and 1000, or 20 in a quick run.
     #[arg(long, value_delimiter = ',')]
     members: Vec<usize>,
     /// Deaths in each cluster, one after the other; 10, or 1 in a quick run.
     #[arg(long)]
     deaths: Option<usize>,
+    /// Members fall ill in clusters up to this size: what the others then tell each other takes many times
+    /// the processors that they need at rest.
+    #[arg(long, default_value_t = 128)]
+    sick_up_to: usize,
     /// Which of them; all without it, or swimlet, memberlist and foca in a quick run.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Peer>,
@@ -81,10 +91,12 @@ struct Effort {
 
 /// What clusters share that run at the same time.
 struct Round<'a> {
-    /// Nothing is measured while one of them forms …
+    /// Held by the one that starts next.
+    turn: Mutex<()>,
+    /// For how long that waits for room at most.
+    turn_max: Duration,
+    /// Nothing is measured while one of them forms.
     formed: Barrier,
-    /// … nor for so long after that.
-    settled: Duration,
     steps_done: Cell<u64>,
     progress: &'a Progress,
 }
@@ -127,13 +139,18 @@ impl Effort {
             times: if how.quick { 1 } else { 5 },
             ..one
         };
-        Self {
-            rest: seconds(3.0, 60.0),
-            anomalies: vec![
+        let anomalies = if members <= options.sick_up_to {
+            vec![
                 ("a deaf member".to_owned(), deaf),
                 (one.blocked(), one),
                 (many.blocked(), many),
-            ],
+            ]
+        } else {
+            Vec::new()
+        };
+        Self {
+            rest: seconds(3.0, 60.0),
+            anomalies,
             patience: Patience {
                 calm: seconds(2.0, 10.0),
                 healed_max: seconds(10.0, 180.0),
@@ -160,6 +177,23 @@ impl Effort {
 }
 
 impl Round<'_> {
+    /// Waits until there is room for one more to form. That takes far more than to rest, and clusters that all
+    /// do it at once miss their probes and never come to an end.
+    async fn wait_for_turn(&self) {
+        let _turn = self.turn.lock().await;
+        let room = async {
+            loop {
+                let before = Ticks::now();
+                sleep(SPARE_FOR).await;
+                if Ticks::now().spare_since(before) >= SPARE_TO_START {
+                    return;
+                }
+            }
+        };
+        // If there is none, the report tells how busy the machine was.
+        let _ = timeout(self.turn_max, room).await;
+    }
+
     fn step(&self) {
         self.steps_done.update(|done| done + 1);
         self.progress.reached(self.steps_done.get());
@@ -248,7 +282,7 @@ pub(crate) fn run(
 ) -> anyhow::Result<Findings> {
     let sizes = match &options.members[..] {
         [] if how.quick => vec![20],
-        [] => vec![50, 200, 500, 1_000],
+        [] => vec![50, 128, 200, 500, 1_000],
         sizes => sizes.to_vec(),
     };
     let peers = match &options.only[..] {
@@ -267,7 +301,7 @@ pub(crate) fn run(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let (rounds, too_large) = rounds::deal(entrants, cores());
+    let (rounds, too_large) = rounds::deal(entrants, options.sick_up_to, cores());
     let mut measured: Vec<_> = too_large.into_iter().map(|it| (it, left_out(it))).collect();
     let measuring = async {
         for entrants in rounds {
@@ -305,16 +339,15 @@ async fn round(
         let command = entrant.peer.command(entrant.members, place)?;
         ready.push((entrant, command, Effort::of(how, options, entrant.members)));
     }
-    let largest = entrants
-        .iter()
-        .map(|it| it.members)
-        .max()
-        .unwrap_or_default();
+    // The largest form first, while there is most room.
+    ready.sort_by_key(|(entrant, ..)| Reverse(entrant.members));
+    let largest = ready.first().map_or(0, |(entrant, ..)| entrant.members);
     let what = format!("{} clusters of up to {largest} members", entrants.len());
     progress.begin(&what, ready.iter().map(|(.., effort)| effort.steps()).sum());
     let round = Round {
+        turn: Mutex::new(()),
+        turn_max: TURN_MAX_EACH.mul_f64(largest as f64),
         formed: Barrier::new(entrants.len()),
-        settled: SETTLED + SETTLED_EACH.mul_f64(largest as f64),
         steps_done: Cell::new(0),
         progress,
     };
@@ -482,6 +515,7 @@ async fn measure(
     effort: &Effort,
     round: &Round<'_>,
 ) -> anyhow::Result<Option<Seen>> {
+    round.wait_for_turn().await;
     let Some(mut cluster) = Cluster::start(command, members).await? else {
         round.formed.wait().await;
         return Ok(None);
@@ -491,7 +525,7 @@ async fn measure(
         // What it tells meanwhile has to be read.
         heard = cluster.wait(LIMITS.time) => heard?,
     }
-    cluster.wait(round.settled).await?;
+    cluster.wait(SETTLED).await?;
     cluster.wronged();
     let watch = Watch::start();
     let rest = cluster.rest(effort.rest).await?;

@@ -6,8 +6,11 @@
 
 use super::Peer;
 
-/// The part of the processors that clusters at rest may take; the others are for what sick members lead to.
+/// The part of the processors that clusters at rest may take; the others are for what deaths lead to.
 const ROOM: f64 = 0.6;
+/// A cluster with sick members wants so many times what it takes at rest. Without that room memberlist's members
+/// miss their probes, in the clusters beside it too, and never come to rest again.
+const SICK_FACTOR: f64 = 3.0;
 
 /// A cluster that is to be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,11 +43,19 @@ impl Entrant {
 /// Deals clusters out to rounds for so many processors, and tells which would each want more than all of them.
 ///
 /// Those of one size stay together, but for chitchat, which soon wants as much as all the others.
-pub(super) fn deal(mut all: Vec<Entrant>, cores: f64) -> (Vec<Vec<Entrant>>, Vec<Entrant>) {
-    all.sort_unstable_by_key(|it| (it.peer == Peer::Chitchat, *it));
+pub(super) fn deal(
+    mut all: Vec<Entrant>,
+    sick_up_to: usize,
+    cores: f64,
+) -> (Vec<Vec<Entrant>>, Vec<Entrant>) {
+    all.sort_unstable_by_key(|it| (it.members > sick_up_to, it.peer == Peer::Chitchat, *it));
     all.dedup();
-    let too_large = all.extract_if(.., |it| it.cores() > cores).collect();
-    let wanted = |some: &[Entrant]| some.iter().map(|it| it.cores()).sum::<f64>();
+    let wants = |it: &Entrant| {
+        let is_sick = it.members <= sick_up_to;
+        it.cores() * if is_sick { SICK_FACTOR } else { 1.0 }
+    };
+    let too_large = all.extract_if(.., |it| wants(it) > cores).collect();
+    let wanted = |some: &[Entrant]| some.iter().map(wants).sum::<f64>();
     let mut rounds: Vec<Vec<Entrant>> = Vec::new();
     for group in all.chunk_by(|a, b| a.members == b.members && b.peer != Peer::Chitchat) {
         let left = ROOM * cores - wanted(group);
@@ -69,12 +80,17 @@ mod tests {
             let peers = Peer::value_variants().iter();
             peers.map(move |&peer| Entrant { members, peer })
         };
-        let all: Vec<_> = [50, 200, 500, 1_000].into_iter().flat_map(of).collect();
+        let all: Vec<_> = [50, 128, 200, 500, 1_000]
+            .into_iter()
+            .flat_map(of)
+            .collect();
         for cores in [1.0, 2.0, 64.0] {
-            let (rounds, too_large) = deal(all.clone(), cores);
+            let (rounds, too_large) = deal(all.clone(), 128, cores);
             assert_eq!(rounds.len() == 1, cores == 64.0, "{rounds:?}");
             assert_eq!(too_large.is_empty(), cores == 64.0, "{too_large:?}");
             for round in &rounds {
+                let has = |members| round.iter().any(|it| it.members == members);
+                assert_eq!(has(128) && has(500), cores == 64.0, "{round:?}");
                 for ours in round.iter().filter(|it| it.peer == Peer::Swimlet) {
                     let peer = Peer::Memberlist;
                     assert!(round.contains(&Entrant { peer, ..*ours }), "{round:?}");
