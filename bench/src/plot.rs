@@ -48,16 +48,21 @@ pub(crate) fn plot(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
 /// The pictures of the reports in `folder`, and where they belong.
 fn pictures(folder: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
     let mut pictures = Vec::new();
-    for (suite, of) in [
-        ("sim", of_sim as fn(&Findings) -> Vec<Picture>),
-        ("api", of_api),
-        ("peers", of_peers),
-        ("swarm", of_swarm),
+    for (reports, of) in [
+        (&["sim"][..], of_sim as fn(&Findings) -> Vec<Picture>),
+        (&["api"], of_api),
+        // A small machine may measure the large clusters in runs of their own.
+        (&["peers", "peers-200", "peers-500"], of_peers),
+        (&["swarm"], of_swarm),
     ] {
-        let path = folder.join(format!("{suite}.json"));
-        if path.exists() {
-            pictures.extend(of(&Report::read(&path)?.findings));
+        let mut all = Findings::default();
+        for report in reports {
+            let path = folder.join(report).with_extension("json");
+            if path.exists() {
+                all.phases.extend(Report::read(&path)?.findings.phases);
+            }
         }
+        pictures.extend(of(&all));
     }
     let place = |picture: Picture| {
         let path = folder.join(picture.name).with_extension("svg");

@@ -6,11 +6,13 @@
 
 use super::Peer;
 
-/// The part of the processors that clusters at rest may take; the others are for what deaths lead to.
+/// The part of the processors that the clusters of a round may want: their work comes in bursts.
 const ROOM: f64 = 0.6;
 /// A cluster with sick members wants so many times what it takes at rest. Without that room memberlist's members
 /// miss their probes, in the clusters beside it too, and never come to rest again.
 const SICK_FACTOR: f64 = 3.0;
+/// The same of one whose members only die.
+const DEATHS_FACTOR: f64 = 2.0;
 
 /// A cluster that is to be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +54,7 @@ pub(super) fn deal(
     all.dedup();
     let wants = |it: &Entrant| {
         let is_sick = it.members <= sick_up_to;
-        it.cores() * if is_sick { SICK_FACTOR } else { 1.0 }
+        it.cores() * if is_sick { SICK_FACTOR } else { DEATHS_FACTOR }
     };
     let too_large = all.extract_if(.., |it| wants(it) > cores).collect();
     let wanted = |some: &[Entrant]| some.iter().map(wants).sum::<f64>();
