@@ -287,6 +287,21 @@ mod tests {
         assert_eq!(looks(32, PortAnswer::Refuses), [29, 30, 31]);
     }
 
+    /// Guards a port that fails while the kubelet says that it is well.
+    #[test]
+    fn a_port_passes_until_it_is_tried_and_fails() {
+        let mut checks = checks();
+        next(&mut checks, true, WELL);
+        let mut refusing = || {
+            let (_, report, pause) = next(&mut checks, true, PortAnswer::Refuses);
+            (report.kubelet_port, pause)
+        };
+        for _ in 1..LOOKS_PER_PORT {
+            assert_eq!(refusing(), (Check::Passing, INTERVAL));
+        }
+        assert_eq!(refusing(), (Check::Failing, INTERVAL_FAILING));
+    }
+
     /// Guards a node that is cut off from the API server, whenever that happens.
     #[test]
     fn the_api_server_is_missed_with_the_third_look_at_the_latest() {
