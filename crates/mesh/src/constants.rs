@@ -216,8 +216,11 @@ pub const RESEED_EACH: Duration = Duration::from_millis(20);
 /// enough, and each try is a handshake.
 pub const LOOKOUTS_MAX: u32 = 250;
 
-/// Claims and reports of this time travel in one batch.
-pub const CLAIM_BATCH: Duration = Duration::from_millis(50);
+/// Claims of this time travel in one batch. A case waits so long to be opened, and twice where another
+/// aggregator passes the claim on to the leader.
+pub const CLAIM_BATCH: Duration = Duration::from_millis(10);
+/// The same for self-reports that an aggregator passes on, of which hundreds come in a second.
+pub const REPORT_BATCH: Duration = Duration::from_millis(50);
 /// The same for accusations that are said again.
 pub const CLAIM_AGAIN_BATCH: Duration = Duration::from_millis(500);
 /// How long to wait for a link to an aggregator before looking again.

@@ -19,7 +19,10 @@ pub(crate) enum Window {
     Next,
 }
 
-/// The moment in that window that is farthest from all `others`. Each of them comes again after a `period`.
+/// When the turn comes that has just been taken. Each of the `others` comes again after a `period`.
+///
+/// A turn is the neighbour's too, who chose it to suit its own others. So it goes only half of the way to the middle
+/// of its gap, as in DESYNC (Degesys et al., IPSN 2007), and to another gap only if that is far wider (ADR 38).
 pub(crate) fn next(
     now: Moment,
     period: Duration,
@@ -31,6 +34,7 @@ pub(crate) fn next(
         Window::Next => (now + period * 3 / 4, period / 2),
     };
     let (period, span) = (micros(period), micros(span));
+    let at = |place: i64| earliest + Duration::from_micros(place.unsigned_abs());
     // Where they stand in the period that begins with the earliest.
     let place = |other: Moment| {
         let ahead = other.as_micros().wrapping_sub(earliest.as_micros());
@@ -38,17 +42,31 @@ pub(crate) fn next(
     };
     let mut places: Vec<i64> = others.map(place).collect();
     places.sort_unstable();
+    let unmoved = span / 2;
     let (Some(&first), Some(&last)) = (places.first(), places.last()) else {
-        return earliest + Duration::from_micros(span.unsigned_abs() / 2);
+        return at(unmoved);
     };
     let ends = [last - period].into_iter().chain(places.iter().copied());
-    let gaps = ends.zip(places.iter().copied().chain([first + period]));
-    let middles = gaps.map(|(from, to)| {
+    let mut gaps = ends.zip(places.iter().copied().chain([first + period]));
+    let middles = gaps.clone().map(|(from, to)| {
         let middle = from.midpoint(to).clamp(0, span);
-        ((middle - from).min(to - middle), middle)
+        (worth(from, middle, to), middle)
     });
-    let (_, middle) = middles.max().unwrap_or_default();
-    earliest + Duration::from_micros(middle.unsigned_abs())
+    let (best_worth, best) = middles.max().unwrap_or_default();
+    let even = period / i64::try_from(places.len() + 1).unwrap_or(i64::MAX);
+    // A leap has to gain half of what a turn is worth among even gaps.
+    let good_enough = best_worth - worth(-even, 0, even) / 2;
+    match (window, gaps.find(|&(_, to)| unmoved < to)) {
+        (Window::Next, Some((from, to))) if worth(from, unmoved, to) >= good_enough => {
+            at(unmoved.midpoint(from.midpoint(to)).clamp(0, span))
+        }
+        _ => at(best),
+    }
+}
+
+/// The waiting that a turn at `place` saves: deaths between `from` and it are found there, and not only at `to`.
+fn worth(from: i64, place: i64, to: i64) -> i64 {
+    (place - from).saturating_mul(to - place)
 }
 
 fn micros(duration: Duration) -> i64 {
@@ -68,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_turn_stands_in_the_middle_of_the_widest_gap() {
+    fn a_crowded_turn_goes_to_the_middle_of_the_widest_gap() {
         let next = |others: &[u64]| {
             next(
                 at(100),
@@ -80,9 +98,22 @@ mod tests {
         assert_eq!(next(&[]), at(110));
         // That would be 106, which is too soon.
         assert_eq!(next(&[101]), at(100) + PERIOD * 3 / 4);
-        assert_eq!(next(&[101, 103, 105, 107]), at(109));
+        assert_eq!(next(&[100, 102, 104, 106]), at(108));
         // Of the past, and far ahead, as after a pause of this process.
-        assert_eq!(next(&[91, 93, 125, 1_007]), at(109));
+        assert_eq!(next(&[90, 92, 124, 1_006]), at(108));
+    }
+
+    /// Guards the slowest detections: neighbours that each do what is best for themselves spoil each other's
+    /// turns without end.
+    #[test]
+    fn a_turn_that_stands_well_enough_moves_only_a_little() {
+        let millis = |millis| at(100) + Duration::from_millis(millis);
+        // The gap after 1.2 s is wider than its own, whose middle is 0.2 s later.
+        let others = [
+            1_200, 3_400, 4_200, 5_000, 5_800, 6_600, 7_400, 8_300, 9_200,
+        ];
+        let others = others.into_iter().map(millis);
+        assert_eq!(next(at(100), PERIOD, Window::Next, others), millis(10_100));
     }
 
     /// Each of ten links finds its place whatever the others did before.

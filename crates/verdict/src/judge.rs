@@ -25,7 +25,7 @@ use swimlet_protocol::{MemberKey, Moment, NodeName};
 
 use crate::assess::View;
 use crate::config::Config;
-use crate::constants::{OUTPUTS_MAX, UNREPORTED_AFTER};
+use crate::constants::{FEW_CASES_MAX, OUTPUTS_MAX, TICK_AWAITED, TICK_MIN, UNREPORTED_AFTER};
 use crate::input::{ApiHealth, Input, SeenShare, WatchHealth};
 use crate::output::{Brake, Brakes, Notice, Output};
 use crate::regime::RegimeSeen;
@@ -403,7 +403,21 @@ impl Judge {
 
     /// News that may settle something: look soon.
     fn hurry(&mut self) {
-        let soonest = self.last_tick + crate::constants::TICK_MIN;
+        self.look_after(TICK_MIN);
+    }
+
+    /// How soon after a look there may be another one for what a case waits for.
+    fn awaited_pause(&self) -> Duration {
+        if self.census.open <= FEW_CASES_MAX {
+            TICK_AWAITED
+        } else {
+            TICK_MIN
+        }
+    }
+
+    /// Has the next look come so long after the last one at the latest.
+    fn look_after(&mut self, pause: Duration) {
+        let soonest = self.last_tick + pause;
         let soonest = soonest.max(self.now).max(self.put_off.unwrap_or(self.now));
         self.next_tick = self.next_tick.min(soonest);
     }

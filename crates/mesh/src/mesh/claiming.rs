@@ -8,7 +8,9 @@ use swimlet_protocol::{MemberKey, MemberState, Moment, Role};
 use super::Mesh;
 use crate::api::Event;
 use crate::claims::{Heard, Order, millis};
-use crate::constants::{CLAIM_AGE_MAX, CLAIM_BATCH, CLAIM_ORDER_SLACK, CLAIM_RETRY, RELAY_MAX};
+use crate::constants::{
+    CLAIM_AGE_MAX, CLAIM_BATCH, CLAIM_ORDER_SLACK, CLAIM_RETRY, RELAY_MAX, REPORT_BATCH,
+};
 use crate::suspicion::Word;
 use crate::timers::Timer;
 
@@ -103,7 +105,7 @@ impl Mesh {
             self.event(Event::Report(report.clone()));
             if !relayed {
                 self.outbox.relay_report(now, report);
-                self.timers.set_by(Timer::Claims, now + CLAIM_BATCH);
+                self.timers.set_by(Timer::Claims, now + REPORT_BATCH);
             }
         }
     }

@@ -16,6 +16,7 @@ use self::net::Net;
 use super::joining::Told;
 use crate::constants::{
     ACCUSERS_MIN, KEEP_INTERVAL, NEVER_REACHED_AFTER, OBSERVERS, PROBE_INTERVAL, PROBE_LATE,
+    PROBE_TIMEOUT,
 };
 use crate::{Event, Input};
 
@@ -190,9 +191,16 @@ fn the_first_miss_comes_within_three_seconds() {
 /// Guards the speed of a verdict, which counts a silence from the second host that finds it.
 #[test]
 fn a_second_observer_misses_a_dead_member_soon_after_the_first() {
+    let mut linked = 0;
     for seed in 0..10 {
         let mut net = Net::formed(seed, 3, 60);
         let (death, key) = (net.now, net.key(20));
+        let observers = net.nodes[20].mesh.observers_of(key);
+        let meshes = net.nodes.iter().map(|node| &node.mesh);
+        let can_ask: Vec<_> = meshes
+            .filter(|mesh| observers.iter().any(|other| mesh.links.is_up(*other)))
+            .map(|mesh| mesh.key)
+            .collect();
         net.kill(20);
         net.run(4 * SECOND);
         let mut silent_since = BTreeMap::new();
@@ -206,12 +214,22 @@ fn a_second_observer_misses_a_dead_member_soon_after_the_first() {
                 *known = since.min(*known);
             }
         }
-        let mut since: Vec<_> = silent_since.into_values().collect();
-        since.sort_unstable();
-        // It is asked as soon as the answer is late, and has to build a link first.
-        let apart = since[1] - since[0];
-        assert!(apart < PROBE_LATE + Duration::from_millis(100), "{apart:?}");
+        let mut since: Vec<_> = silent_since.into_iter().collect();
+        since.sort_unstable_by_key(|(_, since)| *since);
+        let (first, apart) = (since[0].0, since[1].1 - since[0].1);
+        // Nobody builds a link for an answer that is only late.
+        let asked_after = if can_ask.contains(&first) {
+            linked += 1;
+            PROBE_LATE
+        } else {
+            PROBE_TIMEOUT
+        };
+        assert!(
+            apart < asked_after + Duration::from_millis(100),
+            "{apart:?}"
+        );
     }
+    assert!(linked >= 5, "{linked}");
 }
 
 /// Guards the word of a member whose own path is bad: it doubts itself with the first miss that others do not

@@ -246,7 +246,11 @@ impl Judge {
             self.lease_reads = self.lease_reads.saturating_sub(1);
         }
         known.heartbeats.lease_read(now, read);
-        self.hurry();
+        if known.suspicion.is_some() {
+            self.look_after(self.awaited_pause());
+        } else {
+            self.hurry();
+        }
     }
 
     /// A new leader is watched for one full detection before its first write, and

@@ -8,8 +8,9 @@ use swimlet_protocol::{Moment, NodeName, Zone};
 use super::Judge;
 use super::mesh::open;
 use crate::constants::{
-    AGENT_MEMORY, AGGREGATOR_REMEMBERED, DIRECT_CHECK_INTERVAL, FAST_ROUNDS_FOR, GRADED_WITHIN,
-    HEARD_WITHIN, PEER_VIEW_FRESH, STAND_ASIDE, STEP_DOWN_AFTER, TICK_IDLE, TICK_MIN, TICK_OPEN,
+    AGENT_MEMORY, AGGREGATOR_REMEMBERED, DIRECT_CHECK_INTERVAL, FAST_ROUNDS_FOR, FEW_CASES_MAX,
+    GRADED_WITHIN, HEARD_WITHIN, PEER_VIEW_FRESH, STAND_ASIDE, STEP_DOWN_AFTER, TICK_IDLE,
+    TICK_OPEN,
 };
 use crate::input::SeenShare;
 use crate::output::{Brake, Notice, Output, StepDownReason};
@@ -352,15 +353,21 @@ impl Judge {
     fn next_look(&self) -> Moment {
         let now = self.now;
         let mut next = now + TICK_IDLE;
+        // For who asks no rounds one is due all the time.
+        let asks = self.leader && self.switches.verification;
         for node in self.world.nodes.values() {
             if is_urgent(node, now) {
-                return now + TICK_OPEN;
+                if self.census.open > FEW_CASES_MAX {
+                    // Of so many some round is always about to be due.
+                    return now + TICK_OPEN;
+                }
+                next = next.min(now + TICK_OPEN);
             }
-            if let Some(case) = &node.suspicion {
+            if let Some(case) = node.suspicion.as_ref().filter(|_| asks) {
                 next = next.min(case.next_round);
             }
         }
-        next.max(now + TICK_MIN)
+        next.max(now + self.awaited_pause())
     }
 }
 

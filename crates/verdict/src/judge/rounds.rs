@@ -378,7 +378,12 @@ impl Judge {
                 _ => self.stats.answers_unasked += 1,
             }
         }
-        self.hurry();
+        if answers.is_empty() {
+            // One of hundreds that answer the roll call.
+            self.hurry();
+        } else {
+            self.look_after(self.awaited_pause());
+        }
     }
 
     fn answer(

@@ -40,6 +40,26 @@ fn the_profiles_keep_their_times() {
     assert!((15_000..=18_000).contains(&took), "cautious: {took} ms");
 }
 
+/// Guards the times of `fast`, in which nothing else hides what the judge waits for its own next look.
+#[test]
+fn a_case_does_not_wait_for_the_next_look() {
+    for takes in [20, 40, 60, 80] {
+        let mut village = Village::of(12, &["a", "b", "c"], Profile::Fast);
+        village.answer_takes = millis(takes);
+        village.kill("n5");
+        let before = village.judge.stats().rounds;
+        let [first, second] = [1, 2].map(|round| {
+            village.run_until(secs(60), |it| it.judge.stats().rounds == before + round);
+            village.now
+        });
+        assert_eq!(second.since(first), Profile::Fast.round_interval());
+        village.run_until(secs(60), |village| !village.written("n5").is_empty());
+        let (read, _) = village.leases_read.last().unwrap();
+        let (decided, _) = village.decisions.last().unwrap();
+        assert!(decided.since(*read) <= millis(20), "{read:?}, {decided:?}");
+    }
+}
+
 #[test]
 fn a_decision_says_what_it_rests_on() {
     let mut village = Village::of(20, &["a", "b", "c"], Profile::Default);

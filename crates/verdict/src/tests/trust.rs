@@ -226,7 +226,10 @@ fn the_judge_s_own_work_is_no_pause() {
     assert_eq!(village.judge.stats().suspensions, 0);
     let took = village.written_after("n3", died).unwrap();
     assert!(took <= secs(7), "{took:?}");
-    // What was told once excuses one call.
+    // What was told once excuses one call. A call is late from when it was asked for.
+    village.run_until(secs(2), |village| {
+        village.judge.next_wake() <= Some(village.now + millis(100))
+    });
     village.stop(work);
     village.run(secs(1));
     assert_eq!(village.judge.stats().suspensions, 1);
