@@ -1,6 +1,7 @@
 //! The simulator's measurements: in its time, which no busy machine changes.
 
 use std::num::NonZeroU32;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::Context;
 use clap::Args;
@@ -14,16 +15,24 @@ use crate::figures::{Figure, Findings, Phase, Series, Unit};
 use crate::machine::Watch;
 use crate::progress::Progress;
 
+/// The size for which there are aims.
+const AIMED_AT: u32 = 5_000;
+/// Milliseconds from a crash to its write: the median, and 99 %.
+const AIMS: [(Profile, [f64; 2]); 2] = [
+    (Profile::Default, [5_500.0, 7_000.0]),
+    (Profile::Fast, [3_000.0, 4_500.0]),
+];
 /// Nodes, crashes in each world, and worlds.
 const SIZES: [(u32, u32, u64); 5] = [
     (10, 6, 10),
     (100, 12, 5),
     (1_000, 60, 2),
-    (5_000, 60, 1),
+    (AIMED_AT, 60, 5),
     (10_000, 20, 1),
 ];
 const SIZES_QUICK: [(u32, u32, u64); 3] = [(10, 3, 1), (100, 4, 1), (1_000, 10, 1)];
-/// Larger worlds run one at a time: memory is what is short.
+/// Larger worlds run one at a time: memory is what is short. And foca has the first of them only, which takes
+/// longer than all of ours.
 const ALONE_ABOVE: u32 = 2_000;
 /// Members are watched at rest for so many seconds.
 const REST_S: u64 = 60;
@@ -70,16 +79,24 @@ fn detection(
 ) -> anyhow::Result<Phase> {
     let name = format!("{nodes} simulated nodes lose power, one after the other");
     let seeds: Vec<u64> = (seed..seed + worlds).collect();
-    progress.begin(&name, 3 * worlds);
     let watch = Watch::start();
-    let threads = if nodes > ALONE_ABOVE { 1 } else { usize::MAX };
+    let (threads, seeds_of_foca) = if nodes > ALONE_ABOVE {
+        (1, &seeds[..1])
+    } else {
+        (usize::MAX, &seeds[..])
+    };
     let (mut figures, mut series) = (Vec::new(), Vec::new());
-    for profile in [Profile::Default, Profile::Fast] {
-        let worlds = each(&seeds, threads, progress, |seed| {
-            measure::detection(nodes, profile, crashes, seed)
-        })?;
+    for (profile, aims) in AIMS {
         let who = format!("swimlet, {}", format!("{profile:?}").to_lowercase());
-        figures.extend(times(&who, "crash to write", &Times::of_all(&worlds)));
+        let what = format!("{name} ({who})");
+        let worlds = in_steps(&what, &seeds, threads, progress, |seed, step| {
+            measure::detection(nodes, profile, crashes, seed, step)
+        })?;
+        let times = times(&who, "crash to write", &Times::of_all(&worlds));
+        figures.extend(times.into_iter().zip(aims).map(|(time, aim)| match nodes {
+            AIMED_AT => time.aim(aim),
+            _ => time,
+        }));
         let sum = |count: fn(&Detection) -> usize| worlds.iter().map(count).sum::<usize>();
         let never = sum(|world| world.never);
         figures.push(Figure::count(format!("{who}: never written"), never).must(0.0));
@@ -89,12 +106,13 @@ fn detection(
         series.push(distribution(&who, micros, never));
     }
     let size = NonZeroU32::new(nodes).context("a cluster has nodes")?;
-    let focas = each(&seeds, threads, progress, |seed| {
-        Ok(foca_detection(size, crashes, seed))
+    let who = "plain foca";
+    let what = format!("{name} ({who})");
+    let focas = in_steps(&what, seeds_of_foca, threads, progress, |seed, step| {
+        Ok(foca_detection(size, crashes, seed, step))
     })?;
     let never: usize = focas.iter().map(|foca| foca.never).sum();
     let micros: Vec<u64> = focas.into_iter().flat_map(|foca| foca.micros).collect();
-    let who = "plain foca";
     figures.push(Figure::count(format!("{who}: never held dead"), never));
     figures.extend(times(
         who,
@@ -168,7 +186,8 @@ fn grid(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase
     let name = "some of 128 simulated members are sick, in many ways";
     progress.begin(name, cells.len() as u64);
     let watch = Watch::start();
-    let counts: Vec<(CellCounts, CellCounts)> = each(&cells, usize::MAX, progress, grid_cell)?;
+    let tell = |done| progress.reached(done as u64);
+    let counts = measure::each(&cells, usize::MAX, tell, grid_cell)?;
     let totals = totals(&counts);
     let count = |name: &str, count: u64| Figure::new(name, Unit::Count, count as f64);
     let part = |ppm: u64| ppm as f64 / 1_000_000.0;
@@ -197,13 +216,17 @@ fn grid(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase
     })
 }
 
-/// [`measure::each`], with its progress in the terminal.
-fn each<J: Copy + Sync, R: Send>(
-    jobs: &[J],
+/// [`measure::each`] of worlds that may take minutes, and so tell of each step.
+fn in_steps<R: Send>(
+    what: &str,
+    seeds: &[u64],
     threads_max: usize,
-    progress: &Progress,
-    run: impl Fn(J) -> Result<R, TopologyError> + Sync,
+    progress: &mut Progress,
+    run: impl Fn(u64, &dyn Fn()) -> Result<R, TopologyError> + Sync,
 ) -> anyhow::Result<Vec<R>> {
-    let tell = |done| progress.reached(done as u64);
-    Ok(measure::each(jobs, threads_max, tell, run)?)
+    progress.begin(what, seeds.len() as u64 * u64::from(measure::STEPS));
+    let done = AtomicU64::new(0);
+    let step = || progress.reached(done.fetch_add(1, Ordering::Relaxed) + 1);
+    let run = |seed| run(seed, &step);
+    Ok(measure::each(seeds, threads_max, drop, run)?)
 }

@@ -27,7 +27,7 @@ pub use cluster::{
     Joined, Rolled, Steady, Weathered, Weathers, ZoneLost, join, rolling, steady, weather,
     zone_loss,
 };
-pub use detection::{Detection, FocaDetection, detection, foca_detection};
+pub use detection::{Detection, FocaDetection, STEPS, detection, foca_detection};
 pub use grid::{Cell, CellCounts, GridTotals, cells, grid_cell, totals};
 pub use jobs::each;
 pub use load::Load;

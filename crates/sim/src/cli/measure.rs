@@ -82,7 +82,7 @@ fn detection(args: &args::Measure) -> Measured {
             let seeds: Vec<u64> = (args.seed..args.seed + seeds).collect();
             let what = format!("{nodes} nodes, {profile:?}");
             let worlds = each(&what, &seeds, threads(nodes), |seed| {
-                measure::detection(nodes, profile, crashes, seed)
+                measure::detection(nodes, profile, crashes, seed, || {})
             })?;
             medians.push(Times::of_all(&worlds).p50_ms);
             bars.extend(bars::detection(nodes, profile, &worlds));
@@ -95,7 +95,7 @@ fn detection(args: &args::Measure) -> Measured {
         let size = NonZeroU32::new(nodes).unwrap_or(NonZeroU32::MIN);
         let what = format!("{nodes} of foca");
         let clusters = each(&what, &seeds, threads(nodes), |seed| {
-            Ok(measure::foca_detection(size, crashes, seed))
+            Ok(measure::foca_detection(size, crashes, seed, || {}))
         })?;
         figures.push(focas(nodes, &clusters));
     }
@@ -108,7 +108,8 @@ fn detection_large(args: &args::Measure) -> Measured {
     let (mut figures, mut bars, mut medians) = (Vec::new(), Vec::new(), Vec::new());
     // Beside a small one, for the medians.
     for nodes in [100, nodes] {
-        let worlds = [measure::detection(nodes, profile, crashes, args.seed).map_err(input)?];
+        let worlds =
+            [measure::detection(nodes, profile, crashes, args.seed, || {}).map_err(input)?];
         medians.push(Times::of_all(&worlds).p50_ms);
         bars.extend(bars::detection(nodes, profile, &worlds));
         figures.push(ours(nodes, profile, &worlds));

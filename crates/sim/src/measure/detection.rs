@@ -17,6 +17,8 @@ use crate::topology::{Network, Profile, Topology};
 use crate::units::{Ppm, Span};
 use crate::world::World;
 
+/// A measurement of detection passes in so many steps at most, by which its progress can be told.
+pub const STEPS: u32 = 100;
 /// A world runs for so long before anything happens in it.
 const SETTLED: Duration = Duration::from_secs(20);
 /// After the last crash there is time to be written.
@@ -85,11 +87,18 @@ fn crashes_at(nodes: u32, crashes: u32, seed: u64) -> Vec<Duration> {
         .collect()
 }
 
-/// Crashes so many nodes of a cluster, one after the other, in a network that loses 1 %.
+/// Crashes so many nodes of a cluster, one after the other, in a network that loses 1 %. Calls `step`
+/// after each of its [`STEPS`].
 ///
 /// # Errors
 /// If there is no such cluster.
-pub fn detection(nodes: u32, profile: Profile, crashes: u32, seed: u64) -> Measured<Detection> {
+pub fn detection(
+    nodes: u32,
+    profile: Profile,
+    crashes: u32,
+    seed: u64,
+    step: impl Fn(),
+) -> Measured<Detection> {
     let topology = Topology {
         nodes,
         profile,
@@ -110,7 +119,10 @@ pub fn detection(nodes: u32, profile: Profile, crashes: u32, seed: u64) -> Measu
         };
         world.schedule(span(*at), lasts, crash);
     }
-    world.run_for(times.last().copied().unwrap_or_default() + PATIENCE);
+    for _ in 0..STEPS {
+        world.run_for(step_of(&times));
+        step();
+    }
     let mut crashed: BTreeMap<NodeId, Moment> = BTreeMap::new();
     let mut micros = Vec::new();
     let (mut count, mut false_writes) = (0, 0);
@@ -141,7 +153,12 @@ pub fn detection(nodes: u32, profile: Profile, crashes: u32, seed: u64) -> Measu
 
 /// The same crashes in a cluster of plain foca members.
 #[must_use]
-pub fn foca_detection(nodes: NonZeroU32, crashes: u32, seed: u64) -> FocaDetection {
+pub fn foca_detection(
+    nodes: NonZeroU32,
+    crashes: u32,
+    seed: u64,
+    step: impl Fn(),
+) -> FocaDetection {
     let network = Network {
         loss: Ppm::percent(1),
         ..Network::default()
@@ -152,13 +169,21 @@ pub fn foca_detection(nodes: NonZeroU32, crashes: u32, seed: u64) -> FocaDetecti
     for (at, node) in times.iter().zip(&victims) {
         cluster.crash(*at, NodeId(*node));
     }
-    cluster.run_to(times.last().copied().unwrap_or_default() + PATIENCE);
-    let first_down = |(at, node): (&Duration, &u32)| {
-        let mut downs = cluster.downs().iter();
-        let down = downs.find(|down| down.about.0 == *node && down.at >= *at)?;
-        Some(micros_of(down.at - *at))
-    };
-    let micros: Vec<u64> = times.iter().zip(&victims).filter_map(first_down).collect();
+    let mut micros = Vec::new();
+    // No longer than it has to: each of its seconds takes time by the square of the members.
+    for steps in 1..=STEPS {
+        cluster.run_to(step_of(&times) * steps);
+        step();
+        let first_down = |(at, node): (&Duration, &u32)| {
+            let mut downs = cluster.downs().iter();
+            let down = downs.find(|down| down.about.0 == *node && down.at >= *at)?;
+            Some(micros_of(down.at - *at))
+        };
+        micros = times.iter().zip(&victims).filter_map(first_down).collect();
+        if micros.len() == victims.len() {
+            break;
+        }
+    }
     FocaDetection {
         nodes: nodes.get(),
         seed,
@@ -167,6 +192,11 @@ pub fn foca_detection(nodes: NonZeroU32, crashes: u32, seed: u64) -> FocaDetecti
         times: Times::of(micros.clone()),
         micros,
     }
+}
+
+/// How long each step is where the crashes happen at these times.
+fn step_of(crashes: &[Duration]) -> Duration {
+    (crashes.last().copied().unwrap_or_default() + PATIENCE) / STEPS
 }
 
 fn span(time: Duration) -> Span {
