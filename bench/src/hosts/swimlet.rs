@@ -15,9 +15,6 @@ use super::MEMBERS;
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How often all members are asked while they form, which is work for them.
 const ASK_EVERY: Duration = Duration::from_secs(1);
-/// These members' clocks never go slower, so their handshakes must not fill the machine: they would miss each
-/// other's probes, and dial still more for it.
-const STARTED_AT_ONCE: usize = 12;
 
 pub(super) async fn run(
     cluster: &Cluster,
@@ -34,10 +31,7 @@ pub(super) async fn run(
         tempo: Tempo::of_machine(),
     })
     .await?;
-    while swarm.nodes() < cluster.members {
-        let count = STARTED_AT_ONCE.min(cluster.members - swarm.nodes());
-        swarm.add_nodes(count, drop).await?;
-    }
+    swarm.add_nodes(cluster.members, drop).await?;
     while !is_ready(&swarm).await {
         swarm.held();
         sleep(ASK_EVERY).await;

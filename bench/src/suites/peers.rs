@@ -66,6 +66,12 @@ pub(crate) struct Options {
     only: Vec<Peer>,
 }
 
+impl Options {
+    fn fall_ill(&self, members: usize) -> bool {
+        members <= self.sick_up_to
+    }
+}
+
 /// Whom it is compared with, and itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum Peer {
@@ -139,7 +145,7 @@ impl Effort {
             times: if how.quick { 1 } else { 5 },
             ..one
         };
-        let anomalies = if members <= options.sick_up_to {
+        let anomalies = if options.fall_ill(members) {
             vec![
                 ("a deaf member".to_owned(), deaf),
                 (one.blocked(), one),
@@ -301,7 +307,7 @@ pub(crate) fn run(
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let (rounds, too_large) = rounds::deal(entrants, options.sick_up_to, cores());
+    let (rounds, too_large) = rounds::deal(entrants, |size| options.fall_ill(size), cores());
     let mut measured: Vec<_> = too_large.into_iter().map(|it| (it, left_out(it))).collect();
     let measuring = async {
         for entrants in rounds {

@@ -135,6 +135,12 @@ impl Tempo {
         self.stretch().slower
     }
 
+    /// Whether [`Self::change`] changes nothing.
+    #[must_use]
+    pub fn is_fixed(&self) -> bool {
+        self.slowest <= 1.0
+    }
+
     /// Lets the clocks go so many times slower than the machine's from now on. Timers that were set before
     /// by [`Clock::instant`] are late by a quarter of a second at most.
     pub fn change(&self, slower: f64) {

@@ -16,8 +16,10 @@ use crate::machine::ProcessWatch;
 
 /// For a cluster to form.
 pub(super) const FORMED_MAX: Duration = Duration::from_mins(10);
-/// For a death to be noticed by all, on the busiest machine.
+/// For a death to be noticed by most, on the busiest machine.
 const NOTICED_MAX: Duration = Duration::from_mins(5);
+/// The others do not move the median, and some never hear of it. They get so long before the next one dies.
+const STRAGGLERS_MAX: Duration = Duration::from_secs(5);
 /// For a process to end with its input.
 const STOPPED_MAX: Duration = Duration::from_secs(10);
 
@@ -237,7 +239,7 @@ impl Cluster {
     pub(super) async fn kill(&mut self, victim: usize, by_writing: bool) -> anyhow::Result<f64> {
         let at = self.order([Order::Kill(victim)]).await?;
         self.sick.insert(victim);
-        let deadline = Instant::now() + NOTICED_MAX;
+        let mut deadline = Instant::now() + NOTICED_MAX;
         let observers = self.members - self.sick.len();
         let mut noticed = BTreeMap::new();
         while let Some(news) = self.next(deadline).await? {
@@ -252,6 +254,9 @@ impl Cluster {
                     noticed.entry(by).or_insert(seconds(ms));
                     if noticed.len() == observers {
                         break;
+                    }
+                    if 2 * noticed.len() > observers {
+                        deadline = deadline.min(Instant::now() + STRAGGLERS_MAX);
                     }
                 }
                 _ => {}

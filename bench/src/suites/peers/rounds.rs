@@ -8,6 +8,8 @@ use super::Peer;
 
 /// The part of the processors that the clusters of a round may want: their work comes in bursts.
 const ROOM: f64 = 0.6;
+/// The same for those of one size that have a round to themselves. Of a busier machine nothing is trusted.
+const ROOM_MAX: f64 = 0.8;
 /// A cluster with sick members wants so many times what it takes at rest. Without that room memberlist's members
 /// miss their probes, in the clusters beside it too, and never come to rest again.
 const SICK_FACTOR: f64 = 3.0;
@@ -42,24 +44,33 @@ impl Entrant {
     }
 }
 
-/// Deals clusters out to rounds for so many processors, and tells which would each want more than all of them.
+/// Deals clusters out to rounds for so many processors, and tells those for which there is no room. `fall_ill`
+/// says of a size whether its members do.
 ///
-/// Those of one size stay together, but for chitchat, which soon wants as much as all the others.
+/// Those of one size stay together, as many as the processors carry, in the order of [`Peer`]. chitchat does not
+/// count among them: it soon wants as much as all the others.
 pub(super) fn deal(
     mut all: Vec<Entrant>,
-    sick_up_to: usize,
+    fall_ill: impl Fn(usize) -> bool,
     cores: f64,
 ) -> (Vec<Vec<Entrant>>, Vec<Entrant>) {
-    all.sort_unstable_by_key(|it| (it.members > sick_up_to, it.peer == Peer::Chitchat, *it));
+    let group_of = |it: &Entrant| (!fall_ill(it.members), it.peer == Peer::Chitchat, it.members);
+    all.sort_unstable_by_key(|it| (group_of(it), it.peer));
     all.dedup();
     let wants = |it: &Entrant| {
-        let is_sick = it.members <= sick_up_to;
+        let is_sick = fall_ill(it.members);
         it.cores() * if is_sick { SICK_FACTOR } else { DEATHS_FACTOR }
     };
-    let too_large = all.extract_if(.., |it| wants(it) > cores).collect();
     let wanted = |some: &[Entrant]| some.iter().map(wants).sum::<f64>();
+    let mut too_large = Vec::new();
     let mut rounds: Vec<Vec<Entrant>> = Vec::new();
-    for group in all.chunk_by(|a, b| a.members == b.members && b.peer != Peer::Chitchat) {
+    for group in all.chunk_by(|a, b| group_of(a) == group_of(b)) {
+        let fit = |count: &usize| wanted(&group[..*count]) <= ROOM_MAX * cores;
+        let (group, others) = group.split_at((1..=group.len()).take_while(fit).count());
+        too_large.extend(others);
+        if group.is_empty() {
+            continue;
+        }
         let left = ROOM * cores - wanted(group);
         match rounds.iter_mut().find(|round| wanted(round) <= left) {
             Some(round) => round.extend(group),
@@ -87,7 +98,7 @@ mod tests {
             .flat_map(of)
             .collect();
         for cores in [1.0, 2.0, 64.0] {
-            let (rounds, too_large) = deal(all.clone(), 128, cores);
+            let (rounds, too_large) = deal(all.clone(), |size| size <= 128, cores);
             assert_eq!(rounds.len() == 1, cores == 64.0, "{rounds:?}");
             assert_eq!(too_large.is_empty(), cores == 64.0, "{too_large:?}");
             for round in &rounds {
@@ -95,8 +106,12 @@ mod tests {
                 assert_eq!(has(128) && has(500), cores == 64.0, "{round:?}");
                 for ours in round.iter().filter(|it| it.peer == Peer::Swimlet) {
                     let peer = Peer::Memberlist;
-                    assert!(round.contains(&Entrant { peer, ..*ours }), "{round:?}");
+                    let theirs = Entrant { peer, ..*ours };
+                    let is_left_out = cores < 2.0 && too_large.contains(&theirs);
+                    assert!(round.contains(&theirs) || is_left_out, "{round:?}");
                 }
+                let at_rest: f64 = round.iter().map(|it| it.cores()).sum();
+                assert!(at_rest * DEATHS_FACTOR <= cores, "{round:?}");
             }
             let mut dealt = [rounds.concat(), too_large].concat();
             dealt.sort_unstable();

@@ -53,7 +53,11 @@ impl Pace {
             let Some((place, outcome, time)) = starting.next().await else {
                 break;
             };
-            self.took(time);
+            // Clocks that cannot go slower leave no room to find out what is too much: members that once miss
+            // each other's probes dial still more for it.
+            if !tempo.is_fixed() {
+                self.took(time);
+            }
             started.push((place, outcome?));
         }
         started.sort_unstable_by_key(|(place, _)| *place);
