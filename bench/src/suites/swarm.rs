@@ -450,12 +450,13 @@ impl<'a> Run<'a> {
             self.progress
                 .reached(batch.last().copied().unwrap_or_default() as u64);
         }
+        let started = span.seconds();
         self.whole("the new ones get to know each other").await?;
-        let figures = vec![Figure::new(
-            "until everybody knows everybody",
-            Unit::Seconds,
-            span.seconds(),
-        )];
+        let known = span.seconds();
+        let figures = vec![
+            Figure::new("until the last one is started", Unit::Seconds, started),
+            Figure::new("until everybody knows everybody", Unit::Seconds, known),
+        ];
         let name = format!("{nodes} agents are replaced, 5 % at a time");
         self.end_phase(name, span, figures);
         Ok(())
