@@ -29,7 +29,7 @@ pub const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 /// [`LeaseRead::Failed`], at no cost to the API server, and the judge asks again a second later;
 /// its own bound is no larger, so that this does not happen.
 ///
-/// The judge looks every 50 ms at most and fills the bound with each look, so 64 are worth 1,280
+/// With many cases the judge looks every 50 ms and fills the bound with each look, so 64 are worth 1,280
 /// reads a second: a third of 5,000 Nodes that die at once are read in 1.3 s.
 pub const LEASE_READS_MAX: usize = 64;
 /// Reads that are under way at a time, as many as patches: a real API server does not do more in

@@ -219,7 +219,8 @@ pub const LOOKOUTS_MAX: u32 = 250;
 /// Claims of this time travel in one batch. A case waits so long to be opened, and twice where another
 /// aggregator passes the claim on to the leader.
 pub const CLAIM_BATCH: Duration = Duration::from_millis(10);
-/// The same for self-reports that an aggregator passes on, of which hundreds come in a second.
+/// The same for self-reports that an aggregator passes on, of which hundreds come in a second. They go
+/// along with claims that leave sooner.
 pub const REPORT_BATCH: Duration = Duration::from_millis(50);
 /// The same for accusations that are said again.
 pub const CLAIM_AGAIN_BATCH: Duration = Duration::from_millis(500);

@@ -19,9 +19,10 @@ pub(crate) enum Window {
     Next,
 }
 
-/// When the turn comes that has just been taken. Each of the `others` comes again after a `period`.
+/// When a link's next turn is. Each of the `others` comes again after a `period`.
 ///
-/// A turn is the neighbour's too, who chose it to suit its own others. So it goes only half of the way to the middle
+/// The first one goes to the widest gap.
+/// A later one is the neighbour's too, who chose it to suit its own others. So it goes only half of the way to the middle
 /// of its gap, as in DESYNC (Degesys et al., IPSN 2007), and to another gap only if that is far wider (ADR 38).
 pub(crate) fn next(
     now: Moment,

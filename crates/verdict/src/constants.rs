@@ -261,12 +261,15 @@ pub const OUTPUTS_MAX: usize = 65_536;
 
 /// Open cases are looked at this often; news pulls it forward.
 pub const TICK_OPEN: Duration = Duration::from_millis(100);
-/// Smallest time between two looks that news brings about: an evaluation of 2,000 open
+/// Smallest time between two looks, but for [`TICK_AWAITED`]: an evaluation of 2,000 open
 /// cases takes a few milliseconds.
 pub const TICK_MIN: Duration = Duration::from_millis(50);
 /// The same for what one of few cases waits for: its next round, its verifiers' answers, its Lease.
 /// Each write waits for all three in turn (ADR 38).
 pub const TICK_AWAITED: Duration = Duration::from_millis(10);
+/// Or so many times what the last look took, up to [`TICK_MIN`]: an answer that saves a node must not
+/// queue behind looks at 15,000 others.
+pub const TICK_GAP_FACTOR: u32 = 4;
 /// So many open cases are few: they add little to the count of all nodes that each look makes.
 pub const FEW_CASES_MAX: usize = 100;
 /// Without open cases the judge looks this often: for silent agents and brakes.

@@ -25,7 +25,9 @@ use swimlet_protocol::{MemberKey, Moment, NodeName};
 
 use crate::assess::View;
 use crate::config::Config;
-use crate::constants::{FEW_CASES_MAX, OUTPUTS_MAX, TICK_AWAITED, TICK_MIN, UNREPORTED_AFTER};
+use crate::constants::{
+    FEW_CASES_MAX, OUTPUTS_MAX, TICK_AWAITED, TICK_GAP_FACTOR, TICK_MIN, UNREPORTED_AFTER,
+};
 use crate::input::{ApiHealth, Input, SeenShare, WatchHealth};
 use crate::output::{Brake, Brakes, Notice, Output};
 use crate::regime::RegimeSeen;
@@ -91,6 +93,8 @@ pub struct Judge {
     next_tick: Moment,
     /// The look that is due was put off until then, because the call came late.
     put_off: Option<Moment>,
+    /// What the last look took of the processor.
+    tick_took: Duration,
     next_sweep: Moment,
     next_roll_call: Moment,
     outputs: VecDeque<Output>,
@@ -175,6 +179,7 @@ impl Judge {
             last_tick: now,
             next_tick: now,
             put_off: None,
+            tick_took: Duration::ZERO,
             next_sweep: now,
             next_roll_call: now,
             outputs: VecDeque::new(),
@@ -205,6 +210,9 @@ impl Judge {
     /// not to be told here.
     pub fn worked(&mut self, took: Duration) {
         self.worked += took;
+        if self.now == self.last_tick {
+            self.tick_took += took;
+        }
     }
 
     /// The next thing to be done, if any. Drain it after each [`Self::handle`].
@@ -403,21 +411,21 @@ impl Judge {
 
     /// News that may settle something: look soon.
     fn hurry(&mut self) {
-        self.look_after(TICK_MIN);
+        self.look_within(TICK_MIN);
     }
 
     /// How soon after a look there may be another one for what a case waits for.
-    fn awaited_pause(&self) -> Duration {
+    fn look_gap(&self) -> Duration {
         if self.census.open <= FEW_CASES_MAX {
-            TICK_AWAITED
+            (self.tick_took * TICK_GAP_FACTOR).clamp(TICK_AWAITED, TICK_MIN)
         } else {
             TICK_MIN
         }
     }
 
     /// Has the next look come so long after the last one at the latest.
-    fn look_after(&mut self, pause: Duration) {
-        let soonest = self.last_tick + pause;
+    fn look_within(&mut self, gap: Duration) {
+        let soonest = self.last_tick + gap;
         let soonest = soonest.max(self.now).max(self.put_off.unwrap_or(self.now));
         self.next_tick = self.next_tick.min(soonest);
     }

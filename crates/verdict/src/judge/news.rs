@@ -247,7 +247,7 @@ impl Judge {
         }
         known.heartbeats.lease_read(now, read);
         if known.suspicion.is_some() {
-            self.look_after(self.awaited_pause());
+            self.look_within(self.look_gap());
         } else {
             self.hurry();
         }

@@ -2,6 +2,7 @@
 //! hears, the brakes, and whether to make way as a leader.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use swimlet_protocol::{Moment, NodeName, Zone};
 
@@ -22,6 +23,7 @@ impl Judge {
     pub(super) fn tick(&mut self) {
         let now = self.now;
         self.last_tick = now;
+        self.tick_took = Duration::ZERO;
         self.put_off = None;
         let sweeps = now >= self.next_sweep;
         if sweeps {
@@ -353,7 +355,7 @@ impl Judge {
     fn next_look(&self) -> Moment {
         let now = self.now;
         let mut next = now + TICK_IDLE;
-        // For who asks no rounds one is due all the time.
+        // A follower asks no rounds, so its next one is overdue for ever.
         let asks = self.leader && self.switches.verification;
         for node in self.world.nodes.values() {
             if is_urgent(node, now) {
@@ -367,7 +369,7 @@ impl Judge {
                 next = next.min(case.next_round);
             }
         }
-        next.max(now + self.awaited_pause())
+        next.max(now + self.look_gap())
     }
 }
 

@@ -382,7 +382,7 @@ impl Judge {
             // One of hundreds that answer the roll call.
             self.hurry();
         } else {
-            self.look_after(self.awaited_pause());
+            self.look_within(self.look_gap());
         }
     }
 

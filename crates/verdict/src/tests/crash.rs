@@ -1,7 +1,7 @@
 //! True deaths: they must be written, in time, with what they rest on.
 
 use super::village::{AgentRuns, Village, key, millis, node_name, secs};
-use crate::{Profile, Rule, Verdict};
+use crate::{Input, LeaseRead, Profile, Rule, Verdict};
 use swimlet_protocol::{Moment, Role};
 
 /// Kills one node and returns how long its Unknown took, in ms.
@@ -58,6 +58,33 @@ fn a_case_does_not_wait_for_the_next_look() {
         let (decided, _) = village.decisions.last().unwrap();
         assert!(decided.since(*read) <= millis(20), "{read:?}, {decided:?}");
     }
+}
+
+/// Guards a large cluster on a slow machine: looks leave time for the news between them.
+#[test]
+fn a_look_that_takes_long_is_not_repeated_as_soon() {
+    for (took, gap) in [(1, 10), (10, 40), (30, 50)] {
+        let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
+        village.kill("n5");
+        let before = village.judge.stats().rounds;
+        village.run_until(secs(60), |it| it.judge.stats().rounds > before);
+        village.judge.worked(millis(took));
+        let (node, read) = (village.node_ref("n5"), LeaseRead::Failed);
+        village.feed(Input::Lease { node, read });
+        assert_eq!(village.judge.next_wake(), Some(village.now + millis(gap)));
+    }
+}
+
+/// Guards the processors of followers, which would look all the time for rounds that they never ask.
+#[test]
+fn a_follower_does_not_wake_for_rounds() {
+    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
+    village.feed(Input::Leadership(false));
+    village.kill("n5");
+    village.run(secs(5));
+    village.run_until(secs(1), |it| {
+        it.judge.next_wake() >= Some(it.now + millis(100))
+    });
 }
 
 #[test]
@@ -136,7 +163,7 @@ fn agent_and_aggregator_of_one_host_are_one_witness() {
         .aggregators
         .insert("agg-0".to_owned(), Some("n0".to_owned()));
     village.start();
-    village.feed(crate::Input::Leadership(true));
+    village.feed(Input::Leadership(true));
     village.run(secs(40));
     village.kill("n1");
     village.run(secs(120));
