@@ -148,7 +148,7 @@ fn run(suite: Suite) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         Suite::Sim { how, sim } => {
-            let findings = suites::sim::run(&how, &sim, &mut progress)?;
+            let findings = suites::sim::run(&how, &sim)?;
             ("sim", how, findings)
         }
         Suite::Agent { how, agent } => {
@@ -160,7 +160,7 @@ fn run(suite: Suite) -> anyhow::Result<ExitCode> {
             ("api", how, findings)
         }
         Suite::E2e { how } => {
-            let findings = suites::reports::e2e(&how, &mut progress)?;
+            let findings = suites::reports::e2e(&how)?;
             ("e2e", how, findings)
         }
         Suite::Peers { how, peers } => {
@@ -168,7 +168,7 @@ fn run(suite: Suite) -> anyhow::Result<ExitCode> {
             ("peers", how, findings)
         }
         Suite::Micro { how } => {
-            let findings = suites::micro::run(&how, &mut progress)?;
+            let findings = suites::micro::run(&how)?;
             ("micro", how, findings)
         }
         Suite::Swarm { how, swarm } => {

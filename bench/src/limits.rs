@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use anyhow::bail;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use crate::machine::resident_of_all_mb;
+use crate::machine::{descendants, resident_of_all_mb};
+use crate::progress::Progress;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -46,6 +48,33 @@ pub(crate) async fn within<T>(
         _ = interrupted.recv() => bail!("it was interrupted"),
         _ = terminated.recv() => bail!("it was interrupted"),
     }
+}
+
+/// As [`within`], for a run that computes or waits for other programs. These are killed then, and its thread ends
+/// with this process.
+///
+/// # Errors
+/// Those of the run, and what ended it.
+pub(crate) fn blocking_within<T: Send + 'static>(
+    limits: Limits,
+    run: impl FnOnce(&mut Progress) -> anyhow::Result<T> + Send + 'static,
+) -> anyhow::Result<T> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let running = async { tokio::task::spawn_blocking(|| run(&mut Progress::new())).await? };
+    let outcome = runtime.block_on(within(limits, running));
+    runtime.shutdown_background();
+    if outcome.is_err() {
+        for process in descendants().filter_map(|it| Pid::from_raw(it.cast_signed())) {
+            // It may have ended by itself.
+            let _ = kill_process(process, Signal::KILL);
+        }
+        // A control plane counts as abandoned once its owner is gone.
+        std::thread::sleep(LOOK_EVERY);
+        swimlet_rig::remove_abandoned();
+    }
+    outcome
 }
 
 /// Returns when too much memory is taken.

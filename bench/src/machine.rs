@@ -101,6 +101,11 @@ impl ProcessWatch {
 }
 
 impl Load {
+    /// Whether what is measured took so much by itself that it waited for the processor.
+    pub(crate) fn fills_the_machine(&self) -> bool {
+        self.own / self.cores > ALL_MAX
+    }
+
     /// Why times and processor time of this run are not to be trusted, if they are not.
     pub(crate) fn distrust(&self) -> Option<String> {
         let (own, others) = (self.own / self.cores, self.others / self.cores);
@@ -184,6 +189,12 @@ impl Ticks {
 pub(crate) fn resident_of_all_mb() -> f64 {
     let own = own_processes();
     own.keys().map(|process| resident_of_mb(*process)).sum()
+}
+
+/// The processes that this one started, and theirs.
+pub(crate) fn descendants() -> impl Iterator<Item = u32> {
+    let own = own_processes().into_keys();
+    own.filter(|process| *process != std::process::id())
 }
 
 /// Processor time of this process and of those that it started, the ended ones included.

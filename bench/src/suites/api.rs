@@ -80,7 +80,7 @@ pub(crate) fn run(
 ) -> anyhow::Result<Findings> {
     let mut phases = Vec::new();
     if !how.quick && !options.only_rest {
-        phases.push(reports::mass(progress)?);
+        phases.push(reports::mass()?);
     }
     let (members, beside) = (runtime(MEMBERS)?, runtime(BESIDE)?);
     let tempo = Tempo::new(1.0);

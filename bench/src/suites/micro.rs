@@ -5,9 +5,10 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 
-use super::reports::cargo_bench;
+use super::reports::{LIMITS, cargo_bench};
 use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Unit};
+use crate::limits::blocking_within;
 use crate::machine::Watch;
 use crate::progress::Progress;
 
@@ -18,9 +19,15 @@ use crate::progress::Progress;
 const CALLGRIND: &str = "target.'cfg(all())'.runner = ['valgrind', '--tool=callgrind', \
                          '--callgrind-out-file=/dev/null', '--toggle-collect=*counted*']";
 
-pub(crate) fn run(how: &How, progress: &mut Progress) -> anyhow::Result<Findings> {
+pub(crate) fn run(how: &How) -> anyhow::Result<Findings> {
+    let quick = how.quick;
+    blocking_within(LIMITS, move |progress| count(quick, progress))
+}
+
+fn count(quick: bool, progress: &mut Progress) -> anyhow::Result<Findings> {
     let valgrind = Command::new("valgrind").arg("--version").output();
     let valgrind = valgrind.context("valgrind is needed, and does not run: install it")?;
+    progress.begin("micro is built", 1);
     let pieces = output(cargo_bench("micro").args(["--", "--pieces"]))?.0;
     progress.begin("pieces counted", pieces.lines().count() as u64);
     let watch = Watch::start();
@@ -33,7 +40,7 @@ pub(crate) fn run(how: &How, progress: &mut Progress) -> anyhow::Result<Findings
         progress.reached(figures.len() as u64);
     }
     Ok(Findings {
-        quick: how.quick,
+        quick,
         versions: vec![String::from_utf8_lossy(&valgrind.stdout).trim().to_owned()],
         phases: vec![Phase {
             name: "instructions of".to_owned(),

@@ -46,6 +46,11 @@ const SPARE_TO_START: f64 = 0.4;
 const SPARE_FOR: Duration = Duration::from_secs(3);
 /// … or after so long for each member of the largest, on a machine that has other work.
 const TURN_MAX_EACH: Duration = Duration::from_millis(200);
+/// From this size on the news of one death keeps a processor busy for a second. Where two clusters have that at
+/// once, memberlist's members miss their probes and never come to rest again.
+const DYING_IN_TURN_FROM: usize = 500;
+/// By so much ours is first at that: after another one that did not recover, nothing may be left to measure.
+const HEAD_START: Duration = Duration::from_secs(3);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(6));
 
 /// What is to be compared.
@@ -103,6 +108,8 @@ struct Round<'a> {
     turn_max: Duration,
     /// Nothing is measured while one of them forms.
     formed: Barrier,
+    /// Held by the large one whose members die.
+    dying: Mutex<()>,
     steps_done: Cell<u64>,
     progress: &'a Progress,
 }
@@ -114,8 +121,10 @@ struct Seen {
     harms: Vec<(String, Harm)>,
     /// Seconds from each death to its notice; infinitely many if there was none.
     deaths: Vec<f64>,
-    /// What befell the living at rest, and while others died.
-    wronged: [Wronged; 2],
+    /// How many more were planned.
+    left_out: usize,
+    /// What befell the living at rest, and at each death of another.
+    wronged: Vec<Wronged>,
     /// What the machine did while it was measured: at rest, in each anomaly, and while members died.
     loads: Vec<Load>,
 }
@@ -354,6 +363,7 @@ async fn round(
         turn: Mutex::new(()),
         turn_max: TURN_MAX_EACH.mul_f64(largest as f64),
         formed: Barrier::new(entrants.len()),
+        dying: Mutex::new(()),
         steps_done: Cell::new(0),
         progress,
     };
@@ -369,7 +379,7 @@ async fn round(
 
 fn left_out(entrant: Entrant) -> Phase {
     Phase {
-        name: format!("left out, too large for this machine: {}", entrant.name()),
+        name: format!("left out, no room on this machine: {}", entrant.name()),
         ..Phase::default()
     }
 }
@@ -458,6 +468,7 @@ impl Seen {
         let unnoticed = self.deaths.iter().filter(|time| time.is_infinite());
         let unnoticed = Figure::count("deaths that went unnoticed", unnoticed.count());
         let mut figures = vec![
+            Figure::count("deaths left out, which filled the machine", self.left_out),
             Figure::new(MEDIAN, Unit::Seconds, percentile(&self.deaths, 50)),
             Figure::new(
                 "death to notice, the last",
@@ -526,11 +537,7 @@ async fn measure(
         round.formed.wait().await;
         return Ok(None);
     };
-    tokio::select! {
-        _ = round.formed.wait() => {}
-        // What it tells meanwhile has to be read.
-        heard = cluster.wait(LIMITS.time) => heard?,
-    }
+    cluster.during(round.formed.wait()).await?;
     cluster.wait(SETTLED).await?;
     cluster.wronged();
     let watch = Watch::start();
@@ -546,20 +553,39 @@ async fn measure(
         loads.push(watch.load());
         round.step();
     }
-    let (mut deaths, watch) = (Vec::new(), Watch::start());
-    // Neither the seeds and hosts of our aggregators, which are the first, nor who was sick.
-    for victim in (0..members - effort.sick_max()).rev().take(effort.deaths) {
-        deaths.push(cluster.kill(victim, peer == Peer::Swimlet).await?);
-        round.step();
-    }
-    let by_deaths = cluster.wronged();
-    loads.push(watch.load());
-    cluster.stop().await?;
-    Ok(Some(Seen {
+    let mut seen = Seen {
         rest,
         harms,
-        deaths,
-        wronged: [at_rest, by_deaths],
+        deaths: Vec::new(),
+        left_out: effort.deaths,
+        wronged: vec![at_rest],
         loads,
-    }))
+    };
+    // foca's news costs little.
+    let turn = if members >= DYING_IN_TURN_FROM && peer != Peer::Foca {
+        if peer != Peer::Swimlet {
+            cluster.wait(HEAD_START).await?;
+        }
+        Some(cluster.during(round.dying.lock()).await?)
+    } else {
+        None
+    };
+    let (watch, mut load) = (Watch::start(), None);
+    // Neither the seeds and hosts of our aggregators, which are the first, nor who was sick.
+    for victim in (0..members - effort.sick_max()).rev().take(effort.deaths) {
+        let meanwhile = Watch::start();
+        let noticed = cluster.kill(victim, peer == Peer::Swimlet).await?;
+        // It would only get worse. Ours has to be right on a full machine too.
+        if turn.is_some() && peer != Peer::Swimlet && meanwhile.load().fills_the_machine() {
+            break;
+        }
+        seen.deaths.push(noticed);
+        seen.left_out -= 1;
+        seen.wronged.push(cluster.wronged());
+        load = Some(watch.load());
+        round.step();
+    }
+    seen.loads.extend(load);
+    cluster.stop().await?;
+    Ok(Some(seen))
 }

@@ -10,11 +10,14 @@ use serde_json::Value;
 
 use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Unit};
+use crate::limits::{Limits, blocking_within};
 use crate::machine::Watch;
 use crate::progress::Progress;
 
 /// What the rig runs.
 pub(super) const KUBERNETES: &str = "Kubernetes 1.37.2";
+/// Of a bench, with all that has to be built for it.
+pub(super) const LIMITS: Limits = Limits::of_time(Duration::from_hours(2));
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// A bench that leaves a report.
@@ -31,7 +34,7 @@ const E2E: Bench = Bench {
     bench: "e2e_report",
     report: "e2e",
     what: "twelve real kubelets die, with swimlet and without",
-    takes: Duration::from_mins(6),
+    takes: Duration::from_mins(4),
     figures: of_e2e,
 };
 
@@ -44,7 +47,7 @@ const MASS: Bench = Bench {
 };
 
 /// Crash to endpoint gone beside the in-tree detection.
-pub(crate) fn e2e(how: &How, progress: &mut Progress) -> anyhow::Result<Findings> {
+pub(crate) fn e2e(how: &How) -> anyhow::Result<Findings> {
     if how.quick {
         bail!(
             "there is no quick run of this suite: `cargo test -p swimlet --test e2e` checks the same \
@@ -54,14 +57,14 @@ pub(crate) fn e2e(how: &How, progress: &mut Progress) -> anyhow::Result<Findings
     Ok(Findings {
         quick: false,
         versions: vec![KUBERNETES.to_owned()],
-        phases: vec![E2E.phase(progress)?],
+        phases: vec![blocking_within(LIMITS, |progress| E2E.phase(progress))?],
         ..Findings::default()
     })
 }
 
 /// A third of 5,000 Nodes written at once.
-pub(super) fn mass(progress: &mut Progress) -> anyhow::Result<Phase> {
-    MASS.phase(progress)
+pub(super) fn mass() -> anyhow::Result<Phase> {
+    blocking_within(LIMITS, |progress| MASS.phase(progress))
 }
 
 /// The cargo that built this program, if it is known.

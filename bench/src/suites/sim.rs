@@ -2,6 +2,7 @@
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
@@ -12,6 +13,7 @@ use swimlet_sim::{Profile, TopologyError};
 
 use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Series, Unit};
+use crate::limits::{Limits, blocking_within};
 use crate::machine::Watch;
 use crate::progress::Progress;
 
@@ -38,6 +40,7 @@ const ALONE_ABOVE: u32 = 2_000;
 const REST_S: u64 = 60;
 /// Seeds of each of the 120 cells.
 const GRID_SEEDS: u64 = 3;
+const LIMITS: Limits = Limits::of_time(Duration::from_hours(6));
 
 /// What is to be simulated.
 #[derive(Clone, Debug, Args)]
@@ -47,22 +50,22 @@ pub(crate) struct Options {
     seed: u64,
 }
 
-pub(crate) fn run(
-    how: &How,
-    options: &Options,
-    progress: &mut Progress,
-) -> anyhow::Result<Findings> {
-    let seed = options.seed;
-    let sizes: &[_] = if how.quick { &SIZES_QUICK } else { &SIZES };
+pub(crate) fn run(how: &How, options: &Options) -> anyhow::Result<Findings> {
+    let (quick, seed) = (how.quick, options.seed);
+    blocking_within(LIMITS, move |progress| simulate(quick, seed, progress))
+}
+
+fn simulate(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Findings> {
+    let sizes: &[_] = if quick { &SIZES_QUICK } else { &SIZES };
     let mut phases = Vec::new();
     for &(nodes, crashes, worlds) in sizes {
         phases.push(detection(nodes, crashes, worlds, seed, progress)?);
         phases.push(rest(nodes, seed, progress)?);
     }
-    phases.push(grid(how.quick, seed, progress)?);
+    phases.push(grid(quick, seed, progress)?);
     Ok(Findings {
         seed: Some(seed),
-        quick: how.quick,
+        quick,
         versions: vec!["foca 2.0".to_owned()],
         phases,
         ..Findings::default()

@@ -48,3 +48,4 @@ pub use options::{NetworkMode, Options};
 pub use process::Process;
 pub use user::User;
 pub use wait::{eventually, holds};
+pub use workdir::remove_abandoned;

@@ -209,6 +209,14 @@ fn failed_dir(path: &Path) -> PathBuf {
     attempt
 }
 
+/// Removes the processes, namespaces and files of rigs whose owners were killed, as the next rig would.
+/// Best effort.
+pub fn remove_abandoned() {
+    if let Ok(_lock) = machine_lock() {
+        sweep(&rigs_dir());
+    }
+}
+
 /// Removes what rigs of dead owners left behind. Best effort: another process
 /// may be removing the same.
 fn sweep(root: &Path) {

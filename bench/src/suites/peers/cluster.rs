@@ -182,6 +182,17 @@ impl Cluster {
         Ok(())
     }
 
+    /// Waits for something else, and reads what the cluster tells meanwhile.
+    pub(super) async fn during<T>(&mut self, other: impl Future<Output = T>) -> anyhow::Result<T> {
+        tokio::pin!(other);
+        loop {
+            tokio::select! {
+                outcome = &mut other => return Ok(outcome),
+                heard = self.wait(FORMED_MAX) => heard?,
+            }
+        }
+    }
+
     /// Who was wronged since the last call.
     pub(super) fn wronged(&mut self) -> Wronged {
         Wronged {

@@ -111,7 +111,7 @@ mod tests {
                     assert!(round.contains(&theirs) || is_left_out, "{round:?}");
                 }
                 let at_rest: f64 = round.iter().map(|it| it.cores()).sum();
-                assert!(at_rest * DEATHS_FACTOR <= cores, "{round:?}");
+                assert!(at_rest * DEATHS_FACTOR <= ROOM_MAX * cores, "{round:?}");
             }
             let mut dealt = [rounds.concat(), too_large].concat();
             dealt.sort_unstable();
