@@ -32,6 +32,8 @@ struct Picture {
     title: String,
     x: &'static str,
     y: &'static str,
+    /// Where no line runs.
+    legend: SeriesLabelPosition,
     lines: Vec<Series>,
 }
 
@@ -48,21 +50,16 @@ pub(crate) fn plot(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
 /// The pictures of the reports in `folder`, and where they belong.
 fn pictures(folder: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
     let mut pictures = Vec::new();
-    for (reports, of) in [
-        (&["sim"][..], of_sim as fn(&Findings) -> Vec<Picture>),
-        (&["api"], of_api),
-        // A small machine may measure the large clusters in runs of their own.
-        (&["peers", "peers-200", "peers-500"], of_peers),
-        (&["swarm"], of_swarm),
+    for (suite, of) in [
+        ("sim", of_sim as fn(&Findings) -> Vec<Picture>),
+        ("api", of_api),
+        ("peers", of_peers),
+        ("swarm", of_swarm),
     ] {
-        let mut all = Findings::default();
-        for report in reports {
-            let path = folder.join(report).with_extension("json");
-            if path.exists() {
-                all.phases.extend(Report::read(&path)?.findings.phases);
-            }
+        let path = folder.join(suite).with_extension("json");
+        if path.exists() {
+            pictures.extend(of(&Report::read(&path)?.findings));
         }
-        pictures.extend(of(&all));
     }
     let place = |picture: Picture| {
         let path = folder.join(picture.name).with_extension("svg");
@@ -87,6 +84,7 @@ fn of_sim(findings: &Findings) -> Vec<Picture> {
         title,
         x: "seconds from the crash to the write, or to foca's first Down",
         y: "part of all crashes",
+        legend: SeriesLabelPosition::LowerMiddle,
         lines,
     });
     let grid = last_of(findings, "in many ways").map(|(title, lines)| Picture {
@@ -94,6 +92,7 @@ fn of_sim(findings: &Findings) -> Vec<Picture> {
         title,
         x: "sick members",
         y: "healthy members held dead",
+        legend: SeriesLabelPosition::MiddleRight,
         lines,
     });
     detection.into_iter().chain(grid).collect()
@@ -102,12 +101,15 @@ fn of_sim(findings: &Findings) -> Vec<Picture> {
 fn of_api(findings: &Findings) -> Vec<Picture> {
     let phases = findings.phases.iter();
     let watched = phases.filter(|phase| phase.name.contains(" nodes with "));
+    // Its line would hide ours.
+    let watched = watched.filter(|phase| !phase.name.contains("nobody"));
     let lines: Vec<Series> = watched.flat_map(|phase| phase.series.clone()).collect();
     let writes = (!lines.is_empty()).then_some(Picture {
         name: "writes",
         title: "writes to the API server that tell who is alive".to_owned(),
         x: "seconds",
         y: "writes a second",
+        legend: SeriesLabelPosition::MiddleRight,
         lines,
     });
     writes.into_iter().collect()
@@ -153,6 +155,7 @@ fn of_peers(findings: &Findings) -> Vec<Picture> {
         title: format!("one of {largest} members dies"),
         x: "seconds from the death to its notice",
         y: "part of all deaths",
+        legend: SeriesLabelPosition::LowerMiddle,
         lines: deaths.collect(),
     };
     // One size is no line.
@@ -162,6 +165,7 @@ fn of_peers(findings: &Findings) -> Vec<Picture> {
         title: "processor time of a member at rest".to_owned(),
         x: "members",
         y: "milliseconds in a second",
+        legend: SeriesLabelPosition::UpperRight,
         lines: cpu,
     });
     std::iter::once(deaths).chain(cpu).collect()
@@ -176,6 +180,7 @@ fn of_swarm(findings: &Findings) -> Vec<Picture> {
         title,
         x: "seconds from the death",
         y: "part of the dead that is written",
+        legend: SeriesLabelPosition::UpperLeft,
         lines,
     });
     zone.into_iter().collect()
@@ -187,6 +192,7 @@ impl Picture {
         let points = || self.lines.iter().flat_map(|line| &line.points);
         let x_max = points().map(|(x, _)| *x).fold(f64::MIN_POSITIVE, f64::max);
         let y_max = points().map(|(_, y)| *y).fold(f64::MIN_POSITIVE, f64::max);
+        let label = |value: &f64| ((value * 1_000.0).round() / 1_000.0).to_string();
         {
             let area = SVGBackend::with_string(&mut svg, SIZE).into_drawing_area();
             area.fill(&WHITE)?;
@@ -200,6 +206,8 @@ impl Picture {
                 .configure_mesh()
                 .x_desc(self.x)
                 .y_desc(self.y)
+                .x_label_formatter(&label)
+                .y_label_formatter(&label)
                 .light_line_style(WHITE)
                 .draw()?;
             for (line, colour) in self.lines.iter().zip(COLOURS.iter().cycle()) {
@@ -211,7 +219,7 @@ impl Picture {
             }
             chart
                 .configure_series_labels()
-                .position(SeriesLabelPosition::LowerRight)
+                .position(self.legend.clone())
                 .background_style(WHITE.mix(0.8))
                 .border_style(BLACK.mix(0.3))
                 .draw()?;
@@ -232,6 +240,7 @@ mod tests {
             title: "deaths".to_owned(),
             x: "seconds",
             y: "part",
+            legend: SeriesLabelPosition::UpperLeft,
             lines: vec![Series::distribution("swimlet", vec![4.0, 5.0])],
         };
         let svg = picture.draw().unwrap();
