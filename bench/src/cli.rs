@@ -89,7 +89,7 @@ enum Suite {
         /// The newer one.
         new: PathBuf,
     },
-    /// Draws the reports in a folder, SUITE.json, and puts the pictures beside them.
+    /// Draws the reports in a folder, SUITE.json and SUITE-PART.json, and puts the pictures beside them.
     Plot {
         /// The folder.
         folder: PathBuf,

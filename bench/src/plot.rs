@@ -56,10 +56,7 @@ fn pictures(folder: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
         ("peers", of_peers),
         ("swarm", of_swarm),
     ] {
-        let path = folder.join(suite).with_extension("json");
-        if path.exists() {
-            pictures.extend(of(&Report::read(&path)?.findings));
-        }
+        pictures.extend(of(&reports_of(suite, folder)?));
     }
     let place = |picture: Picture| {
         let path = folder.join(picture.name).with_extension("svg");
@@ -67,6 +64,24 @@ fn pictures(folder: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
         Ok((path, svg))
     };
     pictures.into_iter().map(place).collect()
+}
+
+/// The phases of `SUITE.json`, and of each `SUITE-PART.json`: a small machine may measure some in runs of their own.
+fn reports_of(suite: &str, folder: &Path) -> anyhow::Result<Findings> {
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(folder).with_context(|| folder.display().to_string())? {
+        let name = entry?.file_name().to_string_lossy().into_owned();
+        names.extend(name.strip_suffix(".json").map(str::to_owned));
+    }
+    names.retain(|name| name.split('-').next() == Some(suite));
+    // So that 500 comes before 1000.
+    names.sort_by_key(|name| (name.len(), name.clone()));
+    let mut all = Findings::default();
+    for name in names {
+        let report = Report::read(&folder.join(name + ".json"))?;
+        all.phases.extend(report.findings.phases);
+    }
+    Ok(all)
 }
 
 /// The last phase with that in its name: the largest cluster comes last.
@@ -128,7 +143,11 @@ fn of_peers(findings: &Findings) -> Vec<Picture> {
         Some((members, peer, phase))
     });
     let clusters: Vec<_> = clusters.collect();
-    let largest = clusters.iter().map(|(members, _, _)| *members).max();
+    // The largest size of which there are deaths to compare.
+    let theirs = clusters.iter().filter(|(_, peer, phase)| {
+        peer != "swimlet" && phase.series.iter().any(|line| line.points.len() > 1)
+    });
+    let largest = theirs.map(|(members, _, _)| *members).max();
     let Some(largest) = largest else {
         return Vec::new();
     };

@@ -20,7 +20,7 @@ use futures::{FutureExt, StreamExt};
 use swimlet_peer_host::Order;
 use swimlet_rig::GoProgram;
 use tokio::process::Command;
-use tokio::sync::{Barrier, Mutex};
+use tokio::sync::{Barrier, Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
 use crate::cli::How;
@@ -46,9 +46,9 @@ const SPARE_TO_START: f64 = 0.4;
 const SPARE_FOR: Duration = Duration::from_secs(3);
 /// … or after so long for each member of the largest, on a machine that has other work.
 const TURN_MAX_EACH: Duration = Duration::from_millis(200);
-/// From this size on the news of one death keeps a processor busy for a second. Where two clusters have that at
-/// once, memberlist's members miss their probes and never come to rest again.
-const DYING_IN_TURN_FROM: usize = 500;
+/// From this size on a cluster that forms, or tells of a death, wants a processor or more. Where two do that at
+/// once, their members miss their probes and never come to rest again.
+const ONE_AT_A_TIME_FROM: usize = 500;
 /// By so much ours is first at that: after another one that did not recover, nothing may be left to measure.
 const HEAD_START: Duration = Duration::from_secs(3);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(6));
@@ -194,8 +194,8 @@ impl Effort {
 impl Round<'_> {
     /// Waits until there is room for one more to form. That takes far more than to rest, and clusters that all
     /// do it at once miss their probes and never come to an end.
-    async fn wait_for_turn(&self) {
-        let _turn = self.turn.lock().await;
+    async fn wait_for_turn(&self) -> MutexGuard<'_, ()> {
+        let turn = self.turn.lock().await;
         let room = async {
             loop {
                 let before = Ticks::now();
@@ -207,6 +207,7 @@ impl Round<'_> {
         };
         // If there is none, the report tells how busy the machine was.
         let _ = timeout(self.turn_max, room).await;
+        turn
     }
 
     fn step(&self) {
@@ -354,8 +355,8 @@ async fn round(
         let command = entrant.peer.command(entrant.members, place)?;
         ready.push((entrant, command, Effort::of(how, options, entrant.members)));
     }
-    // The largest form first, while there is most room.
-    ready.sort_by_key(|(entrant, ..)| Reverse(entrant.members));
+    // The largest form first, while there is most room; ours last, which does it at an even pace.
+    ready.sort_by_key(|(entrant, ..)| Reverse(*entrant));
     let largest = ready.first().map_or(0, |(entrant, ..)| entrant.members);
     let what = format!("{} clusters of up to {largest} members", entrants.len());
     progress.begin(&what, ready.iter().map(|(.., effort)| effort.steps()).sum());
@@ -532,8 +533,11 @@ async fn measure(
     effort: &Effort,
     round: &Round<'_>,
 ) -> anyhow::Result<Option<Seen>> {
-    round.wait_for_turn().await;
-    let Some(mut cluster) = Cluster::start(command, members).await? else {
+    let is_large = members >= ONE_AT_A_TIME_FROM;
+    let turn = is_large.then_some(round.wait_for_turn().await);
+    let started = Cluster::start(command, members).await?;
+    drop(turn);
+    let Some(mut cluster) = started else {
         round.formed.wait().await;
         return Ok(None);
     };
@@ -562,7 +566,7 @@ async fn measure(
         loads,
     };
     // foca's news costs little.
-    let turn = if members >= DYING_IN_TURN_FROM && peer != Peer::Foca {
+    let turn = if is_large && peer != Peer::Foca {
         if peer != Peer::Swimlet {
             cluster.wait(HEAD_START).await?;
         }

@@ -34,7 +34,7 @@ impl Entrant {
         let members = self.members as f64;
         let each_ms = match self.peer {
             Peer::Swimlet => 0.3,
-            Peer::Memberlist => 0.45,
+            Peer::Memberlist => 0.6,
             Peer::MemberlistLean => 0.2,
             Peer::Foca => 0.1,
             // Each of its packets names every member.
@@ -107,7 +107,7 @@ mod tests {
                 for ours in round.iter().filter(|it| it.peer == Peer::Swimlet) {
                     let peer = Peer::Memberlist;
                     let theirs = Entrant { peer, ..*ours };
-                    let is_left_out = cores < 2.0 && too_large.contains(&theirs);
+                    let is_left_out = too_large.contains(&theirs);
                     assert!(round.contains(&theirs) || is_left_out, "{round:?}");
                 }
                 let at_rest: f64 = round.iter().map(|it| it.cores()).sum();
