@@ -290,7 +290,7 @@ pub const MEMORIES_WANTED: u8 = 3;
 /// Agents it asks for that at most, where answers get lost.
 pub const MEMORIES_ASKED_MAX: usize = 10;
 
-/// Addresses that are joined through at a time. One more is asked in each round, for each that lives
+/// Addresses that are joined through at a time. An agent asks one more in each round, for each that lives
 /// answers with its whole table.
 pub const JOIN_PARALLEL: usize = 3;
 /// First pause between rounds of joins; doubles up to [`JOIN_RETRY_MAX`].

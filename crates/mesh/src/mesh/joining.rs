@@ -47,9 +47,14 @@ impl Mesh {
         }
         let mut addresses = self.joins.candidates(&self.me.addresses);
         addresses.shuffle(&mut self.rng);
-        if self.joins.in_flight() < JOIN_PARALLEL
-            && let Some(address) = addresses.pop()
-        {
+        let room = JOIN_PARALLEL.saturating_sub(self.joins.in_flight());
+        // Two aggregators that start together and ask only each other would be an island.
+        let asked = if self.is_aggregator() {
+            room
+        } else {
+            room.min(1)
+        };
+        for address in addresses.into_iter().rev().take(asked) {
             self.join_through(now, address);
         }
         let pause = JOIN_RETRY_MIN * 2_u32.pow(self.joins.rounds.min(8));
