@@ -24,8 +24,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The brake {{ $labels.brake }} is on: swimlet writes no more nodes"
-          description: "So many nodes are silent that swimlet trusts its own view no longer. Either a large part of the cluster is down, or the network between the nodes is."
+          summary: "Circuit breaker {{ $labels.brake }} is open: swimlet marks only nodes whose heartbeats have also stopped"
+          description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While the leader's breaker is open, it marks an unreachable node only after two heartbeat periods without a heartbeat."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
       - alert: SwimletManyNodesFell
         expr: |-
@@ -42,8 +42,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "More than half of the agents left within minutes: nodes are covered by none"
-          description: "The agents were stopped on purpose or by a bad roll-out. swimlet writes nothing; Kubernetes' own detection alone is on."
+          summary: "More than half of the agents shut down within 5 minutes"
+          description: "The DaemonSet was deleted or a rollout is failing. swimlet no longer marks the nodes of these agents based on peer probes. Nodes that still have an agent can be marked, and Kubernetes' own detection is unaffected."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcoveredbynone"
       - alert: SwimletUnsafeLeases
         expr: |-

@@ -8,8 +8,8 @@ pub(super) const BRAKE_ON: Alert = Alert {
     severity: Severity::Critical,
     holds: "1m",
     expr: &[r#"max by (cluster, brake) (swimlet_brake_engaged{brake=~"minority|share"}) == 1"#],
-    summary: "The brake {{ $labels.brake }} is on: swimlet writes no more nodes",
-    description: "So many nodes are silent that swimlet trusts its own view no longer. Either a large part of the cluster is down, or the network between the nodes is.",
+    summary: "Circuit breaker {{ $labels.brake }} is open: swimlet marks only nodes whose heartbeats have also stopped",
+    description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While the leader's breaker is open, it marks an unreachable node only after two heartbeat periods without a heartbeat.",
     cases: &[
         Case {
             about: "one aggregator sees a minority",
@@ -26,7 +26,7 @@ pub(super) const BRAKE_ON: Alert = Alert {
             at: "5m",
             fires: Some(Firing {
                 labels: &[("cluster", "east"), ("brake", "minority")],
-                summary: "The brake minority is on: swimlet writes no more nodes",
+                summary: "Circuit breaker minority is open: swimlet marks only nodes whose heartbeats have also stopped",
             }),
         },
         Case {
@@ -85,8 +85,8 @@ pub(super) const COVERED_BY_NONE: Alert = Alert {
     severity: Severity::Critical,
     holds: "",
     expr: &[r#"max by (cluster) (swimlet_brake_engaged{brake="covered-by-none"}) == 1"#],
-    summary: "More than half of the agents left within minutes: nodes are covered by none",
-    description: "The agents were stopped on purpose or by a bad roll-out. swimlet writes nothing; Kubernetes' own detection alone is on.",
+    summary: "More than half of the agents shut down within 5 minutes",
+    description: "The DaemonSet was deleted or a rollout is failing. swimlet no longer marks the nodes of these agents based on peer probes. Nodes that still have an agent can be marked, and Kubernetes' own detection is unaffected.",
     cases: &[
         Case {
             about: "the agents were deleted",
@@ -97,7 +97,7 @@ pub(super) const COVERED_BY_NONE: Alert = Alert {
             at: "4m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "More than half of the agents left within minutes: nodes are covered by none",
+                summary: "More than half of the agents shut down within 5 minutes",
             }),
         },
         Case {
