@@ -1,9 +1,9 @@
-# swimlet as it is installed first: it observes and writes nothing about Nodes and Pods.
+# The default installation. It runs in observe mode and does not modify Nodes or Pods.
 #
 #   kubectl apply -k daemonset/
 #
-# daemonset/overlays has the other installations. To combine their components, to name your image and your
-# cluster, write a kustomization of your own: README.md shows one.
+# daemonset/overlays has the variants. To set your image and cluster ID or to combine components, write your own
+# kustomization: see docs/start.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,25 +1,26 @@
-# What may be chosen. Everything else stands in base/ and components/, which kustomize reads too.
+# The chart's settings. The manifests are in base/ and components/, which are shared with kustomize.
 
-# No image is published yet: build one and name it here.
+# No image is published yet. Build one and set it here.
 image: swimlet:0.1.0
-# Names of Secrets in the release's namespace.
+# Names of image pull Secrets in the release's namespace.
 imagePullSecrets: []
 
-# The trust domain of the mesh's certificates: choose one per cluster.
+# The trust domain of the mesh certificates. Use a unique value for each cluster.
 clusterId: cluster.local
-# observe changes no Node and no Pod, and says what it would have done; enforce writes.
+# observe only reports which nodes it would mark. enforce marks failed nodes Ready=Unknown and their pods NotReady.
 mode: observe
-# default (4 s), fast (1 s) or cautious (15 s) of silence before a write.
+# How long a node must be unreachable before it is marked: default (4 s), fast (1 s) or cautious (15 s).
 profile: default
 
-# small (3 to 10 nodes), medium, or large (more than 1,000).
+# Resource requests and limits: small (3 to 10 nodes), medium, or large (more than 1,000 nodes).
 size: medium
-# How many aggregators there are; one of them leads.
+# Number of aggregator replicas. Each needs its own node. One is elected leader.
 aggregators: 3
-# enrolment needs nothing else. pod-certificates and spiffe need what components/ says.
+# Source of the mesh certificates: enrolment (built in), pod-certificates or spiffe. The last two have prerequisites;
+# see components/NAME/kustomization.yaml.
 certificates: enrolment
 
-# PodMonitors, alerts and a dashboard, for the Prometheus operator and Grafana's sidecar.
+# Install PodMonitors and alert rules for the Prometheus operator, and a dashboard for the Grafana sidecar.
 monitoring: false
-# Their labels. kube-prometheus-stack looks only at those that bear its release's name: {release: NAME}.
+# Extra labels for the PodMonitors and the PrometheusRule. kube-prometheus-stack requires {release: NAME}.
 monitoringLabels: {}

@@ -1,10 +1,9 @@
-# Who may ask the aggregators, and what he needs to get there (docs/adr/0019). Two steps, because the API server's
-# proxy takes the caller's own credential away:
+# Access to the aggregators' /v1 API. The API server's pod proxy strips the caller's credentials, so there are two
+# roles:
 #
-#   swimlet-viewer  the account that `swimlet status`, `explain` and `doctor` take a ten-minute token for. It may read
-#                   /v1 of the aggregators and has no other right.
-#   swimlet-cli     what a person needs to take that token, to reach the aggregators and to see the Nodes. Bound to
-#                   nobody here: bind it to whoever operates the cluster. Admins have all of it already.
+#   swimlet-viewer  A ServiceAccount that can only read /v1. The CLI requests a ten-minute token for it.
+#   swimlet-cli     Lets a user request that token, reach the aggregators and read Nodes. It is not bound by
+#                   default: bind it to your operators. Cluster admins already have these permissions.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -18,7 +17,7 @@ metadata:
   name: swimlet-viewer
   namespace: swimlet-system
 rules:
-  # No such resource exists: this is what an aggregator asks for before it answers under /v1.
+  # A virtual resource: aggregators check this permission before they serve /v1.
   - apiGroups: [swimlet.dev]
     resources: [aggregators]
     verbs: [get]
@@ -43,7 +42,7 @@ metadata:
   name: swimlet-cli
   namespace: swimlet-system
 rules:
-  # Who leads, who else is there, and the agents' DaemonSet.
+  # Find the leader, the other pods and the agent DaemonSet.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [swimlet-aggregator]
@@ -58,8 +57,8 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
-  # The way to the aggregators. Mind what it grants: GET on any port of the hosts that run a pod of this namespace, and
-  # with the agents that is every node. RBAC cannot confine it further.
+  # Reach the aggregators. Caution: this allows GET on any port of any host that runs a pod of this namespace, which is
+  # every node with an agent. RBAC cannot restrict it further.
   - apiGroups: [""]
     resources: [pods/proxy]
     verbs: [get]
@@ -68,7 +67,7 @@ rules:
     resourceNames: [swimlet-viewer]
     verbs: [create]
 ---
-# Events about Nodes are kept in this namespace.
+# Kubernetes stores Node Events in the default namespace.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,9 +1,9 @@
-# What RBAC cannot say: `patch` on nodes/status and pods/status would also let the aggregators write
-# labels, annotations, addresses, capacity and every condition. These two policies leave them what
-# swimlet does, field by field, so that a taken-over aggregator can do no more than a wrong one.
+# RBAC cannot restrict fields: `patch` on nodes/status and pods/status also covers labels, annotations, addresses,
+# capacity and every condition. These policies allow only the changes that swimlet makes, which limits what a
+# compromised aggregator can do.
 #
-# They bind the ServiceAccount swimlet-aggregator of any namespace and nobody else. Objects are taken
-# as plain maps, so that fields of a later Kubernetes are held fast too.
+# They apply only to ServiceAccounts named swimlet-aggregator, in any namespace. They compare objects as plain maps, so
+# fields added by later Kubernetes versions are protected too.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -43,7 +43,7 @@ spec:
   validations:
     - message: swimlet may not change the metadata of a Node
       reason: Forbidden
-      # Every write changes managedFields; a stale resourceVersion is a conflict by itself.
+      # Every write changes managedFields, and the API server already rejects a stale resourceVersion.
       expression: |-
         variables.metadata.all(k, k in ['managedFields', 'resourceVersion'] ||
           (k in variables.metadataBefore && variables.metadata[k] == variables.metadataBefore[k])) &&

@@ -1,4 +1,4 @@
-# One agent on every node. It has no token for the API server and never talks to it.
+# One agent per node. Agents have no API server credentials and make no API requests.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -12,7 +12,7 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
-      # Surge-free: two agents of one node would claim one name and one port.
+      # No surge: two agents on one node would use the same name and ports.
       maxSurge: 0
       maxUnavailable: 5%
   template:
@@ -29,13 +29,13 @@ spec:
       priorityClassName: system-node-critical
       terminationGracePeriodSeconds: 15
       tolerations:
-        # A node is watched whatever is wrong with it.
+        # Monitor every node, whatever its taints.
         - operator: Exists
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
             nodeSelectorTerms:
-              # The labels by which the aggregators know a Node that runs no agent.
+              # Aggregators use the same labels to recognize Nodes without an agent.
               - matchExpressions:
                   - key: type
                     operator: NotIn
@@ -109,7 +109,7 @@ spec:
               cpu: 10m
               memory: 32Mi
             limits:
-              # No CPU limit: a throttled member answers late and looks sick.
+              # No CPU limit: a throttled agent answers probes late and appears degraded.
               memory: 128Mi
           securityContext:
             allowPrivilegeEscalation: false
@@ -130,12 +130,12 @@ spec:
           projected:
             defaultMode: 0440
             sources:
-              # Bound to this pod: it names the node for which the aggregators sign a certificate.
+              # This pod-bound token identifies the node when the agent requests its certificate.
               - serviceAccountToken:
                   audience: swimlet-enrolment
                   expirationSeconds: 3600
                   path: token
-              # How the agent knows an aggregator; empty until the first one has started.
+              # The CA bundle that authenticates aggregators. Empty until the first aggregator has started.
               - configMap:
                   name: swimlet-ca
                   optional: true

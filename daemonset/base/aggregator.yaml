@@ -1,5 +1,4 @@
-# Three aggregators, spread over zones and hosts. All keep the same picture; the one
-# that holds the Lease writes.
+# Three aggregators, spread across zones and hosts. All track the cluster; only the elected leader marks nodes.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -14,7 +13,7 @@ spec:
   strategy:
     type: RollingUpdate
     rollingUpdate:
-      # On the host's network a second one would find its ports taken.
+      # No surge: with hostNetwork, a second pod on the same node could not bind its ports.
       maxSurge: 0
       maxUnavailable: 1
   template:
@@ -23,7 +22,7 @@ spec:
         app.kubernetes.io/name: swimlet
         app.kubernetes.io/component: aggregator
       annotations:
-        # What it holds is made anew at each start: a node that it runs on may be scaled down.
+        # The state is rebuilt at startup, so this volume must not block a scale-down.
         cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: state
     spec:
       serviceAccountName: swimlet-aggregator
@@ -93,7 +92,7 @@ spec:
                 fieldRef:
                   fieldPath: spec.nodeName
             - name: SWIMLET_NAME
-              # One runs on a host at most, and bears the host's name.
+              # At most one aggregator runs per node, so it uses the node's name.
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName

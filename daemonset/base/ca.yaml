@@ -1,5 +1,5 @@
-# The mesh's CA. Both objects are installed empty: the first aggregator that starts fills them, and
-# applying this again leaves what it wrote. Whoever reads the Secret can be any member: aggregators alone may.
+# The mesh CA. Both objects are installed empty and populated by the first aggregator; reapplying them keeps the data.
+# Anyone who can read the Secret can impersonate any member, so only aggregators are granted access.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -7,7 +7,7 @@ metadata:
   namespace: swimlet-system
 type: Opaque
 ---
-# Its public part, by which agents know an aggregator.
+# The CA certificates, which agents use to authenticate aggregators.
 apiVersion: v1
 kind: ConfigMap
 metadata:

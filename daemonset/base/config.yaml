@@ -4,9 +4,9 @@ metadata:
   name: swimlet
   namespace: swimlet-system
 data:
-  # The trust domain of the mesh's certificates: choose one per cluster.
+  # The trust domain of the mesh certificates. Use a unique value for each cluster.
   cluster-id: cluster.local
-  # observe changes no Node and no Pod, and says what it would have done.
+  # observe only reports which nodes it would mark. enforce marks them.
   mode: observe
-  # default (4 s), fast (1 s) or cautious (15 s) of silence before a write.
+  # How long a node must be unreachable before it is marked: default (4 s), fast (1 s) or cautious (15 s).
   profile: default

@@ -5,7 +5,7 @@ metadata:
   namespace: swimlet-system
 spec:
   maxUnavailable: 1
-  # One that is broken holds up no drain.
+  # An unhealthy aggregator must not block a node drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

@@ -3,6 +3,5 @@ kind: Namespace
 metadata:
   name: swimlet-system
   labels:
-    # hostNetwork needs "privileged"; the pods themselves run without
-    # root, without capabilities and with a read-only root file system.
+    # hostNetwork requires "privileged". The pods run as non-root, with no capabilities and a read-only root filesystem.
     pod-security.kubernetes.io/enforce: privileged

@@ -1,5 +1,4 @@
-# The aggregators' requests wait behind nobody else's: an election that stalls in a
-# busy API server would stop detection when it is needed most.
+# A dedicated API priority level, so that a busy API server does not stall leader election and failure detection.
 apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: PriorityLevelConfiguration
 metadata:
@@ -8,7 +7,7 @@ spec:
   type: Limited
   limited:
     nominalConcurrencyShares: 10
-    # What swimlet does not use, others may.
+    # Other priority levels may borrow unused capacity.
     lendablePercent: 90
     limitResponse:
       type: Queue
@@ -22,8 +21,8 @@ kind: FlowSchema
 metadata:
   name: swimlet
 spec:
-  # Before the built-in schemas for service accounts (9000) and workload leader
-  # election (200), after those for the system itself.
+  # Match before the built-in schemas for workload leader election (200) and service accounts (9000), and after the
+  # system schemas.
   matchingPrecedence: 190
   priorityLevelConfiguration:
     name: swimlet

@@ -1,4 +1,4 @@
-# Some clusters (GKE) take system priority classes outside kube-system only where a quota names them.
+# Some clusters (GKE) allow system priority classes outside kube-system only if a ResourceQuota lists them.
 apiVersion: v1
 kind: ResourceQuota
 metadata:
@@ -6,7 +6,7 @@ metadata:
   namespace: swimlet-system
 spec:
   hard:
-    # More than the 20,000 nodes that an aggregator watches.
+    # Above the limit of 20,000 nodes that an aggregator can watch.
     pods: 25k
   scopeSelector:
     matchExpressions:

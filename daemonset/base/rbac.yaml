@@ -1,13 +1,13 @@
-# Two accounts, because one taken-over node must not be able to write the status of others.
+# Agents and aggregators have separate ServiceAccounts, so that a compromised agent cannot change other nodes' status.
 #
-# Every namespace here is explicit: the Role and its binding in kube-node-lease must stay there,
-# so a namespace transformer over this file has to leave set namespaces alone (unsetOnly: true).
+# All namespaces are explicit. The Role and RoleBinding in kube-node-lease must stay there, so a kustomize namespace
+# transformer needs `unsetOnly: true`.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: swimlet-agent
   namespace: swimlet-system
-# Agents have no business with the Kubernetes API: no token for it, no role.
+# Agents do not use the Kubernetes API: they have no API token and no role.
 automountServiceAccountToken: false
 ---
 apiVersion: v1
@@ -21,29 +21,29 @@ kind: ClusterRole
 metadata:
   name: swimlet-aggregator
 rules:
-  # The picture of the Nodes.
+  # Watch Nodes.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list, watch]
-  # Ready=Unknown. Used in enforce only; observe runs without it.
+  # Mark nodes Ready=Unknown. Needed only in enforce mode.
   - apiGroups: [""]
     resources: [nodes/status]
     verbs: [patch]
-  # The pods of a Node that bears our Unknown, and their Ready=False. Used in enforce only.
+  # Find the pods of a marked node and set them Ready=False. Needed only in enforce mode.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list]
   - apiGroups: [""]
     resources: [pods/status]
     verbs: [patch]
-  # Who asks for a certificate or under /v1, and whether he may: without these two nobody may.
+  # Authenticate and authorize certificate requests and /v1 callers. Without these two rules, all are denied.
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]
     verbs: [create]
   - apiGroups: [authorization.k8s.io]
     resources: [subjectaccessreviews]
     verbs: [create]
-  # Events on Nodes (in namespace default), on pods (in theirs) and on our Lease (in ours).
+  # Record Events on Nodes (in the default namespace), on pods and on the leader election Lease.
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create]
@@ -61,7 +61,7 @@ subjects:
     name: swimlet-aggregator
     namespace: swimlet-system
 ---
-# The kubelets' Leases are read, one at a time, and never written: they are the kubelets'.
+# swimlet reads individual node Leases and never writes them.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -86,7 +86,7 @@ subjects:
     name: swimlet-aggregator
     namespace: swimlet-system
 ---
-# The election's own Lease, and the CA. RBAC cannot confine a create to a name, so that rule stands alone.
+# The leader election Lease and the CA. RBAC cannot restrict `create` by name, so it has its own rule.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -100,7 +100,7 @@ rules:
     resources: [leases]
     resourceNames: [swimlet-aggregator]
     verbs: [get, update]
-  # The mesh's CA and its public part; they are installed empty, so nobody needs to create any.
+  # The CA Secret and ConfigMap. They are installed empty, so `create` is not needed.
   - apiGroups: [""]
     resources: [secrets, configmaps]
     resourceNames: [swimlet-ca]

@@ -1,5 +1,5 @@
-# Where members find the mesh. Not-ready addresses are published too: an
-# aggregator becomes ready only after it has found the mesh.
+# Members discover the mesh through this Service. It publishes not-ready addresses because an aggregator becomes ready
+# only after it has joined the mesh.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,8 +1,8 @@
-# What to watch swimlet by, for clusters with the Prometheus operator and Grafana's sidecar:
+# Monitoring for clusters with the Prometheus operator and the Grafana dashboard sidecar:
 #
 #   kubectl apply -k daemonset/monitoring
 #
-# Without them take alerts.yaml, prometheus.yaml and dashboard.json by hand.
+# Without them, load alerts.yaml, prometheus.yaml and dashboard.json yourself.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 labels:
@@ -17,8 +17,8 @@ configMapGenerator:
     files:
       - swimlet.json=dashboard.json
     options:
-      # The name stays, so that the sidecar replaces the dashboard instead of adding one.
+      # A stable name makes the sidecar replace the dashboard instead of adding another.
       disableNameSuffixHash: true
       labels:
-        # The label that Grafana's sidecar looks for unless told otherwise.
+        # The Grafana sidecar's default label.
         grafana_dashboard: "1"

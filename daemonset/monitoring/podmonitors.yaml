@@ -15,7 +15,7 @@ spec:
       path: /metrics
       interval: 15s
       relabelings:
-        # Pods come and go, and use their hosts' addresses: the node's name says more.
+        # Label series by node, which is more stable than the pod name.
         - sourceLabels: [__meta_kubernetes_pod_node_name]
           targetLabel: node
 ---
@@ -32,11 +32,11 @@ spec:
   podMetricsEndpoints:
     - port: admin
       path: /metrics
-      # There is one on every node; what changes fast is on the aggregators.
+      # Agents are numerous, and the fast-changing metrics are on the aggregators.
       interval: 30s
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_node_name]
           targetLabel: node
-        # One runs on each node. By its pod's name each roll-out would make all of its series anew.
+        # Drop the pod label, or every rollout would create new series for every agent.
         - regex: pod
           action: labeldrop

@@ -1,5 +1,5 @@
-# For a Prometheus without the operator that runs in the cluster: its scrape job for swimlet,
-# and the rules. No alert and no panel depends on the job's name.
+# Scrape job and rules for an in-cluster Prometheus without the operator. Alerts and panels do not depend on the job
+# name.
 rule_files:
   - alerts.yaml
 scrape_configs:
@@ -15,13 +15,13 @@ scrape_configs:
           - __meta_kubernetes_pod_container_port_name
         regex: swimlet;admin
         action: keep
-      # On the host's network another pod answers at the address of one that has ended.
+      # With hostNetwork, another pod may answer at the address of a terminated one.
       - source_labels: [__meta_kubernetes_pod_phase]
         regex: Failed|Succeeded
         action: drop
       - source_labels: [__meta_kubernetes_pod_node_name]
         target_label: node
-      # Agents go by their nodes: by its pod's name each roll-out would make all of their series anew.
+      # Only aggregators get a pod label. On agents, every rollout would create new series.
       - source_labels:
           - __meta_kubernetes_pod_label_app_kubernetes_io_component
           - __meta_kubernetes_pod_name

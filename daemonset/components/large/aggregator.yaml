@@ -1,5 +1,5 @@
-# An aggregator has links to a third of the agents, and to all of them when it is the last one: docs/scale.md has their size.
-# When a zone falls it dials a thousand members at once, at up to 1 ms of processor time each.
+# Each aggregator is connected to a third of the agents, or to all of them if it is the last one; see docs/scale.md.
+# When a zone fails, it opens about a thousand connections at once, at up to 1 ms of CPU time each.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

@@ -1,4 +1,4 @@
-# For more than 1,000 nodes. Agents need nothing more: each watches ten others, however many there are.
+# For more than 1,000 nodes. Agents need no extra resources: each probes ten peers at any cluster size.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

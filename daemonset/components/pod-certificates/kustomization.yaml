@@ -1,16 +1,18 @@
-# The kubelet brings each member its certificate: no enrolment, and no CA of swimlet's own.
+# Use Kubernetes pod certificates instead of swimlet's enrolment and CA.
 #
-# Kubernetes 1.37 has pod certificates and trust bundles. From 1.35 on they are behind the feature gates PodCertificateRequest,
-# ClusterTrustBundle and ClusterTrustBundleProjection.
+# Pod certificates and trust bundles are available in Kubernetes 1.37. In 1.35 and 1.36 they require the feature gates
+# PodCertificateRequest, ClusterTrustBundle and ClusterTrustBundleProjection.
 #
-# **You need a signer for it.** Kubernetes has none that names a node: the only one it reserves, kubernetes.io/kube-apiserver-client-pod,
-# is not implemented. Yours answers PodCertificateRequests for swimlet.dev/member, and issues certificates that serve as client and
-# server and bear one URI, made of the request's own fields and of the ConfigMap's cluster-id:
+# You must provide a signer. Kubernetes has none that identifies a node; its only reserved signer,
+# kubernetes.io/kube-apiserver-client-pod, is not implemented. Yours must handle PodCertificateRequests for
+# swimlet.dev/member and issue certificates for both client and server authentication. Each has one URI SAN, built from
+# the request and the ConfigMap's cluster-id:
 #
 #   serviceAccountName swimlet-agent        spiffe://CLUSTER-ID/node/NODE-NAME
 #   serviceAccountName swimlet-aggregator   spiffe://CLUSTER-ID/aggregator/NODE-NAME
 #
-# in the namespace swimlet-system, and to nobody else. It publishes its CA as a ClusterTrustBundle of the same signer name.
+# It must sign only for these two ServiceAccounts in swimlet-system, and publish its CA as a ClusterTrustBundle with the
+# same signer name.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -1,4 +1,4 @@
-# Laid over the agents' DaemonSet and the aggregators' Deployment.
+# Patches both the agent DaemonSet and the aggregator Deployment.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -11,7 +11,7 @@ spec:
           env:
             - name: SWIMLET_TOKEN_FILE
               $patch: delete
-            # One file of certificate and key, so that they change at once.
+            # Certificate and key share one file, so they are replaced atomically.
             - name: SWIMLET_CERT_FILE
               value: /var/run/secrets/swimlet/member.pem
             - name: SWIMLET_KEY_FILE

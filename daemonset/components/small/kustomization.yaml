@@ -1,4 +1,4 @@
-# For 3 to 10 nodes, where a member holds 4 MB besides its program: the same members, which reserve less.
+# Lower resource requests and limits for clusters of 3 to 10 nodes.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:

@@ -1,4 +1,4 @@
-# spiffe-helper writes what SPIRE issues into files, and writes them again before it expires.
+# spiffe-helper writes the certificate from SPIRE to files and renews them before expiry.
 apiVersion: v1
 kind: ConfigMap
 metadata:

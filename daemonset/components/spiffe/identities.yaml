@@ -1,5 +1,5 @@
-# The names under which members speak. The pods must match no other ClusterSPIFFEID, unless that is a `fallback`:
-# a member shows the first certificate that it gets.
+# The members' SPIFFE IDs. A member uses the first certificate it receives, so the pods must not match another
+# ClusterSPIFFEID unless that one is a `fallback`.
 apiVersion: spire.spiffe.io/v1alpha1
 kind: ClusterSPIFFEID
 metadata:

@@ -1,9 +1,9 @@
-# SPIRE issues each member's certificate: no enrolment, and no CA of swimlet's own.
+# Use certificates from SPIRE instead of swimlet's enrolment and CA.
 #
-# Needs SPIRE with its controller manager and the SPIFFE CSI driver. Set `cluster-id` in the ConfigMap swimlet to the trust domain.
-# Where SPIRE's controller manager looks at one class only, add `className` to both ClusterSPIFFEIDs.
+# Requires SPIRE, its controller manager and the SPIFFE CSI driver. Set `cluster-id` in the swimlet ConfigMap to the
+# trust domain. If the controller manager watches only one class, add `className` to both ClusterSPIFFEIDs.
 #
-# cert-manager's csi-driver-spiffe will not do: its certificates name a ServiceAccount and no node.
+# cert-manager's csi-driver-spiffe does not work: its certificates identify a ServiceAccount, not a node.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 labels:

@@ -1,4 +1,4 @@
-# Laid over the agents' DaemonSet and the aggregators' Deployment.
+# Patches both the agent DaemonSet and the aggregator Deployment.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -7,7 +7,7 @@ spec:
   template:
     spec:
       initContainers:
-        # Until it has written the files for the first time, swimlet ends at once and is started again.
+        # swimlet exits and is restarted until this sidecar has written the certificate files.
         - name: spiffe-helper
           image: ghcr.io/spiffe/spiffe-helper:0.11.0
           args: [-config, /etc/spiffe-helper/helper.conf]

@@ -1,4 +1,4 @@
-# Certificates that the kubelet brings: see the component for what it needs.
+# Kubernetes pod certificates. See the component for prerequisites.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,4 +1,4 @@
-# Certificates from SPIRE: see the component for what it needs.
+# Certificates from SPIRE. See the component for prerequisites.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
