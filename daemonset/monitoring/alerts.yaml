@@ -1,4 +1,4 @@
-# Made by `cargo run -p swimlet-monitoring` from crates/monitoring/src/alerts.rs.
+# Generated from crates/monitoring/src/alerts.rs by `cargo run -p swimlet-monitoring`.
 groups:
   - name: swimlet
     rules:
@@ -14,8 +14,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "swimlet wrote Ready=Unknown on a node whose kubelet lives"
-          description: "The node's kubelet took it back, and still no peer reaches the node: the mesh does not see what the API server sees. Stop the writes first, then look."
+          summary: "False positive: swimlet marked a node Ready=Unknown while its kubelet was running"
+          description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet's writes, then check the network between the nodes."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
       - alert: SwimletBrakeOn
         expr: |-
@@ -24,8 +24,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Circuit breaker {{ $labels.brake }} is open: swimlet marks only nodes whose heartbeats have also stopped"
-          description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While the leader's breaker is open, it marks an unreachable node only after two heartbeat periods without a heartbeat."
+          summary: "Circuit breaker {{ $labels.brake }} has tripped: swimlet marks only nodes whose heartbeats have also stopped"
+          description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While this applies to the leader, it marks an unreachable node only after two heartbeat periods without a heartbeat."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
       - alert: SwimletManyNodesFell
         expr: |-
@@ -33,8 +33,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "More than a tenth of the nodes fell silent within a minute"
-          description: "A rack, a zone or the network between the nodes has failed. swimlet writes these nodes only as far as every other zone confirms it."
+          summary: "More than 10% of the nodes became unreachable within a minute"
+          description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. In a single-zone cluster it waits for their heartbeats to stop."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
       - alert: SwimletCoveredByNone
         expr: |-
@@ -55,8 +55,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Kubelets renew their Leases more slowly than the controller manager expects"
-          description: "Live nodes go Unknown by Kubernetes' own detection and come back, again and again, and their pods leave their Services meanwhile. Every controller manager needs a longer grace period before any kubelet gets slower Leases."
+          summary: "Kubelets renew their Leases too slowly for the controller manager's grace period"
+          description: "Kubernetes marks healthy nodes Ready=Unknown between heartbeats, so nodes flap and their pods drop out of Services. Raise node-monitor-grace-period on every controller manager, or restore the default Lease duration."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunsafeleases"
       - alert: SwimletWriterStalled
         expr: |-
@@ -76,8 +76,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Nodes were judged dead, and none was written for 5 minutes"
-          description: "The judge decides and nothing comes of it: the leader cannot write to the API server."
+          summary: "swimlet detected failed nodes but is not marking them"
+          description: "The leader decided to mark nodes Ready=Unknown, and no write has succeeded in the last 5 minutes. Check its permissions, admission webhooks and the API server."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwriterstalled"
       - alert: SwimletTwoLeaders
         expr: |-
@@ -86,8 +86,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} aggregators take themselves for the leader"
-          description: "Only one may hold the Lease. Preconditions keep a stale leader's writes from landing, but this must not be."
+          summary: "{{ $value }} aggregators report that they are the leader"
+          description: "Only one aggregator should hold the leader election Lease. Look for a second installation, a stuck process, or several clusters scraped without a cluster label."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimlettwoleaders"
       - alert: SwimletCertificateExpired
         expr: |-
@@ -95,8 +95,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The certificates of {{ $value }} members have expired"
-          description: "No peer takes a new link from them. Their open links stay, so the mesh thins out with each restart."
+          summary: "The certificate of {{ $value }} mesh member(s) has expired"
+          description: "Peers reject new connections from these members. Existing connections keep working, so the members lose peers with every restart."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpired"
       - alert: SwimletNoLeader
         expr: |-
@@ -107,8 +107,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "No aggregator leads: swimlet writes nothing"
-          description: "swimlet is silent, and a dead node is found by Kubernetes' own detection alone, after 40 to 60 s."
+          summary: "No aggregator is the leader: swimlet cannot mark failed nodes"
+          description: "Only Kubernetes detects node failures now. That takes 40 to 60 s by default, or longer if you raised node-monitor-grace-period."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnoleader"
       - alert: SwimletAggregatorsMissing
         expr: |-
@@ -117,8 +117,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "One aggregator is left: nobody takes over from it"
-          description: "Three are meant to run. The next failure leaves the cluster to Kubernetes' own detection."
+          summary: "Only one aggregator is running: failover is not possible"
+          description: "Prometheus sees one aggregator; the default is three. If it fails, only Kubernetes detects node failures."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletaggregatorsmissing"
       - alert: SwimletAbsent
         expr: |-
@@ -127,8 +127,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Prometheus scrapes nothing of swimlet"
-          description: "swimlet does not run, or Prometheus does not find it. No other alert of swimlet can fire."
+          summary: "Prometheus has no swimlet metrics"
+          description: "swimlet is not running, or Prometheus is not scraping it. No other swimlet alert can fire."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletabsent"
       - alert: SwimletWritesFailing
         expr: |-
@@ -136,8 +136,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ printf \"%.0f\" $value }} writes of Ready=Unknown failed within 10 minutes"
-          description: "The API server refuses them, or their fate is in doubt. The judge decides anew each time."
+          summary: "{{ printf \"%.0f\" $value }} attempts to mark a node Ready=Unknown failed in 10 minutes"
+          description: "The API server rejected the requests or did not respond. swimlet re-evaluates each node and retries, so nodes may be marked late."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwritesfailing"
       - alert: SwimletWritesWithheld
         expr: |-
@@ -149,8 +149,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} silent nodes are not written, on purpose"
-          description: "A brake, a pause, or stale reads of the API server keep swimlet from writing them."
+          summary: "swimlet is suppressing Ready=Unknown for {{ $value }} unresponsive node(s)"
+          description: "A circuit breaker has tripped, writes are paused, or the Nodes are being deleted. Pods on these nodes may still be in Services."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwriteswithheld"
       - alert: SwimletNodesUnreported
         expr: |-
@@ -162,8 +162,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Nobody has written the Ready condition of {{ $value }} nodes for over 20 minutes"
-          description: "A live kubelet writes it every 7.5 minutes at the latest, and whoever watches it writes Unknown when it is dead. Neither has happened: a detector has stalled, and the nodes may be dead with their pods in their Services."
+          summary: "The Ready condition of {{ $value }} node(s) has not been updated for over 20 minutes"
+          description: "By default a healthy kubelet updates it at least every 7.5 minutes, and a failed node is marked Ready=Unknown. Neither happened. The nodes may be down while their pods are still in Services."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnodesunreported"
       - alert: SwimletMembersMissing
         expr: |-
@@ -179,8 +179,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The mesh has {{ $value }} live members, more than a tenth fewer than there are nodes"
-          description: "Nodes that had an agent have none in the mesh. Each of them is one witness less, and is itself watched by its kubelet's port alone."
+          summary: "The mesh has {{ $value }} live members, more than 10% below the number of monitored nodes"
+          description: "Many nodes are down or have lost their agent. Fewer agents can confirm a failure, and nodes without one are monitored only through their kubelet port and heartbeats."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmembersmissing"
       - alert: SwimletAgentMissing
         expr: |-
@@ -192,8 +192,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The agents of {{ $value }} live nodes do not answer"
-          description: "Their kubelets answer, their agents do not: killed, starved, or behind a firewall that closes the mesh port. These nodes are covered by direct checks alone."
+          summary: "The swimlet agent is not responding on {{ $value }} live node(s)"
+          description: "The kubelets respond but the agents do not. The agents may have crashed, be starved of CPU, or be blocked on UDP 10270. swimlet checks the kubelets directly, which is slower."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletagentmissing"
       - alert: SwimletAgentLeft
         expr: |-
@@ -205,8 +205,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The agents of {{ $value }} nodes said goodbye and did not come back"
-          description: "They stopped on purpose. These nodes are covered by direct checks of their kubelets alone."
+          summary: "The swimlet agent shut down and has not returned on {{ $value }} node(s)"
+          description: "The agents left the mesh gracefully, for example after an eviction or in a stuck rollout. swimlet checks the kubelets directly, which is slower."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletagentleft"
       - alert: SwimletMeshCutOff
         expr: |-
@@ -218,8 +218,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "No peer reaches {{ $value }} nodes whose kubelets reach the API server"
-          description: "Their network to the other nodes is broken, their network to the API server is not. swimlet does not write them; their pods are probably not reached either."
+          summary: "Peers cannot reach {{ $value }} node(s) that can still reach the API server"
+          description: "The kubelets send heartbeats, so the nodes stay Ready and their pods stay in Services. Other nodes probably cannot reach those pods."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmeshcutoff"
       - alert: SwimletUnverifiable
         expr: |-
@@ -231,8 +231,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} silent nodes cannot be verified"
-          description: "Too few hosts ever reached them for their silence to count. swimlet does not write them; Kubernetes' own detection does."
+          summary: "swimlet cannot verify the failure of {{ $value }} unresponsive node(s)"
+          description: "Too few peers had a working path to these nodes to confirm a failure. Detection falls back to node heartbeats, which is slower."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunverifiable"
       - alert: SwimletKubeletsOutOfReach
         expr: |-
@@ -248,8 +248,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The aggregator that leads reaches only {{ $value }} kubelets, more than a tenth fewer than there are live nodes"
-          description: "TCP 10250 is closed between it and the others. If one of them dies, its silent port proves nothing: fewer witnesses, and more nodes that cannot be verified."
+          summary: "The leader reaches only {{ $value }} kubelets, fewer than 90% of the live nodes"
+          description: "TCP 10250 is probably blocked between the leading aggregator and these nodes. A failed check counts only for a port that was reachable before, so failures of these nodes may be detected late."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletkubeletsoutofreach"
       - alert: SwimletManyCutOffFromApi
         expr: |-
@@ -257,8 +257,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Many nodes say that they cannot reach the API server"
-          description: "So many say so at once that it is the control plane or the way to it, and not they. swimlet writes none of them."
+          summary: "More than 5% of the nodes cannot reach the API server"
+          description: "swimlet treats this as a control plane or load balancer failure and does not mark the nodes for it. Nodes that their peers cannot reach can still be marked."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
       - alert: SwimletViewsDiffer
         expr: |-
@@ -269,8 +269,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Members differ by {{ $value }} in how many they see alive"
-          description: "The mesh is split, or news does not reach some of its members."
+          summary: "Mesh members disagree on the number of live members by {{ $value }}"
+          description: "The mesh is partitioned, or some members are not receiving membership updates."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletviewsdiffer"
       - alert: SwimletMembersStarved
         expr: |-
@@ -279,8 +279,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} members are too sick for their word to count"
-          description: "Their own probes fail though others' do not: starved of CPU, or on a lossy network. They accuse nobody, and are no witnesses."
+          summary: "{{ $value }} mesh member(s) degraded by CPU starvation or packet loss"
+          description: "Their probes fail while those of their peers succeed. swimlet ignores their failure reports, so fewer peers can confirm a node failure."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmembersstarved"
       - alert: SwimletCertificateExpiresSoon
         expr: |-
@@ -292,8 +292,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The certificates of {{ $value }} members expire within a day"
-          description: "They were not renewed. Changed files are taken up without a restart."
+          summary: "The certificate of {{ $value }} mesh member(s) expires within 24 hours"
+          description: "Renewal is overdue. Check the members' logs for the cause. Renewed certificate files are loaded without a restart."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpiressoon"
       - alert: SwimletApiErrors
         expr: |-
@@ -304,8 +304,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value | humanizePercentage }} of swimlet's requests to the API server fail"
-          description: "They are throttled, meet an unavailable server, or stay unanswered. While they do, swimlet trusts no silence of heartbeats."
+          summary: "{{ $value | humanizePercentage }} of swimlet's API server requests are failing"
+          description: "Requests are throttled, time out or return server errors. swimlet needs a working API server to check heartbeats and mark nodes, so it marks nodes late or not at all."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletapierrors"
       - alert: SwimletRestartLoop
         expr: |-
@@ -313,8 +313,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} members restart again and again"
-          description: "Each of them started at least three times within half an hour."
+          summary: "{{ $value }} swimlet pod(s) restarting repeatedly"
+          description: "Each of these agents or aggregators restarted at least three times in 30 minutes."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletrestartloop"
       - alert: SwimletQueueOverflow
         expr: |-
@@ -323,8 +323,8 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "The queue {{ $labels.queue }} keeps overflowing"
-          description: "A bounded queue drops what exceeds it, as it should; that it does so for a quarter of an hour says that the member is overloaded."
+          summary: "The {{ $labels.queue }} queue keeps overflowing"
+          description: "A bounded internal queue has been dropping items for 15 minutes. The process is overloaded or the API server is slow."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletqueueoverflow"
       - alert: SwimletVersionSkew
         expr: |-
@@ -333,6 +333,6 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "{{ $value }} versions of swimlet run side by side"
-          description: "A roll-out has stopped on its way. Versions next to each other work together; do not leave it so."
+          summary: "{{ $value }} versions of swimlet have been running for over 6 hours"
+          description: "A rollout is probably stuck. Adjacent releases are compatible, but finish the rollout or roll it back."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletversionskew"

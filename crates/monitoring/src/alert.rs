@@ -1,30 +1,30 @@
-//! What an alert is.
+//! The types that define an alert and its unit tests.
 
-/// Whom an alert calls.
+/// How urgent an alert is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
-    /// Wakes somebody: nodes are dead and not written, or were written wrongly, or will be.
+    /// Page: failed nodes are not marked, healthy nodes are, or many nodes have failed.
     Critical,
-    /// Waits for the morning: swimlet sees less than it should, Kubernetes' own detection is on.
+    /// Ticket: swimlet is degraded, but Kubernetes still detects failures.
     Warning,
-    /// Worth a look some day.
+    /// Not urgent.
     Info,
 }
 
-/// One alert. It needs no job's name: swimlet's series say themselves what they come from.
+/// One alert. It does not depend on the name of the scrape job.
 #[derive(Clone, Copy, Debug)]
 pub struct Alert {
     /// Its name, which is also its runbook's heading.
     pub name: &'static str,
-    /// Whom it calls.
+    /// How urgent it is.
     pub severity: Severity,
-    /// How long the expression must hold, as Prometheus writes it; empty for at once.
+    /// The rule's `for` duration; empty to fire immediately.
     pub holds: &'static str,
     /// The expression; each of its lines becomes one of the rule, the first without indent.
     pub expr: &'static [&'static str],
     /// One line; may use Prometheus' templates.
     pub summary: &'static str,
-    /// What that means, without templates.
+    /// The impact and likely cause, without templates.
     pub description: &'static str,
     /// Where it must fire, and where it must not.
     pub cases: &'static [Case],
@@ -33,11 +33,11 @@ pub struct Alert {
 /// A unit test of an alert.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
-    /// What is the matter.
+    /// The situation under test.
     pub about: &'static str,
     /// Series and their values, as `promtool test rules` writes them, one every 30 s.
     pub series: &'static [(&'static str, &'static str)],
-    /// When to look, as Prometheus writes durations.
+    /// The evaluation time, as a Prometheus duration.
     pub at: &'static str,
     /// What fires then; `None` for nothing.
     pub fires: Option<Firing>,
@@ -52,7 +52,7 @@ pub struct Firing {
     pub summary: &'static str,
 }
 
-/// Where the runbooks are; an alert's section bears its name.
+/// The URL of the runbooks; each section is named after its alert.
 pub const RUNBOOKS: &str = "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md";
 
 impl Severity {

@@ -1,12 +1,12 @@
-//! Every alert, with the cases that hold it.
+//! Every alert, with its unit tests.
 //!
 //! Nodes by verdict are read from the aggregator that leads: the others keep the same
-//! picture but verify nothing, so their verdicts lag. Sums are by `cluster`, a label that
+//! state but verify nothing, so their verdicts lag. Sums are by `cluster`, a label that
 //! Prometheus adds where it watches several clusters, and that may be absent.
 //!
-//! Severities: what wakes somebody is a node that is dead and not written, was written
-//! wrongly, or a cluster that falls. Without swimlet Kubernetes detects a dead node by
-//! itself in 40 to 60 s, so swimlet's own absence waits for the morning.
+//! Severities: a missed failure, a false positive and a mass failure are critical. With its
+//! defaults Kubernetes detects a failed node in 40 to 60 s, so an outage of swimlet itself
+//! is only a warning.
 
 mod brakes;
 mod cover;

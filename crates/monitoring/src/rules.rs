@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::alert::{Alert, Case, Firing};
 
 const MADE: &str =
-    "# Made by `cargo run -p swimlet-monitoring` from crates/monitoring/src/alerts.rs.\n";
+    "# Generated from crates/monitoring/src/alerts.rs by `cargo run -p swimlet-monitoring`.\n";
 
 /// A rules file for Prometheus itself.
 #[must_use]

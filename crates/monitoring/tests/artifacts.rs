@@ -72,7 +72,7 @@ fn each_alert_is_tested_both_ways_and_has_a_runbook() {
         let section = runbooks.split_once(&heading);
         let section = section.unwrap_or_else(|| panic!("no runbook for {name}")).1;
         let section = section.split("\n## ").next().unwrap();
-        for part in ["**Means.**", "**Look.**", "**Do.**"] {
+        for part in ["**Meaning.**", "**Diagnosis.**", "**Mitigation.**"] {
             assert!(section.contains(part), "{name}'s runbook lacks {part}");
         }
     }

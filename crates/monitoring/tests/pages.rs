@@ -75,13 +75,16 @@ fn links(text: &str) -> Vec<(&str, &str)> {
     ends.filter_map(link).collect()
 }
 
-/// The anchors of a page's headings, as GitHub makes them.
+/// The anchors of a page: those of its headings, as GitHub makes them, and explicit ones.
 fn anchors(page: &str) -> BTreeSet<String> {
     let mut seen: BTreeMap<String, usize> = BTreeMap::new();
     let mut is_fenced = false;
     let mut anchors = BTreeSet::new();
     for line in page.lines() {
         is_fenced ^= line.trim_start().starts_with("```");
+        let explicit = line.strip_prefix("<a id=\"").filter(|_| !is_fenced);
+        let explicit = explicit.and_then(|rest| rest.strip_suffix("\"></a>"));
+        anchors.extend(explicit.map(str::to_owned));
         let heading = line.trim_start_matches('#');
         if is_fenced || heading.len() == line.len() || !heading.starts_with(' ') {
             continue;

@@ -25,12 +25,12 @@ pub enum On {
     Aggregators,
 }
 
-/// A label, and what it may say.
+/// A label and its possible values.
 #[derive(Clone, Copy, Debug)]
 pub struct Label {
     /// Its name.
     pub name: &'static str,
-    /// Its values; none where they are not the catalogue's to say (a version, the transport's counters).
+    /// Its values; empty if they are defined elsewhere (the version, the transport's counters).
     pub values: &'static [&'static str],
 }
 
@@ -49,7 +49,7 @@ pub struct Metric {
     pub help: &'static str,
 }
 
-/// How a node is counted about which there is only a remark, and on which somebody works.
+/// The `verdict` of a node that has a hold or a lifecycle condition and must not trigger alerts.
 pub const IN_MAINTENANCE: &str = "InMaintenance";
 /// The judge's verdicts, and [`IN_MAINTENANCE`].
 const STANDINGS: &[&str] = &[
@@ -71,7 +71,7 @@ const VERDICTS: &[&str] = match STANDINGS.split_last() {
     Some((_, verdicts)) => verdicts,
     None => &[],
 };
-/// Those of them that are written.
+/// The verdicts that lead to `Ready=Unknown`.
 const WRITTEN: &[&str] = &["Unreachable", "KubeletDown", "ApiCutOff", "HeartbeatSilent"];
 const NOTICES_OF_THE_JUDGE: &[&str] = &[
     "brake_on",
@@ -108,7 +108,7 @@ const API_CODES: &[&str] = &[
     "200", "201", "401", "403", "404", "409", "410", "422", "429", "500", "502", "503", "504",
     "none", "other",
 ];
-/// Values that are said elsewhere: by the version, by `mesh::Stats`, by `transport::Stats`.
+/// Values that are defined elsewhere: by the version, by `mesh::Stats`, by `transport::Stats`.
 const OPEN: &[&str] = &[];
 
 macro_rules! catalogue {
@@ -127,38 +127,38 @@ macro_rules! catalogue {
 }
 
 catalogue! {
-    BUILD_INFO = All Gauge "swimlet_build_info" { "version": OPEN, "role": &["agent", "aggregator"] } "Always 1; the labels are this process's version and role.";
-    START_TIME = All Gauge "swimlet_start_time_seconds" {} "When this process started, as Unix time in seconds.";
-    MEMBERS = All Gauge "swimlet_mesh_members" { "state": &["alive", "suspect", "down", "left"] } "The other members of the mesh as this member holds them, by state.";
-    LOCAL_HEALTH = All Gauge "swimlet_mesh_local_health" {} "Lifeguard's local health multiplier: 0 is healthy, 8 is sick.";
-    LINKS = All Gauge "swimlet_mesh_links" {} "Open QUIC links.";
-    ROUND_TRIP = All Gauge "swimlet_mesh_round_trip_seconds" {} "Mean round trip over this member's links, as QUIC measures it.";
-    PROBES = All Counter "swimlet_mesh_probes_total" { "result": &["acked", "missed"] } "Direct probes by result.";
-    MESH_DROPS = All Counter "swimlet_mesh_dropped_total" { "reason": OPEN } "Frames, news and claims that the mesh dropped, by reason.";
-    TRANSPORT = All Counter "swimlet_transport_total" { "what": OPEN } "What the transport sent, received, refused and dropped.";
-    PATHS = All Gauge "swimlet_baseline_paths" {} "Kubelet ports that this member has reached within the baseline window (25 min): only there does its no count.";
-    CERTIFICATE_EXPIRY = All Gauge "swimlet_certificate_expiry_timestamp_seconds" {} "When this member's certificate expires, as Unix time in seconds.";
-    CERTIFICATE_LIFETIME = All Gauge "swimlet_certificate_lifetime_seconds" {} "For how long this member's certificate is valid in all.";
-    REVOKED = All Gauge "swimlet_revoked_nodes" {} "Nodes deleted within the last three days, whose certificates this member refuses.";
-    SELF_CHECK = Agents Gauge "swimlet_agent_check_passing" { "check": &["kubelet_healthz", "kubelet_port", "api"] } "1 if the agent's own check of its node passes, 0 if not. 0 also for a check that is not configured. While all pass, the port is tried every five minutes.";
-    QUEUE_DROPS = All Counter "swimlet_queue_dropped_total" { "queue": QUEUES } "Items dropped because a bounded queue inside the process was full.";
-    LEADER = Aggregators Gauge "swimlet_aggregator_leader" {} "1 on the aggregator that holds the Lease, 0 on the others.";
-    NODES = Aggregators Gauge "swimlet_nodes" { "verdict": STANDINGS } "Nodes by verdict.";
-    DECISIONS = Aggregators Counter "swimlet_decisions_total" { "verdict": VERDICTS } "Decisions of the judge by verdict.";
-    WRITES = Aggregators Counter "swimlet_condition_writes_total" { "outcome": &["written", "would_write", "aged", "superseded", "conflict", "gone", "failed"] } "Decisions to write Ready=Unknown, by what became of them.";
-    WRITE_TIME = Aggregators Histogram "swimlet_write_seconds" {} "Seconds from a decision to its Ready=Unknown on the Node.";
-    PODS_MARKED = Aggregators Counter "swimlet_pods_marked_total" {} "Pods of written nodes that were set NotReady.";
-    BRAKE = Aggregators Gauge "swimlet_brake_engaged" { "brake": &["minority", "share", "graded", "covered-by-none"] } "1 while the brake holds writes back.";
-    NOTICES = Aggregators Counter "swimlet_notices_total" { "kind": NOTICES_OF_THE_JUDGE } "What the judge wants a person to know, by kind.";
-    HEALED = Aggregators Counter "swimlet_healed_silences_total" { "profile": &["fast", "default", "cautious"] } "Silences that ended by themselves within 40 s and were as long as the profile waits: with it each might have been written.";
-    UNREPORTED = Aggregators Gauge "swimlet_nodes_unreported" {} "Nodes whose Ready is not Unknown and was written by nobody for 22.5 min, three times what a live kubelet takes: whoever is to notice that has stalled.";
-    DETECTION = Aggregators Histogram "swimlet_detection_seconds" { "verdict": WRITTEN } "Seconds from the earliest unanswered probe to the decision.";
-    REGIME = Aggregators Gauge "swimlet_regime" { "regime": &["standard", "relaxed", "external"] } "1 for the regime that the cluster is in, as observed; all 0 while that is not known.";
-    UNSAFE_LEASES = Aggregators Gauge "swimlet_unsafe_leases" {} "1 while kubelets' Leases are slower than the in-tree controller expects, so that live nodes flap.";
-    LEASE_RENEWALS = Aggregators Gauge "swimlet_lease_renewals_per_second" {} "Renewals of node Leases a second, all kubelets together, by the settings of a sample.";
-    RENEWALS_AVOIDED = Aggregators Gauge "swimlet_lease_renewals_avoided_per_second" {} "Renewals of node Leases a second that Kubernetes' defaults would cost besides.";
-    API_REQUESTS = Aggregators Counter "swimlet_api_requests_total" { "code": API_CODES } "Requests to the Kubernetes API by the HTTP status of the answer; `none` where none came.";
-    V1_REQUESTS = Aggregators Counter "swimlet_v1_requests_total" { "outcome": &["granted", "no_token", "unknown", "forbidden", "busy", "unreviewed"] } "Requests for /v1, by whether the caller may read it.";
+    BUILD_INFO = All Gauge "swimlet_build_info" { "version": OPEN, "role": &["agent", "aggregator"] } "Always 1. The labels give the version and role of this process.";
+    START_TIME = All Gauge "swimlet_start_time_seconds" {} "Start time of this process, as Unix time in seconds.";
+    MEMBERS = All Gauge "swimlet_mesh_members" { "state": &["alive", "suspect", "down", "left"] } "Other mesh members known to this member, by state.";
+    LOCAL_HEALTH = All Gauge "swimlet_mesh_local_health" {} "Lifeguard local health score, from 0 (healthy) to 8. Above 4, this member's failure reports are ignored.";
+    LINKS = All Gauge "swimlet_mesh_links" {} "Open QUIC connections to other members.";
+    ROUND_TRIP = All Gauge "swimlet_mesh_round_trip_seconds" {} "Mean QUIC round-trip time to this member's peers, in seconds.";
+    PROBES = All Counter "swimlet_mesh_probes_total" { "result": &["acked", "missed"] } "Direct probes sent, by result.";
+    MESH_DROPS = All Counter "swimlet_mesh_dropped_total" { "reason": OPEN } "Frames, membership updates and failure reports that the mesh dropped, by reason.";
+    TRANSPORT = All Counter "swimlet_transport_total" { "what": OPEN } "Transport activity: frames, packets, handshakes, connections and enrolments.";
+    PATHS = All Gauge "swimlet_baseline_paths" {} "Kubelet endpoints this member reached in the last 25 minutes. A failed check counts as evidence only for these.";
+    CERTIFICATE_EXPIRY = All Gauge "swimlet_certificate_expiry_timestamp_seconds" {} "Expiry of this member's certificate, as Unix time in seconds.";
+    CERTIFICATE_LIFETIME = All Gauge "swimlet_certificate_lifetime_seconds" {} "Total validity period of this member's certificate, in seconds.";
+    REVOKED = All Gauge "swimlet_revoked_nodes" {} "Nodes deleted in the last three days whose certificates this member rejects.";
+    SELF_CHECK = Agents Gauge "swimlet_agent_check_passing" { "check": &["kubelet_healthz", "kubelet_port", "api"] } "1 if the agent's local check passes; 0 if it fails or is not configured.";
+    QUEUE_DROPS = All Counter "swimlet_queue_dropped_total" { "queue": QUEUES } "Items dropped because an internal queue was full.";
+    LEADER = Aggregators Gauge "swimlet_aggregator_leader" {} "1 if this aggregator holds the leader election Lease, otherwise 0.";
+    NODES = Aggregators Gauge "swimlet_nodes" { "verdict": STANDINGS } "Nodes by verdict. Use the leader's values; those of other aggregators lag.";
+    DECISIONS = Aggregators Counter "swimlet_decisions_total" { "verdict": VERDICTS } "Decisions about nodes, by verdict.";
+    WRITES = Aggregators Counter "swimlet_condition_writes_total" { "outcome": &["written", "would_write", "aged", "superseded", "conflict", "gone", "failed"] } "Decisions to mark a node Ready=Unknown, by outcome.";
+    WRITE_TIME = Aggregators Histogram "swimlet_write_seconds" {} "Seconds from a decision until the Node has Ready=Unknown.";
+    PODS_MARKED = Aggregators Counter "swimlet_pods_marked_total" {} "Pods on marked nodes that swimlet set to NotReady.";
+    BRAKE = Aggregators Gauge "swimlet_brake_engaged" { "brake": &["minority", "share", "graded", "covered-by-none"] } "1 while the circuit breaker is tripped and restricts which nodes can be marked.";
+    NOTICES = Aggregators Counter "swimlet_notices_total" { "kind": NOTICES_OF_THE_JUDGE } "Notable events that the leader logged, by kind.";
+    HEALED = Aggregators Counter "swimlet_healed_silences_total" { "profile": &["fast", "default", "cautious"] } "Transient outages of up to 40 s that reached the profile's minimum silence: potential false positives with that profile.";
+    UNREPORTED = Aggregators Gauge "swimlet_nodes_unreported" {} "Nodes whose Ready condition is not Unknown and has not been updated for 22.5 minutes.";
+    DETECTION = Aggregators Histogram "swimlet_detection_seconds" { "verdict": WRITTEN } "Seconds from the first evidence of a failure, such as an unanswered probe, to the decision.";
+    REGIME = Aggregators Gauge "swimlet_regime" { "regime": &["standard", "relaxed", "external"] } "1 for the detected heartbeat configuration (regime) of the cluster. All are 0 until it is known.";
+    UNSAFE_LEASES = Aggregators Gauge "swimlet_unsafe_leases" {} "1 while kubelets renew their Leases too slowly for the controller manager's grace period.";
+    LEASE_RENEWALS = Aggregators Gauge "swimlet_lease_renewals_per_second" {} "Node Lease renewals per second in the cluster, estimated from a sample of Leases.";
+    RENEWALS_AVOIDED = Aggregators Gauge "swimlet_lease_renewals_avoided_per_second" {} "Node Lease renewals per second saved compared with Kubernetes' defaults.";
+    API_REQUESTS = Aggregators Counter "swimlet_api_requests_total" { "code": API_CODES } "Kubernetes API requests by HTTP status code; `none` means no response.";
+    V1_REQUESTS = Aggregators Counter "swimlet_v1_requests_total" { "outcome": &["granted", "no_token", "unknown", "forbidden", "busy", "unreviewed"] } "Requests to /v1, by authentication and authorization outcome.";
 }
 
 /// Upper bounds of [`DETECTION`]'s buckets in seconds: the three profiles' targets, and

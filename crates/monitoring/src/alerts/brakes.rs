@@ -1,4 +1,4 @@
-//! What holds the writes of many nodes back.
+//! Alerts on circuit breakers.
 
 use super::{EAST, LEADER};
 use crate::alert::{Alert, Case, Firing, Severity};
@@ -8,8 +8,8 @@ pub(super) const BRAKE_ON: Alert = Alert {
     severity: Severity::Critical,
     holds: "1m",
     expr: &[r#"max by (cluster, brake) (swimlet_brake_engaged{brake=~"minority|share"}) == 1"#],
-    summary: "Circuit breaker {{ $labels.brake }} is open: swimlet marks only nodes whose heartbeats have also stopped",
-    description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While the leader's breaker is open, it marks an unreachable node only after two heartbeat periods without a heartbeat.",
+    summary: "Circuit breaker {{ $labels.brake }} has tripped: swimlet marks only nodes whose heartbeats have also stopped",
+    description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While this applies to the leader, it marks an unreachable node only after two heartbeat periods without a heartbeat.",
     cases: &[
         Case {
             about: "one aggregator sees a minority",
@@ -26,11 +26,11 @@ pub(super) const BRAKE_ON: Alert = Alert {
             at: "5m",
             fires: Some(Firing {
                 labels: &[("cluster", "east"), ("brake", "minority")],
-                summary: "Circuit breaker minority is open: swimlet marks only nodes whose heartbeats have also stopped",
+                summary: "Circuit breaker minority has tripped: swimlet marks only nodes whose heartbeats have also stopped",
             }),
         },
         Case {
-            about: "on for a scrape, and other brakes",
+            about: "tripped for one scrape, and other circuit breakers",
             series: &[
                 (
                     r#"swimlet_brake_engaged{cluster="east",instance="a",brake="minority"}"#,
@@ -53,11 +53,11 @@ pub(super) const MANY_FELL: Alert = Alert {
     holds: "",
     // It is on while many fell within the last minute: a scrape may miss it later.
     expr: &[r#"max by (cluster) (max_over_time(swimlet_brake_engaged{brake="graded"}[5m])) == 1"#],
-    summary: "More than a tenth of the nodes fell silent within a minute",
-    description: "A rack, a zone or the network between the nodes has failed. swimlet writes these nodes only as far as every other zone confirms it.",
+    summary: "More than 10% of the nodes became unreachable within a minute",
+    description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. In a single-zone cluster it waits for their heartbeats to stop.",
     cases: &[
         Case {
-            about: "a rack falls, and the minute is over",
+            about: "a rack failed a few minutes ago",
             series: &[(
                 r#"swimlet_brake_engaged{cluster="east",instance="a",brake="graded"}"#,
                 "0x4 1x2 0x20",
@@ -65,11 +65,11 @@ pub(super) const MANY_FELL: Alert = Alert {
             at: "6m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "More than a tenth of the nodes fell silent within a minute",
+                summary: "More than 10% of the nodes became unreachable within a minute",
             }),
         },
         Case {
-            about: "that was a while ago",
+            about: "a rack failed more than 5 minutes ago",
             series: &[(
                 r#"swimlet_brake_engaged{cluster="east",instance="a",brake="graded"}"#,
                 "0x4 1x2 0x40",
@@ -101,7 +101,7 @@ pub(super) const COVERED_BY_NONE: Alert = Alert {
             }),
         },
         Case {
-            about: "agents are rolled",
+            about: "a rolling update of the agents",
             series: &[
                 (
                     r#"swimlet_brake_engaged{cluster="east",instance="a",brake="covered-by-none"}"#,

@@ -18,8 +18,8 @@ pub(super) const MEMBERS_MISSING: Alert = Alert {
         "  and on (cluster, instance) swimlet_aggregator_leader == 1",
         ")",
     ],
-    summary: "The mesh has {{ $value }} live members, more than a tenth fewer than there are nodes",
-    description: "Nodes that had an agent have none in the mesh. Each of them is one witness less, and is itself watched by its kubelet's port alone.",
+    summary: "The mesh has {{ $value }} live members, more than 10% below the number of monitored nodes",
+    description: "Many nodes are down or have lost their agent. Fewer agents can confirm a failure, and nodes without one are monitored only through their kubelet port and heartbeats.",
     cases: &[
         Case {
             about: "80 members, 100 nodes",
@@ -41,11 +41,11 @@ pub(super) const MEMBERS_MISSING: Alert = Alert {
             at: "15m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "The mesh has 80 live members, more than a tenth fewer than there are nodes",
+                summary: "The mesh has 80 live members, more than 10% below the number of monitored nodes",
             }),
         },
         Case {
-            about: "all are there but for virtual nodes",
+            about: "only virtual nodes have no agent",
             series: &[
                 (
                     r#"swimlet_mesh_members{cluster="east",instance="a",state="alive"}"#,
@@ -77,8 +77,8 @@ pub(super) const AGENT_MISSING: Alert = Alert {
         "  and on (cluster, instance) swimlet_aggregator_leader == 1",
         ") > 0",
     ],
-    summary: "The agents of {{ $value }} live nodes do not answer",
-    description: "Their kubelets answer, their agents do not: killed, starved, or behind a firewall that closes the mesh port. These nodes are covered by direct checks alone.",
+    summary: "The swimlet agent is not responding on {{ $value }} live node(s)",
+    description: "The kubelets respond but the agents do not. The agents may have crashed, be starved of CPU, or be blocked on UDP 10270. swimlet checks the kubelets directly, which is slower.",
     cases: &[
         Case {
             about: "an agent was killed",
@@ -92,7 +92,7 @@ pub(super) const AGENT_MISSING: Alert = Alert {
             at: "15m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "The agents of 1 live nodes do not answer",
+                summary: "The swimlet agent is not responding on 1 live node(s)",
             }),
         },
         Case {
@@ -120,8 +120,8 @@ pub(super) const AGENT_LEFT: Alert = Alert {
         "  and on (cluster, instance) swimlet_aggregator_leader == 1",
         ") > 0",
     ],
-    summary: "The agents of {{ $value }} nodes said goodbye and did not come back",
-    description: "They stopped on purpose. These nodes are covered by direct checks of their kubelets alone.",
+    summary: "The swimlet agent shut down and has not returned on {{ $value }} node(s)",
+    description: "The agents left the mesh gracefully, for example after an eviction or in a stuck rollout. swimlet checks the kubelets directly, which is slower.",
     cases: &[
         Case {
             about: "an agent was evicted and is not started again",
@@ -135,11 +135,11 @@ pub(super) const AGENT_LEFT: Alert = Alert {
             at: "20m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "The agents of 1 nodes said goodbye and did not come back",
+                summary: "The swimlet agent shut down and has not returned on 1 node(s)",
             }),
         },
         Case {
-            about: "agents are rolled for 10 minutes",
+            about: "a rolling update of 10 minutes",
             series: &[
                 (
                     r#"swimlet_nodes{cluster="east",instance="a",verdict="Left"}"#,
@@ -163,8 +163,8 @@ pub(super) const MESH_CUT_OFF: Alert = Alert {
         "  and on (cluster, instance) swimlet_aggregator_leader == 1",
         ") > 0",
     ],
-    summary: "No peer reaches {{ $value }} nodes whose kubelets reach the API server",
-    description: "Their network to the other nodes is broken, their network to the API server is not. swimlet does not write them; their pods are probably not reached either.",
+    summary: "Peers cannot reach {{ $value }} node(s) that can still reach the API server",
+    description: "The kubelets send heartbeats, so the nodes stay Ready and their pods stay in Services. Other nodes probably cannot reach those pods.",
     cases: &[
         Case {
             about: "a node is cut off from its peers",
@@ -178,7 +178,7 @@ pub(super) const MESH_CUT_OFF: Alert = Alert {
             at: "9m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "No peer reaches 1 nodes whose kubelets reach the API server",
+                summary: "Peers cannot reach 1 node(s) that can still reach the API server",
             }),
         },
         Case {
@@ -206,8 +206,8 @@ pub(super) const UNVERIFIABLE: Alert = Alert {
         "  and on (cluster, instance) swimlet_aggregator_leader == 1",
         ") > 0",
     ],
-    summary: "{{ $value }} silent nodes cannot be verified",
-    description: "Too few hosts ever reached them for their silence to count. swimlet does not write them; Kubernetes' own detection does.",
+    summary: "swimlet cannot verify the failure of {{ $value }} unresponsive node(s)",
+    description: "Too few peers had a working path to these nodes to confirm a failure. Detection falls back to node heartbeats, which is slower.",
     cases: &[
         Case {
             about: "a silent node with no path to it",
@@ -221,11 +221,11 @@ pub(super) const UNVERIFIABLE: Alert = Alert {
             at: "9m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "1 silent nodes cannot be verified",
+                summary: "swimlet cannot verify the failure of 1 unresponsive node(s)",
             }),
         },
         Case {
-            about: "a silent node that is written",
+            about: "an unreachable node that is marked",
             series: &[
                 (
                     r#"swimlet_nodes{cluster="east",instance="a",verdict="Unverifiable"}"#,
@@ -259,8 +259,8 @@ pub(super) const KUBELETS_OUT_OF_REACH: Alert = Alert {
         "  and on (cluster, instance) swimlet_aggregator_leader == 1",
         ")",
     ],
-    summary: "The aggregator that leads reaches only {{ $value }} kubelets, more than a tenth fewer than there are live nodes",
-    description: "TCP 10250 is closed between it and the others. If one of them dies, its silent port proves nothing: fewer witnesses, and more nodes that cannot be verified.",
+    summary: "The leader reaches only {{ $value }} kubelets, fewer than 90% of the live nodes",
+    description: "TCP 10250 is probably blocked between the leading aggregator and these nodes. A failed check counts only for a port that was reachable before, so failures of these nodes may be detected late.",
     cases: &[
         Case {
             about: "a new policy closes 10250 while the agents answer",
@@ -278,7 +278,7 @@ pub(super) const KUBELETS_OUT_OF_REACH: Alert = Alert {
             at: "15m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "The aggregator that leads reaches only 40 kubelets, more than a tenth fewer than there are live nodes",
+                summary: "The leader reaches only 40 kubelets, fewer than 90% of the live nodes",
             }),
         },
         Case {

@@ -1,4 +1,4 @@
-//! Whether anybody judges and writes.
+//! Alerts on leader election and aggregator availability.
 
 use super::{EAST, FOLLOWER, LEADER};
 use crate::alert::{Alert, Case, Firing, Severity};
@@ -8,8 +8,8 @@ pub(super) const TWO_LEADERS: Alert = Alert {
     severity: Severity::Critical,
     holds: "1m",
     expr: &["sum by (cluster) (swimlet_aggregator_leader) > 1"],
-    summary: "{{ $value }} aggregators take themselves for the leader",
-    description: "Only one may hold the Lease. Preconditions keep a stale leader's writes from landing, but this must not be.",
+    summary: "{{ $value }} aggregators report that they are the leader",
+    description: "Only one aggregator should hold the leader election Lease. Look for a second installation, a stuck process, or several clusters scraped without a cluster label.",
     cases: &[
         Case {
             about: "two lead",
@@ -23,7 +23,7 @@ pub(super) const TWO_LEADERS: Alert = Alert {
             at: "5m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "2 aggregators take themselves for the leader",
+                summary: "2 aggregators report that they are the leader",
             }),
         },
         Case {
@@ -58,8 +58,8 @@ pub(super) const NO_LEADER: Alert = Alert {
         "unless on (cluster)",
         "sum by (cluster) (swimlet_aggregator_leader) > 0",
     ],
-    summary: "No aggregator leads: swimlet writes nothing",
-    description: "swimlet is silent, and a dead node is found by Kubernetes' own detection alone, after 40 to 60 s.",
+    summary: "No aggregator is the leader: swimlet cannot mark failed nodes",
+    description: "Only Kubernetes detects node failures now. That takes 40 to 60 s by default, or longer if you raised node-monitor-grace-period.",
     cases: &[
         Case {
             about: "agents run, no aggregator leads",
@@ -73,7 +73,7 @@ pub(super) const NO_LEADER: Alert = Alert {
             at: "5m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "No aggregator leads: swimlet writes nothing",
+                summary: "No aggregator is the leader: swimlet cannot mark failed nodes",
             }),
         },
         Case {
@@ -103,8 +103,8 @@ pub(super) const AGGREGATORS_MISSING: Alert = Alert {
     severity: Severity::Warning,
     holds: "10m",
     expr: &["count by (cluster) (swimlet_aggregator_leader) < 2"],
-    summary: "One aggregator is left: nobody takes over from it",
-    description: "Three are meant to run. The next failure leaves the cluster to Kubernetes' own detection.",
+    summary: "Only one aggregator is running: failover is not possible",
+    description: "Prometheus sees one aggregator; the default is three. If it fails, only Kubernetes detects node failures.",
     cases: &[
         Case {
             about: "two of three are gone",
@@ -112,7 +112,7 @@ pub(super) const AGGREGATORS_MISSING: Alert = Alert {
             at: "15m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "One aggregator is left: nobody takes over from it",
+                summary: "Only one aggregator is running: failover is not possible",
             }),
         },
         Case {
@@ -129,8 +129,8 @@ pub(super) const ABSENT: Alert = Alert {
     severity: Severity::Warning,
     holds: "10m",
     expr: &["absent(swimlet_build_info)"],
-    summary: "Prometheus scrapes nothing of swimlet",
-    description: "swimlet does not run, or Prometheus does not find it. No other alert of swimlet can fire.",
+    summary: "Prometheus has no swimlet metrics",
+    description: "swimlet is not running, or Prometheus is not scraping it. No other swimlet alert can fire.",
     cases: &[
         Case {
             about: "nothing is scraped",
@@ -138,7 +138,7 @@ pub(super) const ABSENT: Alert = Alert {
             at: "15m",
             fires: Some(Firing {
                 labels: &[],
-                summary: "Prometheus scrapes nothing of swimlet",
+                summary: "Prometheus has no swimlet metrics",
             }),
         },
         Case {

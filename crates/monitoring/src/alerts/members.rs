@@ -1,4 +1,4 @@
-//! The health of members and of what they share.
+//! Alerts on member health, certificates and versions.
 
 use super::EAST;
 use crate::alert::{Alert, Case, Firing, Severity};
@@ -13,8 +13,8 @@ pub(super) const VIEWS_DIFFER: Alert = Alert {
         r#"- min by (cluster) (swimlet_mesh_members{state="alive"})"#,
         r#"> clamp_min(0.02 * max by (cluster) (swimlet_mesh_members{state="alive"}), 2)"#,
     ],
-    summary: "Members differ by {{ $value }} in how many they see alive",
-    description: "The mesh is split, or news does not reach some of its members.",
+    summary: "Mesh members disagree on the number of live members by {{ $value }}",
+    description: "The mesh is partitioned, or some members are not receiving membership updates.",
     cases: &[
         Case {
             about: "the mesh is split in two",
@@ -31,11 +31,11 @@ pub(super) const VIEWS_DIFFER: Alert = Alert {
             at: "15m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "Members differ by 20 in how many they see alive",
+                summary: "Mesh members disagree on the number of live members by 20",
             }),
         },
         Case {
-            about: "news is on its way; clusters differ in size",
+            about: "updates are still spreading; clusters differ in size",
             series: &[
                 (
                     r#"swimlet_mesh_members{cluster="east",instance="n1",state="alive"}"#,
@@ -62,8 +62,8 @@ pub(super) const MEMBERS_STARVED: Alert = Alert {
     holds: "10m",
     // Above 4 the judge does not count a member's word (verdict::constants::HEALTH_COUNTED_MAX).
     expr: &["count by (cluster) (swimlet_mesh_local_health > 4)"],
-    summary: "{{ $value }} members are too sick for their word to count",
-    description: "Their own probes fail though others' do not: starved of CPU, or on a lossy network. They accuse nobody, and are no witnesses.",
+    summary: "{{ $value }} mesh member(s) degraded by CPU starvation or packet loss",
+    description: "Their probes fail while those of their peers succeed. swimlet ignores their failure reports, so fewer peers can confirm a node failure.",
     cases: &[
         Case {
             about: "an agent gets no CPU",
@@ -80,7 +80,7 @@ pub(super) const MEMBERS_STARVED: Alert = Alert {
             at: "15m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "1 members are too sick for their word to count",
+                summary: "1 mesh member(s) degraded by CPU starvation or packet loss",
             }),
         },
         Case {
@@ -100,8 +100,8 @@ pub(super) const CERTIFICATE_EXPIRED: Alert = Alert {
     severity: Severity::Critical,
     holds: "",
     expr: &["count by (cluster) (swimlet_certificate_expiry_timestamp_seconds - time() <= 0)"],
-    summary: "The certificates of {{ $value }} members have expired",
-    description: "No peer takes a new link from them. Their open links stay, so the mesh thins out with each restart.",
+    summary: "The certificate of {{ $value }} mesh member(s) has expired",
+    description: "Peers reject new connections from these members. Existing connections keep working, so the members lose peers with every restart.",
     cases: &[
         Case {
             about: "one of two has expired",
@@ -118,11 +118,11 @@ pub(super) const CERTIFICATE_EXPIRED: Alert = Alert {
             at: "5m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "The certificates of 1 members have expired",
+                summary: "The certificate of 1 mesh member(s) has expired",
             }),
         },
         Case {
-            about: "soon is not yet",
+            about: "it has not expired yet",
             series: &[(
                 r#"swimlet_certificate_expiry_timestamp_seconds{cluster="east",instance="a"}"#,
                 "600x20",
@@ -149,8 +149,8 @@ pub(super) const CERTIFICATE_EXPIRES_SOON: Alert = Alert {
         "  and swimlet_certificate_lifetime_seconds > 48 * 3600",
         ")",
     ],
-    summary: "The certificates of {{ $value }} members expire within a day",
-    description: "They were not renewed. Changed files are taken up without a restart.",
+    summary: "The certificate of {{ $value }} mesh member(s) expires within 24 hours",
+    description: "Renewal is overdue. Check the members' logs for the cause. Renewed certificate files are loaded without a restart.",
     cases: &[
         Case {
             about: "two hours are left",
@@ -158,7 +158,7 @@ pub(super) const CERTIFICATE_EXPIRES_SOON: Alert = Alert {
             at: "15m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "The certificates of 1 members expire within a day",
+                summary: "The certificate of 1 mesh member(s) expires within 24 hours",
             }),
         },
         Case {
@@ -181,8 +181,8 @@ pub(super) const RESTART_LOOP: Alert = Alert {
     severity: Severity::Warning,
     holds: "",
     expr: &["count by (cluster) (changes(swimlet_start_time_seconds[30m]) >= 3)"],
-    summary: "{{ $value }} members restart again and again",
-    description: "Each of them started at least three times within half an hour.",
+    summary: "{{ $value }} swimlet pod(s) restarting repeatedly",
+    description: "Each of these agents or aggregators restarted at least three times in 30 minutes.",
     cases: &[
         Case {
             about: "an agent is OOM-killed every few minutes",
@@ -199,7 +199,7 @@ pub(super) const RESTART_LOOP: Alert = Alert {
             at: "20m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "1 members restart again and again",
+                summary: "1 swimlet pod(s) restarting repeatedly",
             }),
         },
         Case {
@@ -219,8 +219,8 @@ pub(super) const QUEUE_OVERFLOW: Alert = Alert {
     severity: Severity::Info,
     holds: "15m",
     expr: &["sum by (cluster, queue) (increase(swimlet_queue_dropped_total[10m])) > 0"],
-    summary: "The queue {{ $labels.queue }} keeps overflowing",
-    description: "A bounded queue drops what exceeds it, as it should; that it does so for a quarter of an hour says that the member is overloaded.",
+    summary: "The {{ $labels.queue }} queue keeps overflowing",
+    description: "A bounded internal queue has been dropping items for 15 minutes. The process is overloaded or the API server is slow.",
     cases: &[
         Case {
             about: "one drop a scrape",
@@ -231,7 +231,7 @@ pub(super) const QUEUE_OVERFLOW: Alert = Alert {
             at: "30m",
             fires: Some(Firing {
                 labels: &[("cluster", "east"), ("queue", "events")],
-                summary: "The queue events keeps overflowing",
+                summary: "The events queue keeps overflowing",
             }),
         },
         Case {
@@ -252,8 +252,8 @@ pub(super) const VERSION_SKEW: Alert = Alert {
     // Longer than a roll-out of 5 % of the nodes at a time.
     holds: "6h",
     expr: &["count by (cluster) (count by (cluster, version) (swimlet_build_info)) > 1"],
-    summary: "{{ $value }} versions of swimlet run side by side",
-    description: "A roll-out has stopped on its way. Versions next to each other work together; do not leave it so.",
+    summary: "{{ $value }} versions of swimlet have been running for over 6 hours",
+    description: "A rollout is probably stuck. Adjacent releases are compatible, but finish the rollout or roll it back.",
     cases: &[
         Case {
             about: "a roll-out is stuck",
@@ -270,7 +270,7 @@ pub(super) const VERSION_SKEW: Alert = Alert {
             at: "7h",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "2 versions of swimlet run side by side",
+                summary: "2 versions of swimlet have been running for over 6 hours",
             }),
         },
         Case {

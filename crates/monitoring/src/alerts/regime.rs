@@ -1,4 +1,4 @@
-//! How heartbeats are kept, and who watches them.
+//! Alerts on node heartbeats.
 
 use super::{EAST, FOLLOWER, LEADER};
 use crate::alert::{Alert, Case, Firing, Severity};
@@ -13,8 +13,8 @@ pub(super) const UNSAFE_LEASES: Alert = Alert {
         "  and on (cluster, instance) swimlet_aggregator_leader == 1",
         ") == 1",
     ],
-    summary: "Kubelets renew their Leases more slowly than the controller manager expects",
-    description: "Live nodes go Unknown by Kubernetes' own detection and come back, again and again, and their pods leave their Services meanwhile. Every controller manager needs a longer grace period before any kubelet gets slower Leases.",
+    summary: "Kubelets renew their Leases too slowly for the controller manager's grace period",
+    description: "Kubernetes marks healthy nodes Ready=Unknown between heartbeats, so nodes flap and their pods drop out of Services. Raise node-monitor-grace-period on every controller manager, or restore the default Lease duration.",
     cases: &[
         Case {
             about: "the leader has seen two flaps",
@@ -29,11 +29,11 @@ pub(super) const UNSAFE_LEASES: Alert = Alert {
             at: "5m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "Kubelets renew their Leases more slowly than the controller manager expects",
+                summary: "Kubelets renew their Leases too slowly for the controller manager's grace period",
             }),
         },
         Case {
-            about: "only a follower remembers them",
+            about: "only a follower saw flaps",
             series: &[
                 (
                     r#"swimlet_unsafe_leases{cluster="east",instance="a"}"#,
@@ -62,8 +62,8 @@ pub(super) const NODES_UNREPORTED: Alert = Alert {
         "  and on (cluster, instance) swimlet_aggregator_leader == 1",
         ") > 0",
     ],
-    summary: "Nobody has written the Ready condition of {{ $value }} nodes for over 20 minutes",
-    description: "A live kubelet writes it every 7.5 minutes at the latest, and whoever watches it writes Unknown when it is dead. Neither has happened: a detector has stalled, and the nodes may be dead with their pods in their Services.",
+    summary: "The Ready condition of {{ $value }} node(s) has not been updated for over 20 minutes",
+    description: "By default a healthy kubelet updates it at least every 7.5 minutes, and a failed node is marked Ready=Unknown. Neither happened. The nodes may be down while their pods are still in Services.",
     cases: &[
         Case {
             about: "two nodes died while writes were paused in the external regime",
@@ -78,7 +78,7 @@ pub(super) const NODES_UNREPORTED: Alert = Alert {
             at: "10m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "Nobody has written the Ready condition of 2 nodes for over 20 minutes",
+                summary: "The Ready condition of 2 node(s) has not been updated for over 20 minutes",
             }),
         },
         Case {

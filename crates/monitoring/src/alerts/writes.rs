@@ -1,4 +1,4 @@
-//! What becomes of decisions, and what the API server says to swimlet.
+//! Alerts on writes and API server errors.
 
 use super::{EAST, FOLLOWER, LEADER};
 use crate::alert::{Alert, Case, Firing, Severity};
@@ -17,11 +17,11 @@ pub(super) const UNKNOWN_TAKEN_BACK: Alert = Alert {
         "  and on (cluster, instance) swimlet_aggregator_leader == 1",
         ") > 0",
     ],
-    summary: "swimlet wrote Ready=Unknown on a node whose kubelet lives",
-    description: "The node's kubelet took it back, and still no peer reaches the node: the mesh does not see what the API server sees. Stop the writes first, then look.",
+    summary: "False positive: swimlet marked a node Ready=Unknown while its kubelet was running",
+    description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet's writes, then check the network between the nodes.",
     cases: &[
         Case {
-            about: "a kubelet takes one back, and no peer reaches it",
+            about: "a kubelet reverts the condition, and no peer reaches it",
             series: &[
                 (
                     r#"swimlet_notices_total{cluster="east",instance="a",kind="taken_back"}"#,
@@ -36,7 +36,7 @@ pub(super) const UNKNOWN_TAKEN_BACK: Alert = Alert {
             at: "10m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "swimlet wrote Ready=Unknown on a node whose kubelet lives",
+                summary: "False positive: swimlet marked a node Ready=Unknown while its kubelet was running",
             }),
         },
         Case {
@@ -84,8 +84,8 @@ pub(super) const WRITER_STALLED: Alert = Alert {
         r#"  increase(swimlet_condition_writes_total{outcome=~"written|would_write|superseded|gone"}[5m])"#,
         ") > 0",
     ],
-    summary: "Nodes were judged dead, and none was written for 5 minutes",
-    description: "The judge decides and nothing comes of it: the leader cannot write to the API server.",
+    summary: "swimlet detected failed nodes but is not marking them",
+    description: "The leader decided to mark nodes Ready=Unknown, and no write has succeeded in the last 5 minutes. Check its permissions, admission webhooks and the API server.",
     cases: &[
         Case {
             about: "decided, refused and tried again",
@@ -108,11 +108,11 @@ pub(super) const WRITER_STALLED: Alert = Alert {
             at: "5m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "Nodes were judged dead, and none was written for 5 minutes",
+                summary: "swimlet detected failed nodes but is not marking them",
             }),
         },
         Case {
-            about: "decided and written; in another cluster nodes live",
+            about: "decided and marked; another cluster is healthy",
             series: &[
                 DEAD,
                 LEADER,
@@ -133,7 +133,7 @@ pub(super) const WRITER_STALLED: Alert = Alert {
             fires: None,
         },
         Case {
-            about: "decided, and taken back while it waited",
+            about: "decided, and withdrawn while queued",
             series: &[
                 LEADER,
                 (
@@ -162,8 +162,8 @@ pub(super) const WRITES_FAILING: Alert = Alert {
     expr: &[
         r#"sum by (cluster) (increase(swimlet_condition_writes_total{outcome="failed"}[10m])) > 3"#,
     ],
-    summary: "{{ printf \"%.0f\" $value }} writes of Ready=Unknown failed within 10 minutes",
-    description: "The API server refuses them, or their fate is in doubt. The judge decides anew each time.",
+    summary: "{{ printf \"%.0f\" $value }} attempts to mark a node Ready=Unknown failed in 10 minutes",
+    description: "The API server rejected the requests or did not respond. swimlet re-evaluates each node and retries, so nodes may be marked late.",
     cases: &[
         Case {
             about: "one a minute fails",
@@ -174,7 +174,7 @@ pub(super) const WRITES_FAILING: Alert = Alert {
             at: "10m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "20 writes of Ready=Unknown failed within 10 minutes",
+                summary: "20 attempts to mark a node Ready=Unknown failed in 10 minutes",
             }),
         },
         Case {
@@ -205,11 +205,11 @@ pub(super) const WRITES_WITHHELD: Alert = Alert {
         "  and on (cluster, instance) swimlet_aggregator_leader == 1",
         ") > 0",
     ],
-    summary: "{{ $value }} silent nodes are not written, on purpose",
-    description: "A brake, a pause, or stale reads of the API server keep swimlet from writing them.",
+    summary: "swimlet is suppressing Ready=Unknown for {{ $value }} unresponsive node(s)",
+    description: "A circuit breaker has tripped, writes are paused, or the Nodes are being deleted. Pods on these nodes may still be in Services.",
     cases: &[
         Case {
-            about: "the leader withholds two",
+            about: "the leader suppresses two",
             series: &[
                 (
                     r#"swimlet_nodes{cluster="east",instance="a",verdict="Withheld"}"#,
@@ -220,11 +220,11 @@ pub(super) const WRITES_WITHHELD: Alert = Alert {
             at: "9m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "2 silent nodes are not written, on purpose",
+                summary: "swimlet is suppressing Ready=Unknown for 2 unresponsive node(s)",
             }),
         },
         Case {
-            about: "a follower's old picture",
+            about: "a follower's stale state",
             series: &[
                 (
                     r#"swimlet_nodes{cluster="east",instance="b",verdict="Withheld"}"#,
@@ -246,8 +246,8 @@ pub(super) const MANY_CUT_OFF_FROM_API: Alert = Alert {
     expr: &[
         r#"sum by (cluster) (increase(swimlet_notices_total{kind="api_cut_off_many"}[15m])) > 0"#,
     ],
-    summary: "Many nodes say that they cannot reach the API server",
-    description: "So many say so at once that it is the control plane or the way to it, and not they. swimlet writes none of them.",
+    summary: "More than 5% of the nodes cannot reach the API server",
+    description: "swimlet treats this as a control plane or load balancer failure and does not mark the nodes for it. Nodes that their peers cannot reach can still be marked.",
     cases: &[
         Case {
             about: "the load balancer of the API server fails",
@@ -258,11 +258,11 @@ pub(super) const MANY_CUT_OFF_FROM_API: Alert = Alert {
             at: "5m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "Many nodes say that they cannot reach the API server",
+                summary: "More than 5% of the nodes cannot reach the API server",
             }),
         },
         Case {
-            about: "that was said before this process was scraped",
+            about: "it happened before the first scrape",
             series: &[(
                 r#"swimlet_notices_total{cluster="east",instance="a",kind="api_cut_off_many"}"#,
                 "3x24",
@@ -282,8 +282,8 @@ pub(super) const API_ERRORS: Alert = Alert {
         "/ sum by (cluster) (rate(swimlet_api_requests_total[5m]))",
         "> 0.1",
     ],
-    summary: "{{ $value | humanizePercentage }} of swimlet's requests to the API server fail",
-    description: "They are throttled, meet an unavailable server, or stay unanswered. While they do, swimlet trusts no silence of heartbeats.",
+    summary: "{{ $value | humanizePercentage }} of swimlet's API server requests are failing",
+    description: "Requests are throttled, time out or return server errors. swimlet needs a working API server to check heartbeats and mark nodes, so it marks nodes late or not at all.",
     cases: &[
         Case {
             about: "half of them are throttled",
@@ -304,7 +304,7 @@ pub(super) const API_ERRORS: Alert = Alert {
             at: "16m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "50% of swimlet's requests to the API server fail",
+                summary: "50% of swimlet's API server requests are failing",
             }),
         },
         Case {

@@ -1,13 +1,13 @@
-//! What somebody who was woken looks at first: is swimlet right, wrong, or silent?
+//! The overview row, which an on-call operator reads first.
 
 use super::{Bound, Colour, Kind, Panel, Row, Unit, by};
 
-/// Nought is right, anything else is worth a look.
+/// Green at 0, otherwise orange.
 const NONE_IS_RIGHT: Kind = Kind::Stat(&[
     Bound(f64::NEG_INFINITY, Colour::Right),
     Bound(1.0, Colour::Doubtful),
 ]);
-/// Nought is right, anything else is wrong.
+/// Green at 0, otherwise red.
 const ANY_IS_WRONG: Kind = Kind::Stat(&[
     Bound(f64::NEG_INFINITY, Colour::Right),
     Bound(1.0, Colour::Wrong),
@@ -15,11 +15,11 @@ const ANY_IS_WRONG: Kind = Kind::Stat(&[
 const NEUTRAL: Kind = Kind::Stat(&[Bound(f64::NEG_INFINITY, Colour::Neutral)]);
 
 pub(super) const GLANCE: Row = Row {
-    title: "At a glance",
+    title: "Overview",
     panels: &[
         Panel {
             title: "Leaders",
-            about: "Aggregators that hold the Lease. 1 is right; with 0 swimlet writes nothing, and Kubernetes' own detection alone is on.",
+            about: "Aggregators that hold the leader election Lease. Expect 1. With 0, swimlet marks no nodes and only Kubernetes detects failures.",
             kind: Kind::Stat(&[
                 Bound(f64::NEG_INFINITY, Colour::Wrong),
                 Bound(1.0, Colour::Right),
@@ -35,7 +35,7 @@ pub(super) const GLANCE: Row = Row {
         },
         Panel {
             title: "Alerts firing",
-            about: "Alerts of swimlet that fire now; each has a runbook in docs/operate/alerts.md.",
+            about: "swimlet alerts that are firing. The runbooks are in docs/operate/alerts.md.",
             kind: ANY_IS_WRONG,
             unit: Unit::Count,
             width: 3,
@@ -46,8 +46,8 @@ pub(super) const GLANCE: Row = Row {
             )],
         },
         Panel {
-            title: "Judged dead",
-            about: "Nodes whose verdict is one that is written: Unreachable, KubeletDown, ApiCutOff.",
+            title: "Failed nodes",
+            about: "Nodes with a verdict that leads to Ready=Unknown: Unreachable, KubeletDown, ApiCutOff or HeartbeatSilent.",
             kind: NONE_IS_RIGHT,
             unit: Unit::Count,
             width: 3,
@@ -58,8 +58,8 @@ pub(super) const GLANCE: Row = Row {
             )],
         },
         Panel {
-            title: "Withheld",
-            about: "Silent nodes that are not written on purpose: a brake, a pause, stale reads, a removal.",
+            title: "Suppressed",
+            about: "Unresponsive nodes that swimlet does not mark (verdict Withheld) because of a circuit breaker, a pause or a Node deletion in progress.",
             kind: NONE_IS_RIGHT,
             unit: Unit::Count,
             width: 3,
@@ -70,32 +70,32 @@ pub(super) const GLANCE: Row = Row {
             )],
         },
         Panel {
-            title: "Brakes on",
-            about: "Brakes that hold writes back, on any aggregator. One that is on means that much of the cluster is silent, or the network is.",
+            title: "Tripped breakers",
+            about: "Circuit breakers that have tripped on any aggregator. They trip when many nodes or agents are lost at once. Some nodes can still be marked.",
             kind: ANY_IS_WRONG,
             unit: Unit::Count,
             width: 3,
             empty: "not scraped",
             queries: &[by(
                 r#"sum(max by (cluster, brake) (swimlet_brake_engaged{cluster=~"$cluster"}))"#,
-                "brakes",
+                "tripped",
             )],
         },
         Panel {
-            title: "Taken back, 24 h",
-            about: "Unknowns of swimlet that a kubelet took back before a peer reached it. At a reboot the kubelet may simply be quicker than the agent; where no peer reaches the node afterwards, it was a wrong write, and an alert fires.",
+            title: "Reverted, 24 h",
+            about: "Times a kubelet reverted swimlet's Ready=Unknown and no peer reached the node within the next minute. These are false positives, unless the node rebooted and its agent started late.",
             kind: NONE_IS_RIGHT,
             unit: Unit::Count,
             width: 3,
             empty: "not scraped",
             queries: &[by(
                 r#"ceil(sum(increase(swimlet_notices_total{cluster=~"$cluster",kind="taken_back"}[24h])))"#,
-                "taken back",
+                "reverted",
             )],
         },
         Panel {
-            title: "Written, 24 h",
-            about: "Nodes that were set Ready=Unknown, and, in observe, that would have been.",
+            title: "Marked, 24 h",
+            about: "Times swimlet marked a node Ready=Unknown (written), or would have in observe mode (would_write).",
             kind: NEUTRAL,
             unit: Unit::Count,
             width: 3,
@@ -106,8 +106,8 @@ pub(super) const GLANCE: Row = Row {
             )],
         },
         Panel {
-            title: "First certificate expires",
-            about: "The soonest expiry of any member's certificate.",
+            title: "Next certificate expiry",
+            about: "The earliest certificate expiry among all agents and aggregators.",
             kind: NEUTRAL,
             unit: Unit::FromNow,
             width: 3,
@@ -118,8 +118,8 @@ pub(super) const GLANCE: Row = Row {
             )],
         },
         Panel {
-            title: "Nodes that are not simply alive",
-            about: "Nodes by verdict, as the leader has them. Withheld, MeshCutOff, AgentMissing, Left and Unverifiable are not written; Unmonitored never had an agent.",
+            title: "Nodes that need attention",
+            about: "Nodes by the leader's verdict, except Alive. Only Unreachable, KubeletDown, ApiCutOff and HeartbeatSilent lead to Ready=Unknown. Unmonitored nodes have no agent.",
             kind: Kind::Stacked,
             unit: Unit::Count,
             width: 12,
@@ -130,8 +130,8 @@ pub(super) const GLANCE: Row = Row {
             )],
         },
         Panel {
-            title: "Brakes",
-            about: "1 while the brake holds writes back: minority (half or fewer seen alive), share (too many would bear our Unknown), graded (many fell at once), covered-by-none (the agents left).",
+            title: "Circuit breakers",
+            about: "1 while tripped. minority: half of the nodes or fewer are seen alive. share: more than 55% would be marked. graded: more than 10% failed within a minute. covered-by-none: most agents shut down.",
             kind: Kind::Lines,
             unit: Unit::YesNo,
             width: 6,
@@ -142,8 +142,8 @@ pub(super) const GLANCE: Row = Row {
             )],
         },
         Panel {
-            title: "Who leads",
-            about: "The aggregator that holds the Lease. It changes at a roll-out, and when a leader dies or sees too few nodes.",
+            title: "Leader",
+            about: "The aggregator that holds the leader election Lease. It changes during a rollout, and when the leader fails or sees too few nodes.",
             kind: Kind::Lines,
             unit: Unit::YesNo,
             width: 6,

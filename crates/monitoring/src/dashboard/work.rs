@@ -6,8 +6,8 @@ pub(super) const DETECTION: Row = Row {
     title: "Detection",
     panels: &[
         Panel {
-            title: "Decisions",
-            about: "Changes of verdict. A cluster at rest has none.",
+            title: "Verdict changes",
+            about: "Decisions by verdict. Expect none in steady state.",
             kind: Kind::Stacked,
             unit: Unit::PerSecond,
             width: 8,
@@ -18,12 +18,12 @@ pub(super) const DETECTION: Row = Row {
             )],
         },
         Panel {
-            title: "From silence to decision",
-            about: "From the earliest unanswered probe to the decision, over the time shown. Unreachable takes its profile's interval and more (default 4 s), KubeletDown and ApiCutOff 50 s and more.",
+            title: "Detection latency",
+            about: "Time from the first evidence of a failure to the decision, over the selected range. Unreachable takes at least the profile's minimum silence (4 s by default), other verdicts at least 50 s.",
             kind: Kind::Ranked,
             unit: Unit::Seconds,
             width: 8,
-            empty: "nothing was decided in this time",
+            empty: "no decisions in this range",
             queries: &[
                 by(
                     r#"histogram_quantile(0.5, sum by (le, verdict) (increase(swimlet_detection_seconds_bucket{cluster=~"$cluster"}[$__range]))) >= 0"#,
@@ -36,8 +36,8 @@ pub(super) const DETECTION: Row = Row {
             ],
         },
         Panel {
-            title: "What became of decisions to write",
-            about: "written; would_write (observe); superseded (a fresh read had overtaken it); conflict (the Node had changed); gone; failed (decided anew).",
+            title: "Outcomes of Ready=Unknown writes",
+            about: "written: marked. would_write: observe mode. aged: queued too long. superseded: newer data cancelled it. conflict: the Node changed. gone: the Node was deleted. failed: error or timeout.",
             kind: Kind::Stacked,
             unit: Unit::PerSecond,
             width: 8,
@@ -49,7 +49,7 @@ pub(super) const DETECTION: Row = Row {
         },
         Panel {
             title: "Notices",
-            about: "What the judge wants a person to know; the leader's log has the node's name.",
+            about: "Notable events, such as a missing agent or a tripped circuit breaker. The leader's log and the Kubernetes Events have the details.",
             kind: Kind::Stacked,
             unit: Unit::PerSecond,
             width: 8,
@@ -61,7 +61,7 @@ pub(super) const DETECTION: Row = Row {
         },
         Panel {
             title: "Pods marked NotReady",
-            about: "Pods of written nodes; they leave their Services by it.",
+            about: "Pods on marked nodes that swimlet set to NotReady, which removes them from their Services.",
             kind: Kind::Lines,
             unit: Unit::PerSecond,
             width: 8,
@@ -72,20 +72,20 @@ pub(super) const DETECTION: Row = Row {
             )],
         },
         Panel {
-            title: "From decision to write",
-            about: "Until Ready=Unknown stood on the Node, over the time shown. Some 10 ms; more where many fall at once, or the API server is slow.",
+            title: "Write latency",
+            about: "Time from the decision until the Node has Ready=Unknown, over the selected range. It rises when many nodes fail at once or the API server is slow.",
             kind: Kind::Ranked,
             unit: Unit::Seconds,
             width: 8,
-            empty: "nothing was written in this time",
+            empty: "no writes in this range",
             queries: &[by(
                 r#"histogram_quantile(0.99, sum by (le) (increase(swimlet_write_seconds_bucket{cluster=~"$cluster"}[$__range]))) >= 0"#,
                 "p99",
             )],
         },
         Panel {
-            title: "Silences that ended by themselves",
-            about: "Over the time shown, those that were as long as each profile waits: with it each might have been written. Choose a profile that has none.",
+            title: "Transient outages by profile",
+            about: "Outages in the selected range that ended within 40 s but exceeded a profile's minimum silence. Each could be a false positive with that profile, so choose a profile that shows 0.",
             kind: Kind::Ranked,
             unit: Unit::Count,
             width: 12,
@@ -96,8 +96,8 @@ pub(super) const DETECTION: Row = Row {
             )],
         },
         Panel {
-            title: "Unreported nodes",
-            about: "Neither their kubelet nor any detector has written their Ready for 22.5 min. Anything but 0 means that a detector has stalled.",
+            title: "Nodes with a stale Ready condition",
+            about: "Nodes whose Ready condition is not Unknown and has not been updated for 22.5 minutes. Above 0, failure detection has probably stalled.",
             kind: Kind::Lines,
             unit: Unit::Count,
             width: 12,
@@ -114,8 +114,8 @@ pub(super) const API: Row = Row {
     title: "Kubernetes API",
     panels: &[
         Panel {
-            title: "Requests of the aggregators",
-            about: "The leader renews its Lease every 2 s; the rest is reads and writes of silent nodes. Agents ask nothing of the API server.",
+            title: "API requests by aggregator",
+            about: "In steady state these are mostly leader election requests. Failed nodes add reads and writes. Agents make no API requests.",
             kind: Kind::Lines,
             unit: Unit::PerSecond,
             width: 8,
@@ -126,8 +126,8 @@ pub(super) const API: Row = Row {
             )],
         },
         Panel {
-            title: "Answers of the API server",
-            about: "By HTTP status. 409 is a Node or Lease that had changed, 429 a throttled request, 5xx an unavailable server, none a request without an answer.",
+            title: "API responses by status code",
+            about: "409: the Node or Lease had changed. 429: throttled. 5xx: server error. none: no response.",
             kind: Kind::Stacked,
             unit: Unit::PerSecond,
             width: 8,
@@ -138,20 +138,20 @@ pub(super) const API: Row = Row {
             )],
         },
         Panel {
-            title: "Dropped at the edge",
-            about: "Items that a full queue of an aggregator dropped: decisions are made anew, Events are lost.",
+            title: "Kubernetes client queue drops",
+            about: "Items dropped from an aggregator's full queues. Dropped decisions are retried; dropped Events are lost.",
             kind: Kind::Stacked,
             unit: Unit::PerSecond,
             width: 8,
-            empty: "nothing was ever dropped",
+            empty: "no drops",
             queries: &[by(
                 r#"sum by (queue) (rate(swimlet_queue_dropped_total{cluster=~"$cluster",queue=~"decisions|events|nodes|lease_reads"}[$__rate_interval]))"#,
                 "{{queue}}",
             )],
         },
         Panel {
-            title: "Heartbeats of the nodes",
-            about: "Renewals of node Leases, and those that slower Leases save. The in-tree defaults are the sum of both.",
+            title: "Node Lease renewals",
+            about: "Estimated node Lease renewals, and renewals saved by longer Leases. Their sum is the rate with Kubernetes' defaults.",
             kind: Kind::Stacked,
             unit: Unit::PerSecond,
             width: 24,
@@ -159,7 +159,7 @@ pub(super) const API: Row = Row {
             queries: &[
                 by(
                     r#"max by (cluster) (swimlet_lease_renewals_per_second{cluster=~"$cluster"})"#,
-                    "written {{cluster}}",
+                    "renewals {{cluster}}",
                 ),
                 by(
                     r#"max by (cluster) (swimlet_lease_renewals_avoided_per_second{cluster=~"$cluster"})"#,
