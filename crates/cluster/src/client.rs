@@ -102,10 +102,10 @@ impl ClientStats {
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The pod has no ServiceAccount token, or this is no pod.
-    #[error("no in-cluster configuration: {0}; outside a cluster, name a kubeconfig file")]
+    #[error("no in-cluster configuration: {0}; outside a cluster, specify a kubeconfig file")]
     InCluster(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The kubeconfig cannot be used.
-    #[error("the kubeconfig {path} cannot be used: {source}", path = path.display())]
+    #[error("cannot use kubeconfig {path}: {source}", path = path.display())]
     Kubeconfig {
         /// The file.
         path: PathBuf,
@@ -114,7 +114,7 @@ pub enum ClientError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The configuration was read, but no client comes of it.
-    #[error("no client can be built from the configuration: {0}")]
+    #[error("cannot create a Kubernetes client: {0}")]
     Build(#[source] Box<kube::Error>),
 }
 

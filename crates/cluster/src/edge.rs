@@ -79,7 +79,7 @@ pub enum EdgeError {
         task: &'static str,
     },
     /// A task panicked.
-    #[error("a task of the Kubernetes edge panicked: {0}")]
+    #[error("a Kubernetes client task panicked: {0}")]
     Panicked(#[source] tokio::task::JoinError),
 }
 
@@ -237,7 +237,7 @@ impl Edge {
         }
         let all = async { while tasks.join_next().await.is_some() {} };
         if tokio::time::timeout(STOP_TIMEOUT, all).await.is_err() {
-            tracing::warn!("tasks of the Kubernetes edge did not end within {STOP_TIMEOUT:?}");
+            tracing::warn!("Kubernetes client tasks did not stop within {STOP_TIMEOUT:?}");
         }
         ended
     }
@@ -431,8 +431,8 @@ async fn check_access(
                 Ok(missing) => {
                     for access in &missing {
                         tracing::error!(
-                            "RBAC does not let the aggregator {access}; apply the ClusterRole and \
-                             Roles that come with swimlet"
+                            "the aggregator lacks RBAC permission to {access}; apply the \
+                             ClusterRole and Roles shipped with swimlet"
                         );
                     }
                     let complete = missing.is_empty();
@@ -442,13 +442,16 @@ async fn check_access(
                     }
                 }
                 Err(crate::Fault::NotFound) => {
-                    tracing::warn!("the API server reviews no access: not checked");
+                    tracing::warn!(
+                        "the API server does not support access reviews; skipping the permission \
+                         check"
+                    );
                     board.send_replace(Some(Arc::default()));
                     return;
                 }
                 Err(fault) => {
                     asked_for = fault.retry_after();
-                    tracing::warn!("the access check got no answer: {fault}");
+                    tracing::warn!("the permission check failed: {fault}");
                 }
             }
             tokio::time::sleep(backoff.next(asked_for)).await;

@@ -272,8 +272,8 @@ impl Candidate {
             Err(Fault::NotFound) => {
                 if action == Action::Create {
                     tracing::error!(
-                        "the election's Lease cannot be created: there is no namespace {}; create \
-                         it, or configure the one that swimlet runs in",
+                        "cannot create the leader election Lease: namespace {} does not exist; \
+                         create it, or set lease-namespace to the namespace that swimlet runs in",
                         self.config.namespace,
                     );
                 }
@@ -291,15 +291,16 @@ impl Candidate {
                     Fault::Forbidden { message } => {
                         tracing::error!(
                             lease,
-                            "the API server forbids {action:?} of the election's Lease; grant get, \
-                             create and update on leases.coordination.k8s.io in namespace {}: \
-                             {message}",
+                            action = action_name(action),
+                            "access to the leader election Lease is forbidden; grant get, create \
+                             and update on leases.coordination.k8s.io in namespace {}: {message}",
                             self.config.namespace,
                         );
                         Seen::Failed { after: None }
                     }
                     other => {
-                        tracing::warn!(lease, "election call {action:?} failed: {other}");
+                        let action = action_name(action);
+                        tracing::warn!(lease, action, "leader election request failed: {other}");
                         Seen::Failed {
                             after: other.retry_after(),
                         }
@@ -353,10 +354,10 @@ impl Candidate {
         let before = self.notices.leadership.send_replace(next);
         if before.until.is_none() && next.leads() {
             self.stats.acquired.fetch_add(1, Ordering::Relaxed);
-            tracing::info!(identity = self.config.identity, "leading");
+            tracing::info!(identity = self.config.identity, "became the leader");
         } else if before.until.is_some() && !next.leads() {
             self.stats.lost.fetch_add(1, Ordering::Relaxed);
-            tracing::info!(identity = self.config.identity, "no longer leading");
+            tracing::info!(identity = self.config.identity, "stopped leading");
         }
         let holder = self.election.record().map(|record| record.holder.as_str());
         self.notices.holder.send_if_modified(|seen| {
@@ -389,5 +390,17 @@ pub(crate) fn record_of(lease: &Lease) -> Record {
         renewed: spec.renew_time.as_ref().map(micros),
         acquired: spec.acquire_time.as_ref().map(micros),
         transitions: spec.lease_transitions.unwrap_or_default(),
+    }
+}
+
+/// An action as a log field.
+const fn action_name(action: Action) -> &'static str {
+    match action {
+        Action::Read => "read",
+        Action::Create => "create",
+        Action::Acquire => "acquire",
+        Action::Renew => "renew",
+        Action::Release => "release",
+        Action::Sleep(_) | Action::Stopped => "none",
     }
 }

@@ -118,7 +118,7 @@ impl Note {
             kind: "Warning",
             reason,
             action: "SetReadyUnknown",
-            note: format!("Ready set to Unknown: {message}"),
+            note: format!("Marked the node Ready=Unknown: {message}"),
             same: message.to_owned(),
             told_max: 1,
         }
@@ -131,8 +131,8 @@ impl Note {
             reason: "WouldSetReadyUnknown",
             action: "Observe",
             note: format!(
-                "observe mode, nothing was changed; enforce would have set Ready to Unknown \
-                 ({reason}): {message}"
+                "Observe mode: nothing was changed. In enforce mode swimlet would have marked the \
+                 node Ready=Unknown ({reason}): {message}"
             ),
             same: message.to_owned(),
             told_max: 1,
@@ -146,9 +146,9 @@ impl Note {
             reason: "HoldUnreadable",
             action: "WithholdUnknown",
             note: format!(
-                "{word:?} in the annotation {HOLD_ANNOTATION} is no time, so the hold does not end \
-                 by itself: write one as 2026-12-17T20:00:00Z, or take the annotation away when you \
-                 are done."
+                "Invalid expiry {word:?} in the {HOLD_ANNOTATION} annotation; the hold will not \
+                 expire. Use a timestamp such as 2026-12-17T20:00:00Z, or remove the annotation \
+                 when you are done."
             ),
             same: word.to_owned(),
             told_max: 1,
@@ -280,11 +280,11 @@ impl EventSender {
                 self.stats.failed.fetch_add(1, Ordering::Relaxed);
                 if let Fault::Forbidden { message } = &fault {
                     tracing::error!(
-                        "the API server forbids Events; grant create on events.events.k8s.io: \
+                        "creating Events is forbidden; grant create on events.events.k8s.io: \
                          {message}"
                     );
                 } else {
-                    tracing::warn!("an Event was lost: {fault}");
+                    tracing::warn!("cannot create an Event; dropping it: {fault}");
                 }
             }
         }

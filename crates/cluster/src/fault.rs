@@ -11,13 +11,13 @@ pub enum Fault {
     #[error("the object has changed since it was read")]
     Conflict,
     /// 409 with reason `AlreadyExists`: a create came second.
-    #[error("the object exists already")]
+    #[error("the object already exists")]
     AlreadyExists,
     /// 404: the object is gone.
     #[error("the object does not exist")]
     NotFound,
     /// 410: the resourceVersion is older than what the server remembers; list anew.
-    #[error("the resourceVersion is too old, the list must be read anew")]
+    #[error("the resourceVersion is too old; a new list is required")]
     Expired,
     /// 403: RBAC or admission says no. Asking again will not help until someone changes it.
     #[error("forbidden: {message}")]
@@ -26,13 +26,13 @@ pub enum Fault {
         message: String,
     },
     /// 401: the credential is not accepted.
-    #[error("the API server does not accept our credential: {message}")]
+    #[error("the API server rejected the credentials: {message}")]
     Unauthorized {
         /// The server's words.
         message: String,
     },
     /// 429, or a 5xx: the server is there and wants to be asked later.
-    #[error("the API server answered {code}: {message}")]
+    #[error("the API server returned {code}: {message}")]
     Busy {
         /// The HTTP status.
         code: u16,
@@ -42,7 +42,7 @@ pub enum Fault {
         after: Option<Duration>,
     },
     /// Any other refusal: the request itself is wrong for this server.
-    #[error("the API server refused the request with {code}: {message}")]
+    #[error("the API server rejected the request with {code}: {message}")]
     Refused {
         /// The HTTP status.
         code: u16,
@@ -51,13 +51,13 @@ pub enum Fault {
     },
     /// An object that the API server never gives out like this: something between it and us is
     /// broken.
-    #[error("the object cannot be used: {0}")]
+    #[error("invalid object: {0}")]
     Unusable(String),
     /// No answer in time; a write may have happened.
-    #[error("no answer within {0:?}")]
+    #[error("no response within {0:?}")]
     Timeout(Duration),
     /// No connection, or it broke, or the answer could not be read; a write may have happened.
-    #[error("no usable answer: {0}")]
+    #[error("no valid response: {0}")]
     Transport(String),
 }
 

@@ -81,8 +81,8 @@ impl Hold {
 impl fmt::Display for Hold {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.until {
-            Some(until) => write!(f, "held until {until}")?,
-            None => f.write_str("held until the annotation is taken away")?,
+            Some(until) => write!(f, "on hold until {until}")?,
+            None => f.write_str("on hold until the annotation is removed")?,
         }
         if !self.reason.is_empty() {
             write!(f, " ({})", self.reason)?;
@@ -193,7 +193,8 @@ pub(crate) async fn tell_unreadable(
                 continue;
             }
             for (node, word) in holds.take_untold() {
-                tracing::warn!(%node, "the end of its hold is no time: {word:?}");
+                tracing::warn!(%node, "invalid expiry {word:?} in the swimlet.dev/hold annotation; \
+                    the hold will not expire");
                 events.remark(&node, Note::hold_without_end(&word));
             }
         }

@@ -183,11 +183,11 @@ impl LeaseReader {
                 if let Fault::Forbidden { message } = &fault {
                     tracing::error!(
                         %node,
-                        "the API server forbids to read the node's Lease; grant get on \
+                        "reading the node's Lease is forbidden; grant get on \
                          leases.coordination.k8s.io in {NODE_LEASE_NAMESPACE}: {message}",
                     );
                 } else {
-                    tracing::debug!(%node, "the node's Lease was not read: {fault}");
+                    tracing::debug!(%node, "cannot read the node's Lease: {fault}");
                 }
                 LeaseRead::Failed
             }

@@ -15,7 +15,7 @@ pub enum Mode {
 
 /// A text that names no mode.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no mode; use observe or enforce")]
+#[error("invalid mode {0:?}; use observe or enforce")]
 pub struct ModeError(String);
 
 impl Mode {

@@ -116,7 +116,7 @@ struct EndpointView {
 /// Why an object is not a Node that we can speak of. The API server lets no such Node in, so
 /// this is a proxy's or a server's fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a Node named {name:?} with UID {uid:?} cannot be used: {why}")]
+#[error("invalid Node {name:?} with UID {uid:?}: {why}")]
 pub(crate) struct NodeError {
     name: String,
     uid: String,

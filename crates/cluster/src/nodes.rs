@@ -185,7 +185,7 @@ impl NodeWatch {
                     }
                     Ok(End::Ahead) => {
                         tracing::warn!(
-                            "the API server is behind what it told before: Nodes are listed anew"
+                            "the API server returned older data than before; listing Nodes again"
                         );
                         break;
                     }
@@ -341,7 +341,7 @@ impl NodeWatch {
                 self.stats.overflow.fetch_add(1, Ordering::Relaxed);
                 tracing::error!(
                     node = %seen.node.name,
-                    "more than {NODES_MAX} Nodes: this one is not watched over",
+                    "the cluster has more than {NODES_MAX} Nodes; this one is not monitored",
                 );
                 return Ok(());
             }
@@ -391,9 +391,11 @@ impl NodeWatch {
         self.stats.failures.fetch_add(1, Ordering::Relaxed);
         let pause = self.backoff.next(asked_pause(fault));
         if let Fault::Forbidden { message } = fault {
-            tracing::error!("the API server forbids to {what} Nodes; grant it: {message}");
+            tracing::error!(
+                "the aggregator is forbidden to {what} Nodes; grant the permission: {message}"
+            );
         } else {
-            tracing::warn!("cannot {what} Nodes, next try in {pause:.1?}: {fault}");
+            tracing::warn!("cannot {what} Nodes, retrying in {pause:.1?}: {fault}");
         }
         tokio::time::sleep(pause).await;
     }
@@ -418,7 +420,7 @@ fn broken(error: kube::Error) -> Fault {
     match error {
         kube::Error::SerdeError(error) => Fault::Unusable(error.to_string()),
         kube::Error::Api(status) if status.code == 0 => {
-            Fault::Unusable("an event that cannot be read".to_owned())
+            Fault::Unusable("cannot decode a watch event".to_owned())
         }
         error => Fault::from(error),
     }
@@ -452,7 +454,8 @@ pub(crate) async fn tell_health(
             if now == WatchHealth::Stale {
                 stats.stale.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(
-                    "nothing heard of Nodes for {STALE_AFTER:?}: no decisions are taken"
+                    "no updates from the Node watch for {STALE_AFTER:?}; no node is marked until \
+                     it recovers"
                 );
             }
             if out.send(Input::NodeWatch(now)).await.is_err() {

@@ -157,7 +157,7 @@ impl PodMarker {
                     // A pass is never aborted, so it panicked: a fault of ours, which ends the
                     // process.
                     Err(error) => {
-                        tracing::error!("a pass over a node's pods died: {error}");
+                        tracing::error!("the task that marks a node's pods failed: {error}");
                         return;
                     }
                 },
@@ -225,7 +225,7 @@ impl PodMarker {
         match result {
             Ok(Marked::All { pods }) => {
                 stats.nodes.fetch_add(1, Ordering::Relaxed);
-                tracing::info!(%node, pods, "pods marked NotReady");
+                tracing::info!(%node, pods, "marked pods NotReady");
                 if let Some(progress) = progress {
                     progress.stage = Stage::Done;
                 }
@@ -251,11 +251,11 @@ impl PodMarker {
                 if let Fault::Forbidden { message } = &fault {
                     tracing::error!(
                         %node,
-                        "the API server forbids to mark pods; the aggregator needs the verbs get \
-                         and list on pods and patch on pods/status: {message}",
+                        "marking pods is forbidden; grant the aggregator get and list on pods and \
+                         patch on pods/status: {message}",
                     );
                 } else {
-                    tracing::warn!(%node, "pods not all marked, next try in {pause:.1?}: {fault}");
+                    tracing::warn!(%node, "cannot mark all pods NotReady, retrying in {pause:.1?}: {fault}");
                 }
             }
         }

@@ -26,11 +26,12 @@ const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
 pub enum TokenError {
     /// The API server does not know it, or it is for somebody else.
     #[error(
-        "the token is not accepted: {0}; that of a pod ends with the pod, and the pod with its Node"
+        "the token was rejected: {0}; a pod's token becomes invalid when the pod or its Node is \
+         deleted"
     )]
     Unknown(String),
     /// It is another account's.
-    #[error("the token is that of {found}, not of {expected}")]
+    #[error("the token belongs to {found}, expected {expected}")]
     OtherAccount {
         /// Whose it is.
         found: String,
@@ -38,20 +39,22 @@ pub enum TokenError {
         expected: String,
     },
     /// Any pod's, so no node's.
-    #[error("the token is bound to no pod that runs on a node: mount it as a projected volume")]
+    #[error("the token is not bound to a pod on a node; mount it as a projected volume")]
     Unbound,
     /// The Node that it names is gone.
     #[error(
-        "the Node {0:?} was deleted: restart the machine's kubelet, which makes it again, or stop the machine"
+        "Node {0:?} was deleted; restart its kubelet to register it again, or shut down the \
+         machine"
     )]
     Deleted(String),
     /// There is another Node of that name.
     #[error(
-        "the token is of a Node {0:?} that was deleted, and there is a new one of that name: the new one's kubelet brings its own token within the hour"
+        "the token belongs to a Node {0:?} that was deleted and created again; the new Node's \
+         kubelet issues a new token within an hour"
     )]
     Replaced(String),
     /// The API server gave no answer.
-    #[error("the token cannot be reviewed: {0}")]
+    #[error("the TokenReview failed: {0}")]
     Unreviewed(Fault),
 }
 
@@ -84,7 +87,7 @@ pub(crate) fn accepted(status: TokenReviewStatus, audience: &str) -> Result<User
     // An authenticator that knows no audiences names none: then the token is for the API
     // server, and whoever sent it should not have.
     if !audiences.iter().any(|known| known == audience) {
-        let why = format!("it is not for the audience {audience:?}");
+        let why = format!("it was not issued for the audience {audience:?}");
         return Err(TokenError::Unknown(why));
     }
     Ok(status.user.unwrap_or_default())

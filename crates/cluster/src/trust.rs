@@ -59,7 +59,8 @@ pub struct Published {
 pub enum TrustError {
     /// The Secret or the ConfigMap is not there.
     #[error(
-        "the {kind} {name:?} is missing in namespace {namespace:?}: it comes with the manifests; apply them again"
+        "{kind} {name:?} is missing in namespace {namespace:?}; it is part of the swimlet \
+         manifests, so apply them again"
     )]
     Missing {
         /// Secret or ConfigMap.
@@ -71,7 +72,8 @@ pub enum TrustError {
     },
     /// The Secret holds something, and not a CA.
     #[error(
-        "the Secret {name:?} holds no CA ({reason}): restore it, or scale the aggregators to 0, remove all of its data, and start them again to have a new one made"
+        "Secret {name:?} contains no valid CA ({reason}); restore it, or create a new CA: scale \
+         the aggregators to 0, remove all data from the Secret, and scale them up again"
     )]
     Garbage {
         /// Its name.
@@ -80,10 +82,10 @@ pub enum TrustError {
         reason: String,
     },
     /// None could be made.
-    #[error("no CA could be made: {0}")]
+    #[error("cannot create a CA: {0}")]
     Unmade(String),
     /// The API server said no, or nothing.
-    #[error("the CA cannot be kept in the cluster: {0}")]
+    #[error("cannot store the CA in the cluster: {0}")]
     Api(#[from] Fault),
 }
 
@@ -201,7 +203,7 @@ impl TrustStore {
                 .get(key)
                 .map(|bytes| String::from_utf8(bytes.0.clone()));
             text.transpose()
-                .map_err(|_| self.garbage(format!("{key} is no text")))
+                .map_err(|_| self.garbage(format!("{key} is not valid UTF-8")))
         };
         let needed = |key: &str| text(key)?.ok_or_else(|| self.garbage(format!("no {key}")));
         let annotations = secret.metadata.annotations.as_ref();

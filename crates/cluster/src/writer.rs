@@ -139,7 +139,7 @@ impl Writer {
                     // An attempt is never aborted, so it panicked: that is a fault of ours, and
                     // the whole task ends for it, which ends the process.
                     Err(error) => {
-                        tracing::error!("an attempt to write a condition died: {error}");
+                        tracing::error!("the task that updates a Node condition failed: {error}");
                         return;
                     }
                 },
@@ -189,7 +189,10 @@ impl Writer {
         match ended {
             Ended::Tell(decision, outcome) => self.report(&decision, outcome).await,
             Ended::Rests(until) => {
-                tracing::warn!("no condition is written for {:.1?}", until.since(now));
+                tracing::warn!(
+                    "backing off: no Node condition is updated for {:.1?}",
+                    until.since(now)
+                );
             }
         }
     }
@@ -210,11 +213,11 @@ fn warn_of(decision: &Decision, fault: &Fault) {
     if let Fault::Forbidden { message } = fault {
         tracing::error!(
             %node,
-            "the API server forbids to write the condition; the aggregator needs the verbs get on \
-             nodes and patch on nodes/status, and no admission rule against it: {message}",
+            "updating the Node condition is forbidden; grant the aggregator get on nodes and patch \
+             on nodes/status, and check that no admission policy denies it: {message}",
         );
     } else {
-        tracing::warn!(%node, "condition not written: {fault}");
+        tracing::warn!(%node, "cannot mark the node Ready=Unknown: {fault}");
     }
 }
 

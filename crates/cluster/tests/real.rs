@@ -146,7 +146,7 @@ async fn what_concerns_the_cluster_is_told_on_our_lease() {
         "swimlet-system",
     ];
     let told = cluster.kubectl(&lease).await.unwrap();
-    assert!(told.contains("The brake minority is on."), "{told}");
+    assert!(told.contains("Circuit breaker minority tripped."), "{told}");
     edge.stopped().await.unwrap();
 }
 
@@ -401,17 +401,16 @@ async fn a_missing_verb_is_named() {
     let handle = edge.handle.clone();
     until("everything is named", async || {
         handle.readiness().to_string()
-            == "RBAC does not grant: get nodes; list nodes; watch nodes; \
-                get leases.coordination.k8s.io in namespace kube-node-lease; \
-                get leases.coordination.k8s.io \"swimlet-aggregator\" in namespace swimlet-system; \
-                update leases.coordination.k8s.io \"swimlet-aggregator\" in namespace swimlet-system; \
-                create leases.coordination.k8s.io in namespace swimlet-system; \
-                create events.events.k8s.io; patch nodes/status; get pods; list pods; patch pods/status; \
-                create tokenreviews.authentication.k8s.io; \
-                get secrets \"swimlet-ca\" in namespace swimlet-system; \
-                get configmaps \"swimlet-ca\" in namespace swimlet-system; \
-                update secrets \"swimlet-ca\" in namespace swimlet-system; \
-                update configmaps \"swimlet-ca\" in namespace swimlet-system"
+            == "missing RBAC permissions: get nodes; list nodes; watch nodes; get \
+                leases.coordination.k8s.io in namespace kube-node-lease; get \
+                leases.coordination.k8s.io \"swimlet-aggregator\" in namespace swimlet-system; \
+                update leases.coordination.k8s.io \"swimlet-aggregator\" in namespace \
+                swimlet-system; create leases.coordination.k8s.io in namespace swimlet-system; \
+                create events.events.k8s.io; patch nodes/status; get pods; list pods; patch \
+                pods/status; create tokenreviews.authentication.k8s.io; get secrets \
+                \"swimlet-ca\" in namespace swimlet-system; get configmaps \"swimlet-ca\" in \
+                namespace swimlet-system; update secrets \"swimlet-ca\" in namespace \
+                swimlet-system; update configmaps \"swimlet-ca\" in namespace swimlet-system"
     })
     .await;
     edge.stopped().await.unwrap();
@@ -432,7 +431,7 @@ async fn a_missing_verb_is_named() {
     edge.leads().await;
     let handle = edge.handle.clone();
     until("the gap is named", async || {
-        handle.readiness().to_string() == "RBAC does not grant: patch nodes/status"
+        handle.readiness().to_string() == "missing RBAC permissions: patch nodes/status"
     })
     .await;
     edge.handle.decide(decision(&seen)).unwrap();

@@ -71,7 +71,7 @@ async fn updates() -> (Value, Value) {
     let dashboard = leader.dashboard();
     let mut browser = Browser::start(&leader.folder.0);
     browser.open(&dashboard.url, (1_400, 1_000));
-    browser.until("#headline", "No node is down, of 5,000");
+    browser.until("#headline", "No node is down (5,000 in total)");
     let weight = browser.eval(
         "performance.getEntries().filter((it) => it.encodedBodySize && !it.name.includes('/live'))\
          .reduce((sum, it) => sum + it.encodedBodySize, 0)",
@@ -146,7 +146,7 @@ async fn from_verdict_to_page() -> Value {
     let nodes: Api<Node> = Api::all(mesh.standin().client().unwrap());
     let mut took = Vec::new();
     for _ in 0..DEATHS {
-        browser.until("#headline", "No node is down, of 6");
+        browser.until("#headline", "No node is down (6 in total)");
         browser.eval(
             "new MutationObserver((_, it) => { if (document.querySelector('#headline').innerText.startsWith('1 of')) \
              { shownAt = Date.now(); it.disconnect(); } }).observe(document.querySelector('#headline'), { childList: true }); 0",
@@ -211,13 +211,13 @@ async fn pictures() {
         browser.until("#pulse", "live");
         if has_down {
             browser.eval("document.querySelector('#list button').click()");
-            browser.until("#node", "Verifiers found");
+            browser.until("#node", "Verification results");
         }
         save(&folder, name, &mut browser);
         if name == "calm" {
             leader.die().await;
-            browser.until("#word", "Silent");
-            browser.until("#pulse", "old");
+            browser.until("#word", "Unavailable");
+            browser.until("#pulse", "stale");
             save(&folder, "silent", &mut browser);
         }
         leader.end().await;

@@ -93,17 +93,25 @@ pub(crate) fn command(by_kubectl: bool) -> Command {
     Command::new("swimlet")
         .bin_name(name)
         .version(env!("CARGO_PKG_VERSION"))
-        .about("Gossip-based peer liveness for Kubernetes: a dead node is noticed in seconds, without a heartbeat to the API server.")
+        .about(
+            "Gossip-based peer liveness for Kubernetes: detects a failed node in seconds, without \
+             relying on heartbeats to the API server.",
+        )
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommand(
             Command::new("agent")
-                .about("Run a node's member of the mesh; it has no access to the Kubernetes API")
+                .about(
+                    "Run the node agent, which probes its peers and needs no Kubernetes API access",
+                )
                 .args(arguments(For::Agent)),
         )
         .subcommand(
             Command::new("aggregator")
-                .about("Judge what the mesh sees; the holder of the Lease writes Ready=Unknown")
+                .about(
+                    "Run an aggregator; the elected leader verifies failures and marks nodes \
+                     Ready=Unknown",
+                )
                 .args(arguments(For::Aggregator)),
         )
         .subcommands(inspect::commands())
@@ -174,7 +182,7 @@ where
     F: Future<Output = anyhow::Result<()>>,
 {
     logs::start(config.log_format, &config.log_level)
-        .map_err(|error| Failure::Run(anyhow::anyhow!("logging cannot be started: {error}")))?;
+        .map_err(|error| Failure::Run(anyhow::anyhow!("cannot set up logging: {error}")))?;
     raise_descriptor_limit();
     let done = runtime.block_on(async {
         let shutdown = Shutdown::listen()?;

@@ -12,24 +12,24 @@ use crate::cli::out;
 pub(crate) fn commands() -> [Command; 2] {
     [
         Command::new("completions")
-            .about("Print the completions of a shell")
+            .about("Print a shell completion script")
             .after_help("bash: source <(swimlet completions bash)")
             .arg(
                 Arg::new("shell")
                     .value_name("SHELL")
                     .required(true)
                     .value_parser(value_parser!(Shell))
-                    .help("For which shell"),
+                    .help("Shell to generate completions for"),
             ),
         Command::new("man")
-            .about("Write the man pages, one for each command, into a folder")
-            .after_help("They are read as: man ./swimlet.1")
+            .about("Write a man page for each command to a directory")
+            .after_help("View them with: man ./swimlet.1")
             .arg(
                 Arg::new("folder")
                     .value_name("FOLDER")
                     .required(true)
                     .value_parser(value_parser!(PathBuf))
-                    .help("An existing folder; pages of the same names are replaced"),
+                    .help("An existing directory; pages with the same names are overwritten"),
             ),
     ]
 }
@@ -50,7 +50,7 @@ pub(crate) fn write_man(command: Command, flags: &ArgMatches) -> anyhow::Result<
     let folder = flags.get_one::<PathBuf>("folder").map(PathBuf::as_path);
     let folder = folder.unwrap_or(Path::new("."));
     clap_mangen::generate_to(command, folder)
-        .with_context(|| format!("cannot write man pages into {}", folder.display()))
+        .with_context(|| format!("cannot write man pages to {}", folder.display()))
 }
 
 #[cfg(test)]

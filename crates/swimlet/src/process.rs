@@ -24,7 +24,7 @@ pub(crate) fn raise_descriptor_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        warn!(%error, "the limit of open files cannot be raised");
+        warn!(%error, "cannot raise the open file limit");
     }
 }
 
@@ -70,13 +70,13 @@ pub(crate) async fn supervise<F: Future<Output = ()>>(
 ) -> anyhow::Result<()> {
     let died = tokio::select! {
         name = shutdown.signalled() => {
-            info!(signal = name, "stopping; a second signal stops at once");
+            info!(signal = name, "shutting down; a second signal exits immediately");
             None
         }
         ended = tasks.join_next() => Some(match ended {
-            Some(Ok(name)) => format!("the task {name:?} ended"),
+            Some(Ok(name)) => format!("task {name:?} ended unexpectedly"),
             Some(Err(error)) => format!("a task failed: {error}"),
-            None => "there was no task".to_owned(),
+            None => "no tasks were running".to_owned(),
         }),
     };
     if let Some(died) = &died {
@@ -85,17 +85,17 @@ pub(crate) async fn supervise<F: Future<Output = ()>>(
     let stop = shutdown.stop_token();
     let drained = async {
         if timeout(DRAIN_TIMEOUT, drain()).await.is_err() {
-            warn!("the drain took too long and was cut off");
+            warn!("graceful shutdown timed out");
         }
         stop.cancel();
         let all = async { while tasks.join_next().await.is_some() {} };
         if timeout(STOP_TIMEOUT, all).await.is_err() {
-            warn!("some tasks did not stop in time and were cut off");
+            warn!("some tasks did not stop in time and were aborted");
         }
     };
     tokio::select! {
         () = drained => {}
-        signal = shutdown.signalled() => bail!("stopped at once by a second signal, {signal}"),
+        signal = shutdown.signalled() => bail!("exiting immediately on a second signal, {signal}"),
     }
     match died {
         Some(died) => bail!(died),

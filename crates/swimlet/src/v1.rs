@@ -28,22 +28,22 @@ pub(crate) const GROUP: &str = "swimlet.dev";
 /// See [`GROUP`].
 pub(crate) const RESOURCE: &str = "aggregators";
 
-/// `/v1/status`: one aggregator, and the cluster as it sees it.
+/// `/v1/status`: the state of one aggregator, and its view of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Status {
     pub(crate) version: String,
     pub(crate) name: String,
     pub(crate) cluster: String,
-    /// Whether it holds the Lease.
+    /// Whether this aggregator is the leader.
     pub(crate) leads: bool,
-    /// Who holds the Lease, by its last look; empty after a release.
+    /// The Lease holder when it was last read; empty after a release.
     pub(crate) holder: Option<String>,
     pub(crate) mode: String,
     pub(crate) profile: String,
     /// Why writes are paused, if they are.
     pub(crate) paused: Option<String>,
-    /// Brakes that hold writes back.
+    /// Circuit breakers that have tripped. They restrict which nodes are marked.
     pub(crate) brakes: Vec<String>,
     pub(crate) edge: EdgeStatus,
     pub(crate) nodes: Nodes,
@@ -54,44 +54,45 @@ pub(crate) struct Status {
     pub(crate) regime: RegimeStatus,
     /// When its certificate expires, as Unix time in seconds.
     pub(crate) certificate_expires: u64,
-    /// For how long it is valid in all, in seconds.
+    /// Total lifetime of its certificate, in seconds.
     pub(crate) certificate_lifetime_s: u64,
-    /// How far the replacement of the mesh's CA is, and since when; `None` at rest.
+    /// Stage of the mesh CA rotation and when it began; null if none is in progress.
     pub(crate) ca_rotation: Option<String>,
     /// Every setting with its value and where it came from.
     pub(crate) settings: Value,
 }
 
-/// What an aggregator has of the Kubernetes API.
+/// The state of an aggregator's Kubernetes client.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct EdgeStatus {
     pub(crate) api_answers: bool,
     pub(crate) nodes_fresh: bool,
-    /// What RBAC does not let it do; `None` before the check.
+    /// Missing RBAC permissions; null until they have been checked.
     pub(crate) missing_rights: Option<Vec<String>>,
 }
 
-/// The Nodes of the API, as they are judged.
+/// Node counts.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Nodes {
-    /// How many have each verdict; none with 0.
+    /// Number of nodes per verdict; verdicts without nodes are omitted.
     pub(crate) by_verdict: BTreeMap<String, u32>,
-    /// With an agent within the last 24 h.
+    /// Nodes that ran an agent in the last 24 h.
     pub(crate) monitored: u64,
-    /// Seen alive, of those whose agent did not say goodbye: what brake 1 counts.
+    /// Nodes seen alive, out of the `seen_of` whose agent has not left gracefully. The circuit
+    /// breaker `minority` uses this ratio.
     pub(crate) seen_alive: u64,
     pub(crate) seen_of: u64,
-    /// Bear an Unknown of ours.
+    /// Nodes that swimlet has marked Ready=Unknown.
     pub(crate) unknown: u64,
-    /// Fell within the last minute.
+    /// Nodes that became unreachable in the last minute.
     pub(crate) fell: u64,
-    /// Accused, and not settled.
+    /// Nodes with a failure report that is still being verified.
     pub(crate) suspected: u64,
-    /// Marked as having no agent, by label or taint.
+    /// Nodes that a label or taint excludes from running an agent.
     pub(crate) agentless: u64,
-    /// Ready, not marked so, and yet without an agent that answers.
+    /// Ready nodes that should run an agent but have none that responds.
     pub(crate) without_agent: u64,
     /// The first 20 of these.
     pub(crate) without_agent_names: Vec<String>,
@@ -104,7 +105,7 @@ pub(crate) struct ZoneStatus {
     /// Empty for Nodes without one.
     pub(crate) name: String,
     pub(crate) nodes: u32,
-    /// Those that are judged Alive.
+    /// Nodes with the verdict Alive.
     pub(crate) alive: u32,
 }
 
@@ -116,14 +117,14 @@ pub(crate) struct Mesh {
     pub(crate) agents: BTreeMap<String, u32>,
     /// Aggregators, this one not counted, by state.
     pub(crate) aggregators: BTreeMap<String, u32>,
-    /// Agents that are not gone and whose name no Node has; the first 20.
+    /// Running agents without a Node of the same name; the first 20.
     pub(crate) without_node: Vec<String>,
-    /// Kubelet ports reached within the baseline window, and all that there are.
+    /// Kubelet ports reached in the last 25 minutes, out of `ports`.
     pub(crate) paths: u64,
     pub(crate) ports: u64,
 }
 
-/// Decisions to write since this process began, by what became of them.
+/// Decisions to mark a node since this process started, by outcome.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Writes {
@@ -133,46 +134,48 @@ pub(crate) struct Writes {
     pub(crate) pods_marked: u64,
 }
 
-/// Silences that ended by themselves within 40 s.
+/// Transient outages: nodes that stopped responding and recovered within 40 s.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SilencesSeen {
-    /// For how long they have been counted.
+    /// How long this aggregator has been counting them.
     pub(crate) watched_ms: u64,
     pub(crate) healed: u64,
-    /// How many were as long as a profile waits, by profile.
+    /// For each profile, how many outages reached its failure threshold.
     pub(crate) as_long_as: BTreeMap<String, u64>,
     pub(crate) longest_ms: u64,
     pub(crate) longest_of: String,
 }
 
-/// Which regime the cluster is in, and what liveness costs the API server there.
+/// The cluster's heartbeat configuration (regime), and the API server load it causes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RegimeStatus {
-    /// standard, relaxed or external; `None` while it is not known.
+    /// standard, relaxed or external; null while it is unknown.
     pub(crate) regime: Option<String>,
     pub(crate) because: String,
-    /// Renewals of Leases a second, of all kubelets together, and with Kubernetes' defaults.
+    /// Lease renewals per second by all kubelets. The next field is the rate with Kubernetes'
+    /// defaults.
     pub(crate) leases_per_s: f64,
     pub(crate) leases_standard_per_s: f64,
-    /// The longest pause between two heartbeats of a live kubelet, and how long the in-tree
-    /// controller waits for one.
+    /// The longest gap between two heartbeats of a healthy kubelet. `grace_s` is how long the node
+    /// lifecycle controller waits for one.
     pub(crate) pause_s: Option<f64>,
     pub(crate) grace_s: Option<f64>,
-    /// Whether the one stays well below the other; `None` while that is unproven.
+    /// Whether `pause_s` is safely below `grace_s`; null while that is unknown.
     pub(crate) holds: Option<bool>,
     /// Kubelets that report their status every minute or more often.
     pub(crate) eager_kubelets: u64,
-    /// Times that live nodes with slow Leases were given up lately; `None` if all is safe.
+    /// How often Kubernetes recently marked healthy nodes with slow Leases Unknown; null if the
+    /// configuration is safe.
     pub(crate) unsafe_flaps: Option<u64>,
-    /// What mends it, in this order.
+    /// Steps that fix an unsafe configuration, in order.
     pub(crate) mend: Vec<String>,
     /// The next safe step towards fewer writes.
     pub(crate) next: String,
 }
 
-/// `/v1/verdicts`: where every Node stands.
+/// `/v1/verdicts`: the verdict for every Node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Verdicts {
@@ -182,7 +185,7 @@ pub(crate) struct Verdicts {
     pub(crate) nodes: Vec<Standing>,
 }
 
-/// Where one Node stands.
+/// The verdict for one Node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Standing {
@@ -197,35 +200,35 @@ pub(crate) struct Standing {
     pub(crate) summary: String,
 }
 
-/// `/v1/nodes/NAME`: all that an aggregator holds about one Node.
+/// `/v1/nodes/NAME`: everything an aggregator knows about one Node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct NodeReport {
-    /// Who tells this, and whether it leads: the others verify and decide nothing.
+    /// The aggregator that responded. Only the leader (`leads`) verifies and decides.
     pub(crate) told_by: String,
     pub(crate) leads: bool,
     pub(crate) mode: String,
-    /// `None` if the API has no Node of that name; past episodes may be there all the same.
+    /// Null if no Node has that name; `past` may still have entries.
     pub(crate) standing: Option<Standing>,
     pub(crate) zone: String,
     /// The Ready condition, as this aggregator's watch shows it.
     pub(crate) ready: Option<Ready>,
-    /// What the rules say right now, with all that it rests on.
+    /// The current evaluation and its evidence.
     pub(crate) found: Option<Found>,
-    /// Why the rule says what it says.
+    /// The reason for the verdict.
     pub(crate) because: String,
     /// What would change the verdict, one sentence each.
     pub(crate) changed_by: Vec<String>,
     pub(crate) accusers: Vec<Accuser>,
     pub(crate) verifiers: Vec<Verifier>,
-    /// Its agent, as the mesh holds it.
+    /// The node's agent in the member list.
     pub(crate) member: Option<Member>,
     /// The last heartbeat that was seen, of whatever kind.
     pub(crate) heartbeat_ms_ago: Option<u64>,
     pub(crate) own_word: Option<OwnWord>,
     /// Lifecycle conditions, holds and labels that matter.
     pub(crate) marks: Vec<String>,
-    /// What was decided about it before, oldest first.
+    /// Earlier decisions about the node, oldest first.
     pub(crate) past: Vec<Past>,
 }
 
@@ -237,19 +240,19 @@ pub(crate) struct Ready {
     pub(crate) reason: String,
 }
 
-/// What the rules say of a Node.
+/// The current evaluation of a Node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Found {
     pub(crate) verdict: String,
     pub(crate) rule: String,
-    /// Whether its conditions hold.
+    /// Whether all conditions of the rule are met.
     pub(crate) ripe: bool,
     pub(crate) agent: String,
     pub(crate) port: String,
     pub(crate) heartbeats: String,
     pub(crate) heartbeats_silent_ms: u64,
-    /// For how long the evidence has stood.
+    /// How long the failure has lasted.
     pub(crate) stood_ms: u64,
     pub(crate) witnesses: usize,
     pub(crate) need: usize,
@@ -257,18 +260,18 @@ pub(crate) struct Found {
     pub(crate) weakness: Option<String>,
 }
 
-/// Who waits for an answer of a node's agent.
+/// A member that reports failed probes of a node's agent.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Accuser {
     pub(crate) who: String,
     pub(crate) zone: String,
     pub(crate) since_ms: u64,
-    /// Its own probes stayed unanswered; else it was asked to look.
+    /// True if its regular probes failed; false if it probed on request.
     pub(crate) unasked: bool,
 }
 
-/// What a verifier found when it was asked last.
+/// The latest result from one verifier.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Verifier {
@@ -278,7 +281,7 @@ pub(crate) struct Verifier {
     pub(crate) found: String,
 }
 
-/// What an agent says of its own node.
+/// An agent's report about its own node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct OwnWord {
@@ -287,7 +290,7 @@ pub(crate) struct OwnWord {
     pub(crate) api_fails_ms: Option<u64>,
 }
 
-/// Something that was decided.
+/// An earlier decision.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Past {
@@ -298,11 +301,11 @@ pub(crate) struct Past {
     pub(crate) verdict: String,
     pub(crate) rule: String,
     pub(crate) summary: String,
-    /// What became of it, if it was to be written.
+    /// The outcome, if the decision was to mark the node.
     pub(crate) outcome: Option<String>,
 }
 
-/// A member as the mesh holds it.
+/// An entry in the member list.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Member {

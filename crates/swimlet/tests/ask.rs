@@ -245,7 +245,7 @@ async fn a_person_sees_through_the_api_server_what_the_leader_holds() {
     let page = words(&output);
     assert_eq!(output.status.code(), Some(1), "{page}");
     assert!(
-        page.contains("no aggregator answers") && page.contains("error trying to reach"),
+        page.contains("no aggregator responds") && page.contains("error trying to reach"),
         "{page}"
     );
     let output = place.ask(&["doctor"]);
@@ -338,7 +338,10 @@ fn an_api_server_that_answers_html_is_none() {
         let text = text(&output);
         assert_eq!(output.status.code(), Some(code), "{text}");
         let words = words(&output);
-        assert!(words.contains("it is no Kubernetes API server"), "{text}");
+        assert!(
+            words.contains("it is not a Kubernetes API server"),
+            "{text}"
+        );
         assert!(words.contains("a web page (HTML)"), "{text}");
     }
     std::fs::remove_dir_all(folder).unwrap();

@@ -121,7 +121,7 @@ fn a_config_with_three_faults_names_all_three_and_exits_64() {
         .unwrap();
     let text = text(&output);
     assert_eq!(output.status.code(), Some(64), "{text}");
-    assert!(text.contains("3 faults"), "{text}");
+    assert!(text.contains("3 errors"), "{text}");
     for fault in [
         "mode = \"write\"",
         "profile = \"slow\"",
@@ -213,7 +213,7 @@ fn sigterm_during_start_ends_with_success() {
     let pki = Pki::new("sigterm");
     let mut agent = pki.agent("node-1", 0);
     agent.arg("--seeds=127.0.0.1:9,no-such-name.invalid:10271");
-    let rest = Running::start(&mut agent, "the agent has started").stop();
+    let rest = Running::start(&mut agent, "agent started").stop();
     let says = |word| rest.iter().any(|line| line.contains(word));
     assert!(says("SIGTERM") && !says("ERROR"), "{rest:#?}");
 }
@@ -224,7 +224,7 @@ fn sigterm_during_start_ends_with_success() {
 fn scrapes_during_a_shutdown_do_no_harm() {
     let mut pki = Pki::new("scrapes");
     pki.admin = "127.0.77.1:10272";
-    let agent = Running::start(&mut pki.agent("node-1", 0), "the agent has started");
+    let agent = Running::start(&mut pki.agent("node-1", 0), "agent started");
     let ask = |request: &str| {
         let mut stream = TcpStream::connect(pki.admin).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
@@ -233,7 +233,9 @@ fn scrapes_during_a_shutdown_do_no_harm() {
     let mut asked = ask("GET /metrics HTTP/1.1\r\nHost: agent\r\n\r\n");
     let _half = ask("GET /metrics HTTP/1.1\r\n");
     let rest = agent.stop();
-    let was_held = rest.iter().any(|line| line.contains("cut off"));
+    let was_held = rest
+        .iter()
+        .any(|line| line.contains("shutdown timed out") || line.contains("were aborted"));
     assert!(!was_held, "{rest:#?}");
     let mut page = String::new();
     // A connection may be reset by then.
@@ -256,7 +258,7 @@ fn an_aggregator_starts_without_an_api_server() {
     std::fs::write(&kubeconfig, text).unwrap();
     let mut aggregator = pki.aggregator();
     aggregator.arg(format!("--kubeconfig={}", kubeconfig.display()));
-    Running::start(&mut aggregator, "the API server does not answer").stop();
+    Running::start(&mut aggregator, "the API server is not responding").stop();
 }
 
 /// The demo is the first thing that anyone sees; its JSON is what programs read.

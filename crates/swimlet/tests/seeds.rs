@@ -107,7 +107,7 @@ async fn a_seed_whose_name_comes_back_later_is_found() {
     agents.start(1);
     agents.start(2);
     let unresolved = async || {
-        let both = [1, 2].map(|index| agents.log(index).contains("the seed's name has no address"));
+        let both = [1, 2].map(|index| agents.log(index).contains("cannot resolve the seed's name"));
         Ok((both == [true, true]).then_some(()))
     };
     let waited = eventually(SOON, "both to have looked in vain", unresolved).await;

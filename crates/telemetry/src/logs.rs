@@ -22,11 +22,12 @@ pub struct Level(String);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogSettingError {
     /// An unknown format.
-    #[error("{0:?} is no log format; use text or json")]
+    #[error("invalid log format {0:?}; use text or json")]
     Format(String),
     /// An unknown level or a malformed filter.
     #[error(
-        "{0:?} is no log level; use error, warn, info, debug, trace, or a filter such as info,swimlet_mesh=debug"
+        "invalid log level {0:?}; use error, warn, info, debug, trace, or a filter such as \
+         info,swimlet_mesh=debug"
     )]
     Level(String),
 }

@@ -141,7 +141,7 @@ pub(crate) async fn run(shared: Arc<Shared>, bound: Bound) {
             {
                 return;
             }
-            tracing::error!(address = %bound.address, "the endpoint stopped");
+            tracing::error!(address = %bound.address, "the QUIC endpoint stopped");
             return shared.cancel.cancel();
         };
         admit(&shared, incoming);

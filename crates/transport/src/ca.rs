@@ -52,7 +52,7 @@ pub struct Issued {
 
 /// Why a certificate could not be made.
 #[derive(Debug, thiserror::Error)]
-#[error("the certificate of {subject} could not be made: {source}")]
+#[error("cannot issue a certificate for {subject}: {source}")]
 pub struct IssueError {
     /// Whose certificate it was to be.
     subject: String,
@@ -62,7 +62,7 @@ pub struct IssueError {
 
 /// Why a certificate and a key are no authority.
 #[derive(Debug, thiserror::Error)]
-#[error("this is no CA with its key: {0}")]
+#[error("invalid CA certificate or key: {0}")]
 pub struct AuthorityError(String);
 
 impl<'a> From<&'a Identity> for Subject<'a> {
@@ -112,7 +112,9 @@ impl Authority {
         let key = KeyPair::from_pem(key_pem).map_err(no_authority)?;
         let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(no_authority)?;
         if !issuer.key_usages().contains(&KeyUsagePurpose::KeyCertSign) {
-            return Err(no_authority("the certificate may sign no others"));
+            return Err(no_authority(
+                "the certificate is not allowed to sign other certificates",
+            ));
         }
         let (_, expires) = tls::validity_of(&certificate).map_err(no_authority)?;
         Ok(Self {

@@ -77,10 +77,13 @@ pub struct Config {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// No address to bind.
-    #[error("no address to listen on is configured; set at least one")]
+    #[error("no listen address is configured; set at least one")]
     NoAddress,
     /// An address could not be bound.
-    #[error("UDP {address} cannot be bound ({source}); stop what holds it or choose another")]
+    #[error(
+        "cannot bind UDP {address} ({source}); stop the process that uses it or choose another \
+         address"
+    )]
     Bind {
         /// The address.
         address: SocketAddr,
@@ -91,7 +94,7 @@ pub enum StartError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The certificate names another member.
-    #[error("the certificate is not that of {identity}: {reason}")]
+    #[error("the certificate is not valid for {identity}: {reason}")]
     Identity {
         /// Who this member is configured to be.
         identity: Box<Identity>,
@@ -99,7 +102,7 @@ pub enum StartError {
         reason: Refusal,
     },
     /// TLS cannot be set up with these credentials.
-    #[error("TLS cannot be set up: {0}")]
+    #[error("cannot set up TLS: {0}")]
     Tls(String),
 }
 

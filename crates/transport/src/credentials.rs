@@ -34,7 +34,7 @@ pub struct Credentials {
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// A file cannot be read.
-    #[error("credential file {} cannot be read ({source}); check the path and its mode", .path.display())]
+    #[error("cannot read credential file {} ({source}); check the path and the file permissions", .path.display())]
     Read {
         /// The file.
         path: PathBuf,
@@ -48,7 +48,7 @@ pub enum CredentialsError {
         path: PathBuf,
     },
     /// A PEM text holds nothing usable.
-    #[error("the {what} is no usable PEM: {reason}")]
+    #[error("the {what} is not valid PEM: {reason}")]
     Pem {
         /// Certificate chain, private key or CA bundle.
         what: &'static str,
@@ -56,16 +56,16 @@ pub enum CredentialsError {
         reason: String,
     },
     /// The private key is not the certificate's, or of an unknown kind.
-    #[error("certificate and private key do not fit together: {0}")]
+    #[error("the certificate does not match the private key: {0}")]
     KeyPair(String),
     /// The certificate names no member, or another.
-    #[error("the own certificate cannot be used: {0}")]
+    #[error("this member's certificate is unusable: {0}")]
     Name(#[from] Refusal),
     /// No CA of the bundle signed the certificate, or it has expired.
-    #[error("the own certificate would be refused by others: {0}")]
+    #[error("peers would reject this member's certificate: {0}")]
     Unusable(Refusal),
     /// The certificate names another member than the one configured.
-    #[error("the own certificate is that of {found}, not of {expected}")]
+    #[error("this member's certificate was issued for {found}, expected {expected}")]
     OtherName {
         /// The certificate's name.
         found: Box<Identity>,
@@ -357,7 +357,7 @@ fn certificates(
     if found.is_empty() {
         return Err(CredentialsError::Pem {
             what,
-            reason: "it holds no certificate".to_owned(),
+            reason: "it contains no certificate".to_owned(),
         });
     }
     Ok(found)

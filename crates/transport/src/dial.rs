@@ -87,7 +87,9 @@ pub(crate) async fn join(
 fn failed(shared: &Shared, reason: &DialError) {
     shared.counters.dials_failed.inc();
     match reason {
-        DialError::LinksFull => tracing::warn!("no link to a new peer: all links are taken"),
+        DialError::LinksFull => {
+            tracing::warn!("cannot connect to a new peer: connection limit reached")
+        }
         DialError::Certificate(Refusal::Revoked) => shared.counters.handshakes_revoked.inc(),
         _ => {}
     }

@@ -179,7 +179,9 @@ fn endpoint_config(seed: &[u8; 32]) -> Result<EndpointConfig, StartError> {
     tls::provider()
         .secure_random
         .fill(&mut cid_key)
-        .map_err(|_| StartError::Tls("the system yields no randomness".to_owned()))?;
+        .map_err(|_| {
+            StartError::Tls("cannot get random bytes from the operating system".to_owned())
+        })?;
 
     let mut config = EndpointConfig::new(Arc::new(reset_key));
     config

@@ -29,7 +29,7 @@ pub(crate) const AT_ONCE: usize = 64;
 /// The same from one address: a node needs one, and no pod may take the places of all nodes.
 pub(crate) const AT_ONCE_FROM_ONE_IP: usize = 2;
 /// What those are told for whom there is no place.
-const LATER: &str = "too many enrol at once; try again";
+const LATER: &str = "too many concurrent enrolments; try again";
 /// How long a node may take to ask, once it is connected.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long an aggregator has to answer at all: the next one may be alive.
@@ -66,16 +66,16 @@ pub enum EnrolError {
     #[error(transparent)]
     Request(#[from] IssueError),
     /// The token is longer than any token.
-    #[error("the token is no token: {0}")]
+    #[error("invalid token: {0}")]
     Token(String),
     /// The aggregator was not reached, or is none.
-    #[error("not reached: {0}")]
+    #[error("cannot connect: {0}")]
     Dial(#[from] DialError),
     /// The aggregator said no.
     #[error("refused: {0}")]
     Refused(String),
     /// The connection broke, or something that is no answer came over it.
-    #[error("no usable answer: {0}")]
+    #[error("invalid response: {0}")]
     Broken(String),
 }
 
@@ -129,7 +129,9 @@ pub async fn enrol(
             key_pem,
         }),
         EnrolMessage::Refused { reason } => Err(EnrolError::Refused(text(&reason))),
-        EnrolMessage::Request { .. } => Err(EnrolError::Broken("a question".to_owned())),
+        EnrolMessage::Request { .. } => Err(EnrolError::Broken(
+            "received a request instead of a response".to_owned(),
+        )),
     }
 }
 
@@ -176,7 +178,7 @@ pub(crate) async fn serve(shared: &Shared, connection: Connection) {
     let ip = connection.remote_address().ip();
     let Admit::Begin(_place) = shared.enrolling.decide(ip, true) else {
         counters.enrolments_over_limit.inc();
-        return connection.close(code::BUSY, b"too many enrol at once");
+        return connection.close(code::BUSY, b"too many concurrent enrolments");
     };
     let served = tokio::select! {
         served = timeout(TIMEOUT, answer(shared, &connection)) => served,
@@ -186,17 +188,17 @@ pub(crate) async fn serve(shared: &Shared, connection: Connection) {
         Ok(Ok(true)) => return counters.enrolments_signed.inc(),
         Ok(Ok(false)) => return counters.enrolments_refused.inc(),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "it took too long".to_owned(),
+        Err(_) => "timed out".to_owned(),
     };
     counters.enrolments_failed.inc();
-    tracing::debug!(remote = %connection.remote_address(), error, "an enrolment failed");
+    tracing::debug!(remote = %connection.remote_address(), error, "enrolment failed");
     connection.close(code::PROTOCOL, b"");
 }
 
 /// Reads the question, has it answered, and says whether it was with a certificate.
 async fn answer(shared: &Shared, connection: &Connection) -> Result<bool, EnrolError> {
     let asked = timeout(QUESTION_TIMEOUT, question(connection)).await;
-    let (mut send, proof) = asked.map_err(|_| broke("no question came"))??;
+    let (mut send, proof) = asked.map_err(|_| broke("no request received"))??;
     let (sender, answered) = oneshot::channel();
     let enrolment = Enrolment {
         remote: connection.remote_address(),
@@ -232,10 +234,10 @@ async fn question(connection: &Connection) -> Result<(SendStream, Proof), EnrolE
     let (send, mut receive) = connection.accept_bi().await.map_err(broke)?;
     let bytes = receive.read_to_end(ENROL_BYTES_MAX).await.map_err(broke)?;
     let EnrolMessage::Request { token, csr } = decode_enrol(&bytes).map_err(broke)? else {
-        return Err(broke("an answer for a question"));
+        return Err(broke("received a response instead of a request"));
     };
     let token = String::from_utf8(token.into_vec())
-        .map_err(|_| EnrolError::Token("it is no text".to_owned()))?;
+        .map_err(|_| EnrolError::Token("not valid UTF-8".to_owned()))?;
     let csr = csr.into_vec();
     Ok((send, Proof { token, csr }))
 }

@@ -101,12 +101,12 @@ pub enum LinkLoss {
 impl fmt::Display for LinkLoss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ClosedHere => f.write_str("closed here"),
+            Self::ClosedHere => f.write_str("closed locally"),
             Self::ClosedByPeer => f.write_str("closed by the peer"),
             Self::Reset => f.write_str("the peer restarted"),
-            Self::Idle => f.write_str("nothing heard for the idle timeout"),
+            Self::Idle => f.write_str("idle timeout"),
             Self::Malformed => f.write_str("too many malformed datagrams"),
-            Self::Revoked => f.write_str("the Node of its certificate is gone"),
+            Self::Revoked => f.write_str("the Node named in the peer's certificate was deleted"),
             Self::Failed(what) => write!(f, "failed: {what}"),
         }
     }
@@ -119,31 +119,31 @@ pub enum Refusal {
     #[error("the certificate was not issued by this cluster's CA")]
     ForeignCa,
     /// Outside its validity period.
-    #[error("the certificate has expired, by this host's clock")]
+    #[error("the certificate has expired according to this host's clock")]
     Expired,
     /// It names a Node that was deleted.
-    #[error("the certificate is of a Node that was deleted")]
+    #[error("the certificate belongs to a deleted Node")]
     Revoked,
     /// Its extended key usage does not cover this role in TLS.
     #[error("the certificate's extended key usage lacks client or server authentication")]
     Usage,
     /// It names no member, or more than one.
-    #[error("the certificate must have exactly one URI SAN and that a member's name: {0}")]
+    #[error("the certificate must have exactly one URI SAN, with a member's identity: {0}")]
     NoIdentity(String),
     /// It names a member of another cluster.
-    #[error("the certificate is of cluster {found}")]
+    #[error("the certificate belongs to cluster {found}")]
     WrongCluster {
         /// The other cluster's id.
         found: String,
     },
     /// It names another member than the one that was dialled.
-    #[error("the certificate is that of {found}")]
+    #[error("the certificate was issued for {found}")]
     WrongName {
         /// Who answered.
         found: Box<Identity>,
     },
     /// It names ourselves.
-    #[error("the certificate bears our own name")]
+    #[error("the certificate has this member's own name")]
     Ourselves,
     /// Anything else that X.509 verification finds.
     #[error("the certificate is invalid: {0}")]
@@ -157,22 +157,22 @@ pub enum RefusedReason {
     #[error(transparent)]
     Certificate(#[from] Refusal),
     /// It began a handshake and did not finish it in time.
-    #[error("the handshake was not finished in time")]
+    #[error("the handshake timed out")]
     Stalled,
     /// The handshake failed in another way.
     #[error("the handshake failed: {0}")]
     Handshake(String),
     /// The link table is full.
-    #[error("all links are taken")]
+    #[error("connection limit reached")]
     LinksFull,
     /// It spoke in another member's name.
-    #[error("{peer} spoke as another member")]
+    #[error("{peer} sent a message under another member's identity")]
     Impersonation {
         /// The certificate's name.
         peer: Box<Identity>,
     },
     /// It bears the name of a peer that lives elsewhere. The two take the link from each other.
-    #[error("{peer} lives at {elsewhere} too; two hosts must not share a name")]
+    #[error("{peer} is already connected from {elsewhere}; two hosts must not share a name")]
     Namesake {
         /// The name in both certificates.
         peer: Box<Identity>,
@@ -185,28 +185,28 @@ pub enum RefusedReason {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DialError {
     /// No usable address was given.
-    #[error("no address of a family we listen on")]
+    #[error("the peer has no address in an IP family that this member listens on")]
     NoAddress,
     /// Nothing came back in time.
-    #[error("no answer in time")]
+    #[error("timed out")]
     Timeout,
     /// The peer's certificate was refused by us.
     #[error(transparent)]
     Certificate(#[from] Refusal),
     /// The peer refused our certificate, or closed during the handshake.
-    #[error("turned away: {0}")]
+    #[error("rejected: {0}")]
     TurnedAway(String),
     /// The peer takes no more handshakes for now.
     #[error("the peer is busy with other handshakes")]
     Busy,
     /// Too many dials of ours are waiting.
-    #[error("too many dials are waiting")]
+    #[error("too many pending connection attempts")]
     QueueFull,
     /// Our link table is full.
-    #[error("all links are taken")]
+    #[error("connection limit reached")]
     LinksFull,
     /// The dialled identity is our own.
-    #[error("that is ourselves")]
+    #[error("the address belongs to this member")]
     Ourselves,
     /// The transport is shutting down.
     #[error("the transport is stopping")]
@@ -224,7 +224,7 @@ pub enum JoinError {
     #[error(transparent)]
     Dial(#[from] DialError),
     /// The seed was reached, but did not answer the sync; the link stays.
-    #[error("the seed did not answer the sync: {0}")]
+    #[error("the seed did not respond to the state sync: {0}")]
     Sync(String),
 }
 
@@ -232,12 +232,12 @@ pub enum JoinError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// There is no link to that member.
-    #[error("no link to that member")]
+    #[error("no connection to that member")]
     NoLink,
     /// The link's send buffer is full.
-    #[error("the link's send buffer is full")]
+    #[error("the connection's send buffer is full")]
     Full,
     /// The frame does not fit a datagram.
-    #[error("the frame does not fit a datagram")]
+    #[error("the frame is too large for a datagram")]
     TooLarge,
 }

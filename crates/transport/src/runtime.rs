@@ -43,7 +43,7 @@ impl Runtime for LeanRuntime {
         let mut drivers = lock(&self.drivers);
         while let Some(ended) = drivers.try_join_next() {
             if let Err(error) = ended {
-                tracing::error!(%error, "a link's driver did not end by itself");
+                tracing::error!(%error, "a connection task ended abnormally");
             }
         }
         drivers.spawn(future);

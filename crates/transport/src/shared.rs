@@ -91,7 +91,7 @@ impl Shared {
 
     /// Tells of a stranger that was turned away, if there is room.
     pub(crate) fn refused(&self, remote: SocketAddr, reason: crate::event::RefusedReason) {
-        tracing::debug!(%remote, %reason, "turned away");
+        tracing::debug!(%remote, %reason, "rejected a connection");
         if !self.offer(Event::Refused { remote, reason }) {
             self.counters.events_dropped_queue_full.inc();
         }

@@ -25,15 +25,15 @@ const PARTS_MAX: usize = 64;
 pub(crate) enum SyncError {
     #[error("too many syncs are in flight")]
     TooMany,
-    #[error("it took too long")]
+    #[error("timed out")]
     Timeout,
-    #[error("the stream broke: {0}")]
+    #[error("the stream failed: {0}")]
     Stream(String),
-    #[error("the peer broke the protocol: {0}")]
+    #[error("protocol violation by the peer: {0}")]
     Protocol(String),
-    #[error("the peer spoke as another member")]
+    #[error("the peer sent a message under another member's identity")]
     Impersonation,
-    #[error("the owner did not reply")]
+    #[error("the local member did not reply")]
     NoReply,
 }
 
@@ -49,13 +49,16 @@ pub(crate) async fn ask(
         return Err(SyncError::TooMany);
     };
     shared.counters.syncs_asked.inc();
+    let remote = connection.remote_address();
     let asked = async {
         let (mut send, mut receive) = connection.open_bi().await.map_err(broke)?;
         write(&mut send, &StreamMessage::SyncRequest(request)).await?;
         send.finish().map_err(broke)?;
         for _ in 0..PARTS_MAX {
             let StreamMessage::SyncPart(part) = read(&mut receive).await? else {
-                return Err(SyncError::Protocol("a request for an answer".to_owned()));
+                return Err(SyncError::Protocol(
+                    "received a request instead of a response".to_owned(),
+                ));
             };
             let more = part.more;
             shared.tell(Event::SyncAnswered { from: peer, part }).await;
@@ -72,7 +75,7 @@ pub(crate) async fn ask(
     let outcome = outcome.unwrap_or(Err(SyncError::Timeout));
     if let Err(error) = &outcome {
         shared.counters.syncs_failed.inc();
-        tracing::debug!(?peer, %error, "sync failed");
+        tracing::debug!(%remote, %error, "state sync failed");
     }
     outcome
 }
@@ -102,7 +105,7 @@ pub(crate) fn serve(
             return shared.counters.syncs_answered.inc();
         };
         shared.counters.syncs_bad.inc();
-        tracing::debug!(peer = %identity, %error, "sync not answered");
+        tracing::debug!(peer = %identity, %error, "cannot respond to a state sync");
         if matches!(error, SyncError::Impersonation) {
             connection.close(code::PROTOCOL, b"spoke as another member");
             shared.refused(
@@ -139,7 +142,11 @@ async fn answer(
         StreamMessage::RevokedRequest(theirs) => {
             return revocation::answer(shared, &theirs, send).await;
         }
-        _ => return Err(SyncError::Protocol("an answer for a request".to_owned())),
+        _ => {
+            return Err(SyncError::Protocol(
+                "received a response instead of a request".to_owned(),
+            ));
+        }
     };
     // The certificate's name is the only one a member may speak under.
     if !request.record.belongs_to(identity) {
@@ -196,7 +203,7 @@ pub(crate) async fn read(receive: &mut RecvStream) -> Result<StreamMessage, Sync
     let len = u32::from_be_bytes(len) as usize;
     if len > STREAM_MESSAGE_BYTES_MAX {
         return Err(SyncError::Protocol(format!(
-            "a message of {len} bytes, {STREAM_MESSAGE_BYTES_MAX} at most"
+            "a message of {len} bytes exceeds the limit of {STREAM_MESSAGE_BYTES_MAX}"
         )));
     }
     // Grows with what really arrives: a length alone reserves nothing.

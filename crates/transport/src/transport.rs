@@ -298,7 +298,7 @@ impl Transport {
             }
         };
         if timeout(SHUTDOWN_WAIT, idle).await.is_err() {
-            tracing::debug!("some peers did not acknowledge the goodbye in time");
+            tracing::debug!("some peers did not acknowledge the connection close in time");
         }
         if timeout(SHUTDOWN_WAIT, shared.tasks.wait()).await.is_err() {
             tracing::warn!("some transport tasks did not stop in time");
@@ -409,12 +409,12 @@ async fn reload(shared: &Arc<Shared>) -> Result<bool, CredentialsError> {
         Ok(Reloaded::Unchanged) => Ok(false),
         Ok(Reloaded::Taken) => {
             shared.counters.credentials_reloaded.inc();
-            tracing::info!("new credentials are in use");
+            tracing::info!("loaded new TLS credentials");
             Ok(true)
         }
         Err(error) => {
             shared.counters.credentials_rejected.inc();
-            tracing::warn!(%error, "changed credentials are not used; the former ones stay");
+            tracing::warn!(%error, "cannot load the changed TLS credentials; keeping the previous ones");
             Err(error)
         }
     }

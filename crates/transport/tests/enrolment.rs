@@ -102,7 +102,7 @@ async fn a_clock_that_is_years_off_at_enrolment() {
     let (ahead, mut asked) = by_a_clock(PAST_S).await;
     let refused = enrol(&name, bundle.as_bytes(), ahead.address(), "my token").await;
     let text = refused.unwrap_err().to_string();
-    assert!(text.contains("by this host's clock"), "{text}");
+    assert!(text.contains("according to this host's clock"), "{text}");
     assert!(asked.try_recv().is_err());
 
     let (behind, mut asked) = by_a_clock(FUTURE_S).await;

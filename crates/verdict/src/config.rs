@@ -14,7 +14,8 @@ pub struct Config {
     pub profile: Profile,
     /// The aggregator this judge is part of; it is a verifier too.
     pub me: MemberKey,
-    /// Largest share of the monitored nodes that may bear our Unknown at once (brake 2).
+    /// Share of the monitored nodes beyond which brake 2 trips. It is not a user setting: the
+    /// binary always uses [`constants::BRAKE_SHARE_MAX`].
     pub brake_share_max: Percent,
 }
 
@@ -26,8 +27,9 @@ pub enum Profile {
     Default,
     /// 1 s of silence, a round each half second: p50 about 3 s.
     Fast,
-    /// 15 s of silence: longer than a kubelet's lease period, so a node that only
-    /// its peers have lost is never written.
+    /// 15 s of silence: longer than the default Lease renewal interval of 10 s, so a node that
+    /// only its peers have lost normally renews in time. With slower or late renewals it can
+    /// still be marked.
     Cautious,
 }
 
@@ -37,12 +39,12 @@ pub struct Percent(u8);
 
 /// A text that names no profile.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no profile; use default, fast or cautious")]
+#[error("invalid profile {0:?}; use default, fast or cautious")]
 pub struct ProfileError(String);
 
 /// Why a number is not a share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a share must be 1 to 100 percent, this one is {0}")]
+#[error("a percentage must be between 1 and 100, got {0}")]
 pub struct PercentError(pub u8);
 
 impl Config {

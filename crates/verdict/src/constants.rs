@@ -142,8 +142,8 @@ pub const API_CUT_OFF_SHARE: Percent = Percent::constant(5);
 
 // ---- brakes --------------------------------------------------------------------
 
-/// Largest share of monitored nodes that may bear our Unknown (brake 2): in-tree's
-/// `--unhealthy-zone-threshold` of 55 %.
+/// Beyond this share of the monitored nodes, only nodes whose heartbeats have also stopped are
+/// marked (brake 2). It is the default of in-tree's `--unhealthy-zone-threshold`, 55 %.
 pub const BRAKE_SHARE_MAX: Percent = Percent::constant(55);
 /// Brake 3: this share …
 pub const GRADED_SHARE: Percent = Percent::constant(10);

@@ -81,30 +81,34 @@ impl Evidence {
         let mut text = match (self.agent, self.port) {
             _ if self.is_heartbeats_alone() => {
                 let silent = seconds(self.stood);
-                return format!("No heartbeat of its kubelet for {silent}, and no peer can tell.");
+                return format!(
+                    "No kubelet heartbeat for {silent}, and no peer can check this node."
+                );
             }
             (Agent::Answers, _) => format!(
-                "The node's agent answers; for {} its kubelet, by the agent's checks or by its \
-                 heartbeats, has not worked or not reached the API server.",
+                "The swimlet agent responds, but its checks or the node's heartbeats show that the \
+                 kubelet has been down or unable to reach the API server for {}.",
                 seconds(self.stood)
             ),
             (_, Port::Refuses | Port::AcceptsOnly) => format!(
-                "The host answers, its kubelet has not for {}.",
+                "The host responds, but its kubelet has not responded for {}.",
                 seconds(self.stood)
             ),
-            (_, Port::AnswersTls) => "The node's kubelet answers, its agent does not.".to_owned(),
+            (_, Port::AnswersTls) => {
+                "The kubelet responds, but the swimlet agent does not.".to_owned()
+            }
             (_, Port::Silent | Port::NeverReachable) => {
-                format!("No packet from this host for {}.", seconds(self.stood))
+                format!("No response from this host for {}.", seconds(self.stood))
             }
         };
         self.tell_witnesses(&mut text);
         match self.heartbeats {
-            Heartbeats::Moving => text.push_str(" A heartbeat was seen since."),
-            Heartbeats::Silent => text.push_str(" No heartbeat was seen since."),
+            Heartbeats::Moving => text.push_str(" A kubelet heartbeat has arrived since then."),
+            Heartbeats::Silent => text.push_str(" No kubelet heartbeat has been seen since then."),
             Heartbeats::None => {}
         }
         if let Some(lifecycle) = self.lifecycle.first() {
-            let _ = write!(text, " The Node carries {}.", lifecycle.as_str());
+            let _ = write!(text, " The Node has the condition {}.", lifecycle.as_str());
         }
         text
     }
@@ -129,7 +133,7 @@ impl Evidence {
             .map(|witness| &witness.zone)
             .filter(|zone| !zone.is_unknown())
             .collect();
-        let _ = write!(text, " Not reached by {} hosts", self.witnesses.len());
+        let _ = write!(text, " Probes failed from {} hosts", self.witnesses.len());
         if zones.len() > 1 {
             let _ = write!(text, " in {} zones", zones.len());
         }
@@ -143,7 +147,7 @@ impl Evidence {
         if self.witnesses.len() > NAMED_MAX {
             text.push_str(", …");
         }
-        let _ = write!(text, ") in {} rounds.", self.rounds);
+        let _ = write!(text, ") in {} verification rounds.", self.rounds);
     }
 }
 
@@ -153,7 +157,7 @@ impl Witness {
             (Some(host), false) => host.to_string(),
             (Some(host), true) => format!("the aggregator on {host}"),
             (None, true) => "an aggregator".to_owned(),
-            (None, false) => format!("member {:?}", self.member),
+            (None, false) => "an unknown member".to_owned(),
         }
     }
 }

@@ -354,10 +354,12 @@ impl Judge {
 
     fn stand(&self, node: &Node) -> Standing {
         let summary = match node.said.verdict {
-            Verdict::Alive if node.suspicion.is_none() => "The agent answers.".to_owned(),
-            Verdict::Alive => "Accused; not confirmed.".to_owned(),
-            Verdict::Unmonitored => "No agent was ever heard.".to_owned(),
-            Verdict::Left => "The agent said goodbye; the kubelet is checked directly.".to_owned(),
+            Verdict::Alive if node.suspicion.is_none() => "The agent responds.".to_owned(),
+            Verdict::Alive => "Peers reported a failure, which is not confirmed.".to_owned(),
+            Verdict::Unmonitored => "No agent has been seen on this node.".to_owned(),
+            Verdict::Left => {
+                "The agent left gracefully; swimlet checks the kubelet directly.".to_owned()
+            }
             _ => self
                 .view()
                 .judge(node)

@@ -154,12 +154,14 @@ pub enum Notice {
     UnsafeLeases,
 }
 
-/// What can stop writes for many nodes at once.
+/// A circuit breaker: it restricts which nodes are marked. Under `Minority` and `Share`, a node
+/// with an agent is still marked once its heartbeats have stopped for two intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Brake {
     /// (1) Half or fewer of the nodes with an agent are seen alive.
     Minority,
-    /// (2) More nodes than the configured share would bear our Unknown.
+    /// (2) More than [`crate::constants::BRAKE_SHARE_MAX`] of the monitored nodes would be marked.
+    /// No setting changes that limit.
     Share,
     /// (3) Many nodes fell within a minute: each other zone must confirm.
     Graded,

@@ -107,22 +107,23 @@ const fn agent_answers(port: Port, heartbeats: Heartbeats) -> Row {
         (_, Heartbeats::Moving) => unwritten(
             Verdict::Alive,
             Rule::AgentAnswers,
-            "agent and kubelet both live",
+            "the agent and the kubelet are both up",
         ),
         (_, Heartbeats::None) => unwritten(
             Verdict::Alive,
             Rule::AgentAnswers,
-            "the agent answers; without heartbeats its own checks alone can say more",
+            "the agent responds; without heartbeats, only its own checks can detect a kubelet \
+             failure",
         ),
         (Port::AcceptsOnly | Port::Refuses, Heartbeats::Silent) => slow(
             Verdict::KubeletDown,
             Rule::PortDeadAndHeartbeatsSilent,
-            "the host lives; the port and the heartbeats agree that the kubelet does not",
+            "the host is up, but the kubelet port is down and heartbeats have stopped",
         ),
         (Port::AnswersTls | Port::Silent | Port::NeverReachable, Heartbeats::Silent) => slow(
             Verdict::ApiCutOff,
             Rule::HeartbeatsSilent,
-            "the host lives, and nothing of its kubelet reaches the API server",
+            "the host is up, but no kubelet heartbeat reaches the API server",
         ),
     }
 }
@@ -132,41 +133,44 @@ const fn agent_silent(port: Port, heartbeats: Heartbeats) -> Row {
         (Port::AnswersTls, _) => unwritten(
             Verdict::AgentMissing,
             Rule::PortAnswers,
-            "the kubelet answers its port: only the agent is missing",
+            "the kubelet port responds, so only the agent is down",
         ),
         (Port::AcceptsOnly | Port::Refuses, Heartbeats::Moving) => unwritten(
             Verdict::AgentMissing,
             Rule::HeartbeatAfterEvidence,
-            "the kubelet reports to the API server, so it lives, whatever its port does",
+            "the kubelet sends heartbeats to the API server, so it is running, whatever its port \
+             returns",
         ),
         (Port::AcceptsOnly, Heartbeats::Silent | Heartbeats::None) => slow(
             Verdict::KubeletDown,
             Rule::PortDeadAndHeartbeatsSilent,
-            "the kernel accepts and nothing behind it answers: a hung userland",
+            "the kubelet port accepts connections but does not respond, so the host's processes \
+             are hung",
         ),
         (Port::Refuses, Heartbeats::Silent | Heartbeats::None) => slow(
             Verdict::KubeletDown,
             Rule::PortDeadAndHeartbeatsSilent,
-            "a refusal is a packet of the host: it lives, its kubelet and agent do not",
+            "the host refuses connections, so it is up, but its kubelet and agent are down",
         ),
         (Port::Silent | Port::NeverReachable, Heartbeats::Moving) => unwritten(
             Verdict::MeshCutOff,
             Rule::HeartbeatAfterEvidence,
-            "no peer reaches it, and its kubelet reaches the API server",
+            "no peer can reach the node, but its kubelet still reaches the API server",
         ),
         (Port::Silent, Heartbeats::Silent | Heartbeats::None) => Row {
             verdict: Verdict::Unreachable,
             persistence: Persistence::Profile,
             needs_silence: false,
             rule: Rule::NoPacketFromHost,
-            because: "no packet of any kind comes from the host, and no heartbeat either",
+            because: "the host responds to no probe, and no kubelet heartbeat has been seen",
         },
         (Port::NeverReachable, Heartbeats::Silent | Heartbeats::None) => Row {
             verdict: Verdict::Unreachable,
             persistence: Persistence::Profile,
             needs_silence: true,
             rule: Rule::NoPacketAndHeartbeatsSilent,
-            because: "only the mesh port ever had a path: one port's silence is weak evidence",
+            because: "the agent does not respond and the kubelet port was never reachable, which \
+                      is weak evidence",
         },
     }
 }
@@ -176,29 +180,30 @@ const fn agent_left(port: Port, heartbeats: Heartbeats) -> Row {
         (_, Heartbeats::Moving) => unwritten(
             Verdict::Left,
             Rule::SaidGoodbye,
-            "the agent stopped on purpose, the kubelet reports",
+            "the agent left gracefully, and the kubelet still sends heartbeats",
         ),
         (Port::AnswersTls, Heartbeats::Silent | Heartbeats::None) => unwritten(
             Verdict::Left,
             Rule::SaidGoodbye,
-            "the agent stopped on purpose, the kubelet answers its port",
+            "the agent left gracefully, and the kubelet port still responds",
         ),
         (Port::AcceptsOnly | Port::Refuses, Heartbeats::Silent | Heartbeats::None) => slow(
             Verdict::KubeletDown,
             Rule::PortDeadAndHeartbeatsSilent,
-            "the agent stopped on purpose, and its host lives on without a kubelet",
+            "the agent left gracefully; the host is up, but its kubelet is down",
         ),
         (Port::Silent, Heartbeats::Silent | Heartbeats::None) => Row {
             verdict: Verdict::Unreachable,
             persistence: Persistence::Profile,
             needs_silence: true,
             rule: Rule::NoPacketAndHeartbeatsSilent,
-            because: "after a goodbye the kubelet's port is the only path: weak evidence",
+            because: "the agent left gracefully and the kubelet port does not respond, which is \
+                      weak evidence",
         },
         (Port::NeverReachable, Heartbeats::Silent | Heartbeats::None) => unwritten(
             Verdict::Unverifiable,
             Rule::TooFewVerifiers,
-            "the agent stopped on purpose, and nobody has another path to the host",
+            "the agent left gracefully, and no peer has another way to check the host",
         ),
     }
 }

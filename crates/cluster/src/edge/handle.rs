@@ -190,15 +190,15 @@ impl fmt::Display for Readiness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // First, since it explains the others.
         if let Some((first, others)) = self.missing.as_deref().and_then(<[_]>::split_first) {
-            write!(f, "RBAC does not grant: {first}")?;
+            write!(f, "missing RBAC permissions: {first}")?;
             return others.iter().try_for_each(|access| write!(f, "; {access}"));
         }
         f.write_str(if self.api == ApiHealth::Failing {
-            "the API server does not answer"
+            "the API server is not responding"
         } else if self.watch == WatchHealth::Stale {
-            "the picture of the Nodes is not complete or not current"
+            "the Node cache is incomplete or stale"
         } else if self.missing.is_none() {
-            "the access check is not done"
+            "the permission check has not finished"
         } else {
             "ready"
         })

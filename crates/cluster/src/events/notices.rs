@@ -18,11 +18,11 @@ use crate::roster::Roster;
 const BRAKE_TOLD_MAX: u32 = 5;
 
 /// What mends Leases that are too slow, in the order that keeps live nodes Ready.
-const MEND_LEASES: &str = "The kubelets' Leases are slower than the controller manager expects, \
-    so live nodes go Unknown and come back. Mend it in this order: first give every \
-    kube-controller-manager --node-monitor-grace-period=10m; where its flags are out of reach, \
-    set nodeLeaseDurationSeconds back to 40 in the kubelets' configuration instead, and restart \
-    them.";
+const MEND_LEASES: &str = "Kubelets renew their Leases less often than kube-controller-manager \
+    expects, so healthy nodes flap between Ready and Unknown. To fix this, first set \
+    --node-monitor-grace-period=10m on every kube-controller-manager. If you cannot change its \
+    flags, set nodeLeaseDurationSeconds back to 40 in the kubelet configuration instead, and \
+    restart the kubelets.";
 
 /// Where notices are handed in. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -82,7 +82,9 @@ impl Announcer {
             } => match self.holds.find(node) {
                 Some(hold) => Note {
                     kind: "Normal",
-                    note: format!("Ready would be set to Unknown, and is not: {hold}."),
+                    note: format!(
+                        "swimlet is not marking this node Ready=Unknown because it is {hold}."
+                    ),
                     ..note
                 },
                 None => note,
@@ -110,8 +112,9 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
         Notice::Pause { on } => (About::Cluster, pause(*on)),
         Notice::CoveredByNone { left } => {
             let text = format!(
-                "{left} agents left within minutes, so their nodes are covered by none and \
-                 nothing is written for them. If this is no uninstall, bring the DaemonSet back."
+                "{left} agents shut down within a few minutes. swimlet will not mark their nodes \
+                 until the agents return. Unless you are uninstalling swimlet, restore the agent \
+                 DaemonSet."
             );
             (
                 About::Cluster,
@@ -120,8 +123,9 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
         }
         Notice::ApiCutOffMany { nodes } => {
             let text = format!(
-                "{nodes} nodes say that they do not reach the API server: it is taken for the \
-                 control plane's fault, and nothing is written for it."
+                "{nodes} nodes cannot reach the API server. swimlet treats this as a control plane \
+                 outage and does not mark nodes for that reason. Check the API server and its \
+                 load balancer."
             );
             (
                 About::Cluster,
@@ -129,24 +133,26 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
             )
         }
         Notice::AgentMissing { node } => {
-            let text = "The kubelet answers, the swimlet agent does not: the node is checked \
-                        directly, from a distance and more slowly. Look at the agent's pod.";
+            let text = "The kubelet responds, but the swimlet agent does not. swimlet checks the \
+                        kubelet from other nodes instead, which detects failures more slowly. \
+                        Check the agent pod on this node.";
             (
                 About::Node(node),
                 warning("AgentMissing", "CheckDirectly", text.to_owned()),
             )
         }
         Notice::MeshCutOff { node } => {
-            let text = "No peer reaches this node, and its kubelet reaches the API server: Ready \
-                        is left as it is. Look at the network between the nodes.";
+            let text = "The node is unreachable from its peers, but its kubelet still reaches the \
+                        API server. swimlet leaves the Ready condition unchanged. Check the \
+                        network between the nodes.";
             (
                 About::Node(node),
                 warning("CutOffFromPeers", "WithholdUnknown", text.to_owned()),
             )
         }
         Notice::TakenBack { node } => {
-            let text = "The kubelet took Ready=Unknown back, and no peer has reached the node \
-                        since. Look at the network between the nodes.";
+            let text = "The kubelet reverted Ready=Unknown, but the node is still unreachable from \
+                        its peers. Check the network between the nodes.";
             (
                 About::Node(node),
                 warning("UnknownTakenBack", "WithholdUnknown", text.to_owned()),
@@ -160,18 +166,33 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
             need,
         } => (About::Node(node), unverifiable(*witnesses, *need)),
         Notice::UnsafeLeases => (About::Cluster, unsafe_leases()),
-        Notice::Withheld { node, rule } => {
-            let text = format!("Ready would be set to Unknown, and is not: {rule}.");
-            let note = warning("UnknownWithheld", "WithholdUnknown", text);
-            (About::Node(node), note.told_apart_by(rule.as_str(), 1))
-        }
+        Notice::Withheld { node, rule } => (About::Node(node), withheld(*rule)),
     }
+}
+
+fn withheld(rule: Rule) -> Note {
+    let why = match rule {
+        Rule::BrakeMinority => "the leader sees half of the nodes or fewer",
+        Rule::BrakeShare => "more than 55% of the nodes would be marked",
+        Rule::BrakeGraded => "many nodes failed at once, and not every zone has confirmed this one",
+        Rule::BrakeCoveredByNone => "most agents, including this node's, have shut down",
+        Rule::Hold => "it has the swimlet.dev/hold annotation",
+        Rule::Paused => "writes are paused by the swimlet.dev/pause annotation",
+        Rule::BeingRemoved => "it is being removed",
+        Rule::Overtaken => "newer evidence cancelled the decision",
+        _ => "a safety rule applies",
+    };
+    let text =
+        format!("swimlet is not marking this node Ready=Unknown because {why} (rule {rule}).");
+    warning("UnknownWithheld", "WithholdUnknown", text).told_apart_by(rule.as_str(), 1)
 }
 
 fn unverifiable(witnesses: usize, need: usize) -> Note {
     let text = format!(
-        "The node is silent, but too few hosts found it so over a path that had worked: {witnesses} \
-         in the last round, and {need} are needed in each of several. Ready is left as it is."
+        "The node does not respond, but too few hosts that reached it before can confirm this: \
+         {witnesses} in the last verification round, {need} required per round. swimlet leaves \
+         the Ready condition unchanged. Check that the other nodes can reach its agent and \
+         kubelet ports."
     );
     warning("Unverifiable", "WithholdUnknown", text)
 }
@@ -182,8 +203,9 @@ fn unsafe_leases() -> Note {
 
 fn node_deleted(node: &NodeName) -> Note {
     let text = format!(
-        "The Node {node} was deleted, and its host lives on: its kubelet never registers again by \
-         itself, and its pods run unseen. Restart that kubelet, or stop the host."
+        "Node {node} was deleted, but its host is still running. The kubelet will not register \
+         again by itself, and its pods keep running unmanaged. Restart that kubelet or shut down \
+         the host."
     );
     warning("NodeDeletedHostLives", "Tell", text).told_apart_by(node.as_str(), 1)
 }
@@ -191,40 +213,47 @@ fn node_deleted(node: &NodeName) -> Note {
 fn brake_on(brake: Brake) -> Note {
     let text = match brake {
         Brake::Minority => {
-            "Half or fewer of the nodes with an agent are seen alive: it may be this aggregator \
-             that is cut off. Only nodes whose own heartbeats are silent too are written."
+            "The leader sees half or fewer of the nodes that run an agent, so it may itself be \
+             partitioned. It marks only nodes that run an agent and whose heartbeats have also \
+             stopped."
         }
         Brake::Share => {
-            "More nodes than the configured share would bear an Unknown of ours. Only nodes whose \
-             own heartbeats are silent too are written."
+            "Marking another node would exceed the fixed limit of 55% of the monitored nodes. \
+             Beyond it, swimlet marks only nodes that run an agent and whose heartbeats have also \
+             stopped."
         }
         Brake::Graded => {
-            "Many nodes fell within a minute: each needs the word of every other zone before it \
-             is written."
+            "Many nodes became unreachable within a minute. swimlet marks a node only after every \
+             other reachable zone confirms the failure or, in a single-zone cluster, after its \
+             heartbeats have also stopped."
         }
         Brake::CoveredByNone => {
-            "The agents left within minutes: nothing is written for the nodes that they left."
+            "Most agents shut down within a few minutes. swimlet does not mark the nodes whose \
+             agent has left."
         }
     };
-    let text = format!("The brake {} is on. {text}", brake.as_str());
+    let text = format!("Circuit breaker {} tripped. {text}", brake.as_str());
     warning("BrakeOn", "WithholdWrites", text).told_apart_by(brake.as_str(), BRAKE_TOLD_MAX)
 }
 
 /// Who sets the switch at night wants to see that it was heard.
 fn pause(on: bool) -> Note {
     let note = if on {
-        let text = "swimlet writes to no Node and no Pod from now on. Kubernetes itself still marks \
-                    dead nodes, after its grace period.";
+        let text = "Writes are paused: swimlet will not update any Node or Pod. Kubernetes still \
+                    marks failed nodes after its own grace period.";
         normal("WritesPaused", "WithholdWrites", text.to_owned())
     } else {
-        let text = "The pause is over: what is dead by now is decided anew.";
+        let text = "Writes have resumed. swimlet evaluates the nodes that are still down again.";
         normal("WritesResumed", "ResumeWrites", text.to_owned())
     };
     note.told_apart_by("pause", BRAKE_TOLD_MAX)
 }
 
 fn brake_off(brake: Brake) -> Note {
-    let text = format!("The brake {} is off: writes go on.", brake.as_str());
+    let text = format!(
+        "Circuit breaker {} has reset and no longer suppresses marking.",
+        brake.as_str()
+    );
     normal("BrakeOff", "ResumeWrites", text).told_apart_by(brake.as_str(), BRAKE_TOLD_MAX)
 }
 

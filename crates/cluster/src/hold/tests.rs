@@ -68,6 +68,6 @@ fn a_hold_stands_until_its_end() {
     assert!(Hold::parse("disk swap").unwrap().stands(end));
     assert_eq!(
         hold.to_string(),
-        "held until 2026-12-17T20:00:00Z (disk swap)"
+        "on hold until 2026-12-17T20:00:00Z (disk swap)"
     );
 }

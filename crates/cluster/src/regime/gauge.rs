@@ -26,7 +26,7 @@ pub(super) async fn read(controllers: &[Client]) -> Option<Source> {
         let source = match fault::timed(TIMEOUT, read_one(controller)).await {
             Ok(source) => source?,
             Err(fault) => {
-                tracing::warn!("a controller manager's metrics were not read: {fault}");
+                tracing::warn!("cannot read kube-controller-manager metrics: {fault}");
                 return None;
             }
         };

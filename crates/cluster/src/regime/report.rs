@@ -204,19 +204,20 @@ impl Observer {
             return sure(Regime::External, because);
         }
         if unsafe_leases {
-            let because = "The in-tree controller gives live nodes up: it expects the defaults.";
+            let because = "kube-controller-manager marks healthy nodes Unknown, so it expects \
+                           default Leases.";
             return sure(Regime::Standard, because);
         }
         let Some(tally) = tally else {
-            return (None, "Too few Leases were looked at.".to_owned());
+            return (None, "Too few Leases have been sampled.".to_owned());
         };
         let (grace, how) = match (self.controller.grace, self.grace_seen) {
-            (Some(grace), _) => (Some(grace), "is set to wait"),
-            (None, seen) => (seen, "was seen to wait"),
+            (Some(grace), _) => (Some(grace), "is configured to wait"),
+            (None, seen) => (seen, "was observed to wait"),
         };
         if let Some(grace) = grace.filter(|grace| *grace <= GRACE_DEFAULT_MOST) {
             let seconds = grace.as_secs();
-            let because = format!("The in-tree controller {how} {seconds} s for a heartbeat.");
+            let because = format!("kube-controller-manager {how} {seconds} s for a heartbeat.");
             return (Some(Regime::Standard), because);
         }
         let Tally { fast, slow, none } = tally;
@@ -228,7 +229,7 @@ impl Observer {
             let because = format!("{slow} of {all} kubelets renew a Lease of more than 40 s.");
             (Some(Regime::Relaxed), because)
         } else {
-            let because = format!("{none} of {all} kubelets renew no Lease.");
+            let because = format!("{none} of {all} kubelets do not renew a Lease.");
             (Some(Regime::External), because)
         }
     }
@@ -275,15 +276,15 @@ impl Observer {
 
     fn mend(&self) -> Vec<&'static str> {
         let kubelets_back = "set nodeLeaseDurationSeconds back to 40 and enableNodeLease to true \
-                             in the kubelets' configuration, and restart them";
+            in the kubelet configuration, and restart the kubelets";
         if !self.kubelets.values().any(|it| it.control_plane) {
             return vec![kubelets_back];
         }
         vec![
-            "give every kube-controller-manager --node-monitor-grace-period=10m, all of them \
-             before anything else",
-            "if that cannot be done at once, set nodeLeaseDurationSeconds back to 40 in the \
-             kubelets' configuration first, and restart them",
+            "set --node-monitor-grace-period=10m on every kube-controller-manager before any other \
+             change",
+            "if you cannot do that right away, first set nodeLeaseDurationSeconds back to 40 in \
+             the kubelet configuration, and restart the kubelets",
         ]
     }
 

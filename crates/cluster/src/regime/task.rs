@@ -145,7 +145,7 @@ impl RegimeTask {
         let by_flags = match fault::timed(TIMEOUT, pods.list(&params)).await {
             Ok(pods) => Controller::of(&pods.items),
             Err(fault) => {
-                tracing::debug!("the controller managers' pods were not read: {fault}");
+                tracing::debug!("cannot read the kube-controller-manager pods: {fault}");
                 Controller::default()
             }
         };
@@ -171,7 +171,7 @@ fn sort(node: &NodeRef, read: Result<Lease, Fault>) -> Look {
         }
         Err(Fault::NotFound) => Look::None,
         Err(fault) => {
-            tracing::debug!(%node, "the node's Lease was not looked at: {fault}");
+            tracing::debug!(%node, "cannot sample the node's Lease: {fault}");
             Look::Failed
         }
     }

@@ -76,7 +76,7 @@ pub(super) async fn attempt(
         tracing::info!(
             node = name,
             episode = decision.episode,
-            "observe: would set Ready=Unknown, reason {reason}: {}",
+            "observe mode: would mark the node Ready=Unknown, reason {reason}: {}",
             unknown.message,
         );
         context
@@ -127,7 +127,7 @@ async fn write(
         Err(fault) if fault.leaves_doubt() && stands(context, decision, unknown).await => {
             tracing::warn!(
                 node = name,
-                "written, although the call ended in doubt: {fault}"
+                "the Node update was applied although the request returned an error: {fault}"
             );
         }
         Err(fault) => return Err(fault),
@@ -135,7 +135,7 @@ async fn write(
     tracing::warn!(
         node = name,
         episode = decision.episode,
-        "Ready=Unknown written, reason {}: {}",
+        "marked the node Ready=Unknown, reason {}: {}",
         unknown.reason,
         unknown.message,
     );

@@ -37,7 +37,7 @@ pub(crate) async fn an_api_server_that_answers_html_is_none(server: Server) {
         assert_eq!(edge.outcome().await, WriteOutcome::Failed, "{code}");
         assert_eq!(
             handle.readiness().to_string(),
-            "the API server does not answer"
+            "the API server is not responding"
         );
         server.clear_answers();
     }

@@ -83,7 +83,7 @@ pub(crate) async fn an_api_server_that_is_away_at_the_start_is_waited_for(server
     assert!(!edge.handle.readiness().is_ready());
     assert_eq!(
         edge.handle.readiness().to_string(),
-        "the API server does not answer"
+        "the API server is not responding"
     );
     server.back().await.unwrap();
     edge.node("a").await;

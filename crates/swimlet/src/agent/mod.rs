@@ -3,13 +3,12 @@
 mod checks;
 
 use anyhow::Context;
-use swimlet_mesh::Event as MeshEvent;
 use swimlet_protocol::{MemberKey, Role};
 use swimlet_roles::member::Event;
 use swimlet_telemetry::admin::{self, Metrics, Readiness};
 use swimlet_transport::{Credentials, Transport};
 use tokio::sync::mpsc;
-use tracing::{info, warn};
+use tracing::info;
 
 use crate::config::{AgentCertificate, AgentConfig};
 use crate::enrol::Pace;
@@ -33,7 +32,7 @@ pub(crate) struct Spec {
 
 /// Runs an agent until it is told to stop.
 pub(crate) async fn run(config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Result<()> {
-    let metrics = Metrics::install(Role::Agent).context("metrics cannot be recorded")?;
+    let metrics = Metrics::install(Role::Agent).context("cannot set up metrics")?;
     let readiness = Readiness::new(READY);
     let listener = admin::bind(config.member.admin_bind).await?;
     let mut tasks = Tasks::new(shutdown.stop_token());
@@ -44,7 +43,7 @@ pub(crate) async fn run(config: AgentConfig, mut shutdown: Shutdown) -> anyhow::
     let (credentials, enrolling) = tokio::select! {
         credentials = credentials(&config) => credentials,
         signal = shutdown.signalled() => {
-            info!(signal, "stopping; there was no certificate yet");
+            info!(signal, "stopping before a certificate was obtained");
             return Ok(());
         }
     };
@@ -59,7 +58,8 @@ pub(crate) async fn run(config: AgentConfig, mut shutdown: Shutdown) -> anyhow::
         let renewal = enrolling.keep_fresh(transport.clone());
         tasks.spawn_until_stop("certificate renewal", renewal);
     }
-    info!(identity = %config.member.identity, bind = ?config.member.bind, "the agent has started");
+    let bind: Vec<_> = config.member.bind.iter().map(ToString::to_string).collect();
+    info!(identity = %config.member.identity, bind = %bind.join(","), "agent started");
     process::supervise(tasks.set, shutdown, || async move {
         start::leave(&member, transport).await;
     })
@@ -88,7 +88,7 @@ pub(crate) async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<(H
     Ok((member, started.transport))
 }
 
-/// Tells what the mesh notices.
+/// Sets readiness from mesh events, and passes them to the follower.
 async fn listen(
     mut events: mpsc::Receiver<Event>,
     readiness: Readiness,
@@ -99,7 +99,6 @@ async fn listen(
         match event {
             Event::Mesh(event) => {
                 readiness.set("mesh", true);
-                tell(&event);
                 follower.tell(me, || What::Mesh(event));
             }
             Event::Heard(_) => readiness.set("mesh", true),
@@ -110,44 +109,5 @@ async fn listen(
             | Event::Refused { .. }
             | Event::Members(_) => {}
         }
-    }
-}
-
-/// Logs what the mesh noticed, and who came, went or changed. Everybody hears of that, so it is for aggregators
-/// alone: thousands of logs would say the same, in a roll-out and when a zone falls.
-pub(crate) fn tell_of_all(event: &MeshEvent) {
-    match event {
-        MeshEvent::Joined { record, .. } => {
-            info!(member = %record.name, role = record.role.as_str(), generation = record.generation.0, "a member joined");
-        }
-        MeshEvent::StateChanged { key, from, to, by } => {
-            info!(?key, %from, %to, ?by, "a member's state changed");
-        }
-        MeshEvent::Left { key } => info!(?key, "a member left"),
-        other => tell(other),
-    }
-}
-
-/// Logs what the mesh noticed.
-fn tell(event: &MeshEvent) {
-    match event {
-        MeshEvent::Missed {
-            subject,
-            silent,
-            in_row,
-        } => {
-            let silent_ms = silent.as_millis();
-            info!(?subject, silent_ms, in_row, "a probe went unanswered");
-        }
-        MeshEvent::Refuted { incarnation } => {
-            warn!(
-                incarnation = incarnation.0,
-                "others suspected this member, and it refuted them"
-            );
-        }
-        MeshEvent::NameCollision { key } => {
-            warn!(?key, "two names share one key; the later is refused")
-        }
-        other => tracing::debug!(?other, "the mesh noticed something"),
     }
 }

@@ -52,34 +52,33 @@ pub(super) fn report(
 /// Why the verdict is what it is.
 fn because(held: &Explanation) -> String {
     if let Some(rule) = held.withheld {
-        return format!("A write is held back: {}.", hindrance(rule));
+        return format!("Marking is suppressed: {}.", hindrance(rule));
     }
     let rule = held.standing.rule;
     let cell = held.found.as_ref().filter(|found| found.rule == rule);
     match (cell, rule) {
-        (_, Rule::AgentAnswers) => "Its agent answers its peers.".to_owned(),
+        (_, Rule::AgentAnswers) => "Its agent responds to its peers.".to_owned(),
         (_, Rule::NoAgentEver) => {
-            "No agent of it was ever heard, or its labels say that it has none.".to_owned()
+            "No agent has been seen on this node, or its labels say that it runs none.".to_owned()
         }
         (_, Rule::AgentSaysKubeletFails) => {
-            "Its own agent finds both ports of the kubelet dead.".to_owned()
+            "Its agent reports that both kubelet ports are down.".to_owned()
         }
         (_, Rule::AgentSaysApiFails) => {
-            "Its own agent does not reach the API server, and its heartbeats are silent.".to_owned()
+            "Its agent cannot reach the API server, and its heartbeats have stopped.".to_owned()
         }
         (_, Rule::TakenBack) => {
-            "Its kubelet took our Unknown back, and no peer has reached it since.".to_owned()
+            "Its kubelet reverted Ready=Unknown, but no peer has reached the node since.".to_owned()
         }
-        (_, Rule::TooFewVerifiers) => {
-            "Too few hosts have a path to it that ever worked, so their silence proves nothing."
-                .to_owned()
-        }
-        (_, rule) if is_hindrance(rule) => format!("A write is held back: {}.", hindrance(rule)),
+        (_, Rule::TooFewVerifiers) => "Too few hosts have reached this node before, so their \
+            failed probes are not enough evidence."
+            .to_owned(),
+        (_, rule) if is_hindrance(rule) => format!("Marking is suppressed: {}.", hindrance(rule)),
         (Some(Found { evidence, .. }), _) => {
             let row = table::row(evidence.agent, evidence.port, evidence.heartbeats);
             sentence(row.because)
         }
-        (None, rule) => format!("The rule {rule} decided; its evidence is history."),
+        (None, rule) => format!("Rule {rule} decided this; its evidence is no longer current."),
     }
 }
 
@@ -88,11 +87,13 @@ fn changed_by(held: &Explanation) -> Vec<String> {
     let standing = &held.standing;
     let is_written = standing.verdict.reason().is_some();
     let change = match standing.verdict {
-        _ if held.seen.ready.is_none() => {
-            Some("Its kubelet has never reported: the startup grace is in charge.")
-        }
+        _ if held.seen.ready.is_none() => Some(
+            "Its kubelet has never reported a status, so Kubernetes' startup grace period applies.",
+        ),
         Verdict::Withheld => way_out(held.withheld.unwrap_or(standing.rule)),
-        Verdict::Alive if standing.suspected => Some("Any answer of its agent clears it."),
+        Verdict::Alive if standing.suspected => {
+            Some("Any response from its agent clears the suspicion.")
+        }
         // In observe mode, or not yet written.
         _ if is_written
             && held
@@ -101,7 +102,7 @@ fn changed_by(held: &Explanation) -> Vec<String> {
                 .as_ref()
                 .is_some_and(|it| it.status != ReadyStatus::Unknown) =>
         {
-            Some("Its agent answers a peer again.")
+            Some("Its agent responds to a peer again.")
         }
         verdict => Some(change_of(verdict)),
     };
@@ -117,15 +118,15 @@ fn changed_by(held: &Explanation) -> Vec<String> {
         && !found.ripe
     {
         changes.push(format!(
-            "It is held {} once there are {}.",
+            "The verdict becomes {} after {}.",
             found.verdict,
             missing(found, held.persistence).join(", ")
         ));
     }
     if !held.may_write {
         changes.push(
-            "This aggregator writes nothing now: it does not lead, has only just begun to, or its \
-             picture of the API is not fresh."
+            "This aggregator cannot mark nodes right now: it is not the leader, has only just \
+             become the leader, or its Node cache is stale."
                 .to_owned(),
         );
     }
@@ -139,22 +140,25 @@ const fn change_of(verdict: Verdict) -> &'static str {
         | Verdict::KubeletDown
         | Verdict::ApiCutOff
         | Verdict::HeartbeatSilent => {
-            "Only its kubelet writes Ready=True again, within about 10 s of reaching the API server."
+            "Only the kubelet sets Ready=True again, within about 10 s of reaching the API server."
         }
         Verdict::AgentMissing | Verdict::Left => {
-            "Its agent answers again; or its kubelet's port and its heartbeats fall silent too."
+            "Its agent responds again, or its kubelet port and heartbeats stop too."
         }
         Verdict::MeshCutOff => {
-            "A peer reaches it again; or its heartbeats stop for two of their periods."
+            "A peer reaches it again, or its heartbeats stop for two heartbeat intervals."
         }
         Verdict::Unverifiable => {
-            "More hosts reach its UDP 10270 or TCP 10250: look at the firewalls between them."
+            "More hosts can reach its UDP port 10270 or TCP port 10250; check the firewalls \
+             between the nodes."
         }
-        Verdict::Unmonitored => "An agent on it: until then the in-tree controller watches it.",
+        Verdict::Unmonitored => {
+            "An agent starts on it. Until then, the node lifecycle controller monitors it."
+        }
         Verdict::Alive => {
-            "Several hosts miss its agent and its kubelet's port, and no heartbeat is seen."
+            "Several hosts cannot reach its agent or its kubelet port, and no heartbeat is seen."
         }
-        Verdict::Withheld => "What holds the write back ends.",
+        Verdict::Withheld => "The circuit breaker, hold or pause ends.",
     }
 }
 
@@ -164,7 +168,8 @@ fn missing(found: &Found, persistence: Duration) -> Vec<String> {
     let mut missing = Vec::new();
     if evidence.rounds < ROUNDS_MIN {
         missing.push(format!(
-            "{ROUNDS_MIN} rounds in which {} hosts found it so ({} so far, {} hosts in the last)",
+            "{ROUNDS_MIN} verification rounds confirmed by {} hosts ({} so far, {} hosts in the \
+             last round)",
             evidence.need,
             evidence.rounds,
             evidence.witnesses.len()
@@ -177,16 +182,16 @@ fn missing(found: &Found, persistence: Duration) -> Vec<String> {
     };
     if evidence.stood < wanted {
         missing.push(format!(
-            "{} s of it ({} s so far)",
+            "{} s of continuous failure ({} s so far)",
             wanted.as_secs(),
             evidence.stood.as_secs()
         ));
     }
     if found.needs_silence {
-        missing.push("two periods without a heartbeat".to_owned());
+        missing.push("two heartbeat intervals without a heartbeat".to_owned());
     }
     if missing.is_empty() {
-        missing.push("a fresh look at its Lease".to_owned());
+        missing.push("a live read of its Lease".to_owned());
     }
     missing
 }
@@ -207,20 +212,27 @@ const fn is_hindrance(rule: Rule) -> bool {
 
 const fn hindrance(rule: Rule) -> &'static str {
     match rule {
-        Rule::BrakeMinority => "half or fewer of the nodes are seen alive (brake minority)",
-        Rule::BrakeShare => "too many nodes would bear our Unknown at once (brake share)",
+        Rule::BrakeMinority => {
+            "the leader sees half of the nodes or fewer (circuit breaker minority)"
+        }
+        Rule::BrakeShare => {
+            "more than 55% of the nodes would be marked at once (circuit breaker share)"
+        }
         Rule::BrakeGraded => {
-            "many nodes fell within a minute, and not every other zone has confirmed this one \
-             (brake graded)"
+            "many nodes became unreachable within a minute, and not every other zone has confirmed \
+             this one (circuit breaker graded)"
         }
-        Rule::BrakeCoveredByNone => "the agents left within minutes (brake covered-by-none)",
-        Rule::Hold => "the Node bears the annotation swimlet.dev/hold",
-        Rule::Paused => "all writes are paused (swimlet.dev/pause on the aggregators' Lease)",
+        Rule::BrakeCoveredByNone => {
+            "most agents shut down within a few minutes (circuit breaker covered-by-none)"
+        }
+        Rule::Hold => "the Node has the swimlet.dev/hold annotation",
+        Rule::Paused => "all writes are paused (swimlet.dev/pause on the leader election Lease)",
         Rule::BeingRemoved => {
-            "the Node is being removed: its silence is no failure until its heartbeats have been silent for 50 s"
+            "the Node is being removed, so it does not count as failed until its heartbeats have \
+             stopped for 50 s"
         }
-        Rule::Overtaken => "something newer spoke against the decision before it was written",
-        _ => "no brake, hold or pause",
+        Rule::Overtaken => "newer evidence cancelled the decision before the Node was updated",
+        _ => "no circuit breaker, hold or pause applies",
     }
 }
 
@@ -228,16 +240,19 @@ const fn hindrance(rule: Rule) -> &'static str {
 const fn way_out(rule: Rule) -> Option<&'static str> {
     Some(match rule {
         Rule::BrakeMinority | Rule::BrakeShare => {
-            "The brake goes off; or the node's own heartbeats are silent for two of their periods, \
-             which lifts the brake for it."
+            "The circuit breaker resets, or the node's heartbeats stop for two heartbeat \
+             intervals, which exempts a node that runs an agent."
         }
-        Rule::BrakeGraded => "A host in each other living zone finds it silent too.",
-        Rule::BrakeCoveredByNone => "The agents come back.",
+        Rule::BrakeGraded => "A host in every other reachable zone confirms the failure.",
+        Rule::BrakeCoveredByNone => "The agents return.",
         Rule::Hold => {
-            "The hold ends, or `kubectl annotate node NODE swimlet.dev/hold-` takes it away."
+            "The hold expires, or you remove it with `kubectl annotate node NODE \
+             swimlet.dev/hold-`."
         }
-        Rule::Paused => "The annotation swimlet.dev/pause is taken off the aggregators' Lease.",
-        Rule::Overtaken => "It is decided anew on what is known by now.",
+        Rule::Paused => {
+            "You remove the swimlet.dev/pause annotation from the leader election Lease."
+        }
+        Rule::Overtaken => "The leader evaluates the node again with the current evidence.",
         _ => return None,
     })
 }
@@ -268,13 +283,15 @@ fn found(found: &Found) -> v1::Found {
         rounds: evidence.rounds,
         weakness: evidence.weakness.map(|weakness| {
             match weakness {
-                Weakness::OneZone => "witnesses of one zone only",
-                Weakness::OnePath => "only one kind of port had ever answered",
-                Weakness::ManyAtOnce => "many fell at once in a cluster of one zone",
-                Weakness::NeverHeard => "nobody has reached it since this aggregator started",
-                Weakness::OthersLive => "the Lease of another that fell with it was renewed since",
-                Weakness::CameBack => "its kubelet has just taken an Unknown of ours back",
-                Weakness::TakenBackLately => "kubelets took two of our Unknowns back lately",
+                Weakness::OneZone => "all reports come from one zone",
+                Weakness::OnePath => "only one of the agent and kubelet ports was reachable before",
+                Weakness::ManyAtOnce => "many nodes failed at once in a single-zone cluster",
+                Weakness::NeverHeard => "no peer has reached it since this aggregator started",
+                Weakness::OthersLive => {
+                    "another node that failed at the same time has renewed its Lease since"
+                }
+                Weakness::CameBack => "its kubelet has just reverted Ready=Unknown",
+                Weakness::TakenBackLately => "kubelets reverted Ready=Unknown twice recently",
             }
             .to_owned()
         }),
@@ -302,17 +319,17 @@ fn accuser(accusation: &Accusation, now: Moment) -> v1::Accuser {
 
 fn verifier(word: &Word, now: Moment) -> v1::Verifier {
     let found = if word.sick {
-        "does not count: it is not well itself".to_owned()
+        "ignored: this verifier is degraded".to_owned()
     } else if !word.has_path {
-        "does not count: it never had a path to it".to_owned()
+        "ignored: this verifier has not reached the node before".to_owned()
     } else {
         let agent = if word.agent_silent {
-            "agent silent"
+            "no response from the agent"
         } else {
-            "no path to the agent"
+            "agent not reached before"
         };
-        let port = word.port.map_or("no path to the kubelet", port);
-        format!("{agent}; kubelet's port: {port}")
+        let port = word.port.map_or("not reached before", port);
+        format!("{agent}; kubelet port: {port}")
     };
     v1::Verifier {
         who: who(&word.who),
@@ -385,7 +402,7 @@ fn who(witness: &Witness) -> String {
         (Some(host), false) => host.to_string(),
         (Some(host), true) => format!("aggregator on {host}"),
         (None, true) => "an aggregator".to_owned(),
-        (None, false) => format!("member {:?}", witness.member),
+        (None, false) => "an unknown member".to_owned(),
     }
 }
 

@@ -74,7 +74,7 @@ impl History {
             verdict: decision.verdict,
             rule: decision.rule,
             summary: match decision.verdict {
-                Verdict::Alive => "The agent answers.".to_owned(),
+                Verdict::Alive => "The agent responds.".to_owned(),
                 _ => decision.evidence.summary(),
             },
             outcome: None,

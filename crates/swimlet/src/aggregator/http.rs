@@ -229,7 +229,7 @@ async fn live(State(sources): State<Sources>, Query(After { after }): Query<Afte
         Ok(live) => Json(live).into_response(),
         Err(NoAnswer::Stopped) => stopped(),
         Err(NoAnswer::Crowded) => {
-            let told = "as many status pages are open as this aggregator serves; close some\n";
+            let told = "too many status pages are open on this aggregator; close some\n";
             (StatusCode::TOO_MANY_REQUESTS, told).into_response()
         }
     }
@@ -283,5 +283,9 @@ fn answer(answer: Option<impl Serialize>) -> Response {
 }
 
 fn stopped() -> Response {
-    (StatusCode::SERVICE_UNAVAILABLE, "the judge has stopped\n").into_response()
+    (
+        StatusCode::SERVICE_UNAVAILABLE,
+        "the aggregator's decision loop has stopped\n",
+    )
+        .into_response()
 }

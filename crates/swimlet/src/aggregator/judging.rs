@@ -16,11 +16,10 @@ use tokio::time::{sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::explain;
 use super::history::History;
 use super::live::Sample;
 use super::view::{self, Question};
-use crate::agent;
+use super::{explain, log};
 use crate::follow::{Follower, What};
 use crate::member::handle::Handle;
 
@@ -135,7 +134,9 @@ impl Judging {
     /// this process did not run is no evidence, and answers may wait unread.
     async fn catch_up(&mut self) {
         if self.aggregator.is_late(self.clock.now()) {
-            warn!("this process did not run; evidence starts anew");
+            warn!(
+                "the aggregator was stalled (CPU starvation or suspend); collecting evidence again"
+            );
             self.feed(Input::Wake);
             sleep(CATCH_UP).await;
         }
@@ -169,11 +170,10 @@ impl Judging {
     fn tell(&mut self, input: &Input) {
         match input {
             Input::Member(Event::Mesh(event)) => {
-                agent::tell_of_all(event);
                 self.follow(|| What::Mesh(event.clone()));
             }
             Input::Edge(News::Leadership(leads)) => {
-                info!(leads, "leadership changed");
+                info!(leader = leads, "leadership changed");
                 self.follow(|| What::Leads(*leads));
                 metrics::gauge!(catalogue::LEADER).set(f64::from(u8::from(*leads)));
             }
@@ -205,7 +205,7 @@ impl Judging {
                     }
                 }
                 Output::StepDown(reason) => {
-                    warn!(?reason, "releasing the Lease");
+                    log::step_down(reason);
                     self.edge.step_down();
                 }
                 Output::Stand(may_stand) => {
@@ -224,7 +224,7 @@ impl Judging {
                     verifiers,
                 }),
                 Output::Notice(notice) => {
-                    warn!(?notice, "the judge wants this known");
+                    log::notice(&notice);
                     view::count(&notice);
                     self.edge.notice(&notice);
                 }
@@ -244,9 +244,9 @@ impl Judging {
         if verdict.reason().is_some() {
             metrics::histogram!(catalogue::DETECTION, "verdict" => verdict.as_str())
                 .record(evidence.stood.as_secs_f64());
-            info!(node = %node.name, %verdict, %rule, evidence = evidence.summary(), "decided");
+            info!(node = %node.name, %verdict, %rule, evidence = evidence.summary(), "node failure detected");
         } else {
-            debug!(node = %node.name, %verdict, %rule, "decided");
+            debug!(node = %node.name, %verdict, %rule, "verdict changed");
         }
         self.history.decided(self.clock.now(), &decision);
         self.follow(|| What::Decided(Box::new(decision.clone())));

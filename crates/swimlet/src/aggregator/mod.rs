@@ -6,6 +6,7 @@ mod history;
 mod http;
 mod judging;
 mod live;
+mod log;
 mod reviews;
 mod view;
 
@@ -78,7 +79,7 @@ pub(crate) async fn run(
     shown: Value,
     mut shutdown: Shutdown,
 ) -> anyhow::Result<()> {
-    let metrics = Metrics::install(Role::Aggregator).context("metrics cannot be recorded")?;
+    let metrics = Metrics::install(Role::Aggregator).context("cannot set up metrics")?;
     let readiness = Readiness::new(READY);
     let listener = admin::bind(config.member.admin_bind).await?.into_std()?;
     let mut tasks = Tasks::new(shutdown.stop_token());
@@ -99,10 +100,10 @@ pub(crate) async fn run(
     let (member, ca_rotation) = tokio::select! {
         member = member_spec(&config, &reviewer, &mut tasks) => member,
         () = process::serve_admin(early, router, shutdown.stop_token()) => {
-            bail!("the admin endpoint ended")
+            bail!("the admin endpoint stopped")
         }
         signal = shutdown.signalled() => {
-            info!(signal, "stopping; there was no certificate yet");
+            info!(signal, "stopping before a certificate was obtained");
             return Ok(());
         }
     };
@@ -115,7 +116,7 @@ pub(crate) async fn run(
         follower: Follower::default(),
     };
     let aggregator = assemble(spec, &mut tasks).await?;
-    info!(identity = %config.member.identity, mode = %config.mode, "the aggregator has started");
+    info!(identity = %config.member.identity, mode = %config.mode, "aggregator started");
     let sources = http::Sources {
         identity: config.member.identity.clone(),
         mode: config.mode,
@@ -182,7 +183,7 @@ pub(crate) async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Ag
     let edge_stop = CancellationToken::new();
     let edge_done = CancellationToken::new();
     let run_edge = run_edge(edge, edge_stop.clone(), edge_done.clone());
-    tasks.spawn("Kubernetes edge", run_edge);
+    tasks.spawn("Kubernetes client", run_edge);
     let (questions, questions_receiver) = mpsc::channel(QUESTIONS_MAX);
     let judge_config = JudgeConfig {
         profile: spec.profile,
@@ -275,7 +276,7 @@ fn revoke_deleted(revocations: Revocations) -> FateTeller {
 /// Runs the edge until it is stopped; `done` says when the Lease is released.
 async fn run_edge(edge: Edge, stop: CancellationToken, done: CancellationToken) {
     if let Err(error) = edge.run(stop).await {
-        error!(%error, "the Kubernetes edge failed");
+        error!(%error, "the Kubernetes client failed");
     }
     done.cancel();
 }
@@ -289,9 +290,9 @@ async fn show_readiness(mut edge: EdgeHandle, member: Handle, readiness: Readine
         readiness.set("mesh", member.knows_others().await);
         if said.as_ref() != Some(&state) {
             if state.is_ready() {
-                info!("the API server answers and grants all that is needed");
+                info!("the API server is reachable and all required permissions are granted");
             } else {
-                warn!(%state, "not ready");
+                warn!(%state, "aggregator is not ready");
             }
             said = Some(state);
         }

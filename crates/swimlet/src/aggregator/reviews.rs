@@ -44,7 +44,8 @@ const TOKEN_BYTES_MAX: usize = 8_192;
 pub(super) enum Refusal {
     /// No token, or none that could be one.
     #[error(
-        "no token: send one for the audience {audience:?} in the header {header}, as `swimlet status` does",
+        "no token: send a token for the audience {audience:?} in the {header} header, as `swimlet \
+         status` does",
         audience = v1::AUDIENCE,
         header = v1::TOKEN_HEADER
     )]
@@ -54,7 +55,8 @@ pub(super) enum Refusal {
     Unknown(TokenError),
     /// The caller is known, and has no right to it.
     #[error(
-        "{user} may not get {}.{} in namespace {namespace}; bind it to the Role swimlet-viewer",
+        "{user} is not allowed to get {}.{} in namespace {namespace}; bind the Role swimlet-viewer \
+         to it",
         v1::RESOURCE,
         v1::GROUP
     )]
@@ -65,10 +67,10 @@ pub(super) enum Refusal {
         namespace: String,
     },
     /// Too many new callers at once.
-    #[error("too many new tokens are being reviewed: try again in a second")]
+    #[error("too many token reviews in progress; try again in a second")]
     Busy,
     /// The API server gave no answer.
-    #[error("the aggregator cannot have the token reviewed: {0}")]
+    #[error("the aggregator cannot verify the token: {0}")]
     Unreviewed(String),
 }
 

@@ -79,14 +79,12 @@ fn controllers(layers: &Layers, faults: &mut Faults) -> Vec<Uri> {
     for url in &urls {
         let is_server = matches!(url.scheme_str(), Some("https" | "http"));
         if !is_server || url.path() != "/" || url.query().is_some() {
-            faults.add(format!(
-                "{key} = {url}: it is of the form https://HOST:PORT"
-            ));
+            faults.add(format!("{key} = {url}: expected https://HOST:PORT"));
         }
     }
     if urls.len() > CONTROLLERS_MAX {
         faults.add(format!(
-            "{key} has {} entries, {CONTROLLERS_MAX} at most",
+            "{key} has {} entries; the limit is {CONTROLLERS_MAX}",
             urls.len()
         ));
     }

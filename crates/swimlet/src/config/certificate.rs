@@ -73,12 +73,13 @@ impl AgentCertificate {
         if CertificateFiles::are_set(layers) {
             let files = CertificateFiles::parse(layers, faults)?;
             if layers.is_set("token-file") {
-                faults.add("token-file and cert-file exclude each other: remove one".into());
+                faults.add("token-file and cert-file are mutually exclusive; remove one".into());
             }
             return Some(Self::Files(files));
         }
         if !layers.is_set("token-file") {
-            faults.add("token-file is required, to enrol, or cert-file and key-file are".into());
+            faults
+                .add("either token-file (to enrol) or cert-file and key-file are required".into());
         }
         let [token, authorities, state_dir] = [
             layers.optional("token-file", faults),
@@ -100,8 +101,8 @@ impl AggregatorCertificate {
             return CertificateFiles::parse(layers, faults).map(Self::Files);
         }
         if layers.is_set("ca-file") {
-            let fault =
-                "ca-file goes with cert-file and key-file; without them the CA is in ca-secret";
+            let fault = "ca-file requires cert-file and key-file; without them the CA is read from \
+                         ca-secret";
             faults.add(fault.into());
         }
         let secret = layers.required::<NodeName>("ca-secret", faults);

@@ -175,7 +175,7 @@ impl Faults {
 impl fmt::Display for Faults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plural = if self.0.len() == 1 { "" } else { "s" };
-        writeln!(f, "the configuration has {} fault{plural}:", self.0.len())?;
+        writeln!(f, "the configuration has {} error{plural}:", self.0.len())?;
         self.0
             .iter()
             .try_for_each(|fault| writeln!(f, "  - {fault}"))
@@ -190,7 +190,7 @@ fn read_file(path: &Path, role: For, faults: &mut Faults) -> InFile {
     match std::fs::read_to_string(path) {
         Ok(text) => parse_file(&shown, &text, role, faults),
         Err(error) => {
-            faults.add(format!("the file {shown} cannot be read: {error}"));
+            faults.add(format!("cannot read file {shown}: {error}"));
             InFile::new()
         }
     }
@@ -201,7 +201,7 @@ fn parse_file(shown: &str, text: &str, role: For, faults: &mut Faults) -> InFile
         Ok(parsed) => parsed,
         Err(error) => {
             faults.add(format!(
-                "the file {shown} is no YAML mapping of settings: {error}"
+                "file {shown} is not a YAML mapping of settings: {error}"
             ));
             return BTreeMap::new();
         }
@@ -212,7 +212,7 @@ fn parse_file(shown: &str, text: &str, role: For, faults: &mut Faults) -> InFile
             Some(setting) => {
                 known.insert(setting.key, (value.into_text(), format!("file {shown}")));
             }
-            None => faults.add(format!("the file {shown} has an unknown key {key:?}")),
+            None => faults.add(format!("file {shown} has an unknown key {key:?}")),
         }
     }
     known

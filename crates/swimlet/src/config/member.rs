@@ -48,7 +48,7 @@ pub(crate) struct Seed {
 
 /// Why a text is no seed.
 #[derive(Debug, thiserror::Error)]
-#[error("not of the form HOST:PORT (an IPv6 address stands in brackets)")]
+#[error("expected HOST:PORT (put an IPv6 address in brackets)")]
 pub(crate) struct SeedError;
 
 impl MemberConfig {
@@ -66,7 +66,7 @@ impl MemberConfig {
         let seeds = layers.list::<Seed>("seeds", faults);
         if seeds.len() > SEEDS_MAX {
             faults.add(format!(
-                "seeds has {} entries, {SEEDS_MAX} at most",
+                "seeds has {} entries; the limit is {SEEDS_MAX}",
                 seeds.len()
             ));
         }
@@ -139,11 +139,13 @@ fn bind_addresses(
     faults: &mut Faults,
 ) -> Vec<SocketAddr> {
     if hosts.is_empty() {
-        faults.add("advertise is required: the addresses at which others reach this host".into());
+        faults.add(
+            "advertise is required: the IP addresses at which other members reach this host".into(),
+        );
     }
     if hosts.len() > ADDRESSES_MAX {
         faults.add(format!(
-            "advertise has {} addresses, {ADDRESSES_MAX} at most",
+            "advertise has {} addresses; the limit is {ADDRESSES_MAX}",
             hosts.len()
         ));
     }
@@ -152,7 +154,7 @@ fn bind_addresses(
         .find(|ip| ip.is_unspecified() || ip.is_multicast())
     {
         faults.add(format!(
-            "advertise has {ip}, at which nobody can reach this host"
+            "advertise contains {ip}, which other members cannot connect to"
         ));
     }
     let mut bind = layers.list::<SocketAddr>("mesh-bind", faults);
@@ -165,7 +167,7 @@ fn bind_addresses(
     }
     let of_family = |v4| bind.iter().filter(|a| a.is_ipv4() == v4).count();
     if of_family(true) > 1 || of_family(false) > 1 {
-        faults.add("mesh-bind has two addresses of one family, one at most".into());
+        faults.add("mesh-bind has two addresses of the same IP family; only one is allowed".into());
     }
     bind
 }

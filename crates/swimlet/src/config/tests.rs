@@ -115,10 +115,10 @@ fn all_faults_are_named_at_once_with_their_source() {
         // A setting of aggregators is none of an agent.
         "unknown key \"mode\"",
         "name = \"Node_1\" (from --name)",
-        "0.0.0.0, at which nobody can reach",
+        "0.0.0.0, which other members cannot connect to",
         "kubelet-port = \"0\" (from SWIMLET_KUBELET_PORT)",
-        "token-file is required, to enrol, or cert-file and key-file are",
-        "has 8 faults",
+        "either token-file (to enrol) or cert-file and key-file are required",
+        "has 8 errors",
     ] {
         assert!(text.contains(part), "{part:?} is missing in:\n{text}");
     }
@@ -150,7 +150,7 @@ fn a_certificate_comes_from_files_or_by_enrolment_and_not_half() {
         (
             For::Aggregator,
             &["--state-dir=s", "--ca-file=ca"],
-            "ca-file goes with",
+            "ca-file requires",
         ),
         (For::Aggregator, &[], "state-dir is required"),
     ] {
@@ -161,7 +161,7 @@ fn a_certificate_comes_from_files_or_by_enrolment_and_not_half() {
         assert!(text.contains(fault), "{fault:?} is missing in:\n{text}");
     }
     let text = agent(&with(&["--token-file=t"]), &[]).unwrap_err();
-    assert!(text.to_string().contains("exclude each other"));
+    assert!(text.to_string().contains("are mutually exclusive"));
 }
 
 #[test]
@@ -172,14 +172,14 @@ fn a_file_that_is_no_mapping_or_not_there_is_a_fault() {
         agent(&flags, &[])
             .unwrap_err()
             .to_string()
-            .contains("no YAML mapping")
+            .contains("is not a YAML mapping")
     );
     std::fs::remove_file(path).unwrap();
     assert!(
         agent(&flags, &[])
             .unwrap_err()
             .to_string()
-            .contains("cannot be read")
+            .contains("cannot read file")
     );
 }
 

@@ -61,7 +61,7 @@ impl DemoNode {
         self.kubelet
             .stop()
             .await
-            .context("the demo's kubelet could not be silenced")
+            .context("cannot stop the demo's kubelet")
     }
 
     /// The node is there again.
@@ -70,7 +70,7 @@ impl DemoNode {
         self.kubelet
             .resume()
             .await
-            .context("the demo's kubelet could not come back")
+            .context("cannot restart the demo's kubelet")
     }
 
     /// A firewall drops what comes to the agent's port and what leaves it. The kubelet's is open.

@@ -107,7 +107,7 @@ impl<'a> Incident<'a> {
 
     /// The aggregator that leads.
     pub(super) fn leader(&self) -> anyhow::Result<&'a DemoAggregator> {
-        self.cluster.leader().context("no aggregator leads")
+        self.cluster.leader().context("no aggregator is the leader")
     }
 
     /// Tells what has just been done to these nodes.
@@ -140,7 +140,7 @@ impl<'a> Incident<'a> {
                 return Ok(());
             }
             if began.elapsed() > limit {
-                bail!("not within {limit:?}: {what}");
+                bail!("timed out after {limit:?} waiting until {what}");
             }
             self.story.live(&format!("waiting: {what}"));
             sleep(LOOK_EVERY).await;
@@ -163,7 +163,7 @@ impl<'a> Incident<'a> {
         let leader = self.leader()?;
         let name: NodeName = node.parse()?;
         let report = leader.process.explain(&name).await;
-        let report = report.context("the leader's judge has stopped")?;
+        let report = report.context("the leader's decision loop has stopped")?;
         let (because, changed_by) = (&report.because, report.changed_by.join(" "));
         self.step(
             "explain",
@@ -210,16 +210,16 @@ impl<'a> Incident<'a> {
                 What::Leads(leads) => {
                     let name = self.story.name(by);
                     let (event, does) = if leads {
-                        ("leader", "holds the Lease: it may write")
+                        ("leader", "became the leader")
                     } else {
-                        ("stepped_down", "leads no more")
+                        ("stepped_down", "stopped leading")
                     };
                     self.step(event, &format!("{name} {does}"), json!({ "leader": name }));
                 }
                 What::Mesh(MeshEvent::Missed { subject, .. }) if self.struck.contains(&subject) => {
                     self.struck.clear();
                     let (by, node) = (self.story.name(by), self.story.name(subject));
-                    let text = format!("first missed probe: {by} gets no answer from {node}");
+                    let text = format!("first missed probe: {by} gets no response from {node}");
                     self.step("missed_probe", &text, self.timed(json!({ "node": node })));
                 }
                 What::Round {
@@ -228,7 +228,8 @@ impl<'a> Incident<'a> {
                 } if !self.was_verified && self.struck.is_empty() => {
                     self.was_verified = true;
                     let text = format!(
-                        "first round of verification: {verifiers} members try the agent and the kubelet of {}",
+                        "first verification round: {verifiers} members probe the agent and the \
+                         kubelet of {}",
                         counted(subjects.len())
                     );
                     self.step("verification", &text, self.timed(json!({})));
@@ -253,7 +254,7 @@ impl<'a> Incident<'a> {
             .map(|it| it.node.name.to_string())
             .collect();
         let (is, who) = (be(names.len()), names.join(", "));
-        let mut text = format!("verdict: {who} {is} {verdict}, by the rule {rule}");
+        let mut text = format!("verdict: {who} {is} {verdict} (rule {rule})");
         let mut tone = Tone::Step;
         if let Some(first) = decisions.first()
             && first.verdict != Verdict::Alive
@@ -288,7 +289,7 @@ impl<'a> Incident<'a> {
         for ((status, reason), nodes) in changed {
             let (who, is) = (nodes.join(", "), be(nodes.len()));
             let (event, text) = if status == "True" {
-                let text = format!("{who} {is} Ready again, by the kubelet's own word");
+                let text = format!("{who} {is} Ready again, as reported by the kubelet");
                 ("ready_again", text)
             } else {
                 let text = format!("{who} {is} Ready={status}, {reason}");

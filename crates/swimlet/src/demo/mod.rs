@@ -57,12 +57,12 @@ pub(crate) fn command() -> Command {
             .help(help)
     };
     Command::new("demo")
-        .about("Show it: a cluster in this process, and a node that dies without a word")
-        .arg(number("nodes", "12", "How many nodes, 2 to 500"))
+        .about("Run a simulated cluster in this process, crash a node and watch swimlet detect it")
+        .arg(number("nodes", "12", "Number of nodes, 2 to 500"))
         .arg(number(
             "kill",
             "1",
-            "How many of them die, at once; less than half",
+            "Number of nodes to crash at once; must be less than half",
         ))
         .arg(
             Arg::new("scenario")
@@ -70,11 +70,11 @@ pub(crate) fn command() -> Command {
                 .value_name("NAME")
                 .conflicts_with("kill")
                 .value_parser(value_parser!(Scenario))
-                .help("Rehearse an incident, up to two minutes each"),
+                .help("Run an incident scenario; each takes up to two minutes"),
         )
         .arg(cli::switch(
             "json",
-            "One JSON object a line; the last is the summary",
+            "Print one JSON object per line; the last one is the summary",
         ))
 }
 
@@ -85,19 +85,21 @@ impl Options {
         let (nodes, kill) = (number("nodes"), number("kill"));
         if !(NODES_MIN..=NODES_MAX).contains(&nodes) {
             return Err(format!(
-                "swimlet: --nodes is {nodes}; the demo has {NODES_MIN} to {NODES_MAX} nodes\n"
+                "swimlet: --nodes is {nodes}; the demo supports {NODES_MIN} to {NODES_MAX} nodes\n"
             ));
         }
         let scenario = flags.get_one::<Scenario>("scenario").copied();
         if scenario.is_some() && nodes < SCENARIO_NODES_MIN {
             return Err(format!(
-                "swimlet: --nodes is {nodes}; a scenario needs {SCENARIO_NODES_MIN}, three in each zone\n"
+                "swimlet: --nodes is {nodes}; a scenario needs at least {SCENARIO_NODES_MIN}, \
+                 three in each zone\n"
             ));
         }
         // Exactly half is no quorum: nothing would be written, and rightly so.
         if kill == 0 || kill * 2 > nodes || (kill * 2 == nodes && nodes > 2) {
             return Err(format!(
-                "swimlet: --kill is {kill}; of {nodes} nodes at least 1 and less than half can die, for a minority writes nothing\n"
+                "swimlet: --kill is {kill}; it must be at least 1 and less than half of the \
+                 {nodes} nodes, because without a quorum swimlet waits for heartbeats to stop\n"
             ));
         }
         Ok(Self {

@@ -25,7 +25,7 @@ impl Picture {
         let nodes = Api::<Node>::all(client.clone()).list(&params).await;
         let pods = Api::<Pod>::all(client.clone()).list(&params).await;
         let mut picture = Self::default();
-        for node in nodes.context("the stand-in did not list its Nodes")? {
+        for node in nodes.context("cannot list Nodes on the fake API server")? {
             let conditions = node.status.as_ref().and_then(|s| s.conditions.as_ref());
             let ready = conditions.and_then(|c| c.iter().find(|c| c.type_ == "Ready"));
             if let Some(ready) = ready {
@@ -35,7 +35,7 @@ impl Picture {
                     .insert(node.name_any(), (ready.status.clone(), reason));
             }
         }
-        for pod in pods.context("the stand-in did not list its Pods")? {
+        for pod in pods.context("cannot list Pods on the fake API server")? {
             let conditions = pod.status.as_ref().and_then(|s| s.conditions.as_ref());
             let is_ready = conditions
                 .is_some_and(|c| c.iter().any(|c| c.type_ == "Ready" && c.status == "True"));
@@ -72,7 +72,7 @@ pub(crate) struct Said {
 pub(crate) async fn events(client: &Client) -> anyhow::Result<Vec<Said>> {
     let events = Api::<Event>::all(client.clone());
     let events = events.list(&ListParams::default()).await;
-    let events = events.context("the stand-in did not list its Events")?;
+    let events = events.context("cannot list Events on the fake API server")?;
     let said = |event: Event| {
         let about = event.regarding.clone().unwrap_or_default();
         Said {

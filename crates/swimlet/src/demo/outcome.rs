@@ -56,9 +56,9 @@ impl Outcome {
     pub(super) fn text(&self, seen: &Seen) -> String {
         let mut text = format!("What happened      {}.\n", self.happened);
         // Writing to a String does not fail.
-        let _ = writeln!(text, "What swimlet wrote {}", wrote(&seen.written));
-        let _ = writeln!(text, "What it did not    {}", self.withheld);
-        let _ = writeln!(text, "Its metrics then   {}", listed(&seen.metrics));
+        let _ = writeln!(text, "Marked             {}", wrote(&seen.written));
+        let _ = writeln!(text, "Not marked         {}", self.withheld);
+        let _ = writeln!(text, "Metrics            {}", listed(&seen.metrics));
         let _ = writeln!(text, "Where to look      {}", listed(self.look_at));
         text
     }
@@ -73,13 +73,19 @@ fn wrote(written: &BTreeMap<String, Written>) -> String {
         *latest = written.after.max(*latest);
     }
     if by_reason.is_empty() {
-        return "nothing.".to_owned();
+        return "no node.".to_owned();
     }
     let line = |(reason, (nodes, latest)): (&str, (Vec<&str>, Duration))| {
         let (who, latest) = (nodes.join(", "), shown(latest));
         format!("Ready=Unknown ({reason}) on {who}, within {latest}.")
     };
     listed(&by_reason.into_iter().map(line).collect::<Vec<_>>())
+}
+
+/// Node names on one line, for an error message.
+pub(super) fn joined(names: impl IntoIterator<Item = impl ToString>) -> String {
+    let names: Vec<_> = names.into_iter().map(|name| name.to_string()).collect();
+    format!("[{}]", names.join(", "))
 }
 
 /// One below the other, in the column of the texts.

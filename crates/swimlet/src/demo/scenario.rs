@@ -10,7 +10,7 @@ use swimlet_verdict::Verdict;
 
 use super::cluster::{DemoCluster, DemoNode};
 use super::incident::Incident;
-use super::outcome::Outcome;
+use super::outcome::{Outcome, joined};
 use super::story::{Story, shown};
 
 /// For nodes to be written, by the slowest way that a scenario shows: on silent heartbeats.
@@ -27,13 +27,13 @@ const FLAPS: usize = 2;
 /// What goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
-    /// A zone of three loses its power
+    /// One of three zones loses power
     ZoneLoss,
-    /// The leader's zone loses the others, and everybody still reaches the API server
+    /// The leader's zone is partitioned from the others; all nodes still reach the API server
     Partition,
-    /// A firewall rule closes the mesh's port on most nodes
+    /// A firewall rule blocks the mesh port on most nodes
     BadFirewall,
-    /// A node goes and comes, again and again, and dies in the end
+    /// A node goes down and recovers several times, then stays down
     Flapping,
 }
 
@@ -67,7 +67,7 @@ async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let nodes = names(incident.cluster.of_zone(&lost.zone));
     incident.cluster.black_out(&lost.zone).await?;
     let happened = format!(
-        "{} lost its power: {} of {} nodes, and {} with them",
+        "{} lost power: {} of {} nodes, including {}",
         lost.zone,
         nodes.len(),
         incident.cluster.nodes.len(),
@@ -78,16 +78,22 @@ async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     explain_first(incident, &nodes).await?;
     incident.read_metrics().await?;
     incident.cluster.light_up(&lost.zone).await?;
-    incident.step("returned", "the power is back", json!({ "nodes": nodes }));
+    incident.step("returned", "power is restored", json!({ "nodes": nodes }));
     serve_again(incident, &nodes).await?;
     let dead: BTreeSet<_> = nodes.into_iter().collect();
     let written: BTreeSet<_> = incident.seen.written.keys().cloned().collect();
-    ensure!(written == dead, "written: {written:?}; dead: {dead:?}");
+    ensure!(
+        written == dead,
+        "marked nodes: {}; failed nodes: {}",
+        joined(&written),
+        joined(&dead)
+    );
     Ok(Outcome {
         happened,
-        withheld: "No node of the other zones was written. Had one of these zones still reached \
-                   a silent node, the brake graded would have held its write back."
-            .to_owned(),
+        withheld: "No node in the other zones was marked. If one of those zones had still reached \
+                   an unresponsive node, the circuit breaker graded would have suppressed marking \
+                   it."
+        .to_owned(),
         gone: dead,
         look_at: &[
             "kubectl swimlet status",
@@ -104,7 +110,8 @@ async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let outside = names(outside.filter(|node| node.zone != former.zone));
     incident.cluster.part(&former.zone);
     let happened = format!(
-        "{} and the other zones lost each other: {} nodes and the leader, {}, on one side, {} nodes on the other. All of them still reach the API server",
+        "{} is partitioned from the other zones: {} nodes and the leader, {}, on one side, {} \
+         nodes on the other. All of them still reach the API server",
         former.zone,
         cut_off.len(),
         former.name,
@@ -113,7 +120,7 @@ async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     incident.strike(&happened, &outside);
     incident
         .until(
-            "another aggregator leads, and knows who is cut off",
+            "another aggregator is the leader and has identified the partitioned nodes",
             JUDGE_TIMEOUT,
             |seen| {
                 let is_known = |node: &String| seen.is(node, Verdict::MeshCutOff);
@@ -124,16 +131,20 @@ async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     explain_first(incident, &cut_off).await?;
     incident.read_metrics().await?;
     incident.cluster.join();
-    incident.step("returned", "the network is whole again", json!({}));
+    incident.step("returned", "the partition has healed", json!({}));
     let all: Vec<_> = cut_off.iter().chain(&outside).cloned().collect();
     alive_again(incident, &all).await?;
     let wrongly = incident.seen.written.keys();
     let wrongly: Vec<_> = wrongly.filter(|node| outside.contains(node)).collect();
-    ensure!(wrongly.is_empty(), "the small side wrote {wrongly:?}");
+    ensure!(
+        wrongly.is_empty(),
+        "the minority side marked {}",
+        joined(&wrongly)
+    );
     Ok(Outcome {
         happened,
         withheld: format!(
-            "{} saw fewer than half of the nodes: it wrote nothing and made way. {}",
+            "{} saw fewer than half of the nodes, so it marked none and stepped down. {}",
             former.name,
             left_alone(incident, cut_off.len())
         ),
@@ -149,12 +160,12 @@ async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
 /// What the new leader made of nodes whose heartbeats arrive.
 fn left_alone(incident: &Incident<'_>, cut_off: usize) -> String {
     match incident.seen.written.len() {
-        0 => "The new leader leaves the nodes that are cut off as they are, because their heartbeats \
-              arrive."
+        0 => "The new leader did not mark the partitioned nodes, because it saw their heartbeats \
+              in time."
             .to_owned(),
         written => format!(
-            "The new leader wrote {written} of the {cut_off} nodes that are cut off, before it saw a \
-             heartbeat. Their kubelets took that back, and it is not repeated."
+            "The new leader marked {written} of the {cut_off} partitioned nodes before it saw a \
+             heartbeat. Their kubelets reverted that, and they were not marked again."
         ),
     }
 }
@@ -168,13 +179,13 @@ async fn bad_firewall(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
         node.close_mesh_port();
     }
     let happened = format!(
-        "A firewall rule closed UDP 10270 on {} of {} nodes. The nodes live",
+        "A firewall rule blocked UDP 10270 on {} of {} nodes. The nodes are healthy",
         nodes.len(),
         all.len()
     );
     incident.strike(&happened, &nodes);
     incident
-        .until("the agents are held to be missing", JUDGE_TIMEOUT, |seen| {
+        .until("the agents are reported missing", JUDGE_TIMEOUT, |seen| {
             nodes
                 .iter()
                 .all(|node| seen.is(node, Verdict::AgentMissing))
@@ -185,16 +196,20 @@ async fn bad_firewall(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     for node in &closed {
         node.open_mesh_port();
     }
-    let text = "the rule is taken back";
+    let text = "the firewall rule is removed";
     incident.step("returned", text, json!({ "nodes": nodes }));
     alive_again(incident, &nodes).await?;
     let written = &incident.seen.written;
-    ensure!(written.is_empty(), "living nodes were written: {written:?}");
+    ensure!(
+        written.is_empty(),
+        "false positives: {}",
+        joined(written.keys())
+    );
     Ok(Outcome {
         happened,
-        withheld: "No node was written. Their kubelets' ports answered, so the hosts live (rule \
-                   PortAnswers); and while half or fewer are seen alive the brake minority holds \
-                   back what is not sure."
+        withheld: "No node was marked. The kubelet ports responded, so the hosts are up (rule \
+                   PortAnswers). While the leader sees half of the nodes or fewer, the circuit \
+                   breaker minority also lets it mark only nodes whose heartbeats have stopped."
             .to_owned(),
         gone: BTreeSet::new(),
         look_at: &[
@@ -211,30 +226,34 @@ async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let name = node.name.to_string();
     let nodes = [name.clone()];
     node.die().await?;
-    incident.strike(&format!("{name} is gone"), &nodes);
+    incident.strike(&format!("{name} goes down"), &nodes);
     out(incident, &nodes).await?;
     return_of(incident, node).await?;
     for _ in 0..FLAPS {
         node.die().await?;
-        let text = format!("{name} is gone again, for {}", shown(FLAP));
+        let text = format!("{name} goes down again, for {}", shown(FLAP));
         incident.strike(&text, &nodes);
         incident.watch(FLAP).await?;
         incident.explain(&name).await?;
         return_of(incident, node).await?;
     }
     let written = incident.seen.written.get(&name).map(|it| it.times);
-    ensure!(written == Some(1), "written {written:?} times");
+    ensure!(
+        written == Some(1),
+        "the node was marked {} times, expected once",
+        written.unwrap_or_default()
+    );
     node.die().await?;
-    incident.strike(&format!("{name} is gone, and stays away"), &nodes);
+    incident.strike(&format!("{name} goes down and stays down"), &nodes);
     out(incident, &nodes).await?;
     explain_first(incident, &nodes).await?;
     incident.read_metrics().await?;
     Ok(Outcome {
-        happened: format!("{name} went and came {} times, and died", FLAPS + 1),
-        withheld: "The outages between the first and the last were not written. For 30 s after a \
-                   kubelet took an Unknown back, its node is written only when its heartbeats are \
-                   silent for two of their periods, too: pods do not leave and enter their \
-                   Services with every flap."
+        happened: format!("{name} flapped {} times, then failed for good", FLAPS + 1),
+        withheld: "The outages between the first and the last were not marked. For 30 s after a \
+                   kubelet reverts Ready=Unknown, swimlet marks its node only if its heartbeats \
+                   also stop for two intervals. This keeps pods from leaving and rejoining their \
+                   Services on every flap."
             .to_owned(),
         gone: nodes.into_iter().collect(),
         look_at: &[
@@ -255,7 +274,7 @@ async fn explain_first(incident: &Incident<'_>, nodes: &[String]) -> anyhow::Res
 async fn return_of(incident: &mut Incident<'_>, node: &DemoNode) -> anyhow::Result<()> {
     node.come_back().await?;
     let nodes = [node.name.to_string()];
-    let text = format!("{} is there again", node.name);
+    let text = format!("{} is back up", node.name);
     incident.step("returned", &text, json!({ "nodes": nodes }));
     alive_again(incident, &nodes).await
 }
@@ -270,7 +289,7 @@ async fn out(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()
 }
 
 async fn serve_again(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
-    let what = "the nodes are Ready and their pods serve";
+    let what = "the nodes and their pods are Ready";
     incident
         .until(what, RETURN_TIMEOUT, |seen| {
             nodes.iter().all(|node| seen.serves(node))
@@ -279,7 +298,7 @@ async fn serve_again(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::R
 }
 
 async fn alive_again(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
-    let what = "the leader sees the nodes alive, and they are Ready";
+    let what = "the leader sees the nodes as alive and Ready";
     incident
         .until(what, RETURN_TIMEOUT, |seen| {
             let is_well = |node: &String| seen.is(node, Verdict::Alive) && seen.serves(node);

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::Options;
 use super::cluster::DemoCluster;
 use super::observer::{self, Picture};
+use super::outcome::joined;
 use super::teller::{Teller, Tone, millis};
 use crate::follow::{Follower, Noticed, What};
 use crate::process::Shutdown;
@@ -46,7 +47,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let starting = DemoCluster::start(options.nodes, Follower::new(sender));
     let cluster = tokio::select! {
         cluster = starting => cluster?,
-        signal = shutdown.signalled() => bail!("ended by {signal}"),
+        signal = shutdown.signalled() => bail!("interrupted by {signal}"),
     };
     let client = cluster.standin.client()?;
     let mut story = Story {
@@ -62,7 +63,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         told = story.tell(&cluster) => told,
         signal = shutdown.signalled() => {
             teller.end();
-            Err(anyhow!("ended by {signal}"))
+            Err(anyhow!("interrupted by {signal}"))
         }
     };
     cluster.stop().await;
@@ -106,7 +107,9 @@ impl Story {
         self.say(
             Tone::Step,
             "start",
-            &format!("{nodes} nodes in 3 zones, each with its agent; 3 aggregators; one stand-in API server"),
+            &format!(
+                "{nodes} nodes in 3 zones, each with an agent; 3 aggregators; one fake API server"
+            ),
             json!({ "nodes": nodes }),
         );
         self.form(cluster).await?;
@@ -126,14 +129,14 @@ impl Story {
             self.told.killed.insert(victim.key);
         }
         self.told.killed_at = Some(Instant::now());
-        let text = format!("{} dies without a word", names.join(", "));
+        let text = format!("{} crashes", names.join(", "));
         self.say(Tone::Bad, "killed", &text, json!({ "killed": names }));
         let times = self.watch_deaths(&names).await?;
         for victim in &victims {
             victim.come_back().await?;
         }
         let text = format!(
-            "{} is switched on again; its kubelet alone may say Ready",
+            "{} is powered on again; only its kubelet can set Ready=True",
             names.join(", ")
         );
         self.say(Tone::Step, "returned", &text, json!({ "nodes": names }));
@@ -169,7 +172,8 @@ impl Story {
                 );
             }
             if formed && self.leader_has_watched(cluster) && ready_to_judge(cluster).await {
-                let text = "the leader has watched for one detection interval, and paths to all kubelets are known";
+                let text =
+                    "the leader has run for one detection interval and has reached every kubelet";
                 self.say(Tone::Step, "ready", text, json!({}));
                 return Ok(());
             }
@@ -212,20 +216,19 @@ impl Story {
                     && !times.pods_not_ready.contains_key(name)
                 {
                     times.pods_not_ready.insert(name.clone(), since);
-                    let text =
-                        format!("the pods of {name} are NotReady: they leave their Services");
+                    let text = format!("the pods on {name} are NotReady and leave their Services");
                     let fields = json!({ "node": name, "since_kill_ms": millis(since) });
                     self.say(Tone::Good, "pods_not_ready", &text, fields);
                 }
             }
             if Instant::now() > deadline {
                 bail!(
-                    "{} of {} killed nodes were written within {WRITE_TIMEOUT:?}",
+                    "only {} of {} crashed nodes were marked within {WRITE_TIMEOUT:?}",
                     times.unknown.len(),
                     names.len()
                 );
             }
-            self.live(&format!("{} since the kill", shown(self.since_kill())));
+            self.live(&format!("{} since the crash", shown(self.since_kill())));
             sleep(LOOK_EVERY).await;
         }
         Ok(times)
@@ -240,14 +243,12 @@ impl Story {
             for name in names {
                 let is_back = picture.status(name) == "True" && picture.serving.contains(name);
                 if is_back && back.insert(name.clone()) {
-                    let text = format!(
-                        "{name} is Ready again, and so are its pods, by its kubelet's word"
-                    );
+                    let text = format!("the kubelet reports {name} and its pods Ready again");
                     self.say(Tone::Good, "ready_again", &text, json!({ "node": name }));
                 }
             }
             if Instant::now() > deadline {
-                bail!("the killed nodes did not come back within {RETURN_TIMEOUT:?}");
+                bail!("the crashed nodes did not recover within {RETURN_TIMEOUT:?}");
             }
             self.live("waiting for the kubelet");
             sleep(LOOK_EVERY).await;
@@ -278,8 +279,9 @@ impl Story {
         let slowest =
             |ms: &[u64]| shown(Duration::from_millis(ms.iter().copied().max().unwrap_or(0)));
         let text = format!(
-            "{} of {} nodes died. Ready=Unknown after {}, pods NotReady after {}; nodes wrongly written: {false_writes}.\n\
-             Kubernetes' own detection takes 40 to 60 s for the same, with a Lease written every 10 s by every node.\n",
+            "{} of {} nodes crashed. Ready=Unknown after {}, pods NotReady after {}; false \
+             positives: {false_writes}.\nKubernetes alone takes 40 to 60 s, with every node \
+             renewing a Lease every 10 s.\n",
             names.len(),
             self.options.nodes,
             slowest(&unknown),
@@ -287,7 +289,11 @@ impl Story {
         );
         self.end(&text, &object);
         if false_writes > 0 || written != killed {
-            bail!("nodes written: {written:?}; nodes killed: {killed:?}");
+            bail!(
+                "marked nodes: {}; crashed nodes: {}",
+                joined(&written),
+                joined(&killed)
+            );
         }
         Ok(())
     }
@@ -297,7 +303,7 @@ impl Story {
         while let Ok(Noticed { by, what }) = self.noticed.try_recv() {
             match what {
                 What::Leads(true) if self.told.leaders.insert(by) => {
-                    let text = format!("{} holds the Lease: it may write", self.name(by));
+                    let text = format!("{} became the leader", self.name(by));
                     self.say(
                         Tone::Step,
                         "leader",
@@ -340,7 +346,7 @@ impl Story {
                 if self.is_victim(*subject) && self.told.missed.insert(*subject) =>
             {
                 let (observer, node) = (self.name(by), self.name(*subject));
-                let text = format!("first missed probe: {observer} gets no answer from {node}");
+                let text = format!("first missed probe: {observer} gets no response from {node}");
                 let fields = json!({ "node": node, "observer": observer, "since_kill_ms": millis(self.since_kill()) });
                 self.say(Tone::Step, "missed_probe", &text, fields);
             }
@@ -353,7 +359,7 @@ impl Story {
                 if accusers.insert(claim.accuser) && accusers.len() <= ACCUSERS_TOLD {
                     let count = accusers.len();
                     let (accuser, node) = (self.name(claim.accuser), self.name(subject));
-                    let text = format!("accusation {count}: {accuser} misses {node}");
+                    let text = format!("failure report {count}: {accuser} cannot reach {node}");
                     let fields = json!({ "node": node, "accuser": accuser, "since_kill_ms": millis(self.since_kill()) });
                     self.say(Tone::Step, "accusation", &text, fields);
                 }
@@ -374,7 +380,8 @@ impl Story {
             if *rounds <= 2 {
                 let (round, node) = (*rounds, self.name(subject));
                 let text = format!(
-                    "verification round {round}: {verifiers} members try the agent and the kubelet of {node}"
+                    "verification round {round}: {verifiers} members probe the agent and the \
+                     kubelet of {node}"
                 );
                 let fields = json!({ "node": node, "verifiers": verifiers, "since_kill_ms": millis(self.since_kill()) });
                 self.say(Tone::Step, "verification", &text, fields);
@@ -391,7 +398,7 @@ impl Story {
         self.names
             .get(&key)
             .cloned()
-            .unwrap_or_else(|| format!("{key:?}"))
+            .unwrap_or_else(|| "an unknown member".to_owned())
     }
 
     fn since_kill(&self) -> Duration {

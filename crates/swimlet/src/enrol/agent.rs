@@ -70,17 +70,18 @@ impl Enrolling {
             if self.disowned {
                 warn!(
                     error,
-                    retry_s, "the certificate's Node was deleted, and there is no new one yet"
+                    retry_s,
+                    "cannot get a new certificate yet; the current one belongs to a deleted Node"
                 );
             } else if self.certificate.usable().is_some() {
-                info!(error, retry_s, "the certificate is not renewed yet");
+                info!(error, retry_s, "cannot renew the certificate yet; retrying");
             } else {
-                warn!(error, retry_s, "no certificate yet");
+                warn!(error, retry_s, "cannot get a certificate yet; retrying");
             }
             sleep(pause).await;
         }
         self.backoff.reset();
-        info!(identity = %self.who, "this agent has a new certificate");
+        info!(identity = %self.who, "obtained a new agent certificate");
     }
 
     /// Asks one aggregator after the other.
@@ -89,18 +90,17 @@ impl Enrolling {
         let authorities = authorities.ok().filter(|bundle| !bundle.is_empty());
         let authorities = authorities.with_context(|| {
             format!(
-                "{} holds no CA: the first aggregator that starts publishes it, and the kubelet \
-                 brings it within a minute or two",
+                "{} contains no CA yet; the first aggregator publishes it, and the kubelet mounts \
+                 it within a minute or two",
                 self.files.authorities.display()
             )
         })?;
         // The kubelet renews it.
         let token = tokio::fs::read_to_string(&self.files.token).await;
-        let token =
-            token.with_context(|| format!("{} cannot be read", self.files.token.display()))?;
+        let token = token.with_context(|| format!("cannot read {}", self.files.token.display()))?;
         let mut aggregators = seeds::look_up(&self.seeds).await;
         if aggregators.is_empty() {
-            bail!("no seed has an address: is the Service of the aggregators there?");
+            bail!("no seed resolves to an address; check that the aggregator Service exists");
         }
         // Agents that start together go to different ones first.
         let first = ambient_seed() as usize % aggregators.len();

@@ -101,7 +101,10 @@ impl CaKeeper {
     async fn pause(&mut self, error: &anyhow::Error) {
         let pause = self.backoff.next(None);
         let (error, retry_s) = (format!("{error:#}"), pause.as_secs());
-        warn!(error, retry_s, "the mesh's CA is not as it should be");
+        warn!(
+            error,
+            retry_s, "cannot load or publish the mesh CA; retrying"
+        );
         sleep(pause).await;
     }
 
@@ -111,18 +114,18 @@ impl CaKeeper {
         if self.certificate.is_due() {
             let issued = authority.issue(&self.who, self.pace.validity)?;
             let kept = self.certificate.keep(&issued);
-            kept.context("a certificate that the CA signs is of no use")?;
-            info!(identity = %self.who, "this aggregator has a new certificate");
+            kept.context("the certificate issued by the CA is unusable")?;
+            info!(identity = %self.who, "issued a new aggregator certificate");
         }
         let mut published = self.store.publish(&ca).await?;
         if let Some(why) = &published.asked {
-            info!(why, "somebody wants the mesh's CA replaced");
+            info!(why, "mesh CA rotation requested");
             let ca = self.open(true).await?;
             self.take(&ca)?;
             published = self.store.publish(&ca).await?;
         }
         if published.is_new {
-            info!("the mesh's CA is published for the agents");
+            info!("published the mesh CA for the agents");
         }
         Ok(())
     }
@@ -146,17 +149,14 @@ impl CaKeeper {
             let make = || Ok(Authority::new(&self.who.cluster)?);
             Ok::<_, anyhow::Error>(rotation::step(kept, look, make).unwrap_or_else(|error| {
                 let error = format!("{error:#}");
-                warn!(error, "the replacement of the mesh's CA stands still");
+                warn!(error, "mesh CA rotation is stalled");
                 None
             }))
         };
         let ca = self.store.open(change).await?;
         if ca.rotation != here {
             let stage = ca.rotation.as_deref().unwrap_or("over");
-            info!(
-                stage,
-                "the replacement of the mesh's CA has come a step further"
-            );
+            info!(stage, "mesh CA rotation entered a new stage");
             self.rotation.send_replace(ca.rotation.clone());
             self.rotation_since = self.clock.now();
         }
@@ -185,7 +185,7 @@ impl CaKeeper {
         let authority = Authority::from_pem(&ca.certificates, &ca.key);
         let authority = Arc::new(authority.map_err(|error| self.store.garbage(error))?);
         replace_file(&self.authorities, ca.certificates.as_bytes())
-            .with_context(|| format!("{} cannot be written", self.authorities.display()))?;
+            .with_context(|| format!("cannot write {}", self.authorities.display()))?;
         self.current.send_replace(Some(authority.clone()));
         Ok(authority)
     }

@@ -68,12 +68,12 @@ impl CertificateFile {
     /// Takes a new certificate into use, if others would accept it; else the old one stays.
     pub(super) fn keep(&mut self, issued: &Issued) -> anyhow::Result<()> {
         let authorities = std::fs::read_to_string(&self.authorities)
-            .with_context(|| format!("{} cannot be read", self.authorities.display()))?;
+            .with_context(|| format!("cannot read {}", self.authorities.display()))?;
         Credentials::from_pem(&issued.certificate_pem, &issued.key_pem, &authorities)
             .examine(&self.who)?;
         let text = format!("{}{}", issued.certificate_pem, issued.key_pem);
         replace_file(&self.path, text.as_bytes())
-            .with_context(|| format!("{} cannot be written", self.path.display()))?;
+            .with_context(|| format!("cannot write {}", self.path.display()))?;
         self.since = self.clock.now();
         Ok(())
     }

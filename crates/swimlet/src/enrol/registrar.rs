@@ -105,13 +105,14 @@ impl Signer {
 
     async fn sign(&self, proof: &Proof, remote: IpAddr) -> anyhow::Result<(Identity, String)> {
         let ca = self.ca.borrow().clone();
-        let ca = ca.context("this aggregator has not read the CA yet; try again")?;
+        let ca = ca.context("this aggregator has not loaded the CA yet; try again")?;
         let user = tokens::review(&self.client, &proof.token, AUDIENCE).await?;
         let node = tokens::node_of(&user, &self.account)?;
         tokens::is_there(&self.client, &node).await?;
         if !self.spent.spend(&proof.token, remote, self.clock.now()) {
             bail!(
-                "another host got a certificate for this token; the kubelet brings a new one within the hour"
+                "another host already used this token to get a certificate; the kubelet issues a \
+                 new token within an hour"
             );
         }
         let who = Identity {

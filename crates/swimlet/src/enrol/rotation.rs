@@ -95,7 +95,7 @@ fn sign(kept: &KeptCa, now: Timestamp) -> anyhow::Result<KeptCa> {
     let key = kept.next_key.as_deref().unwrap_or_default();
     let is_new = |certificate: &String| Authority::from_pem(certificate, key).is_ok();
     let Some(new) = certificates.iter().position(is_new) else {
-        anyhow::bail!("next.key is the key of none of the certificates in ca.crt");
+        anyhow::bail!("next.key does not match any certificate in ca.crt");
     };
     certificates[..=new].rotate_right(1);
     Ok(KeptCa {
@@ -168,8 +168,8 @@ impl FromStr for Rotation {
         };
         parse().ok_or_else(|| {
             anyhow::anyhow!(
-                "the annotation {}={text:?} is none of swimlet's: restore it, or take it away to \
-                 stay with the certificates as they are",
+                "invalid annotation {}={text:?}; restore its previous value, or remove it to keep \
+                 the current certificates",
                 swimlet_cluster::trust::ROTATION_ANNOTATION
             )
         })

@@ -97,18 +97,15 @@ impl Sight {
         };
         match lease {
             Ok(lease) => sight.lease = Some(lease_seen(&lease, cluster.now())),
-            Err(fault) => note(
-                &format!("the Lease {} cannot be read", cluster.lease),
-                &fault,
-            ),
+            Err(fault) => note(&format!("cannot read Lease {}", cluster.lease), &fault),
         }
         match pods {
             Ok(pods) => sight.aggregators = pods.items.iter().map(seen).take(ASKED_MAX).collect(),
-            Err(fault) => note("the aggregators' pods cannot be listed", &fault),
+            Err(fault) => note("the aggregator pods cannot be listed", &fault),
         }
         match token {
             Ok(token) => sight.token = Some(token),
-            Err(fault) => note("no token for the aggregators", &fault),
+            Err(fault) => note("cannot get a token for the aggregators", &fault),
         }
         if sight.token.is_some() {
             let asked = join_all(sight.aggregators.iter().map(|seen| {
@@ -180,7 +177,7 @@ impl Sight {
             .aggregators
             .iter()
             .find(|seen| seen.status.as_ref() == best && best.is_some());
-        let seen = seen.ok_or_else(|| "no aggregator answers".to_owned())?;
+        let seen = seen.ok_or_else(|| "no aggregator responds".to_owned())?;
         let answer = ask_raw(cluster, seen, self.token.as_deref(), path, limit).await;
         answer.map_err(|silence| silence.why)
     }
@@ -229,7 +226,7 @@ async fn request_token(cluster: &Cluster) -> Result<String, Fault> {
     let answer = cluster.call(accounts.create_token_request(VIEWER, &params, &request));
     let status = answer.await?.status;
     let token = status.map(|status| status.token);
-    token.ok_or_else(|| Fault::Unusable("a TokenRequest without a token".to_owned()))
+    token.ok_or_else(|| Fault::Unusable("the TokenRequest returned no token".to_owned()))
 }
 
 async fn ask<T: DeserializeOwned>(
@@ -243,7 +240,7 @@ async fn ask<T: DeserializeOwned>(
 
 fn read<T: DeserializeOwned>(answer: &[u8]) -> Result<T, Silence> {
     serde_json::from_slice(answer).map_err(|error| Silence {
-        why: format!("its answer cannot be read: {error}"),
+        why: format!("cannot parse its response: {error}"),
         forbidden: false,
     })
 }
@@ -272,20 +269,20 @@ async fn ask_raw(
     }
     let said = answer.status().unwrap_or_else(|| answer.text());
     if from_aggregator {
-        return Err(silence(format!("it refuses: {said}")));
+        return Err(silence(format!("it rejected the request: {said}")));
     }
     if answer.code == 403 && answer.status().is_some() {
         return Err(Silence {
-            why: format!("the API server forbids the way to it: {said}"),
+            why: format!("the API server forbids proxying to it: {said}"),
             forbidden: true,
         });
     }
     if matches!(answer.code, 200 | 403 | 404) {
         return Err(silence(format!(
-            "it is no aggregator of this version or the one before: {said}"
+            "it is not an aggregator of this or the previous version: {said}"
         )));
     }
-    Err(silence(format!("not reached: {said}")))
+    Err(silence(format!("unreachable: {said}")))
 }
 
 fn lease_seen(lease: &Lease, now: Timestamp) -> LeaseSeen {

@@ -23,13 +23,15 @@ const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NoCluster {
     /// There is no kubeconfig, or it cannot be used.
-    #[error("{0}; name a kubeconfig with --kubeconfig or KUBECONFIG, and a context with --context")]
+    #[error(
+        "{0}; specify a kubeconfig with --kubeconfig or KUBECONFIG, and a context with --context"
+    )]
     Config(String),
     /// No client can be made of it.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// Nothing answers, or not in time.
-    #[error("the API server at {server} does not answer: {why}")]
+    #[error("the API server at {server} is not responding: {why}")]
     Silent {
         /// Its URL.
         server: String,
@@ -38,8 +40,8 @@ pub(super) enum NoCluster {
     },
     /// Something answers that is no API server.
     #[error(
-        "{server} answers, but it is no Kubernetes API server: it sent {what}. A login page, a \
-         proxy or a wrong `server` in the kubeconfig does that"
+        "{server} responds, but it is not a Kubernetes API server: it sent {what}. Check for a \
+         login page, a proxy or a wrong `server` in the kubeconfig"
     )]
     Stranger {
         /// Its URL.
@@ -48,7 +50,7 @@ pub(super) enum NoCluster {
         what: String,
     },
     /// The credential is not accepted.
-    #[error("the API server at {server} does not accept your credential: {why}; log in anew")]
+    #[error("the API server at {server} rejected your credentials: {why}; log in again")]
     Unauthorized {
         /// Its URL.
         server: String,

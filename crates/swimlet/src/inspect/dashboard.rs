@@ -39,11 +39,12 @@ pub(crate) struct Options {
 /// The flags.
 pub(super) fn command() -> Command {
     Command::new("dashboard")
-        .about("Open the status page: every node by zone and verdict, live, and what was decided of late")
+        .about("Open a live status page with all nodes by zone and verdict, and recent decisions")
         .after_help(
-            "The page is served on this machine's loopback alone, for as long as the command runs. \
-             Its address holds a secret: whoever of this machine has it sees what you may see. \
-             From another machine: ssh -L PORT:127.0.0.1:PORT, with --port PORT.",
+            "The page is served only on this machine's loopback interface, until the command \
+             exits. Its URL contains a secret: any local user who has the URL can view the page \
+             with your permissions. To open it from another machine, use --port PORT and ssh -L \
+             PORT:127.0.0.1:PORT.",
         )
         .arg(
             Arg::new("port")
@@ -51,9 +52,9 @@ pub(super) fn command() -> Command {
                 .value_name("PORT")
                 .value_parser(value_parser!(u16))
                 .default_value("0")
-                .help("TCP port of the page on 127.0.0.1; 0 for any free one"),
+                .help("TCP port for the page on 127.0.0.1; 0 picks a free port"),
         )
-        .arg(switch("no-open", "Print the address, and open no browser"))
+        .arg(switch("no-open", "Print the URL without opening a browser"))
         .args(arguments(For::Person))
 }
 
@@ -73,13 +74,14 @@ pub(super) async fn run(cluster: Cluster, options: Options, output: Output) -> a
     let wanted = (Ipv4Addr::LOCALHOST, options.port);
     let listener = TcpListener::bind(wanted).await;
     let port = options.port;
-    let listener = listener
-        .with_context(|| format!("127.0.0.1:{port} is not free; take another with --port"))?;
-    let key = Key::new().context("the operating system gives no randomness for a secret")?;
+    let listener = listener.with_context(|| {
+        format!("cannot listen on 127.0.0.1:{port}; choose another port with --port")
+    })?;
+    let key = Key::new().context("cannot get random bytes for the URL secret")?;
     let url = format!("http://{}/{key}/", listener.local_addr()?);
     tell(&url, output);
     let _shortcut = options.open.then(|| {
-        Shortcut::open(&url).inspect_err(|why| say(&format!("No browser was opened: {why}.\n")))
+        Shortcut::open(&url).inspect_err(|why| say(&format!("Cannot open a browser: {why}.\n")))
     });
     let way = Arc::new(Way::new(cluster));
     let stop = async {
@@ -87,7 +89,7 @@ pub(super) async fn run(cluster: Cluster, options: Options, output: Output) -> a
     };
     tokio::select! {
         served = swimlet_telemetry::admin::serve(listener, door::router(way.clone(), key), std::future::pending()) => {
-            served.context("the page can be served no more")
+            served.context("the status page server stopped")
         }
         () = way.follow() => Ok(()),
         () = stop => Ok(()),
@@ -98,8 +100,8 @@ fn tell(url: &str, output: Output) {
     out(&match output {
         Output::Json => format!("{}\n", json!({ "url": url })),
         Output::Text => format!(
-            "The status page, until Ctrl-C:\n\n  {url}\n\n\
-             Whoever on this machine has this address sees what you may see.\n"
+            "Serving the status page until you press Ctrl-C:\n\n  {url}\n\nAny local user who has \
+             this URL can view the page with your permissions.\n"
         ),
     });
 }

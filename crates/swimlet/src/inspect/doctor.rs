@@ -106,10 +106,10 @@ fn page(findings: &Findings) -> Page {
     let mut page = Page::default();
     for check in &findings.checks {
         let (word, tone) = match check.health {
-            Health::Fine => ("fine", Tone::Good),
-            Health::Unknown => ("not seen", Tone::Odd),
-            Health::Odd => ("look at", Tone::Odd),
-            Health::Broken => ("BROKEN", Tone::Bad),
+            Health::Fine => ("ok", Tone::Good),
+            Health::Unknown => ("unknown", Tone::Odd),
+            Health::Odd => ("warning", Tone::Odd),
+            Health::Broken => ("FAILED", Tone::Bad),
         };
         page.row(word, &format!("{}: {}", check.name, check.reason), tone);
         if let Some(next) = &check.next {
@@ -124,7 +124,7 @@ fn page(findings: &Findings) -> Page {
             .count()
     };
     page.head(&format!(
-        "{} fine, {} to look at, {} not seen, {} broken",
+        "{} ok, {} with warnings, {} unknown, {} failed",
         count(Health::Fine),
         count(Health::Odd),
         count(Health::Unknown),

@@ -61,7 +61,7 @@ struct Said {
 pub(super) async fn run(cluster: &Cluster, node: &str, output: Output) -> anyhow::Result<ExitCode> {
     let name: NodeName = node
         .parse()
-        .with_context(|| format!("{:?} is no Node's name", clean(node)))?;
+        .with_context(|| format!("invalid Node name {:?}", clean(node)))?;
     let story = gather(cluster, name.as_str()).await;
     super::print(output, &story, || page(&story));
     let known = story
@@ -112,7 +112,7 @@ async fn gather(cluster: &Cluster, name: &str) -> Story {
     };
     match node {
         Ok(node) => story.api = Some(node_seen(&node, cluster)),
-        Err(fault) => note("the Node cannot be read", fault),
+        Err(fault) => note("cannot read the Node", fault),
     }
     match events {
         Ok(events) => story.events = said(events.items, cluster),
@@ -226,7 +226,7 @@ fn page(story: &Story) -> Page {
         page.row("Ready", &text, tone);
         if let Some(reason) = &node.hold {
             let text = format!(
-                "{reason}: swimlet writes nothing for it. Kubernetes itself still does, after its \
+                "{reason}: swimlet will not mark this node. Kubernetes still does, after its own \
                  grace period"
             );
             page.row("Hold", &text, Tone::Odd);
@@ -237,7 +237,7 @@ fn page(story: &Story) -> Page {
             verdict(&mut page, report);
             evidence(&mut page, report);
         }
-        None => page.row("Verdict", "not known: no aggregator answers", Tone::Bad),
+        None => page.row("Verdict", "unknown: no aggregator responds", Tone::Bad),
     }
     past(&mut page, story);
     troubles(&mut page, &story.sight);
@@ -248,8 +248,8 @@ fn page(story: &Story) -> Page {
 fn by(node: &NodeSeen) -> &'static str {
     match node.reason.as_str() {
         _ if node.ready != "Unknown" => "",
-        IN_TREE_REASON => ", written by Kubernetes itself",
-        reason if Verdict::is_reason(reason) => ", written by swimlet",
+        IN_TREE_REASON => ", set by Kubernetes",
+        reason if Verdict::is_reason(reason) => ", set by swimlet",
         _ => "",
     }
 }
@@ -257,7 +257,7 @@ fn by(node: &NodeSeen) -> &'static str {
 fn verdict(page: &mut Page, report: &v1::NodeReport) {
     let Some(standing) = &report.standing else {
         let text = format!(
-            "none: {} has no Node of that name in its watch",
+            "none: {} has no Node of that name in its cache",
             report.told_by
         );
         page.row("Verdict", &text, Tone::Bad);
@@ -276,7 +276,7 @@ fn verdict(page: &mut Page, report: &v1::NodeReport) {
     if observes {
         page.row(
             "Mode",
-            "observe: nothing is written, whatever the verdict",
+            "observe: swimlet does not mark the node, whatever the verdict",
             Tone::Odd,
         );
     }
@@ -285,15 +285,15 @@ fn verdict(page: &mut Page, report: &v1::NodeReport) {
         page.row(label, change, Tone::Plain);
     }
     if !report.marks.is_empty() {
-        page.row("Marks", &report.marks.join(", "), Tone::Odd);
+        page.row("Flags", &report.marks.join(", "), Tone::Odd);
     }
     let leads = if report.leads {
-        "which leads"
+        "the leader"
     } else {
-        "which does not lead: it verifies and decides nothing, so its word lags"
+        "a standby: it does not verify or decide, so its view may lag"
     };
     page.row(
-        "Told by",
+        "Reported by",
         &format!("{}, {leads}", report.told_by),
         Tone::Plain,
     );
@@ -308,7 +308,7 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
         Some(ms) => format!("last {verb} {} ago", age(ms)),
         None => format!("not {verb} since this aggregator started"),
     };
-    let mut text = last("heard", standing.heard_ms_ago);
+    let mut text = last("seen", standing.heard_ms_ago);
     match &report.member {
         Some(member) => {
             let addresses: Vec<_> = member.addresses.iter().map(ToString::to_string).collect();
@@ -323,17 +323,17 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
     page.row("Agent", &text, Tone::Plain);
     let mut text = last("seen to change", report.heartbeat_ms_ago);
     if !standing.suspected {
-        text.push_str("; its Lease is not looked at while its peers reach it");
+        text.push_str("; swimlet does not read its Lease while peers can reach it");
     }
     page.row("Heartbeat", &text, Tone::Plain);
     if let Some(found) = report.found.as_ref().filter(|_| standing.suspected) {
         let text = format!(
-            "the agent {}; the kubelet's port: {}; heartbeats: {}",
+            "agent: {}; kubelet port: {}; heartbeats: {}",
             found.agent, found.port, found.heartbeats
         );
-        page.row("Found", &text, Tone::Plain);
+        page.row("Checks", &text, Tone::Plain);
         let mut text = format!(
-            "{} ({} needed), in {} full rounds; it has stood for {}",
+            "{} ({} required) in {} verification rounds; failing for {}",
             count(as_u64(found.witnesses), "host"),
             found.need,
             found.rounds,
@@ -342,20 +342,20 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
         if let Some(weakness) = &found.weakness {
             text.push_str(&format!("; weak evidence: {weakness}"));
         }
-        page.row("Witnesses", &text, Tone::Plain);
+        page.row("Confirmed by", &text, Tone::Plain);
     }
     if let Some(own) = &report.own_word {
         let fails = |what: &str, ms: Option<u64>| match ms {
-            Some(ms) => format!("{what} has failed for {}", age(ms)),
-            None => format!("{what} works, or was never checked"),
+            Some(ms) => format!("{what} has been failing for {}", age(ms)),
+            None => format!("{what} is working or was never checked"),
         };
         let text = format!(
             "{} ago: {}; {}",
             age(own.ago_ms),
             fails("the kubelet", own.kubelet_fails_ms),
-            fails("the way to the API server", own.api_fails_ms)
+            fails("the connection to the API server", own.api_fails_ms)
         );
-        page.row("Its own word", &text, Tone::Plain);
+        page.row("Self-report", &text, Tone::Plain);
     }
     others(page, report);
 }
@@ -363,20 +363,16 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
 /// Who misses the node, and who tried to reach it.
 fn others(page: &mut Page, report: &v1::NodeReport) {
     if !report.accusers.is_empty() {
-        let mut rows = vec![["MISSED BY", "ZONE", "SINCE"].map(str::to_owned)];
+        let mut rows = vec![["REPORTED BY", "ZONE", "SINCE"].map(str::to_owned)];
         rows.extend(report.accusers.iter().map(|accuser| {
-            let how = if accuser.unasked {
-                ""
-            } else {
-                ", when asked to look"
-            };
+            let how = if accuser.unasked { "" } else { ", on request" };
             let since = format!("{}{how}", age(accuser.since_ms));
             [accuser.who.clone(), accuser.zone.clone(), since]
         }));
         page.table(&rows);
     }
     if !report.verifiers.is_empty() {
-        let mut rows = vec![["TRIED BY", "AGO", "FOUND"].map(str::to_owned)];
+        let mut rows = vec![["VERIFIED BY", "AGO", "RESULT"].map(str::to_owned)];
         rows.extend(report.verifiers.iter().map(|verifier| {
             [
                 verifier.who.clone(),
@@ -390,7 +386,7 @@ fn others(page: &mut Page, report: &v1::NodeReport) {
 
 fn past(page: &mut Page, story: &Story) {
     if !story.past.is_empty() {
-        page.head("Decided before");
+        page.head("Earlier decisions");
         for past in &story.past {
             let outcome = past.outcome.as_ref().map(|o| format!(" [{o}]"));
             page.row(

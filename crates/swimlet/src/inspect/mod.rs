@@ -48,17 +48,28 @@ pub(crate) enum Ask {
 pub(crate) fn commands() -> [Command; 4] {
     [
         Command::new("status")
-            .about("Show members, zones, leader, mode, brakes and verdicts at a glance")
-            .after_help("Exits with 0 if an aggregator answered, else with 1.")
+            .about("Show members, zones, leader, mode, circuit breakers and verdicts")
+            .after_help("Exits with 0 if an aggregator responded, otherwise with 1.")
             .args(arguments(For::Person)),
         Command::new("explain")
-            .about("Tell everything about one node: who said what and when, which rule decided, what would change it")
-            .after_help("Exits with 0 if an aggregator knows the node, else with 1.")
-            .arg(Arg::new("node").value_name("NODE").required(true).help("The Node's name"))
+            .about(
+                "Explain a node's verdict: the evidence, the rule that decided, and what would \
+                 change it",
+            )
+            .after_help("Exits with 0 if an aggregator knows the node, otherwise with 1.")
+            .arg(
+                Arg::new("node")
+                    .value_name("NODE")
+                    .required(true)
+                    .help("Name of the Node"),
+            )
             .args(arguments(For::Person)),
         Command::new("doctor")
-            .about("Check the whole roll-out; each finding comes with its reason and the next command")
-            .after_help("Exits with 0 if all is well, 1 if something deserves a look, 2 if something is broken.")
+            .about("Check the installation, and print the cause and a next step for each finding")
+            .after_help(
+                "Exits with 0 if all checks pass, 1 if a check warns or cannot run, 2 if a check \
+                 fails.",
+            )
             .args(arguments(For::Person)),
         dashboard::command(),
     ]

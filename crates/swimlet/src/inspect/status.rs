@@ -33,7 +33,9 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
     if sight.best().is_some() {
         match sight.ask_best::<v1::Verdicts>(cluster, "verdicts").await {
             Ok(verdicts) => nodes = verdicts.nodes,
-            Err(why) => sight.troubles.push(format!("no verdicts: {why}")),
+            Err(why) => sight
+                .troubles
+                .push(format!("cannot get the verdicts: {why}")),
         }
     }
     nodes.retain(|node| node.verdict != "Alive" || node.suspected);
@@ -64,10 +66,10 @@ fn page(glance: &Glance) -> Page {
     let best = sight.best();
     match best {
         Some(status) => page.head(&format!(
-            "swimlet {} in cluster {}, as the aggregator {} sees it",
+            "swimlet {} in cluster {}, as seen by aggregator {}",
             status.version, status.cluster, status.name
         )),
-        None => page.head("swimlet: no aggregator answers"),
+        None => page.head("swimlet: no aggregator responds"),
     }
     let (state, tone) = state(best);
     page.row("State", &state, tone);
@@ -85,9 +87,9 @@ fn page(glance: &Glance) -> Page {
 /// Whether swimlet is right, wrong or silent: what somebody who was woken must know first. The
 /// status page begins with the same words.
 fn state(best: Option<&v1::Status>) -> (String, Tone) {
-    let in_tree = "Kubernetes' own detection goes on, more slowly";
+    let in_tree = "Kubernetes' own, slower detection still applies";
     let Some(status) = best else {
-        return (format!("Silent. {in_tree}"), Tone::Bad);
+        return (format!("Unavailable. {in_tree}"), Tone::Bad);
     };
     let by_verdict = status.nodes.by_verdict.iter();
     let all: u32 = by_verdict.clone().map(|(_, count)| count).sum();
@@ -98,21 +100,26 @@ fn state(best: Option<&v1::Status>) -> (String, Tone) {
     let nodes = format!("{down} of {} down", count(all.into(), "node"));
     if !status.leads {
         (
-            format!("Silent: nobody leads, so nothing is written. {in_tree}"),
+            format!("Unavailable: there is no leader, so swimlet marks no nodes. {in_tree}"),
             Tone::Bad,
         )
     } else if !(status.edge.api_answers && status.edge.nodes_fresh) {
         (
-            "Blind: the API server does not answer the leader, so nothing is written".to_owned(),
+            "Degraded: the leader has no current data from the API server, so swimlet marks no \
+             nodes"
+                .to_owned(),
             Tone::Bad,
         )
     } else if status.paused.is_some() {
         (
-            format!("Paused: {nodes}, and nothing is written"),
+            format!("Paused: {nodes}; swimlet marks no nodes"),
             Tone::Odd,
         )
     } else if !brakes(status).is_empty() {
-        (format!("Held back: {nodes}, and a brake is on"), Tone::Bad)
+        (
+            format!("Restricted: {nodes}; a circuit breaker has tripped"),
+            Tone::Bad,
+        )
     } else {
         (
             format!("Working: {nodes}"),
@@ -146,7 +153,7 @@ fn leader(page: &mut Page, sight: &Sight) {
     let (text, tone) = match (leads, &sight.lease) {
         (Some(leader), _) => (format!("{} (pod {})", leader.node, leader.pod), Tone::Good),
         (None, Some(lease)) => (nobody_leads(lease), Tone::Bad),
-        (None, None) => ("not known".to_owned(), Tone::Bad),
+        (None, None) => ("unknown".to_owned(), Tone::Bad),
     };
     page.row("Leader", &text, tone);
 }
@@ -157,24 +164,25 @@ pub(super) fn nobody_leads(lease: &LeaseSeen) -> String {
         .renewed_s_ago
         .map(|s| u64::try_from(s).unwrap_or_default());
     let renewed = seconds.map_or_else(
-        || "it was never renewed".to_owned(),
-        |seconds| format!("it was renewed {} ago", age(seconds * 1_000)),
+        || "never renewed".to_owned(),
+        |seconds| format!("last renewed {} ago", age(seconds * 1_000)),
     );
     if lease.holder.is_empty() {
         return format!(
-            "none: the Lease was released, {renewed}; another takes over within seconds"
+            "none: the Lease was released ({renewed}); another aggregator takes over within \
+             seconds"
         );
     }
     let expired = seconds.is_none_or(|s| s > u64::try_from(lease.duration_s).unwrap_or_default());
     if expired {
         format!(
-            "none: the Lease of {} has run out, {renewed}; another takes over within 14 s, if one \
-             is there",
+            "none: the Lease held by {} has expired ({renewed}); a standby, if one is running, \
+             takes over within 14 s",
             lease.holder
         )
     } else {
         format!(
-            "{} by the Lease, {renewed}; it does not answer, or does not say so yet",
+            "{} holds the Lease ({renewed}), but does not respond or does not report as leader yet",
             lease.holder
         )
     }
@@ -182,8 +190,8 @@ pub(super) fn nobody_leads(lease: &LeaseSeen) -> String {
 
 fn judging(page: &mut Page, status: &v1::Status) {
     let mode = match status.mode.as_str() {
-        "observe" => "observe: changes no Node and no Pod, and says what it would do",
-        "enforce" => "enforce: writes Ready=Unknown and marks pods NotReady",
+        "observe" => "observe: changes no Node or Pod, only reports what it would do",
+        "enforce" => "enforce: marks nodes Ready=Unknown and their pods NotReady",
         other => other,
     };
     page.row(
@@ -194,27 +202,28 @@ fn judging(page: &mut Page, status: &v1::Status) {
     if let Some(reason) = &status.paused {
         page.row(
             "Paused",
-            &format!("all writes, because: {reason}"),
+            &format!("all writes; reason: {reason}"),
             Tone::Odd,
         );
     }
     let brakes = brakes(status);
     if brakes.is_empty() {
-        page.row("Brakes", "none", Tone::Plain);
+        page.row("Breakers", "none", Tone::Plain);
     } else {
-        let text = format!("{}: writes are held back", brakes.join(", "));
-        page.row("Brakes", &text, Tone::Bad);
+        let text = format!("{}: marking is restricted", brakes.join(", "));
+        page.row("Breakers", &text, Tone::Bad);
     }
     let writes = &status.writes;
     let mut text = format!(
-        "{} written, {} would have been, {} failed; {} marked NotReady (since it started)",
+        "{} marked, {} would have been marked, {} failed; {} marked NotReady (since the aggregator \
+         started)",
         writes.written,
         writes.would_write,
         writes.failed,
         count(writes.pods_marked, "pod")
     );
     if !status.edge.api_answers {
-        text.push_str("; the API server does not answer it");
+        text.push_str("; the API server is not responding");
     }
     page.row("Writes", &text, Tone::Plain);
     regime(page, &status.regime);
@@ -230,14 +239,14 @@ fn regime(page: &mut Page, seen: &v1::RegimeStatus) {
         return;
     };
     let text = format!(
-        "{regime}: {} {:.1} Lease renewals a second, {:.1} saved",
+        "{regime}: {} {:.1} Lease renewals per second, {:.1} saved",
         seen.because,
         seen.leases_per_s,
         saved(seen)
     );
     page.row("Regime", &text, Tone::Plain);
     if seen.unsafe_flaps.is_some() {
-        let text = "live nodes flap, or will: `swimlet doctor` says what mends it";
+        let text = "healthy nodes flap or will flap; run `swimlet doctor` for the fix";
         page.row("", text, Tone::Bad);
     }
 }
@@ -258,7 +267,7 @@ fn cluster_seen(page: &mut Page, status: &v1::Status) {
         .collect();
     let mut text = format!("{all}: {}", verdicts.join(", "));
     if nodes.suspected > 0 {
-        text.push_str(&format!("; {} under suspicion", nodes.suspected));
+        text.push_str(&format!("; {} suspected", nodes.suspected));
     }
     page.row("Nodes", &text, Tone::Plain);
     let states = |states: &std::collections::BTreeMap<String, u32>| {
@@ -298,12 +307,12 @@ fn not_alive(page: &mut Page, nodes: &[v1::Standing]) {
     if nodes.is_empty() {
         return;
     }
-    page.head("Not simply alive");
+    page.head("Nodes that need attention");
     let mut rows = vec![["NODE", "FOR", "VERDICT"].map(str::to_owned)];
     rows.extend(nodes.iter().take(NODES_MAX).map(|node| {
         let verdict = match (node.verdict.as_str(), node.suspected) {
             ("Alive", _) => format!(
-                "Alive, missed by {}",
+                "Alive, suspected by {}",
                 count(as_u64(node.accusers), "member")
             ),
             (verdict, _) => format!("{verdict} ({})", node.rule),
@@ -313,9 +322,9 @@ fn not_alive(page: &mut Page, nodes: &[v1::Standing]) {
     page.table(&rows);
     if nodes.len() > NODES_MAX {
         let more = nodes.len() - NODES_MAX;
-        page.paragraph(&format!("… and {more} more; -o json has them all."));
+        page.paragraph(&format!("… and {more} more; use -o json to list them all."));
     }
-    page.paragraph("`swimlet explain NODE` tells why.");
+    page.paragraph("Run `swimlet explain NODE` for details.");
 }
 
 fn aggregators(page: &mut Page, aggregators: &[Seen]) {
@@ -323,17 +332,17 @@ fn aggregators(page: &mut Page, aggregators: &[Seen]) {
         return;
     }
     page.head("Aggregators");
-    let mut rows = vec![["NODE", "VERSION", "ANSWERS"].map(str::to_owned)];
+    let mut rows = vec![["NODE", "VERSION", "RESPONDS"].map(str::to_owned)];
     rows.extend(aggregators.iter().map(|seen| {
         let (version, answers) = match (&seen.status, &seen.silence) {
             (Some(status), _) if status.leads => {
-                (status.version.clone(), "yes, and leads".to_owned())
+                (status.version.clone(), "yes (leader)".to_owned())
             }
             (Some(status), _) => (status.version.clone(), "yes".to_owned()),
             (None, Some(why)) => (String::new(), format!("no: {why}")),
             (None, None) => (
                 String::new(),
-                format!("not asked; its pod is {}", seen.state),
+                format!("not queried; its pod is {}", seen.state),
             ),
         };
         [seen.node.clone(), version, answers]
@@ -344,26 +353,26 @@ fn aggregators(page: &mut Page, aggregators: &[Seen]) {
 /// What could not be had, and the rights that would help.
 pub(super) fn troubles(page: &mut Page, sight: &Sight) {
     if !sight.troubles.is_empty() {
-        page.head("Not seen");
+        page.head("Errors");
         for trouble in &sight.troubles {
             page.point(trouble);
         }
     }
     if !sight.missing_rights.is_empty() {
-        page.head("Your account may not");
+        page.head("Your account is not allowed to");
         for right in &sight.missing_rights {
             page.point(right);
         }
         page.paragraph(&format!("{GRANT}."));
     }
     if sight.best().is_none() {
-        page.paragraph("`swimlet doctor` looks further.");
+        page.paragraph("Run `swimlet doctor` to diagnose the problem.");
     }
 }
 
 /// How a person gets his rights.
-pub(super) const GRANT: &str = "An admin grants it by binding the ClusterRole swimlet-cli to you, and the Roles swimlet-cli \
-    of the namespaces swimlet-system and default";
+pub(super) const GRANT: &str = "To grant access, an admin binds the ClusterRole swimlet-cli to \
+    you, and the Role swimlet-cli in the namespaces swimlet-system and default";
 
 #[cfg(test)]
 mod tests {
@@ -392,11 +401,14 @@ mod tests {
         let paused = status(|status| status.paused = Some(String::new()));
         assert!(paused.starts_with("Paused: 2 of 5"), "{paused}");
         let braked = status(|status| status.brakes.push("share".to_owned()));
-        assert!(braked.starts_with("Held back"), "{braked}");
+        assert!(braked.starts_with("Restricted"), "{braked}");
         let blind = status(|status| status.edge.nodes_fresh = false);
-        assert!(blind.starts_with("Blind"), "{blind}");
+        assert!(blind.starts_with("Degraded"), "{blind}");
         let silent = status(|status| status.leads = false);
-        assert!(silent.starts_with("Silent: nobody leads"), "{silent}");
-        assert!(state(None).0.starts_with("Silent"));
+        assert!(
+            silent.starts_with("Unavailable: there is no leader"),
+            "{silent}"
+        );
+        assert!(state(None).0.starts_with("Unavailable"));
     }
 }

@@ -27,6 +27,7 @@ use tracing::{debug, info, warn};
 use super::complaints::Complaints;
 use super::gauges;
 use super::handle::{Command, Handle};
+use super::log::{MeshLog, Name, port_result};
 use super::outbox::Outbox;
 use super::round_trips::Stopwatch;
 use super::start::Crowd;
@@ -74,6 +75,7 @@ pub(crate) struct Driver {
     /// In a crowd, what bounds those of all together.
     check_places: Option<Arc<Semaphore>>,
     complaints: Complaints,
+    log: MeshLog,
     gauges_due: Moment,
     /// Where somebody wants to know how long probes take.
     stopwatch: Option<Stopwatch>,
@@ -96,6 +98,7 @@ impl Driver {
     ) -> (Self, Handle, mpsc::Receiver<Event>) {
         let (commands, commands_receiver) = mpsc::channel(COMMANDS_MAX);
         let (outbox, events) = Outbox::new();
+        let log = MeshLog::new(setup.record.role);
         let config = swimlet_mesh::Config {
             cluster: setup.cluster,
             me: setup.record,
@@ -125,6 +128,7 @@ impl Driver {
             checks: JoinSet::new(),
             check_places: setup.crowd.as_ref().map(|crowd| crowd.check_places.clone()),
             complaints: Complaints::default(),
+            log,
             gauges_due: Moment::ORIGIN,
             stopwatch: setup.crowd.map(|crowd| Stopwatch::new(crowd.round_trips)),
         };
@@ -197,11 +201,11 @@ impl Driver {
                 addresses_seen: remote,
             },
             LinkEvent::LinkDown { peer, reason } => {
-                debug!(?peer, ?reason, "a link is gone");
+                debug!(member = %self.name(peer), %reason, "connection closed");
                 MeshInput::LinkDown { peer }
             }
             LinkEvent::DialFailed { peer, reason } => {
-                debug!(?peer, %reason, "a dial failed");
+                debug!(member = %self.name(peer), %reason, "cannot connect to a member");
                 MeshInput::DialFailed { peer }
             }
             LinkEvent::Frame { from, frame } => {
@@ -221,12 +225,12 @@ impl Driver {
             },
             LinkEvent::SyncAnswered { from, part } => MeshInput::SyncAnswered { from, part },
             LinkEvent::JoinFailed { address, reason } => {
-                debug!(%address, %reason, "a join failed");
+                debug!(%address, %reason, "cannot join through this address");
                 MeshInput::JoinFailed { address }
             }
             LinkEvent::Refused { remote, reason } => {
-                if let Some(unsaid) = self.complaints.due(self.clock.now()) {
-                    info!(%remote, %reason, unsaid, "turned a stranger away");
+                if let Some(suppressed) = self.complaints.due(self.clock.now()) {
+                    info!(%remote, %reason, suppressed, "rejected a connection");
                 }
                 return;
             }
@@ -238,7 +242,7 @@ impl Driver {
         match done {
             Ok((token, answer)) => self.feed(Input::Checked { token, answer }),
             // The verifier gives up what nobody answers.
-            Err(error) => warn!(%error, "a check of a kubelet port failed"),
+            Err(error) => warn!(%error, "the task that checks a kubelet port failed"),
         }
     }
 
@@ -299,7 +303,7 @@ impl Driver {
         }
         // The transport counts what it could not send; the core's timers cover the loss.
         if let Err(error) = self.transport.send(to, frame) {
-            debug!(?to, %error, "a frame was not sent");
+            debug!(member = %self.name(to), %error, "cannot send a frame");
         }
     }
 
@@ -316,21 +320,30 @@ impl Driver {
             } else {
                 check::kubelet_port_until(port, node.as_ref(), time_is_up).await
             };
-            debug!(%port, ?node, ?answer, "checked a kubelet port");
+            let (node, result) = (node.as_ref().map(NodeName::as_str), port_result(answer));
+            debug!(%port, node, result, "checked a kubelet port");
             (token, answer)
         });
     }
 
     fn tell(&mut self, event: Event) {
         if let Event::Refused { by } = event
-            && let Some(unsaid) = self.complaints.due(self.clock.now())
+            && let Some(suppressed) = self.complaints.due(self.clock.now())
         {
             warn!(
-                ?by,
-                unsaid, "refused a verification request of a member that is no aggregator"
+                member = %self.name(by),
+                suppressed,
+                "rejected a verification request from a member that is not an aggregator"
             );
         }
+        if let Event::Mesh(event) = &event {
+            self.log.event(self.clock.now(), self.member.mesh(), event);
+        }
         self.outbox.tell(event);
+    }
+
+    fn name(&self, member: MemberKey) -> Name<'_> {
+        Name(self.member.mesh(), member)
     }
 
     fn view(&self) -> Vec<v1::Member> {

@@ -10,12 +10,14 @@
 //! | [`state`] | what is remembered over a restart |
 //! | [`seeds`] | looking seeds up |
 //! | [`gauges`] | what it holds and has counted, as metrics |
+//! | [`log`] | log lines for mesh events |
 //! | [`complaints`] | how often others are complained about in the log |
 
 mod complaints;
 pub(crate) mod driver;
 mod gauges;
 pub(crate) mod handle;
+mod log;
 mod outbox;
 pub(crate) mod round_trips;
 pub(crate) mod seeds;

@@ -66,8 +66,8 @@ pub(crate) async fn look_up(seeds: &[Seed]) -> Vec<SocketAddr> {
         let lookup = tokio::net::lookup_host((seed.host.as_str(), seed.port));
         match timeout(LOOKUP_TIMEOUT, lookup).await {
             Ok(Ok(found)) => addresses.extend(found),
-            Ok(Err(error)) => debug!(%seed, %error, "the seed's name has no address"),
-            Err(_) => debug!(%seed, "no answer from DNS"),
+            Ok(Err(error)) => debug!(%seed, %error, "cannot resolve the seed's name"),
+            Err(_) => debug!(%seed, "DNS lookup timed out"),
         }
     }
     addresses.sort_unstable();

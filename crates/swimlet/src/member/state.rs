@@ -43,7 +43,7 @@ impl StateFile {
         let path = directory.map(|directory| directory.join("member.json"));
         let content = path.as_deref().map_or_else(Content::default, |path| {
             read(path).unwrap_or_else(|error| {
-                warn!(path = %path.display(), %error, "the state file is not usable; starting without it");
+                warn!(path = %path.display(), %error, "cannot use the state file; starting without it");
                 Content::default()
             })
         });
@@ -63,7 +63,10 @@ impl StateFile {
         let mut seed = [0; 32];
         let random = rustls::crypto::ring::default_provider().secure_random;
         if random.fill(&mut seed).is_err() {
-            warn!("the operating system gave no randomness; peers will notice a restart later");
+            warn!(
+                "cannot get random bytes from the operating system; peers will take longer to \
+                 detect a restart"
+            );
         }
         self.content.reset_seed = Some(seed);
         self.save();
@@ -91,7 +94,7 @@ impl StateFile {
     fn save(&self) {
         let Some(path) = &self.path else { return };
         if let Err(error) = write(path, &self.content) {
-            warn!(path = %path.display(), %error, "the state file cannot be written; a restart will start without it");
+            warn!(path = %path.display(), %error, "cannot write the state file; the next start will not have it");
         }
     }
 }

@@ -50,7 +50,7 @@ async fn the_page_follows_a_real_mesh_from_leader_to_leader() {
     let dashboard = Dashboard::start(mesh.folder());
     let mut browser = Browser::start(mesh.folder());
     browser.open(&dashboard.url, WINDOW);
-    browser.until("#headline", "No node is down, of 6");
+    browser.until("#headline", "No node is down (6 in total)");
     browser.until("#legend", "6 alive");
 
     mesh.kill(NODES - 1).await;
@@ -59,7 +59,7 @@ async fn the_page_follows_a_real_mesh_from_leader_to_leader() {
     browser.until("#episodes", "written");
     assert!(browser.text("#episodes").contains("node-6"));
     browser.eval("document.querySelector('#episodes button').click()");
-    browser.until("#node", "No packet of any kind");
+    browser.until("#node", "The host responds to no probe");
     browser.until("#node", "NodeUnreachableFromPeers");
 
     let leader = browser.text("#facts dd");
@@ -69,7 +69,7 @@ async fn the_page_follows_a_real_mesh_from_leader_to_leader() {
         .parse::<usize>()
         .unwrap();
     mesh.stop_aggregator(index - 1);
-    browser.until("#word", "Silent");
+    browser.until("#word", "Unavailable");
     browser.until("#word", "Working");
     assert_ne!(browser.text("#facts dd"), leader);
     // It judges for itself what it finds.
@@ -212,7 +212,7 @@ async fn sixty_five_thousand_nodes_and_then_silence() {
     let dashboard = leader.dashboard();
     let mut browser = Browser::start(&leader.folder.0);
     browser.open(&dashboard.url, WINDOW);
-    browser.until("#headline", "No node is down, of 65,000");
+    browser.until("#headline", "No node is down (65,000 in total)");
     let mut news = change([64_999].into_iter(), |_| true);
     news["head"] = synthetic::head(NODES, 1);
     leader.change(news);
@@ -226,11 +226,14 @@ async fn sixty_five_thousand_nodes_and_then_silence() {
     );
 
     leader.die().await;
-    browser.until("#word", "Silent");
-    browser.until("#details", "Kubernetes' own detection goes on");
-    browser.until("#pulse", "old");
+    browser.until("#word", "Unavailable");
+    browser.until(
+        "#details",
+        "Kubernetes' own, slower detection still applies",
+    );
+    browser.until("#pulse", "stale");
     drop(dashboard);
-    browser.until("#headline", "has ended");
+    browser.until("#headline", "has exited");
     leader.end().await;
 }
 

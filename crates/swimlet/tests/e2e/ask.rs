@@ -33,11 +33,11 @@ pub(crate) async fn a_person_asks(mut world: World) -> World {
     world.wait_unreachable(&name).await;
     let page = success(&ask(&programs, &admin, &["explain", &name]).await);
     for part in [
-        "written by swimlet:",
+        "set by swimlet:",
         "NodeUnreachableFromPeers",
         "Unreachable",
         "NoPacket",
-        "Decided before",
+        "Earlier decisions",
         "[written]",
     ] {
         assert!(page.contains(part), "{part:?} is missing in:\n{page}");
@@ -59,7 +59,7 @@ pub(crate) async fn a_person_asks(mut world: World) -> World {
     bind(&world).await;
     let page = success(&ask(&programs, &anna, &["explain", &name]).await);
     assert!(
-        page.contains("Unreachable") && !page.contains("may not"),
+        page.contains("Unreachable") && !page.contains("not allowed to"),
         "{page}"
     );
 

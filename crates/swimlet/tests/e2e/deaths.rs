@@ -23,7 +23,7 @@ pub(crate) async fn death(mut world: World) -> World {
     let ready = world.wait_unreachable(&name).await;
     let message = ready.message.clone().unwrap_or_default();
     assert!(
-        message.contains("Not reached by") && message.contains("node-"),
+        message.contains("Probes failed from") && message.contains("node-"),
         "{message}"
     );
     let after = world.node(&name).await.unwrap();

@@ -58,7 +58,7 @@ async fn learn(shared: &Shared) -> bool {
         let asked = timeout(shared.config.sync_timeout, ask(shared, &connection)).await;
         match asked.unwrap_or(Err(SyncError::Timeout)) {
             Ok(()) => learnt = true,
-            Err(error) => tracing::debug!(%error, "an aggregator told of no revocations"),
+            Err(error) => tracing::debug!(%error, "cannot fetch revocations from an aggregator"),
         }
         if learnt && is_agent {
             break;
@@ -78,10 +78,16 @@ async fn ask(shared: &Shared, aggregator: &Connection) -> Result<(), SyncError> 
         match read(&mut receive).await? {
             StreamMessage::Revoked(Some(hour)) => revocations.take(hour, is_aggregator),
             StreamMessage::Revoked(None) => return Ok(()),
-            _ => return Err(SyncError::Protocol("no revocations".to_owned())),
+            _ => {
+                return Err(SyncError::Protocol(
+                    "unexpected response to a revocation request".to_owned(),
+                ));
+            }
         }
     }
-    Err(SyncError::Protocol("revocations without end".to_owned()))
+    Err(SyncError::Protocol(
+        "the revocation list is too long".to_owned(),
+    ))
 }
 
 /// Answers a member that asks us.
@@ -91,7 +97,9 @@ pub(crate) async fn answer(
     mut send: SendStream,
 ) -> Result<(), SyncError> {
     if shared.config.identity.role != Role::Aggregator {
-        return Err(SyncError::Protocol("it asked an agent".to_owned()));
+        return Err(SyncError::Protocol(
+            "revocations were requested from an agent".to_owned(),
+        ));
     }
     let revocations = &shared.config.revocations;
     // One that has just started knows less than who asks: the stream's end sends him elsewhere.

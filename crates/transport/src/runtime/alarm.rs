@@ -87,7 +87,7 @@ pub fn single_threaded() -> io::Result<Runtime> {
     }));
     runtime.spawn(async {
         if let Err(error) = keep(rings).await {
-            tracing::error!(%error, "timers do not ring any more");
+            tracing::error!(%error, "the timer source failed; timers no longer fire");
         }
     });
     Ok(runtime)
@@ -169,7 +169,7 @@ impl Alarm {
         };
         match timerfd_settime(&self.kernel, TimerfdTimerFlags::empty(), &ring) {
             Ok(_) => self.asked = first,
-            Err(error) => tracing::error!(%error, "the kernel refuses a timer"),
+            Err(error) => tracing::error!(%error, "cannot set a kernel timer"),
         }
     }
 

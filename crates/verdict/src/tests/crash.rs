@@ -109,7 +109,13 @@ fn a_decision_says_what_it_rests_on() {
     assert_eq!(evidence.weakness, None);
     assert_eq!(evidence.ready, village_ready(&village, "n7", decision));
     let summary = evidence.summary();
-    for part in ["No packet", "hosts", "zones", "rounds", "No heartbeat"] {
+    for part in [
+        "No response",
+        "hosts",
+        "zones",
+        "rounds",
+        "No kubelet heartbeat",
+    ] {
         assert!(summary.contains(part), "{part:?} in {summary:?}");
     }
 }

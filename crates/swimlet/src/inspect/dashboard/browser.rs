@@ -23,7 +23,7 @@ impl Shortcut {
             .any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
         anyhow::ensure!(
             has_screen || !cfg!(target_os = "linux"),
-            "there is no screen"
+            "no display is available"
         );
         let name = format!("swimlet-{:016x}.html", ambient_seed());
         let shortcut = Self(std::env::temp_dir().join(name));
@@ -32,7 +32,7 @@ impl Shortcut {
             .create_new(true)
             .mode(0o600)
             .open(&shortcut.0)
-            .with_context(|| format!("{} cannot be made", shortcut.0.display()))?;
+            .with_context(|| format!("cannot create {}", shortcut.0.display()))?;
         // The address is ours, with nothing in it that HTML would read.
         let page = format!(
             "<!doctype html><meta charset=utf-8><title>swimlet</title>\

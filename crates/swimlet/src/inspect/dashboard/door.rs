@@ -105,9 +105,13 @@ pub(super) fn router(way: Arc<Way>, key: Key) -> Router {
 /// a name of its own lead here (DNS rebinding).
 async fn admit(State(key): State<Arc<Key>>, request: Request, next: Next) -> Response {
     let mut response = if !is_from_here(request.headers()) {
-        (StatusCode::MISDIRECTED_REQUEST, "ask for 127.0.0.1\n").into_response()
+        (
+            StatusCode::MISDIRECTED_REQUEST,
+            "use 127.0.0.1 as the host name\n",
+        )
+            .into_response()
     } else if !key.opens(request.uri().path()) {
-        let told = "Nothing is here. Take the whole address that `swimlet dashboard` printed.\n";
+        let told = "Not found. Use the full URL that `swimlet dashboard` printed.\n";
         (StatusCode::NOT_FOUND, told).into_response()
     } else {
         next.run(request).await

@@ -115,7 +115,7 @@ fn silence(sight: &Sight, why: String) -> Silence {
     let lease = sight.lease.as_ref();
     Silence {
         why,
-        leader: lease.map_or_else(|| "not known".to_owned(), nobody_leads),
+        leader: lease.map_or_else(|| "unknown".to_owned(), nobody_leads),
         troubles: sight.troubles.clone(),
         missing_rights: sight.missing_rights.clone(),
     }

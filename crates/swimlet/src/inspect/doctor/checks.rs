@@ -46,7 +46,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         checks.push(agents_by_their_pods(facts));
         checks.push(Check::unknown(
             "the rest",
-            "mesh, verdicts, brakes and profile are known to the aggregators alone",
+            "cannot check the mesh, verdicts, circuit breakers or profile without an aggregator",
         ));
         return checks;
     };
@@ -78,12 +78,12 @@ fn api_server(facts: &Facts) -> Check {
     let text = format!("{version} at {}", facts.server);
     if !version.starts_with("v1.") {
         // Somebody's own build: whether it is too old cannot be told.
-        return Check::fine(name, format!("{text}, which is the version of no release"));
+        return Check::fine(name, format!("{text}, which is not a release version"));
     }
     match minor {
         Some(minor) if minor < MINOR_MIN => Check::odd(
             name,
-            format!("{text}: older than 1.{MINOR_MIN}, with which nobody has tried it"),
+            format!("{text}: versions older than 1.{MINOR_MIN} are untested"),
         ),
         _ => Check::fine(name, text),
     }
@@ -93,7 +93,10 @@ fn api_server(facts: &Facts) -> Check {
 fn own_rights(facts: &Facts) -> Option<Check> {
     let missing = &facts.sight.missing_rights;
     (!missing.is_empty()).then(|| {
-        let reason = format!("your account may not: {}. {GRANT}", missing.join("; "));
+        let reason = format!(
+            "your account is not allowed to: {}. {GRANT}",
+            missing.join("; ")
+        );
         Check::odd("your rights", reason)
     })
 }
@@ -115,7 +118,7 @@ fn aggregators(facts: &Facts) -> Check {
             return Check::unknown(name, facts.sight.troubles.join("; "));
         }
         let reason = format!(
-            "there is no aggregator's pod in namespace {}",
+            "there are no aggregator pods in namespace {}",
             facts.namespace
         );
         return Check::broken(name, reason).next(APPLY);
@@ -124,13 +127,13 @@ fn aggregators(facts: &Facts) -> Check {
         .iter()
         .filter(|seen| seen.status.is_none())
         .map(|seen| {
-            let why = seen.silence.as_deref().unwrap_or("not asked");
+            let why = seen.silence.as_deref().unwrap_or("not queried");
             format!("{} on {} ({}): {why}", seen.pod, seen.node, seen.state)
         })
         .collect();
     let answering = seen.len() - silent.len();
     if answering == 0 {
-        let mut reason = format!("none of {} answers. {}", seen.len(), silent.join(". "));
+        let mut reason = format!("0 of {} respond. {}", seen.len(), silent.join(". "));
         if !facts.sight.troubles.is_empty() {
             reason = format!("{reason}. {}", facts.sight.troubles.join(". "));
         }
@@ -141,14 +144,16 @@ fn aggregators(facts: &Facts) -> Check {
     }
     if !silent.is_empty() {
         let reason = format!(
-            "{answering} of {} answer. {}",
+            "{answering} of {} respond. {}",
             seen.len(),
             silent.join(". ")
         );
         return Check::odd(name, reason).next(pods);
     }
     if answering < AGGREGATORS {
-        let reason = format!("{answering} of {AGGREGATORS}: no spare one while one is rolled");
+        let reason = format!(
+            "only {answering} of {AGGREGATORS} replicas: no standby during a rolling update"
+        );
         let scale = format!(
             "kubectl -n {} scale deployment swimlet-aggregator --replicas={AGGREGATORS}",
             facts.namespace
@@ -178,14 +183,18 @@ fn spread(facts: &Facts, answering: usize) -> Check {
         .filter_map(|host| zone_of.get(host).copied())
         .collect();
     let all = format!(
-        "{answering} answer, on {} in {}",
+        "{answering} respond, on {} in {}",
         count(as_u64(hosts.len()), "host"),
         count(as_u64(theirs.len().max(1)), "zone")
     );
     if hosts.len() < answering || (theirs.len() == 1 && zones.len() > 1) {
-        let reason = format!("{all}: one failure takes them all, and deaths wait for Kubernetes");
-        return Check::odd(name, reason)
-            .next("kubectl get nodes -L topology.kubernetes.io/zone   # where else may they run?");
+        let reason = format!(
+            "{all}: a single failure can take them all down, leaving only Kubernetes' slower \
+             detection"
+        );
+        return Check::odd(name, reason).next(
+            "kubectl get nodes -L topology.kubernetes.io/zone   # find other nodes to run them on",
+        );
     }
     Check::fine(name, all)
 }
@@ -208,28 +217,31 @@ fn leader(facts: &Facts) -> Check {
     let Some(lease) = &facts.sight.lease else {
         return Check::broken(
             name,
-            "the aggregators' Lease cannot be read, or is not there",
+            "the leader election Lease is missing or cannot be read",
         )
         .next(look);
     };
     match (leaders.as_slice(), facts.renewed) {
-        ([one], Some(true)) => Check::fine(name, format!("{one}; its Lease is renewed")),
+        ([one], Some(true)) => Check::fine(name, format!("{one}; the Lease is being renewed")),
         ([one], _) => Check::odd(
             name,
-            format!("{one} says that it leads, but the Lease was not renewed while we looked"),
+            format!(
+                "{one} reports that it is the leader, but the Lease was not renewed during this \
+                 check"
+            ),
         )
         .next(look),
         ([], Some(true)) => Check::odd(
             name,
             format!(
-                "{} renews the Lease, and does not answer us as the leader",
+                "{} is renewing the Lease, but does not respond as the leader",
                 lease.holder
             ),
         )
         .next(look),
         ([], _) => {
             let reason = format!(
-                "{}. Until then Kubernetes' own detection is on",
+                "{}. Until then, only Kubernetes' own detection is active",
                 nobody_leads(lease)
             );
             Check::broken(name, reason).next(look)
@@ -237,8 +249,8 @@ fn leader(facts: &Facts) -> Check {
         (several, _) => Check::odd(
             name,
             format!(
-                "{} say that they lead: a change may be under way, and each write is guarded; look \
-                 again",
+                "{} each report being the leader. A failover may be in progress, and preconditions \
+                 guard every write; run this check again",
                 several.join(" and ")
             ),
         )
@@ -252,7 +264,10 @@ fn clocks(facts: &Facts) -> Check {
         .ahead_s
         .filter(|ahead| ahead.abs() > CLOCK_AHEAD_MAX_S)
     {
-        let reason = format!("this machine and the API server differ by {}", gap(ahead));
+        let reason = format!(
+            "the clocks of this machine and the API server differ by {}",
+            gap(ahead)
+        );
         return Check::odd(name, reason).next("timedatectl");
     }
     let Some(nodes) = &facts.nodes else {
@@ -267,10 +282,11 @@ fn clocks(facts: &Facts) -> Check {
         })
         .collect();
     if wrong.is_empty() {
-        return Check::fine(name, "they agree, as far as the Nodes show");
+        return Check::fine(name, "no clock skew is visible on the Nodes");
     }
     let reason = format!(
-        "{} far from the API server's: {}. swimlet compares no clocks, but certificates do",
+        "clock skew from the API server on {}: {}. Failure detection is not affected, but \
+         certificate validation is",
         count(as_u64(wrong.len()), "node"),
         some(&wrong)
     );
@@ -289,12 +305,12 @@ fn gap(seconds: i64) -> String {
 fn aggregator_rights(status: &v1::Status) -> Check {
     let name = "RBAC";
     match &status.edge.missing_rights {
-        None => Check::unknown(name, "the aggregator has not asked for its rights yet"),
+        None => Check::unknown(name, "the aggregator has not checked its permissions yet"),
         Some(missing) if missing.is_empty() => {
-            Check::fine(name, "the aggregators may do all they need")
+            Check::fine(name, "the aggregators have all required permissions")
         }
         Some(missing) => {
-            let reason = format!("the aggregators may not: {}", missing.join("; "));
+            let reason = format!("the aggregators are not allowed to: {}", missing.join("; "));
             Check::broken(name, reason).next(APPLY)
         }
     }
@@ -316,11 +332,14 @@ fn versions(facts: &Facts) -> Check {
         }
         [one] => Check::fine(
             name,
-            format!("the aggregators are {one}, this command is {mine}"),
+            format!("the aggregators run {one}, this command is {mine}"),
         ),
         several => Check::odd(
             name,
-            format!("the aggregators differ: {}", several.join(", ")),
+            format!(
+                "the aggregators run different versions: {}",
+                several.join(", ")
+            ),
         )
         .next(format!(
             "kubectl -n {} rollout status deployment swimlet-aggregator",
@@ -333,7 +352,7 @@ fn agents_by_their_pods(facts: &Facts) -> Check {
     let name = "agents";
     let look = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
     match facts.agents {
-        None => Check::unknown(name, "the DaemonSet swimlet-agent cannot be read").next(look),
+        None => Check::unknown(name, "cannot read DaemonSet swimlet-agent").next(look),
         Some((wanted, ready)) if ready < wanted => {
             Check::odd(name, format!("{ready} of {wanted} pods are ready")).next(look)
         }
@@ -347,12 +366,12 @@ fn agents(facts: &Facts, status: &v1::Status) -> Check {
     if nodes.without_agent == 0 {
         let exempt = match nodes.agentless {
             0 => String::new(),
-            some => format!("; {} marked as having none", count(some, "node")),
+            some => format!("; {} excluded from running one", count(some, "node")),
         };
-        return Check::fine(name, format!("every Ready node has one{exempt}"));
+        return Check::fine(name, format!("every Ready node has an agent{exempt}"));
     }
     let reason = format!(
-        "{} Ready and without an agent that answers: {}. The in-tree controller watches them",
+        "{} Ready without a responding agent: {}. The node lifecycle controller monitors them",
         count(nodes.without_agent, "node"),
         some(&nodes.without_agent_names)
     );
@@ -375,8 +394,8 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
             .count();
         if !judged.is_empty() && !uids.is_empty() && known == 0 {
             let reason = format!(
-                "none of the {} that the aggregators watch has the UID of one of yours: they look \
-                 at another cluster",
+                "none of the {} that the aggregators watch matches a Node UID in this cluster; \
+                 they are connected to another cluster",
                 count(as_u64(judged.len()), "Node")
             );
             return Check::broken(name, reason).next(
@@ -386,11 +405,12 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
     }
     let strangers = &status.mesh.without_node;
     if strangers.is_empty() {
-        return Check::fine(name, "every agent in the mesh has its Node");
+        return Check::fine(name, "every agent in the mesh has a Node");
     }
     let reason = format!(
-        "agents whose name no Node has: {}. A Node deleted while its kubelet lives never comes back \
-         by itself; a foreign agent has a certificate of this cluster",
+        "agents without a Node of the same name: {}. Either the Node was deleted while its kubelet \
+         was running, and will not register again by itself, or an agent from elsewhere has a \
+         certificate for this cluster",
         some(strangers)
     );
     let all: u32 = status.mesh.agents.values().sum();
@@ -398,7 +418,7 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
         Check::broken(name, reason).next(config)
     } else {
         Check::odd(name, reason)
-            .next("systemctl restart kubelet   # on such a machine, to register it")
+            .next("systemctl restart kubelet   # on the affected machine, to register it again")
     }
 }
 
@@ -408,22 +428,22 @@ fn certificates(facts: &Facts) -> Check {
     let answered = aggregators.filter_map(|seen| Some((&seen.pod, seen.status.as_ref()?)));
     let first = answered.min_by_key(|(_, status)| status.certificate_expires);
     let Some((pod, status)) = first.filter(|(_, status)| status.certificate_expires > 0) else {
-        return Check::unknown(name, "no aggregator says when its certificate expires");
+        return Check::unknown(name, "no aggregator reports its certificate expiry");
     };
     let expires = i64::try_from(status.certificate_expires).unwrap_or(i64::MAX);
     let left = expires.saturating_sub(facts.now.as_second());
     let look = format!(
-        "kubectl -n {} logs {pod} | grep -i certificate   # why is it not renewed?",
+        "kubectl -n {} logs {pod} | grep -i certificate   # find out why renewal fails",
         facts.namespace
     );
     if left <= 0 {
-        let reason = format!("that of the aggregator {} has expired", status.name);
+        let reason = format!("the certificate of aggregator {} has expired", status.name);
         return Check::broken(name, reason).next(look);
     }
     let rotation = status.ca_rotation.as_ref();
-    let rotation = rotation.map(|stage| format!("; the CA is being replaced: {stage}"));
+    let rotation = rotation.map(|stage| format!("; CA rotation in progress: {stage}"));
     let text = format!(
-        "the first of the aggregators' expires in {} ({}){}",
+        "the first aggregator certificate expires in {} ({}){}",
         age(left.unsigned_abs() * 1_000),
         status.name,
         rotation.unwrap_or_default()
@@ -439,7 +459,7 @@ fn certificates(facts: &Facts) -> Check {
 fn nodes(facts: &Facts) -> Check {
     let name = "nodes";
     let Some(verdicts) = &facts.verdicts else {
-        return Check::unknown(name, "no aggregator tells its verdicts");
+        return Check::unknown(name, "no aggregator returned its verdicts");
     };
     let is_down = |node: &&v1::Standing| is_down(&node.verdict);
     let down: Vec<&str> = verdicts
@@ -449,7 +469,7 @@ fn nodes(facts: &Facts) -> Check {
         .map(|node| node.name.as_str())
         .collect();
     let Some(first) = down.first() else {
-        return Check::fine(name, "none is down");
+        return Check::fine(name, "no node is down");
     };
     let reason = format!(
         "{} down: {}",
@@ -463,7 +483,7 @@ fn paths(status: &v1::Status) -> Check {
     let name = "kubelet ports";
     let v1::Mesh { paths, ports, .. } = status.mesh;
     let text = format!(
-        "{} reached {paths} of {ports} within {} min",
+        "{} reached {paths} of {ports} in the last {} min",
         status.name,
         PATHS_WITHIN.as_secs() / 60
     );
@@ -471,8 +491,9 @@ fn paths(status: &v1::Status) -> Check {
         return Check::fine(name, text);
     }
     let reason = format!(
-        "{text}. Where nobody ever reached a port, its silence proves nothing and deaths are written \
-         later, or not; an aggregator needs a minute after its start"
+        "{text}. A failed check counts only for a port that was reached before, so failures of the \
+         other nodes are detected late or not at all. An aggregator needs a minute after startup \
+         to check all ports"
     );
     Check::odd(name, reason).next("nc -vz NODE-IP 10250   # from the aggregator's host")
 }

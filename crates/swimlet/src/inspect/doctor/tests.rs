@@ -169,7 +169,7 @@ fn without_an_answer_lease_and_pods_speak() {
     assert_eq!(of("aggregators").1, Health::Broken);
     assert!(of("aggregators").2.contains("FailedMount"));
     assert_eq!(of("leader").1, Health::Broken);
-    assert!(of("leader").2.contains("run out") && of("leader").2.contains("40 s"));
+    assert!(of("leader").2.contains("has expired") && of("leader").2.contains("40 s"));
     assert!(of("agents").2.contains("4 of 6"));
     assert_eq!(of("the rest").1, Health::Unknown);
 }
@@ -297,10 +297,15 @@ fn what_holds_writes_back_is_named_with_its_end() {
         facts.nodes.as_mut().unwrap()[index].hold = Hold::parse(text);
     };
     let later = now() + SignedDuration::from_hours(2);
-    finds("holds", Health::Odd, &["2 Nodes", "end: node-6"], |facts| {
-        held(facts, 5, "Anna looks at it");
-        held(facts, 4, &format!("until {later}"));
-    });
+    finds(
+        "holds",
+        Health::Odd,
+        &["2 Nodes", "no expiry is set on: node-6"],
+        |facts| {
+            held(facts, 5, "Anna looks at it");
+            held(facts, 4, &format!("until {later}"));
+        },
+    );
     let calm = |text: &str| {
         let mut facts = healthy();
         held(&mut facts, 4, text);
@@ -311,7 +316,7 @@ fn what_holds_writes_back_is_named_with_its_end() {
     };
     let reason = calm(&format!("until {later} new disk"));
     assert!(reason.contains(&later.to_string()), "{reason}");
-    assert_eq!(calm("2020-01-01T00:00:00Z forgotten"), "no Node is held");
+    assert_eq!(calm("2020-01-01T00:00:00Z forgotten"), "no Node is on hold");
 }
 
 /// The advice follows what the cluster did: a profile that would have written living nodes is
@@ -339,7 +344,7 @@ fn the_profile_is_held_against_the_silences_that_healed() {
     };
     let check = advice(3, 0);
     assert_eq!(check.health, Health::Fine);
-    assert!(check.reason.contains("allows default"), "{check:?}");
+    assert!(check.reason.contains("allows profile default"), "{check:?}");
     let check = advice(3, 2);
     assert_eq!(check.health, Health::Odd);
     assert!(check.reason.contains("node-2"), "{check:?}");
@@ -401,7 +406,8 @@ fn the_guide_shows_what_doctor_prints() {
         status.certificate_expires = u64::try_from(now().as_second()).unwrap() + 71 * 3_600;
         status.regime = v1::RegimeStatus {
             regime: Some("standard".to_owned()),
-            because: "The in-tree controller is set to wait 50 s for a heartbeat.".to_owned(),
+            because: "kube-controller-manager is configured to wait 50 s for a heartbeat."
+                .to_owned(),
             holds: Some(true),
             next: "raise-grace".to_owned(),
             ..v1::RegimeStatus::default()

@@ -3,9 +3,9 @@
 /** Kinds of nodes, the worst first: what a colour and a mark stand for. */
 export const KINDS = new Map([
   ["down", "down"],
-  ["held", "down, write held back"],
-  ["suspected", "missed by some peers"],
-  ["unseen", "not judged by its peers"],
+  ["held", "down, marking suppressed"],
+  ["suspected", "suspected by peers"],
+  ["unseen", "not checked by peers"],
   ["alive", "alive"],
 ]);
 

@@ -109,7 +109,7 @@ class Zone {
     const { all, alive } = zone.counts;
     const told = alive === all ? `${number(all)} alive` : `${number(alive)} of ${number(all)} alive`;
     this.name.textContent = plain(zone.name);
-    this.cells.setAttribute("aria-label", `${plain(zone.name)}: ${told}. Arrow keys move, Enter tells about a node`);
+    this.cells.setAttribute("aria-label", `${plain(zone.name)}: ${told}. Arrow keys move, Enter shows a node's details`);
     this.summary = told;
     if (this.shown == null) this.told.textContent = told;
   }
@@ -167,7 +167,7 @@ class Zone {
 }
 
 function describe(node) {
-  return `${node.verdict}${node.kind === "suspected" ? ", missed by some peers" : ""}, for ${age(node.since)}`;
+  return `${node.verdict}${node.kind === "suspected" ? ", suspected by peers" : ""}, for ${age(node.since)}`;
 }
 
 export class Grid {

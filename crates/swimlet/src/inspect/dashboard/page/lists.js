@@ -65,7 +65,7 @@ export class NodeList {
   }
 
   #row(node) {
-    const verdict = element("td", { textContent: node.kind === "suspected" ? "Alive, missed by some peers" : `${node.verdict} (${node.rule})` });
+    const verdict = element("td", { textContent: node.kind === "suspected" ? "Alive, suspected by peers" : `${node.verdict} (${node.rule})` });
     verdict.dataset.kind = node.kind;
     const cell = (content) => element("td", {}, content);
     return element("tr", {}, cell(link(node.name, this.open)), cell(node.zone), verdict, cell(ageOf(node.since)), cell(node.ready || "never reported"));
@@ -82,7 +82,7 @@ export class Episodes {
     if (cluster.episodes === this.shown) return;
     this.shown = cluster.episodes;
     const by = cluster.head.name;
-    this.note.textContent = this.shown.length > 0 ? `By ${by}, since it started.` : `Nothing by ${by} since it started.`;
+    this.note.textContent = this.shown.length > 0 ? `Made by ${by} since it started.` : `${by} has made no decisions since it started.`;
     replace(this.list, this.shown.map((episode) => this.#item(episode)));
   }
 
@@ -90,8 +90,8 @@ export class Episodes {
     const { names, nodes, ended, endedAt } = episode;
     const item = element("li");
     item.dataset.kind = kindOf(episode.verdict, false);
-    const some = ended > 0 && `over for ${number(ended)} of them`;
-    const end = ended === nodes ? `over after ${span(endedAt - episode.first)}` : some;
+    const some = ended > 0 && `ended for ${number(ended)} of them`;
+    const end = ended === nodes ? `ended after ${span(endedAt - episode.first)}` : some;
     const what = `${nodes > 1 ? ` of ${number(nodes)} nodes` : ""} (${episode.rule})`;
     const more = nodes > names.length ? `and ${number(nodes - names.length)} more` : "";
     item.append(

@@ -1,6 +1,6 @@
 // Everything that the aggregator holds about one node.
 
-import { element, plain, span } from "./say.js";
+import { count, element, plain, span } from "./say.js";
 
 /** How often an open node is asked for anew. */
 const EVERY_MS = 2_000;
@@ -19,7 +19,7 @@ export class NodePanel {
     this.name = name;
     this.from = from;
     this.title.textContent = plain(name);
-    this.body.replaceChildren("Asking…");
+    this.body.replaceChildren("Loading…");
     this.root.hidden = false;
     this.title.focus();
     clearInterval(this.timer);
@@ -43,9 +43,9 @@ export class NodePanel {
     let told;
     try {
       const answer = await fetch(`nodes/${encodeURIComponent(name)}`);
-      told = answer.ok ? tell(await answer.json(), name) : [`No answer: ${answer.headers.get("content-type")?.includes("json") ? (await answer.json()).why : await answer.text()}`];
+      told = answer.ok ? tell(await answer.json(), name) : [`Request failed: ${answer.headers.get("content-type")?.includes("json") ? (await answer.json()).why : await answer.text()}`];
     } catch {
-      told = ["No answer: the command behind this page has ended."];
+      told = ["Request failed: the dashboard command has exited."];
     }
     this.loading = false;
     if (this.name === name) this.body.replaceChildren(...told);
@@ -63,7 +63,7 @@ function tell(report, name) {
   const { standing, found, ready } = report;
   const parts = [];
   if (!standing) {
-    parts.push(element("p", { textContent: "The API has no Node of this name, or more than swimlet watches." }));
+    parts.push(element("p", { textContent: "No Node has this name, or the cluster has more Nodes than swimlet monitors." }));
   } else {
     parts.push(element("p", {}, element("strong", { textContent: standing.verdict }), ` for ${span(standing.since_ms)} (${standing.rule}). ${report.because}`));
     if (standing.summary) parts.push(element("p", { textContent: standing.summary }));
@@ -73,21 +73,21 @@ function tell(report, name) {
     ["Ready", ready ? `${ready.status}${ready.reason ? `, ${ready.reason}` : ""}` : standing && "never reported"],
     ["Zone", report.zone],
     ["Agent", found?.agent],
-    ["Kubelet's port", found?.port],
-    ["Heartbeats", found && `${found.heartbeats}${found.heartbeats_silent_ms > 0 ? `; watched in silence for ${span(found.heartbeats_silent_ms)}` : ""}`],
-    ["Witnesses", found && `${found.witnesses} (${found.need} needed), ${found.rounds} rounds`],
-    ["Weak, for", found?.weakness],
-    ["Marks", report.marks.join(", ")],
+    ["Kubelet port", found?.port],
+    ["Heartbeats", found && `${found.heartbeats}${found.heartbeats_silent_ms > 0 ? `; none seen for ${span(found.heartbeats_silent_ms)}` : ""}`],
+    ["Confirmed by", found && `${count(found.witnesses, "host")} (${found.need} required) in ${count(found.rounds, "verification round")}`],
+    ["Weak evidence", found?.weakness],
+    ["Flags", report.marks.join(", ")],
     ["Addresses", report.member?.addresses.join(", ")],
-    ["Told by", `${report.told_by}${report.leads ? ", which leads" : ", which does not lead"}`],
+    ["Reported by", `${report.told_by}${report.leads ? ", the leader" : ", a standby"}`],
   ];
   const known = facts.filter(([, value]) => value);
   parts.push(element("dl", {}, ...known.flatMap(([label, value]) => [element("dt", { textContent: label }), element("dd", { textContent: value })])));
   parts.push(
-    list("Missed by", report.accusers.map((it) => `${it.who} (${it.zone || "no zone"}), for ${span(it.since_ms)}`)),
-    list("Verifiers found", report.verifiers.map((it) => `${it.who} (${it.zone || "no zone"}), ${span(it.ago_ms)} ago: ${it.found}`)),
-    list("Decided before", report.past.toReversed().map((it) => `${span(it.ago_ms)} ago: ${it.verdict}${it.outcome ? ` [${it.outcome}]` : ""}. ${it.summary}`)),
-    element("p", { className: "quiet" }, "With its Events, and what the other aggregators say: ", element("code", { textContent: `kubectl swimlet explain ${name}` })),
+    list("Failure reported by", report.accusers.map((it) => `${it.who} (${it.zone || "no zone"}), for ${span(it.since_ms)}`)),
+    list("Verification results", report.verifiers.map((it) => `${it.who} (${it.zone || "no zone"}), ${span(it.ago_ms)} ago: ${it.found}`)),
+    list("Earlier decisions", report.past.toReversed().map((it) => `${span(it.ago_ms)} ago: ${it.verdict}${it.outcome ? ` [${it.outcome}]` : ""}. ${it.summary}`)),
+    element("p", { className: "quiet" }, "For its Events and the other aggregators' decisions, run ", element("code", { textContent: `kubectl swimlet explain ${name}` })),
   );
   return parts.filter(Boolean);
 }

@@ -40,15 +40,15 @@ function showState(silence) {
 
 function showFacts({ head }) {
   const { writes } = head;
-  const written = head.mode === "enforce" ? `${count(writes.written, "node")}, ${count(writes.pods_marked, "pod")}` : `none; ${number(writes.would_write)} would be`;
+  const written = head.mode === "enforce" ? `${count(writes.written, "node")}, ${count(writes.pods_marked, "pod")}` : `none; ${number(writes.would_write)} would have been marked`;
   const brakes = head.brakes.join(", ");
   const facts = [
-    ["Leader", head.leads ? head.name : "none answers", !head.leads],
+    ["Leader", head.leads ? head.name : "none responds", !head.leads],
     ["Mode", `${head.mode}, profile ${head.profile}`],
     ["Regime", head.regime ?? "not known yet"],
-    ["Brakes", brakes || "none", brakes !== ""],
+    ["Circuit breakers", brakes || "none", brakes !== ""],
     ["Seen alive", `${number(head.seen_alive)} of ${number(head.seen_of)} with an agent`],
-    ["Written since its start", writes.failed > 0 ? `${written}; ${number(writes.failed)} failed` : written, writes.failed > 0],
+    ["Marked since startup", writes.failed > 0 ? `${written}; ${number(writes.failed)} failed` : written, writes.failed > 0],
   ];
   const told = JSON.stringify(facts);
   if (told === showFacts.told) return;
@@ -64,7 +64,7 @@ function showFacts({ head }) {
 function showPulse() {
   const isOld = heard !== null && performance.now() - heard > OLD_AFTER_MS;
   document.body.classList.toggle("old", isOld);
-  const text = heard === null ? "connecting…" : isOld ? `old: no news for ${age(heard)}` : "live";
+  const text = heard === null ? "connecting…" : isOld ? `stale: no update for ${age(heard)}` : "live";
   if ($("pulse").textContent !== text) $("pulse").textContent = text;
 }
 

@@ -51,14 +51,14 @@ export function tick() {
 }
 
 const BRAKES = new Map([
-  ["minority", "half or fewer of the nodes are seen alive, so the leader may itself be the one that is cut off"],
-  ["share", "more nodes are down than may bear swimlet's Unknown at once"],
-  ["graded", "many nodes fell within a minute, and not every other zone has confirmed it"],
-  ["covered-by-none", "the agents left within minutes"],
+  ["minority", "the leader sees half of the nodes or fewer and may itself be partitioned, so it marks only nodes whose heartbeats have also stopped"],
+  ["share", "more than 55% of the nodes would be marked, so swimlet marks only nodes whose heartbeats have also stopped"],
+  ["graded", "many nodes became unreachable within a minute, so every other reachable zone must confirm each failure"],
+  ["covered-by-none", "most agents shut down within a few minutes, so swimlet does not mark their nodes"],
 ]);
 
-const DOCTOR = "kubectl swimlet doctor looks further.";
-const IN_TREE = "Kubernetes' own detection goes on, more slowly.";
+const DOCTOR = "Run kubectl swimlet doctor to diagnose the problem.";
+const IN_TREE = "Kubernetes' own, slower detection still applies.";
 
 const sentence = (clause) => `${clause.charAt(0).toUpperCase()}${clause.slice(1)}.`;
 
@@ -68,19 +68,19 @@ const told = (tone, word, headline, ...details) => ({ tone, word, headline, deta
 export function state(cluster, silence) {
   const { head, counts } = cluster;
   if (silence?.ended) {
-    return told("bad", "No news", "The command behind this page has ended", "Start kubectl swimlet dashboard again; what is below is old.");
+    return told("bad", "Disconnected", "The dashboard command has exited", "Run kubectl swimlet dashboard again. The data below is stale.");
   }
   if (silence) {
-    const details = [`Why: ${silence.why}.`, ...silence.troubles.map(sentence), ...silence.missing_rights.map((right) => `You may not ${right}.`)];
-    return told("bad", "Silent", "No aggregator answers this page", `Leader: ${silence.leader}.`, ...details, IN_TREE, DOCTOR);
+    const details = [`Cause: ${silence.why}.`, ...silence.troubles.map(sentence), ...silence.missing_rights.map((right) => `Your account is not allowed to ${right}.`)];
+    return told("bad", "Unavailable", "No aggregator responds", `Leader: ${silence.leader}.`, ...details, IN_TREE, DOCTOR);
   }
-  if (!head) return told("plain", "Looking", "Asking the aggregators…");
+  if (!head) return told("plain", "Loading", "Querying the aggregators…");
   if (!head.leads) {
-    const holder = head.holder ? `The Lease names ${head.holder}, which does not answer here.` : "The Lease is free; another takes over within seconds.";
-    return told("bad", "Silent", "Nobody leads, so nothing is decided or written", holder, `This is what ${head.name} sees; its verdicts lag.`, IN_TREE, DOCTOR);
+    const holder = head.holder ? `${head.holder} holds the Lease but does not respond.` : "The Lease was released; another aggregator takes over within seconds.";
+    return told("bad", "Unavailable", "There is no leader, so swimlet marks no nodes", holder, `This is the view of the standby ${head.name}; its verdicts may lag.`, IN_TREE, DOCTOR);
   }
   if (!head.edge.api_answers || !head.edge.nodes_fresh) {
-    return told("bad", "Blind", "The API server does not answer the leader, so nothing is written", nodes(counts), DOCTOR);
+    return told("bad", "Degraded", "The leader has no current data from the API server, so swimlet marks no nodes", nodes(counts), DOCTOR);
   }
   return judged(cluster);
 }
@@ -88,32 +88,32 @@ export function state(cluster, silence) {
 /** The same while somebody leads and sees. */
 function judged({ head, counts, nodes: all }) {
   if (head.paused !== null) {
-    return told("odd", "Paused", "All writes are paused by hand", `Reason: ${head.paused || "none given"}`, nodes(counts));
+    return told("odd", "Paused", "An operator has paused all writes", `Reason: ${head.paused || "none given"}`, nodes(counts));
   }
   // The graded brake stays on for a minute after many fell, also when all of them were written.
   const brakes = head.brakes.filter((brake) => brake !== "paused" && (brake !== "graded" || counts.held > 0));
   if (brakes.length > 0) {
-    const reasons = brakes.map((brake) => `Brake ${brake}: ${BRAKES.get(brake) ?? "see the runbook"}.`);
-    return told("bad", "Held back", `Writes are held back: ${nodes(counts)}`, ...reasons);
+    const reasons = brakes.map((brake) => `Circuit breaker ${brake}: ${BRAKES.get(brake) ?? "see the runbook"}.`);
+    return told("bad", "Restricted", `A circuit breaker has tripped: ${nodes(counts)}`, ...reasons);
   }
   const doubted = [...all.values()].filter((node) => node.rule === "TakenBack");
   if (doubted.length > 0) {
     const names = doubted.slice(0, 5).map((node) => node.name).join(", ");
-    return told("bad", "In doubt", `swimlet may have been wrong about ${count(doubted.length, "node")}`, `Their kubelets took its Unknown back, and no peer has reached them since: ${names}.`, nodes(counts));
+    return told("bad", "Warning", `Possible false positive on ${count(doubted.length, "node")}`, `The kubelet reverted Ready=Unknown, but peers still cannot reach: ${names}.`, nodes(counts));
   }
-  const flaps = head.unsafe_leases && `Live nodes flap, or will, because their Leases are too slow. ${DOCTOR}`;
-  const unseen = counts.unseen > 0 && `${count(counts.unseen, "node")} cannot be judged by peers: the list tells why.`;
-  const unready = counts.unready > 0 && `Alive to swimlet and not Ready, or not yet judged by this leader: ${count(counts.unready, "node")}.`;
+  const flaps = head.unsafe_leases && `Healthy nodes flap or will flap, because kubelets renew their Leases too rarely. ${DOCTOR}`;
+  const unseen = counts.unseen > 0 && `${count(counts.unseen, "node")} cannot be checked by peers; see the list below.`;
+  const unready = counts.unready > 0 && `Reachable but not Ready, or not yet evaluated by this leader: ${count(counts.unready, "node")}.`;
   if (counts.down + counts.held > 0) {
-    const done = head.mode === "enforce" ? "Dead nodes become Ready=Unknown, and their pods leave their Services." : "Observe mode: swimlet changes nothing, and says what it would do.";
+    const done = head.mode === "enforce" ? "swimlet marks failed nodes Ready=Unknown, and their pods leave their Services." : "Observe mode: swimlet changes nothing and only reports what it would do.";
     return told("odd", "Working", nodes(counts), done, unseen, unready, flaps);
   }
-  const suspected = counts.suspected > 0 && `${count(counts.suspected, "node")} missed by some peers: being looked at.`;
+  const suspected = counts.suspected > 0 && `${count(counts.suspected, "node")} suspected by peers; verification is in progress.`;
   return told(flaps || unready ? "odd" : "good", "Working", nodes(counts), suspected, unseen, unready, flaps);
 }
 
 function nodes(counts) {
   const down = counts.down + counts.held;
   if (down > 0) return `${number(down)} of ${count(counts.all, "node")} ${down === 1 ? "is" : "are"} down`;
-  return counts.all === 0 ? "The API server has no Nodes" : `No node is down, of ${number(counts.all)}`;
+  return counts.all === 0 ? "The API server has no Nodes" : `No node is down (${number(counts.all)} in total)`;
 }

@@ -25,22 +25,22 @@ pub(super) fn brakes(facts: &Facts, status: &v1::Status) -> Check {
         .as_ref()
         .and_then(|lease| lease.paused.as_ref());
     if let Some(reason) = paused.or(status.paused.as_ref()) {
-        return Check::odd(name, format!("all are paused: {reason}")).next(unpause);
+        return Check::odd(name, format!("all writes are paused: {reason}")).next(unpause);
     }
     if !status.brakes.is_empty() {
         let nodes = &status.nodes;
         let reason = format!(
-            "held back by the brake {}: {} of {} nodes are seen alive, {} fell within a minute, {} \
-             bear our Unknown",
+            "restricted by circuit breaker {}: {} of {} nodes are alive, {} failed in the last \
+             minute, {} are marked Ready=Unknown by swimlet",
             status.brakes.join(" and "),
             nodes.seen_alive,
             nodes.seen_of,
             nodes.fell,
             nodes.unknown
         );
-        return Check::odd(name, reason).next("swimlet status   # which zones?");
+        return Check::odd(name, reason).next("swimlet status   # shows the affected zones");
     }
-    Check::fine(name, "neither paused nor braked")
+    Check::fine(name, "not paused, and no circuit breaker has tripped")
 }
 
 pub(super) fn holds(facts: &Facts) -> Check {
@@ -55,9 +55,9 @@ pub(super) fn holds(facts: &Facts) -> Check {
     let (ending, open): (Vec<_>, Vec<_>) = held.partition(|(_, hold)| hold.until.is_some());
     let all = as_u64(ending.len() + open.len());
     if all == 0 {
-        return Check::fine(name, "no Node is held");
+        return Check::fine(name, "no Node is on hold");
     }
-    let what = format!("nothing is written for {}", count(all, "Node"));
+    let what = format!("swimlet will not mark {} on hold", count(all, "Node"));
     let Some((first, _)) = open.first() else {
         let last = ending.iter().filter_map(|(_, hold)| hold.until).max();
         let until = last.map(|until| format!(", until {until} at the latest"));
@@ -66,7 +66,7 @@ pub(super) fn holds(facts: &Facts) -> Check {
         return Check::fine(name, format!("{what}{until}: {}", some(&names)));
     };
     let names: Vec<_> = open.iter().map(|(name, _)| name).collect();
-    let reason = format!("{what}; without an end: {}", some(&names));
+    let reason = format!("{what}; no expiry is set on: {}", some(&names));
     Check::odd(name, reason).next(format!("kubectl annotate node {first} swimlet.dev/hold-"))
 }
 
@@ -80,13 +80,13 @@ pub(super) fn profile(facts: &Facts) -> Check {
         .filter_map(|seen| seen.status.as_ref());
     // Who has watched longest has seen most; a restarted aggregator begins anew.
     let Some(status) = statuses.max_by_key(|status| status.silences.watched_ms) else {
-        return Check::unknown(name, "no aggregator answers");
+        return Check::unknown(name, "no aggregator responds");
     };
     let silences = &status.silences;
     let watched = age(silences.watched_ms);
     if silences.watched_ms < SILENCES_WATCHED_MS {
         let reason = format!(
-            "{}; {watched} of silences are too few to advise another, ask after a day",
+            "{}; {watched} of data is too little to recommend a profile, check again after a day",
             status.profile
         );
         return Check::fine(name, reason);
@@ -101,10 +101,10 @@ pub(super) fn profile(facts: &Facts) -> Check {
     };
     let allowed = order.into_iter().find(|profile| would_err(profile) == 0);
     let longest = if silences.healed == 0 {
-        "no node fell silent and came back".to_owned()
+        "there was no transient outage".to_owned()
     } else {
         format!(
-            "the longest silence that ended by itself took {} ({})",
+            "the longest transient outage lasted {} ({})",
             age(silences.longest_ms),
             silences.longest_of
         )
@@ -114,7 +114,8 @@ pub(super) fn profile(facts: &Facts) -> Check {
         _ if current > 0 => {
             let advice = allowed.unwrap_or("cautious");
             let reason = format!(
-                "{} would have written, or nearly, {current} living nodes in {watched}: {longest}",
+                "profile {} would have caused, or nearly caused, {current} false positives in \
+                 {watched}: {longest}",
                 status.profile
             );
             Check::odd(name, reason).next(set_profile(facts, advice))
@@ -122,7 +123,7 @@ pub(super) fn profile(facts: &Facts) -> Check {
         Some(allowed) => Check::fine(
             name,
             format!(
-                "{}; in {watched} {longest}, which allows {allowed}",
+                "{}; in {watched} {longest}, which allows profile {allowed}",
                 status.profile
             ),
         ),
@@ -143,8 +144,8 @@ pub(super) fn regime(seen: &v1::RegimeStatus) -> Check {
     let name = "regime";
     if let Some(flaps) = seen.unsafe_flaps {
         let reason = format!(
-            "Leases are slower than the in-tree controller expects, and live nodes flap, or will \
-             ({} lately). In this order: {}",
+            "kubelets renew their Leases less often than kube-controller-manager expects, so \
+             healthy nodes flap or will flap ({} recently). Fix it in this order: {}",
             count(flaps, "flap"),
             seen.mend.join("; then: ")
         );
@@ -159,22 +160,22 @@ pub(super) fn regime(seen: &v1::RegimeStatus) -> Check {
             }
         );
         return Check::odd(name, reason)
-            .next("take nodeStatusUpdateFrequency out of /var/lib/kubelet/config.yaml");
+            .next("remove nodeStatusUpdateFrequency from /var/lib/kubelet/config.yaml");
     }
     let Some(regime) = &seen.regime else {
         return Check::fine(name, format!("not known yet: {}", seen.because));
     };
     if seen.holds == Some(false) {
         let reason = format!(
-            "{regime}: a live kubelet may pause for {:.0} s, and the in-tree controller waits for \
-             {:.0} s",
+            "{regime}: a healthy kubelet can go {:.0} s between heartbeats, and \
+             kube-controller-manager waits {:.0} s",
             seen.pause_s.unwrap_or_default(),
             seen.grace_s.unwrap_or_default()
         );
         return Check::odd(name, reason).next("see docs/operate/relaxed.md");
     }
     let reason = format!(
-        "{regime}: {} Slow Leases save {:.1} writes a second",
+        "{regime}: {} Longer Leases save {:.1} writes per second",
         seen.because,
         saved(seen)
     );
@@ -193,18 +194,22 @@ pub(super) fn mode(status: &v1::Status, calm: bool) -> Check {
         let written = count(status.writes.written, "node");
         return Check::fine(
             name,
-            format!("{}: {written} written since the start", status.mode),
+            format!(
+                "{}: {written} marked since the aggregator started",
+                status.mode
+            ),
         );
     }
     let would = count(status.writes.would_write, "node");
-    let reason = format!("observe: {would} would have been written since the start");
+    let reason = format!("observe: {would} would have been marked since the aggregator started");
     if calm {
-        let reason = format!("{reason}. If all of these were dead, swimlet may write");
+        let reason =
+            format!("{reason}. If all of those were real failures, you can switch to enforce");
         Check::fine(name, reason).next("see docs/operate/rollout.md, step 2")
     } else {
         Check::fine(
             name,
-            format!("{reason}. Mend the rest before you let it write"),
+            format!("{reason}. Fix the other findings before you switch to enforce"),
         )
     }
 }
