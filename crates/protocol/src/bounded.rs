@@ -1,4 +1,4 @@
-//! A list that cannot be longer than its limit, on this side of the wire and on the other.
+//! A list with a maximum length, enforced on construction and on decoding.
 
 use std::ops::Deref;
 
@@ -21,7 +21,7 @@ pub struct TooMany<const MAX: usize> {
 }
 
 impl<T, const MAX: usize> Bounded<T, MAX> {
-    /// The longest list.
+    /// The maximum number of items.
     pub const MAX: usize = MAX;
 
     /// An empty list.
@@ -48,7 +48,7 @@ impl<T, const MAX: usize> Bounded<T, MAX> {
         Self(items.take(MAX).collect())
     }
 
-    /// The items.
+    /// Consumes the list and returns its items.
     #[must_use]
     pub fn into_vec(self) -> Vec<T> {
         self.0

@@ -18,16 +18,16 @@ use crate::stream::{STREAM_MESSAGE_BYTES_MAX, StreamMessage};
 /// The wire version that this build speaks.
 pub const WIRE_VERSION: u8 = 1;
 
-/// Why bytes are not a message. Nothing was changed by them.
+/// An error decoding a message. A failed decode changes no state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// No bytes at all.
+    /// The input is empty.
     #[error("the message is empty")]
     Empty,
     /// Longer than any valid message.
     #[error("the message has {len} bytes, {max} at most")]
     TooLong {
-        /// Length in bytes.
+        /// The length of the input in bytes.
         len: usize,
         /// The limit in bytes.
         max: usize,
@@ -42,9 +42,9 @@ pub enum DecodeError {
     /// (docs/adr/0025).
     #[error("variant {found} of {what} is not known to this build")]
     Unknown {
-        /// The enum.
+        /// The type name of the enum with the unknown variant.
         what: &'static str,
-        /// The variant's number.
+        /// The index of the unknown variant.
         found: u32,
     },
     /// Truncated, malformed, or with an invalid name or length inside.
@@ -53,7 +53,7 @@ pub enum DecodeError {
     /// A valid message with bytes behind its end.
     #[error("{extra} bytes follow the message's end")]
     Trailing {
-        /// Bytes left over.
+        /// The number of bytes after the end of the message.
         extra: usize,
     },
 }

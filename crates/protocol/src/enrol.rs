@@ -1,7 +1,8 @@
-//! Enrolment: what a node without a certificate and an aggregator say to each other.
+//! The enrolment messages between a node without a certificate and an aggregator.
 //!
-//! One question and one answer on one stream, each as long as the stream is. A stranger may send
-//! anything here, so every length is bounded before anything is kept.
+//! One stream carries one request and one response, each delimited by the end of the stream. An
+//! unauthenticated peer may send anything here, so every length is checked before anything is
+//! stored.
 
 use bincode::{Decode, Encode};
 
@@ -9,33 +10,33 @@ use crate::bounded::Bounded;
 
 /// Largest encoded message in bytes.
 pub const ENROL_BYTES_MAX: usize = 16 * 1_024;
-/// Longest token: those of ServiceAccounts have 1 to 2 KB.
+/// The maximum token length in bytes. ServiceAccount tokens are 1 to 2 KB.
 pub const TOKEN_BYTES_MAX: usize = 8 * 1_024;
-/// Longest signing request: one for a P-256 key has about 250 bytes.
+/// The maximum length of a signing request in bytes. One for a P-256 key is about 250 bytes.
 pub const CSR_BYTES_MAX: usize = 1_024;
-/// Longest certificate chain: a certificate has about 800 bytes.
+/// The maximum length of a certificate chain in bytes. One certificate is about 800 bytes.
 pub const CHAIN_BYTES_MAX: usize = 8 * 1_024;
-/// Longest reason.
+/// The maximum length of a refusal reason in bytes.
 pub const REASON_BYTES_MAX: usize = 512;
 
 /// One message of an enrolment.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub enum EnrolMessage {
-    /// "This is my token; sign this key."
+    /// An agent's request for a certificate, authenticated by its token.
     Request {
         /// A ServiceAccount token that is bound to the agent's pod.
         token: Bounded<u8, TOKEN_BYTES_MAX>,
-        /// A PKCS #10 signing request in DER. Its key counts, and no name in it.
+        /// A PKCS #10 signing request in DER. Only its key is used; any names in it are ignored.
         csr: Bounded<u8, CSR_BYTES_MAX>,
     },
-    /// The certificate, as PEM.
+    /// The aggregator issued a certificate.
     Signed {
-        /// It and what leads from it to the CA.
+        /// The certificate and its chain to the CA, as PEM.
         chain: Bounded<u8, CHAIN_BYTES_MAX>,
     },
-    /// No certificate.
+    /// The aggregator refused to issue a certificate.
     Refused {
-        /// Why, for people.
+        /// A human-readable reason for the refusal.
         reason: Bounded<u8, REASON_BYTES_MAX>,
     },
 }

@@ -1,12 +1,11 @@
-//! A map for some tens of entries.
+//! A sorted map for a few dozen entries.
 
-/// A map for some tens of entries, in the order of their keys.
+/// A sorted map for a few dozen entries.
 ///
-/// What a member holds of its neighbours is looked at with each packet, mostly after so
-/// long that none of it is in the processor's cache any more. Keys that lie side by side
-/// are one or two fetches from memory; the nodes of a tree are one after the other.
-/// To add or to take out moves what is behind: with thousands of entries, as an aggregator
-/// has links, that takes some microseconds.
+/// A member looks up its neighbours' state for each packet, usually after that state has left the
+/// CPU cache. Contiguous keys cost one or two memory fetches, whereas tree nodes are fetched one
+/// after another. Insertion and removal shift the later entries, which takes a few microseconds
+/// with thousands of entries, as with an aggregator's links.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Few<K, V> {
     keys: Vec<K>,
@@ -27,13 +26,13 @@ impl<K: Copy + Ord, V> Few<K, V> {
         }
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.keys.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the map is empty.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.keys.is_empty()
@@ -67,13 +66,13 @@ impl<K: Copy + Ord, V> Few<K, V> {
         self.values.get(at)
     }
 
-    /// The value of a key, to be changed.
+    /// Returns a mutable reference to the value for `key`.
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         let at = self.find(key).ok()?;
         self.values.get_mut(at)
     }
 
-    /// The value of a key, made if there is none.
+    /// Returns the value for `key`, inserting the result of `make` if there is none.
     pub fn get_or_insert_with(&mut self, key: K, make: impl FnOnce() -> V) -> &mut V {
         let at = self.find(&key).unwrap_or_else(|at| {
             self.keys.insert(at, key);
@@ -83,7 +82,7 @@ impl<K: Copy + Ord, V> Few<K, V> {
         &mut self.values[at]
     }
 
-    /// Sets the value of a key; gives back the one before.
+    /// Inserts a value and returns the previous value for `key`, if any.
     pub fn insert(&mut self, key: K, value: V) -> Option<V> {
         match self.find(&key) {
             Ok(at) => Some(std::mem::replace(&mut self.values[at], value)),
@@ -95,20 +94,20 @@ impl<K: Copy + Ord, V> Few<K, V> {
         }
     }
 
-    /// Takes an entry out.
+    /// Removes the entry for `key` and returns its value.
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let at = self.find(key).ok()?;
         self.keys.remove(at);
         Some(self.values.remove(at))
     }
 
-    /// Takes everything out.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.keys.clear();
         self.values.clear();
     }
 
-    /// Keeps the entries that `keep` wants kept.
+    /// Keeps only the entries for which `keep` returns true.
     pub fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
         let mut kept = 0;
         for at in 0..self.keys.len() {
@@ -132,7 +131,7 @@ impl<K: Copy + Ord, V> Few<K, V> {
         self.values.iter()
     }
 
-    /// The same, to be changed.
+    /// Iterates mutably over the values, in key order.
     pub fn values_mut(&mut self) -> std::slice::IterMut<'_, V> {
         self.values.iter_mut()
     }
@@ -142,7 +141,7 @@ impl<K: Copy + Ord, V> Few<K, V> {
         self.keys.iter().zip(&self.values)
     }
 
-    /// The same, to be changed.
+    /// Iterates over the entries in key order, with mutable values.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&K, &mut V)> {
         self.keys.iter().zip(&mut self.values)
     }

@@ -1,8 +1,7 @@
-//! Datagrams: probes and what rides on them.
+//! Datagram messages: probes and the data that they carry.
 //!
-//! A frame says nothing about its sender: the link it came over is bound to one
-//! certificate, and that certificate's name is the sender. Ages travel instead of
-//! times, so clocks need not agree.
+//! A frame does not name its sender. Its link is bound to one certificate, whose identity is the
+//! sender. Frames carry ages instead of timestamps, so clocks need not agree.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,7 +15,7 @@ use crate::member::{Generation, Incarnation, MemberRecord, MemberState};
 /// Largest encoded frame in bytes: a QUIC datagram that fits the smallest
 /// path MTU that QUIC allows (1,200 bytes) together with its overhead.
 pub const FRAME_BYTES_MAX: usize = 1_100;
-/// Most pieces of news in one frame; more than fit its bytes, so bytes decide.
+/// The maximum number of membership updates in one frame. The frame's byte limit is reached first.
 pub const NEWS_MAX: usize = 64;
 /// Most claims in one frame.
 pub const CLAIMS_MAX: usize = 40;
@@ -25,57 +24,58 @@ pub const SUBJECTS_MAX: usize = 38;
 /// Most self-reports in one frame.
 pub const REPORTS_MAX: usize = 40;
 
-/// One datagram.
+/// A mesh message that is sent as one QUIC datagram.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Frame {
-    /// "Are you there?", once per round from each observer to each subject.
+    /// A liveness probe, sent once per round from each observer to each subject.
     Probe(Probe),
     /// The answer to a probe.
     Ack(Ack),
-    /// "I miss `subject`: probe it now and tell me."
+    /// A request to probe `subject` now and report the result (an indirect probe).
     ProbeRequest(ProbeRequest),
     /// The answer to a probe request.
     ProbeReport(ProbeReport),
-    /// Membership news for neighbours.
+    /// Membership updates for neighbours.
     Gossip(News),
-    /// To aggregators: whom the sender misses, and whom no longer.
+    /// Reports to aggregators of members that stopped or resumed answering probes.
     Claims(Bounded<Claim, CLAIMS_MAX>),
-    /// To aggregators: what agents found at home. An agent reports itself alone,
-    /// an aggregator passes on what its agents reported.
+    /// Agents' self-check results, sent to aggregators. An agent reports only for itself; an
+    /// aggregator relays its agents' reports.
     Reports(Bounded<SelfReport, REPORTS_MAX>),
-    /// From aggregators only: "try these, and answer with this round's number."
+    /// A request to check the listed nodes and reply with the round number. Only aggregators send
+    /// it.
     Verify(Verify),
     /// The answer to [`Frame::Verify`].
     Verified(Verified),
-    /// "I stop on purpose." From the member itself only.
+    /// An announcement of a graceful leave. Only the leaving member sends it.
     Leave(Leave),
-    /// Between aggregators only: how much of the cluster the sender sees.
+    /// The share of the cluster that the sender sees alive. Only aggregators exchange it.
     View(View),
 }
 
-/// Membership news that ride on a frame.
+/// The membership updates carried in one frame.
 pub type News = Bounded<Update, NEWS_MAX>;
 
-/// A probe.
+/// A direct liveness probe (SWIM's ping).
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Probe {
-    /// Chosen by the prober; comes back in the ack.
+    /// A sequence number chosen by the prober and echoed in the ack.
     pub seq: u32,
-    /// The generation it believes the target to be in.
+    /// The target's generation, as known to the prober.
     pub target: Generation,
-    /// The target's state as the prober holds it, so that a suspected member
-    /// learns it at the next contact (Lifeguard's buddy, arXiv 1707.00788 §IV-C).
+    /// The target's state in the prober's table, so that a suspected member learns of the suspicion
+    /// at the next contact (Lifeguard's buddy system, arXiv 1707.00788 §IV-C).
     pub held: MemberState,
     /// Digest of the prober's member table; see [`crate::stream::SyncRequest`].
     pub digest: u64,
-    /// Piggybacked news.
+    /// Piggybacked membership updates.
     pub news: News,
 }
 
 /// The answer to a probe.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Ack {
-    /// The probe's number.
+    /// The sequence number of the probe being acknowledged.
     pub seq: u32,
     /// The answering member's generation.
     pub generation: Generation,
@@ -86,139 +86,140 @@ pub struct Ack {
     pub next_slot_ms: u16,
     /// Digest of the answering member's table.
     pub digest: u64,
-    /// Piggybacked news.
+    /// Piggybacked membership updates.
     pub news: News,
 }
 
 /// Asks a co-observer for an indirect probe.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ProbeRequest {
-    /// Chosen by the asking member; comes back in the report.
+    /// A sequence number chosen by the requester and echoed in the report.
     pub seq: u32,
-    /// Whom to probe.
+    /// The member to probe.
     pub subject: MemberKey,
-    /// How long ago the asking member sent its earliest probe that stayed
-    /// unanswered, in milliseconds; 0 while none has been given up, and nobody is accused.
+    /// The age of the requester's earliest unanswered probe, in milliseconds. 0 means that no probe
+    /// has timed out yet, so the request is not a failure report.
     pub silent_ms: u32,
 }
 
-/// What an indirect probe found.
+/// The reply to an indirect probe request.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct ProbeReport {
-    /// The request's number.
+    /// The sequence number of the request.
     pub seq: u32,
-    /// Who was probed.
+    /// The member that was probed.
     pub subject: MemberKey,
-    /// What came of it.
+    /// The result of the probe.
     pub outcome: ProbeOutcome,
 }
 
-/// What came of an indirect probe.
+/// The result of an indirect probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum ProbeOutcome {
-    /// It answered.
+    /// The subject answered.
     Reached,
-    /// It did not answer in time.
+    /// The subject did not answer in time.
     NotReached,
-    /// Lifeguard's nack: the co-observer holds no link to the subject, or its
-    /// own health forbids a statement; it is alive, and that is all it says.
+    /// Lifeguard's nack: the co-observer has no link to the subject, or is too degraded to report.
+    /// It shows only that the co-observer is alive.
     NoStatement,
 }
 
-/// One piece of membership news.
+/// A membership update, spread by gossip.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Update {
-    /// A member joined or came back: all it says of itself.
+    /// A member joined or rejoined; carries its full record.
     Joined {
-        /// What it says of itself; shared, because it is kept, queued and passed on.
+        /// The member's record. It is shared because it is stored, queued and forwarded.
         record: Arc<MemberRecord>,
-        /// Its incarnation.
+        /// The member's incarnation number.
         incarnation: Incarnation,
     },
-    /// A known member's state.
+    /// The state of a known member changed.
     Changed {
-        /// Who.
+        /// The member whose state changed.
         subject: MemberKey,
-        /// In which generation.
+        /// The subject's generation that the update applies to.
         generation: Generation,
-        /// At which incarnation.
+        /// The subject's incarnation number that the update applies to.
         incarnation: Incarnation,
-        /// What it is held to be.
+        /// The subject's new state.
         state: MemberState,
-        /// Who accuses it; itself for `Alive` and `Left`.
+        /// The member that reported the failure; the subject itself for `Alive` and `Left`.
         by: MemberKey,
     },
 }
 
-/// One observer's word about one subject, for the aggregators.
+/// One observer's report to the aggregators about its probes of one subject.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Claim {
-    /// Whose word this is: the sender's own, unless an aggregator passes it on.
+    /// The observer that made the report: the sender, unless an aggregator relays it.
     pub accuser: MemberKey,
-    /// About whom.
+    /// The member that was probed.
     pub subject: MemberKey,
     /// The subject's generation, as the accuser knows it.
     pub generation: Generation,
-    /// What the accuser found.
+    /// The result of the observer's probes.
     pub finding: Finding,
-    /// Age of the finding in milliseconds: at sending, plus the time it was held at each hop.
+    /// The age of the finding in milliseconds: its age when sent, plus the time queued at each hop.
     pub age_ms: u32,
-    /// The accuser's local health multiplier (Lifeguard §IV-A), 0 = healthy, 8 = sick.
+    /// The accuser's local health multiplier (Lifeguard §IV-A), from 0 (healthy) to 8 (degraded).
     pub health: u8,
 }
 
-/// What an observer found.
+/// The result of an observer's probes of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub enum Finding {
-    /// Probes stay unanswered.
+    /// The subject does not answer probes.
     Missed {
         /// Age of the earliest unanswered probe after the last answer, in milliseconds
         /// at the moment of the finding.
         silent_ms: u32,
-        /// Whether the accuser's own probes or an indirect probe asked by another observer failed.
+        /// Whether the last missed probe was made at another member's request, and not on the
+        /// accuser's own schedule.
         indirect: bool,
     },
-    /// It answered (again).
+    /// The subject answered, possibly after earlier failures.
     Answered,
 }
 
-/// What an agent found on its own node.
+/// The results of an agent's self-checks on its own node.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SelfReport {
-    /// Which agent.
+    /// The agent that ran the checks.
     pub node: MemberKey,
-    /// Which start of it.
+    /// The generation of that agent.
     pub generation: Generation,
     /// Age of the report in milliseconds, as for [`Claim::age_ms`].
     pub age_ms: u32,
-    /// `GET 127.0.0.1:10248/healthz`.
+    /// The result of `GET 127.0.0.1:10248/healthz`.
     pub kubelet_healthz: Check,
-    /// TLS on the kubelet's own port, 10250 by default.
+    /// The result of a TLS check of the kubelet's port, 10250 by default.
     pub kubelet_port: Check,
-    /// A TCP connect to the API server.
+    /// The result of a TCP connect to the API server.
     pub api: Check,
 }
 
-/// A local check's standing.
+/// The status of a self-check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub enum Check {
-    /// Not looked at yet, or not configured.
+    /// The check has not run yet, or is not configured.
     #[default]
     Unknown,
     /// The last try succeeded.
     Passing,
-    /// It worked once and fails now.
+    /// The check has succeeded before and now fails.
     Failing,
-    /// It never worked: its failure says nothing.
+    /// The check has never succeeded, so its failure is not evidence.
     NeverWorked,
 }
 
 /// An aggregator's request for active verification.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Verify {
-    /// Which round; comes back in the answers.
+    /// The verification round number, echoed in the reply.
     pub round: u32,
-    /// Whom to try, an entry per known address.
+    /// The nodes to check, with one entry per known address.
     pub subjects: Bounded<VerifySubject, SUBJECTS_MAX>,
 }
 
@@ -227,22 +228,22 @@ pub struct Verify {
 pub struct VerifySubject {
     /// The node's agent.
     pub subject: MemberKey,
-    /// Where its kubelet serves; the agent is tried at its own known addresses.
+    /// The kubelet's address. The verifier probes the agent at the agent's own known addresses.
     pub kubelet: SocketAddr,
 }
 
 /// The answers of one verifier to one request.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Verified {
-    /// The request's round.
+    /// The round number of the request.
     pub round: u32,
-    /// The verifier's local health multiplier, 0 = healthy, 8 = sick.
+    /// The verifier's local health multiplier, from 0 (healthy) to 8 (degraded).
     pub health: u8,
     /// One answer per subject of the request that was tried.
     pub answers: Bounded<Answer, SUBJECTS_MAX>,
 }
 
-/// What a verifier found at one subject.
+/// A verifier's result for one subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Answer {
     /// Position in the request.
@@ -251,27 +252,29 @@ pub struct Answer {
     pub subject: MemberKey,
     /// Whether its agent answered a probe.
     pub agent: AgentAnswer,
-    /// How long before the request the verifier had last reached that agent; `None` if it
-    /// did not within the baseline window: then its silence says nothing.
+    /// Milliseconds between the verifier's last contact with the agent and the request. `None` if
+    /// there was none within the baseline window, in which case the agent's silence is not
+    /// evidence.
     pub agent_reached_ms: Option<u32>,
-    /// What its kubelet port did.
+    /// The result of checking the subject's kubelet port.
     pub port: PortAnswer,
-    /// The same for the port.
+    /// Whether the verifier had reached that kubelet port within the baseline window. If not, a
+    /// failed check is not evidence.
     pub port_baseline: bool,
 }
 
-/// How an agent answered a verifier.
+/// The result of a verifier's probe of an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum AgentAnswer {
-    /// It answered.
+    /// The agent answered.
     Answers,
-    /// Nothing came back in time.
+    /// The agent did not answer in time.
     Silent,
-    /// Not tried: the verifier knows no address of it.
+    /// The agent was not probed, because the verifier knows no address for it.
     Untried,
 }
 
-/// What a kubelet's port did.
+/// The result of checking a kubelet's port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum PortAnswer {
     /// TLS was finished and HTTP answered, with whatever status.
@@ -279,31 +282,31 @@ pub enum PortAnswer {
         /// Whether the served certificate names the node.
         names_node: bool,
     },
-    /// The connection was accepted, and no TLS came of it: the kernel lives.
+    /// The connection was accepted but no TLS handshake completed, so the host's kernel is running.
     Accepts,
     /// The connection was refused: a packet of the host (or of a firewall) came back.
     Refuses,
-    /// Nothing came back in time.
+    /// The connection attempt timed out.
     Silent,
-    /// Not tried.
+    /// The port was not checked.
     Untried,
 }
 
-/// A member's goodbye.
+/// A member's announcement that it leaves gracefully.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Leave {
-    /// Which start of it ends.
+    /// The generation that is ending.
     pub generation: Generation,
-    /// Its last incarnation.
+    /// The member's last incarnation number.
     pub incarnation: Incarnation,
 }
 
-/// How much of the cluster an aggregator sees: the one that sees less does not
-/// stand for election.
+/// The share of the cluster that an aggregator sees alive. One that sees no majority, and less than
+/// another, does not run for leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct View {
-    /// Nodes seen alive.
+    /// The number of nodes that the aggregator sees alive.
     pub alive: u32,
-    /// Nodes that had an agent within a day and did not leave on purpose.
+    /// The number of nodes that had an agent within the last day and did not leave gracefully.
     pub of: u32,
 }

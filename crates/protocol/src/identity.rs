@@ -1,4 +1,4 @@
-//! Who a member is: the one name that its certificate lets it speak under.
+//! Member identity: the one name that a member's certificate allows it to use.
 
 use std::fmt;
 use std::hash::Hasher;
@@ -9,12 +9,12 @@ use siphasher::sip::SipHasher24;
 
 use crate::name::{ClusterId, NameError, NodeName};
 
-/// What a member may do in the mesh; stands in its certificate.
+/// A member's role in the mesh, as stated in its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum Role {
-    /// Runs on a node and speaks for it.
+    /// Runs on a node and represents it in the mesh.
     Agent,
-    /// Is no node; collects accusations and may ask for verification.
+    /// Collects failure reports and may request verification. It represents no node.
     Aggregator,
 }
 
@@ -26,7 +26,7 @@ pub enum Role {
 pub struct Identity {
     /// The cluster; a member of another cluster is refused.
     pub cluster: ClusterId,
-    /// Agent or aggregator.
+    /// The member's role: agent or aggregator.
     pub role: Role,
     /// The node's name, or the aggregator's pod name.
     pub name: NodeName,
@@ -40,7 +40,7 @@ pub struct Identity {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberKey(pub u64);
 
-/// Why a text is not the identity of a member.
+/// An error parsing a member identity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
     /// Not of the form `spiffe://CLUSTER/ROLE/NAME`.
@@ -68,7 +68,7 @@ impl Role {
 }
 
 impl Identity {
-    /// The key under which the cluster's members know this one.
+    /// Returns the key that identifies this member in frames and member tables.
     #[must_use]
     pub fn key(&self) -> MemberKey {
         MemberKey::of(&self.cluster, self.role, &self.name)

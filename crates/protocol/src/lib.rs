@@ -1,21 +1,21 @@
-//! What members of the mesh say to each other: names, identities, member
-//! records and frames, with a hard limit on every length.
+//! The mesh's wire protocol: names, identities, member records and frames, with a hard limit on
+//! every length.
 //!
-//! The crate is pure: it opens no socket and reads no clock. Decoding never
-//! panics and never allocates more than a small constant times its input.
+//! The crate opens no socket and reads no clock. Decoding never panics and never allocates more
+//! than a small constant times the size of its input.
 //!
-//! | module | holds |
+//! | module | contents |
 //! | --- | --- |
-//! | [`name`] | node names, cluster ids, zones: parsed once, valid ever after |
-//! | [`identity`] | who a certificate speaks for, as a SPIFFE ID; [`MemberKey`] |
-//! | [`member`] | generation, incarnation, state, and what a member says of itself |
-//! | [`frame`] | the datagrams |
-//! | [`stream`] | the stream messages (state sync) |
-//! | [`enrol`] | how a node without a certificate gets one |
-//! | [`revocation`] | whose certificates are worth nothing any more |
-//! | [`codec`] | bytes on the wire: a version byte, then bincode |
-//! | [`few`] | a map for what a member holds of its neighbours |
-//! | [`time`] | the monotonic clock that the pure cores are handed |
+//! | [`name`] | node names, cluster ids and zones, validated when parsed |
+//! | [`identity`] | the member that a certificate identifies, as a SPIFFE ID; [`MemberKey`] |
+//! | [`member`] | generations, incarnations, member states and member records |
+//! | [`frame`] | datagram messages |
+//! | [`stream`] | stream messages (state sync) |
+//! | [`enrol`] | the messages by which a node gets its certificate |
+//! | [`revocation`] | the revocation of deleted Nodes' certificates |
+//! | [`codec`] | the wire encoding: a version byte, then bincode |
+//! | [`few`] | a small sorted map for per-neighbour state |
+//! | [`time`] | the monotonic timestamps passed to the state machines |
 
 pub mod bounded;
 pub mod codec;

@@ -1,4 +1,4 @@
-//! What a member is, and what is said of it.
+//! Member records and membership states.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -12,41 +12,41 @@ use crate::name::{ClusterId, NodeName, Zone};
 /// Most addresses a member advertises: two families, and two interfaces of each.
 pub const ADDRESSES_MAX: usize = 4;
 
-/// Which start of a member's process: grows with every start.
+/// A counter that increases each time a member's process starts.
 ///
-/// Milliseconds of the wall clock at the start, or one more than the last
-/// generation that the state directory remembers, whichever is larger. A member
-/// takes its own generation from nobody else; a generation learnt from a third
-/// party may exceed the known one only by a bounded step, because clocks lie.
+/// It is the wall-clock time of the start in milliseconds, or one more than the last generation
+/// saved in the state directory, whichever is larger. A member never accepts its own generation
+/// from a peer. Because clocks can be wrong, a generation learnt from a third party may exceed the
+/// known one only by a bounded step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Generation(pub u64);
 
-/// SWIM's incarnation number (Das et al., DSN 2002, §4.2): raised by a member
-/// alone, within one generation, to refute what is said against it.
+/// SWIM's incarnation number (Das et al., DSN 2002, §4.2). Only the member itself raises it, within
+/// one generation, to refute a suspicion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct Incarnation(pub u16);
 
-/// What a member is held to be.
+/// A member's state in a member table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub enum MemberState {
-    /// Answers, or nobody said otherwise.
+    /// The member answers probes, or no failure has been reported.
     Alive,
-    /// Accused, and not yet refuted.
+    /// The member was reported as failed and has not refuted it yet.
     Suspect,
-    /// Held dead by enough accusers, or by the verdict.
+    /// The member was declared dead, by enough failure reports or by a verdict.
     Down,
-    /// Said goodbye.
+    /// The member left gracefully.
     Left,
 }
 
-/// What a member says of itself; spread when it joins.
+/// A member's description of itself, gossiped when it joins.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct MemberRecord {
-    /// Agent or aggregator.
+    /// The member's role: agent or aggregator.
     pub role: Role,
     /// The node's name, or the aggregator's pod name.
     pub name: NodeName,
-    /// Which start of its process.
+    /// The generation of the member's current process.
     pub generation: Generation,
     /// The zone it was configured with. Observers spread load by it; verdicts
     /// take a node's zone from the Kubernetes API instead.
@@ -64,7 +64,7 @@ impl MemberRecord {
         MemberKey::of(cluster, self.role, &self.name)
     }
 
-    /// Whether `identity` may speak as this member.
+    /// Returns whether `identity` has this record's role and name.
     #[must_use]
     pub fn belongs_to(&self, identity: &Identity) -> bool {
         self.role == identity.role && self.name == identity.name
@@ -72,7 +72,7 @@ impl MemberRecord {
 }
 
 impl MemberState {
-    /// Whether it is one of a member that is not there any more: Down or Left.
+    /// Returns whether the state is `Down` or `Left`.
     #[must_use]
     pub const fn is_gone(self) -> bool {
         matches!(self, Self::Down | Self::Left)

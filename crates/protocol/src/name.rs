@@ -1,4 +1,4 @@
-//! Names that are parsed once and valid ever after.
+//! Names that are validated once, when they are parsed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -29,29 +29,29 @@ pub struct Zone(Arc<str>);
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(Arc<str>);
 
-/// Why a text is not a name.
+/// An error parsing a node name, zone or cluster id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// The text is empty.
     #[error("a {what} must not be empty")]
     Empty {
-        /// What was being parsed.
+        /// The kind of name being parsed, such as "node name".
         what: &'static str,
     },
     /// The text is longer than the limit.
     #[error("a {what} may have {max} bytes at most, this one has {len}")]
     TooLong {
-        /// What was being parsed.
+        /// The kind of name being parsed, such as "node name".
         what: &'static str,
         /// Length of the refused text in bytes.
         len: usize,
         /// Longest allowed length in bytes.
         max: usize,
     },
-    /// A character stands where it must not.
+    /// The text contains a character that is not allowed at its position.
     #[error("a {what} must be {rule}; {found:?} is not")]
     Character {
-        /// What was being parsed.
+        /// The kind of name being parsed, such as "node name".
         what: &'static str,
         /// The rule that was broken.
         rule: &'static str,

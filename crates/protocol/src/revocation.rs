@@ -1,7 +1,7 @@
-//! Revocation: Nodes that are gone, and whose certificates are worth nothing before they expire.
+//! Revocation of the certificates of deleted Nodes before they expire.
 //!
-//! Members ask an aggregator over the link that they keep to one, and get the hours in which the
-//! two differ. A certificate names its Node's UID, and no other Node ever bears that.
+//! A member queries an aggregator over its existing link and receives the hours in which their
+//! lists differ. A certificate names its Node's UID, which no other Node ever has.
 
 use std::hash::Hasher;
 
@@ -10,39 +10,41 @@ use siphasher::sip::SipHasher24;
 
 use crate::bounded::Bounded;
 
-/// Most Nodes that go in one hour: more than swimlet watches, and an hour fits a stream message.
+/// The maximum number of Nodes revoked in one hour. It exceeds the number that swimlet watches, and
+/// one hour still fits in a stream message.
 pub const REVOKED_PER_HOUR_MAX: usize = 30_000;
-/// Hours that are remembered at most: the life of an enrolled certificate, 72 h, and what is lost to
-/// rounding.
+/// The maximum number of hours of revocations kept: the 72 h lifetime of an enrolled certificate,
+/// plus an allowance for rounding.
 pub const REVOKED_HOURS_MAX: usize = 74;
 
 /// A 64-bit hash (`SipHash-2-4`) of a Node's UID.
 ///
-/// Among 65,536 that are gone and 15,000 that live two are the same with a probability of 10⁻¹⁰.
+/// With 65,536 deleted and 15,000 live Nodes, the probability of a collision is 10⁻¹⁰.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 pub struct UidHash([u8; 8]);
 
-/// Which Nodes went in one hour, in short.
+/// A digest of the Nodes revoked in one hour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct HourDigest {
-    /// Hours since 1970, by the clock of the aggregator that noticed. A label: nobody compares it
-    /// with a clock but the aggregators, which forget old ones.
+    /// Hours since the Unix epoch, by the clock of the aggregator that saw the deletion. It is only
+    /// a label, except that aggregators compare it with their clock to expire old hours.
     pub hour: u32,
-    /// [`digest_of`] them.
+    /// The [`digest_of`] the UID hashes revoked in that hour.
     pub digest: u64,
 }
 
-/// The Nodes that went in one hour: all of them.
+/// The complete set of Nodes revoked in one hour.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct RevokedHour {
-    /// As [`HourDigest::hour`].
+    /// Hours since the Unix epoch, as in [`HourDigest::hour`].
     pub hour: u32,
-    /// Their UIDs; none if the aggregator holds nothing against anybody of that hour.
+    /// The hashes of the revoked Nodes' UIDs; empty if the aggregator has no revocations for that
+    /// hour.
     pub uids: Bounded<UidHash, REVOKED_PER_HOUR_MAX>,
 }
 
 impl UidHash {
-    /// That of this UID.
+    /// Hashes a Node's UID.
     #[must_use]
     pub fn of(uid: &str) -> Self {
         let mut hasher = SipHasher24::new_with_keys(0, 0);

@@ -1,4 +1,4 @@
-//! Stream messages: joining, and bringing two member tables together.
+//! Stream messages for joining and for synchronizing two member tables.
 
 use std::sync::Arc;
 
@@ -25,24 +25,25 @@ pub enum StreamMessage {
     SyncRequest(SyncRequest),
     /// One part of the answer.
     SyncPart(SyncPart),
-    /// To an aggregator: "which Nodes are gone? This is what I know."
+    /// Asks an aggregator for revocations, giving digests of the hours that the sender already has.
     RevokedRequest(Bounded<HourDigest, REVOKED_HOURS_MAX>),
-    /// An hour in which the two differ, as the aggregator holds it; `None` ends the answer.
+    /// The aggregator's revocations for one hour whose digests differ; `None` ends the response.
     Revoked(Option<RevokedHour>),
 }
 
-/// "Here I am; send me what I lack."
+/// A request that introduces the sender and asks for the member table entries it lacks.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SyncRequest {
-    /// What the asking member says of itself.
+    /// The requester's own member record.
     pub record: Arc<MemberRecord>,
-    /// Its incarnation.
+    /// The requester's incarnation number.
     pub incarnation: Incarnation,
     /// Digest of its table: the XOR over its members of a hash of key, generation,
     /// incarnation and state. Equal digests need no members.
     pub digest: u64,
-    /// The same for each range of keys, by [`range_of`]. The answer holds the members of
-    /// those that differ; one that is not named differs, so an empty list asks for all.
+    /// The digest of each key range, as defined by [`range_of`]. The response contains the members
+    /// of the ranges that differ. An omitted range counts as different, so an empty list requests
+    /// all members.
     pub ranges: Bounded<u64, SYNC_RANGES>,
 }
 
@@ -55,14 +56,14 @@ pub struct SyncPart {
     pub more: bool,
 }
 
-/// One member as the answering side holds it.
+/// One entry of the responder's member table.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct SyncMember {
-    /// What it said of itself.
+    /// The member's record.
     pub record: Arc<MemberRecord>,
-    /// Its incarnation.
+    /// The member's incarnation number.
     pub incarnation: Incarnation,
-    /// What it is held to be.
+    /// The member's state in the responder's table.
     pub state: MemberState,
     /// Seconds since anyone is known to have heard it.
     pub heard_s: u32,

@@ -1,15 +1,14 @@
-//! The clock of the pure cores.
+//! The monotonic timestamps that the state machines use.
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
 use std::time::Duration;
 
-/// A point on a monotonic clock, in microseconds since an origin that only the
-/// clock's owner knows.
+/// A point on a monotonic clock, in microseconds since an origin that only the clock's owner knows.
 ///
-/// The pure cores are handed a `Moment` with each input and never read a clock,
-/// so the same code runs in real and in virtual time. Two moments of different
-/// processes must not be compared: what crosses the wire is an age.
+/// The state machines receive a `Moment` with each input and never read a clock, so the same code
+/// runs in real and in virtual time. Moments of different processes must not be compared; messages
+/// carry ages instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Moment(u64);
 
