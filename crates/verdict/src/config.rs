@@ -1,4 +1,4 @@
-//! How cautious the judge is.
+//! The judge's configuration and detection profiles.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -7,25 +7,27 @@ use swimlet_protocol::MemberKey;
 
 use crate::constants;
 
-/// What a [`crate::Judge`] is configured with.
+/// The configuration of a [`crate::Judge`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// How fast, and how cautious.
+    /// The detection profile, which sets the failure threshold.
     pub profile: Profile,
-    /// The aggregator this judge is part of; it is a verifier too.
+    /// The key of the aggregator that owns this judge. That aggregator is also a verifier.
     pub me: MemberKey,
-    /// Share of the monitored nodes beyond which brake 2 trips. It is not a user setting: the
-    /// binary always uses [`constants::BRAKE_SHARE_MAX`].
+    /// The share of monitored nodes above which the max-unhealthy circuit breaker trips. It is not
+    /// a user setting: the binary always uses [`constants::BRAKE_SHARE_MAX`].
     pub brake_share_max: Percent,
 }
 
-/// How fast a death is written, and how sure of it we are before.
+/// A detection profile: the trade-off between detection time and the risk of false positives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Profile {
-    /// 4 s of silence, a round a second: p50 about 5 s.
+    /// A failure threshold of 4 s with one verification round per second; p50 detection is about
+    /// 5 s.
     #[default]
     Default,
-    /// 1 s of silence, a round each half second: p50 about 3 s.
+    /// A failure threshold of 1 s with two verification rounds per second; p50 detection is about
+    /// 3 s.
     Fast,
     /// 15 s of silence: longer than the default Lease renewal interval of 10 s, so a node that
     /// only its peers have lost normally renews in time. With slower or late renewals it can
@@ -37,12 +39,12 @@ pub enum Profile {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Percent(u8);
 
-/// A text that names no profile.
+/// The error for an unknown profile name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid profile {0:?}; use default, fast or cautious")]
 pub struct ProfileError(String);
 
-/// Why a number is not a share.
+/// The error for a percentage outside 1 to 100.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a percentage must be between 1 and 100, got {0}")]
 pub struct PercentError(pub u8);
@@ -63,8 +65,8 @@ impl Profile {
     /// Every profile, the fastest first.
     pub const ALL: [Self; 3] = [Self::Fast, Self::Default, Self::Cautious];
 
-    /// How long a node must have been silent, counted from the earliest unanswered
-    /// probe that two hosts confirm.
+    /// Returns the failure threshold: how long a node must be silent, measured from the earliest
+    /// unanswered probe that two hosts confirm.
     #[must_use]
     pub const fn persistence(self) -> Duration {
         match self {
@@ -74,7 +76,7 @@ impl Profile {
         }
     }
 
-    /// How far the two Lease reads that a decision compares lie apart, or farther.
+    /// Returns the minimum time between the two Lease reads that a decision compares.
     #[must_use]
     pub fn lease_watched(self) -> Duration {
         match self {
@@ -92,8 +94,8 @@ impl Profile {
         }
     }
 
-    /// One full detection, from the first missed probe to a decision: what a new
-    /// leader waits before its first write.
+    /// Returns one detection interval, from the first missed probe to a decision. A new leader
+    /// waits this long before it marks a node.
     #[must_use]
     pub fn detection(self) -> Duration {
         self.persistence() + self.round_interval() * constants::ROUNDS_MIN + constants::PROBE_PERIOD
@@ -140,7 +142,7 @@ impl Percent {
         part.saturating_mul(100) > whole.saturating_mul(self.0 as usize)
     }
 
-    /// The number, 1–100.
+    /// Returns the percentage, 1–100.
     #[must_use]
     pub const fn as_u8(self) -> u8 {
         self.0

@@ -6,68 +6,68 @@ use crate::config::Percent;
 
 // ---- when a silence is a death -------------------------------------------------
 
-/// Silence before a write in the default profile. Shorter outages (a switch's
-/// failover, a live migration's pause) heal within about 3 s.
+/// The failure threshold of the default profile. Transient outages, such as a switch failover or a
+/// live migration's pause, end within about 3 s.
 pub const PERSISTENCE_DEFAULT: Duration = Duration::from_secs(4);
-/// The same in `fast`: one probe period more than the first miss.
+/// The failure threshold of the `fast` profile: one probe period after the first missed probe.
 pub const PERSISTENCE_FAST: Duration = Duration::from_secs(1);
-/// The same in `cautious`: longer than a kubelet's lease period of 10 s + 4 %, so a
-/// live kubelet is heard of before.
+/// The failure threshold of the `cautious` profile. It exceeds the kubelet's Lease renewal period
+/// of 10 s + 4%, so a live kubelet renews before it expires.
 pub const PERSISTENCE_CAUTIOUS: Duration = Duration::from_secs(15);
-/// In-tree's default `--node-monitor-grace-period` (50 s since 1.32): where the data
-/// plane may still live we are never faster than that.
+/// The in-tree controller's default `--node-monitor-grace-period` (50 s since 1.32). While a node's
+/// data plane may still work, swimlet never marks it sooner than this.
 pub const IN_TREE_GRACE: Duration = Duration::from_secs(50);
 /// Time between two rounds of verification.
 pub const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// The same in `fast`.
+/// The time between two verification rounds in the `fast` profile.
 pub const ROUND_INTERVAL_FAST: Duration = Duration::from_millis(500);
-/// Rounds that must have found the same: one can be lost to a burst.
+/// The number of verification rounds that must agree, because a burst of loss can spoil one.
 pub const ROUNDS_MIN: u32 = 2;
 /// Each member is probed about once in this time, by all its observers together.
 pub const PROBE_PERIOD: Duration = Duration::from_secs(1);
-/// Hosts that must find a node silent, where there are that many: as many as SWIM's
-/// customary k of indirect probes (Das et al., DSN 2002, §3.1).
+/// The number of hosts that must find a node silent, if that many are available. It equals SWIM's
+/// customary k for indirect probes (Das et al., DSN 2002, §3.1).
 pub const WITNESSES_WANTED: usize = 3;
-/// Hosts that must find a node silent, however few there are.
+/// The minimum number of hosts that must find a node silent, in a cluster of any size.
 pub const WITNESSES_MIN: usize = 2;
-/// Hosts whose unanswered probes fix when the silence began.
+/// The number of hosts whose unanswered probes establish when a silence began.
 pub const BEGAN_CONFIRMED_BY: usize = 2;
-/// Direct checks of a node whose agent does not answer, but whose kubelet does.
+/// The interval between direct checks of a node whose kubelet answers but whose agent does not.
 pub const DIRECT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a case is verified at the full rate; a matter that is not settled in
-/// that time waits for something slower than rounds.
+/// How long a case is verified at the full rate. A case that is still open after that is waiting
+/// for something slower than verification rounds.
 pub const FAST_ROUNDS_FOR: Duration = Duration::from_secs(70);
-/// How long an agent may be away beside an answering kubelet before it is called
-/// missing: a restarting container takes seconds, its first back-off is 10 s.
+/// How long an agent may be silent while its kubelet answers before it is reported missing. A
+/// container restart takes seconds, and its first back-off is 10 s.
 pub const AGENT_MISSING_AFTER: Duration = Duration::from_secs(30);
-/// How long after a goodbye a node can be called unreachable at the earliest: a
-/// rolled agent is back within that time.
+/// The minimum time after an agent's graceful leave before its node can be judged unreachable. An
+/// agent in a rolling update is back within this time.
 pub const LEFT_GRACE: Duration = Duration::from_secs(30);
-/// How long after its interval a silent node without enough witnesses is called
+/// How long after the failure threshold a silent node with too few witnesses is reported as
 /// unverifiable: five rounds.
 pub const UNVERIFIABLE_AFTER: Duration = Duration::from_secs(5);
-/// A verifier's or accuser's word against a node does not count above this local
-/// health multiplier (Lifeguard, arXiv 1707.00788 §IV-A; 0–8): half the scale, where
-/// its own timeouts have grown fivefold.
+/// The highest local health multiplier (Lifeguard, arXiv 1707.00788 §IV-A; 0–8) at which a member's
+/// failure reports still count. It is half the scale, where the member's own timeouts have grown
+/// fivefold.
 pub const HEALTH_COUNTED_MAX: u8 = 4;
-/// Above this many open cases, what co-observers found counts as round one: their
-/// probes are as independent, and verifiers have enough to do.
+/// The number of open cases above which co-observers' results count as the first verification
+/// round. Their probes are equally independent, and the verifiers are already busy.
 pub const CO_OBSERVERS_COUNT_ABOVE: usize = 50;
-/// The judge takes a call that comes later than this after the moment it asked for as
-/// the end of a pause of its process ([`crate::Input::Suspended`]).
+/// The delay after the requested wake-up beyond which the judge assumes that its process was paused
+/// ([`crate::Input::Suspended`]).
 ///
-/// Long enough for a loaded machine, where a task comes late by some tenths of a
-/// second: the pause costs one full detection, which must not be paid for a busy core.
-/// Short enough for the judgement: a second is one round and one probe period, a quarter
-/// of the default persistence, so the rest of it was watched, by at least the two rounds
-/// that are wanted anyway; and what a second brings mostly waits in the sockets and is
-/// read before the next look ([`LATE_LOOK`]), while a longer one overflows them.
+/// It is long enough for a loaded machine, where tasks run a few tenths of a second late: a pause
+/// costs one detection interval, which a busy core should not incur. It is short enough to be safe:
+/// one second is one round, one probe period and a quarter of the default failure threshold, so the
+/// rest of the threshold was observed by at least the two required rounds. One second of traffic
+/// also mostly fits in the socket buffers and is read before the next evaluation ([`LATE_LOOK`]),
+/// whereas a longer pause overflows them.
 pub const LATE_MAX: Duration = Duration::from_secs(1);
-/// After a call that comes later than this, the look at open cases is put off by one
-/// [`TICK_OPEN`], so that what has queued up meanwhile is fed before anything is
-/// decided: three looks late, which an idle machine never is.
+/// The wake-up delay beyond which the judge postpones evaluating open cases by one [`TICK_OPEN`],
+/// so that queued inputs are handled before any decision. It is three ticks, a delay that an idle
+/// machine never has.
 pub const LATE_LOOK: Duration = Duration::from_millis(300);
-/// Claims older than this are dropped, here as in the mesh.
+/// The age at which failure reports are dropped, here as in the mesh.
 pub const CLAIM_AGE_MAX: Duration = Duration::from_secs(10);
 
 // ---- heartbeats ----------------------------------------------------------------
@@ -82,197 +82,215 @@ pub const LEASE_JITTERED_PERCENT: u32 = 104;
 /// `nodeStatusReportFrequency` of 5 min, spread by ±50 %: the longest time between
 /// two status reports of a live kubelet that writes no Lease.
 pub const STATUS_REPORT_PERIOD: Duration = Duration::from_secs(450);
-/// A Node of which nobody has written anything for three of these is one that no detector watches.
+/// The time without any status update, three status report periods, after which a Node counts as
+/// watched by no failure detector.
 pub const UNREPORTED_AFTER: Duration = Duration::from_secs(3 * STATUS_REPORT_PERIOD.as_secs());
-/// Silent for this many periods, heartbeats are evidence.
+/// The number of heartbeat periods without a heartbeat after which the silence counts as evidence.
 pub const SILENT_PERIODS: u32 = 2;
-/// Lease reads while silence is being measured: twice within the default period.
+/// The interval between Lease reads while a heartbeat silence is measured: twice per default
+/// heartbeat period.
 pub const LEASE_READ_INTERVAL: Duration = Duration::from_secs(5);
-/// The two Lease reads that a decision compares lie this part of the profile's
-/// persistence apart, or farther: the first is asked for at the first accusation, so it
-/// takes half of the interval to lose it and read again.
+/// The failure threshold divided by this is the minimum time between the two Lease reads that a
+/// decision compares. The first read is requested at the first failure report, which leaves half of
+/// the threshold to retry a lost read.
 pub const LEASE_WATCHED_DIVISOR: u32 = 2;
-/// The same in `cautious`: a renewal of every live kubelet falls between them, its period
-/// of 10 s and its jitter of 4 % included, also where the first reads failed.
+/// The minimum time between the two compared Lease reads in the `cautious` profile. Every live
+/// kubelet renews in between, given its 10 s period and 4% jitter, even if the first reads failed.
 pub const LEASE_WATCHED_CAUTIOUS: Duration = Duration::from_secs(11);
 /// A failed Lease read is repeated after this time.
 pub const LEASE_RETRY: Duration = Duration::from_secs(1);
-/// A Lease read that was answered longer ago than this is too old for a decision. Counted
-/// from the answer: a slow API server makes decisions late, not impossible.
+/// The maximum age of a Lease read that a decision may use. The age is measured from the response,
+/// so a slow API server delays decisions but does not prevent them.
 ///
-/// The writer reads it once more right before its patch. A renewal within those milliseconds
-/// goes unnoticed, because it changes the Lease and not the Node: its kubelet finds the
-/// Unknown within ten seconds, and takes it back.
+/// The writer reads the Lease again just before its patch. A renewal in the remaining milliseconds
+/// goes unnoticed, because it changes the Lease and not the Node. The kubelet then reverts the
+/// Unknown condition within ten seconds.
 pub const LEASE_FRESH: Duration = Duration::from_secs(1);
-/// A read that was under way for longer says nothing about now: the edge gives a read 3 s.
+/// The maximum duration of a Lease read whose result still counts as current. The Kubernetes
+/// client's timeout for a read is 3 s.
 pub const LEASE_UNDER_WAY_MAX: Duration = Duration::from_secs(3);
 /// A Lease read that is not answered within this time counts as failed: twice the
 /// call timeout that the edge is given.
 pub const LEASE_READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// Lease reads in flight: what the client is given to have open at once, so no
-/// read waits behind another for long.
+/// The maximum number of Lease reads in flight. It matches the Kubernetes client's limit, so no
+/// read queues for long.
 pub const LEASE_READS_MAX: usize = 64;
 
-/// A Lease of a node that only its heartbeats speak of is looked at this often, while it
-/// moves: two periods of the default Lease and a half, so that one look without a change says
-/// something.
+/// The interval between Lease reads for a node that is monitored by heartbeats alone, while it
+/// keeps renewing. It is two and a half default heartbeat periods, so a single read without a
+/// change is meaningful.
 pub const HEARTBEAT_LOOK: Duration = Duration::from_secs(25);
-/// The same until two renewals were seen: a period of the default Lease, with its jitter and a
-/// second look's delay.
+/// The interval between those Lease reads until two renewals have been seen: one default heartbeat
+/// period, plus its jitter and the delay of a second read.
 pub const HEARTBEAT_LOOK_FIRST: Duration = Duration::from_secs(12);
-/// How long such a Lease must stand still if it was never seen to be renewed twice, so that
-/// nobody knows its pace: a node that died before we led, or one that is slow.
+/// How long such a Lease must stay unchanged if two renewals were never seen, so that its period is
+/// unknown. The node may have died before this aggregator became leader, or may renew slowly.
 pub const HEARTBEAT_UNSEEN: Duration = Duration::from_secs(300);
-/// Such looks a second, and so many again at nodes that are silent already: 250 nodes each 25 s,
-/// 1,000 each 100 s, 5,000 each 500 s.
+/// The budget of heartbeat-only Lease reads per second; nodes that are already silent have a second
+/// budget of the same size. It covers 250 nodes every 25 s, 1,000 every 100 s and 5,000 every
+/// 500 s.
 pub const HEARTBEAT_LOOKS_PER_SECOND: u32 = 10;
-/// No such look is asked for while this many Leases are being read: the rest of
-/// [`LEASE_READS_MAX`] is for nodes that the mesh misses.
+/// The number of Lease reads in flight at which heartbeat-only reads stop. The rest of
+/// [`LEASE_READS_MAX`] is reserved for nodes that fail probes.
 pub const HEARTBEAT_READS_MAX: usize = LEASE_READS_MAX / 4;
 
 // ---- an agent's own word -------------------------------------------------------
 
-/// An agent reports every 10 s.
+/// The interval between an agent's self-check reports: 10 s.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// An agent was heard if it was within this time: two reports may be lost.
+/// How recently an agent must have been heard to count as alive. It allows for two lost reports.
 pub const HEARD_WITHIN: Duration = Duration::from_secs(25);
-/// While more than this share of the nodes (and more than one) say that the API
-/// server fails, it is the control plane.
+/// If more than this share of the nodes, and more than one node, cannot reach the API server, the
+/// judge attributes the failure to the control plane.
 pub const API_CUT_OFF_SHARE: Percent = Percent::constant(5);
 
 // ---- brakes --------------------------------------------------------------------
 
-/// Beyond this share of the monitored nodes, only nodes whose heartbeats have also stopped are
-/// marked (brake 2). It is the default of in-tree's `--unhealthy-zone-threshold`, 55 %.
+/// Beyond this share of the monitored nodes, the max-unhealthy circuit breaker allows marking only
+/// nodes whose heartbeats have also stopped. It is the default of the in-tree controller's
+/// `--unhealthy-zone-threshold`, 55%.
 pub const BRAKE_SHARE_MAX: Percent = Percent::constant(55);
-/// Brake 3: this share …
+/// The zone-confirmation circuit breaker trips when more than this share of the monitored nodes
+/// fail.
 pub const GRADED_SHARE: Percent = Percent::constant(10);
-/// … and this many nodes …
+/// The minimum number of nodes that must fail to trip the zone-confirmation circuit breaker.
 pub const GRADED_NODES_MIN: usize = 3;
-/// … fallen within this time.
+/// The window in which the zone-confirmation circuit breaker counts failed nodes.
 pub const GRADED_WITHIN: Duration = Duration::from_secs(60);
-/// Nodes whose agents are asked for a sign of life before a node is written: all of so many, of more
-/// a sample of that size.
+/// The maximum number of agents polled in the quorum check before a node is marked. Larger clusters
+/// use a sample of this size.
 pub const ROLL_CALL_NODES: usize = 200;
-/// Standard errors by which a sample must exceed one half to stand for a majority. 122 of 200 do; one
-/// half of a cluster passes in one of 700 samples, three sevenths in one of some millions.
+/// The number of standard errors by which a sample must exceed one half to count as a majority; 122
+/// of 200 suffice. Half of a cluster passes in one of 700 samples, and three sevenths in one of
+/// several million.
 pub const ROLL_CALL_ERRORS: usize = 3;
-/// They are asked this often while a node is verified.
+/// The interval between quorum checks while a node is being verified.
 pub const ROLL_CALL_EVERY: Duration = Duration::from_millis(500);
-/// A sign of life counts so long, for a partition may have begun since. Two of three may be lost.
+/// How long a reply to the quorum check stays valid, since a partition may have begun after it. Two
+/// of three replies may be lost.
 pub const ROLL_CALL_FRESH: Duration = Duration::from_millis(1_500);
-/// What is heard unasked may have been under way for so long.
+/// The maximum time that an unsolicited packet is assumed to have been in transit.
 pub const UNDER_WAY_MAX: Duration = Duration::from_millis(500);
-/// An agent heard within this time makes its node one that we watch: longer than a
-/// restart of all aggregators, shorter than a node pool's life.
+/// How long a node stays monitored after its agent was last heard. It is longer than a restart of
+/// all aggregators and shorter than the life of a node pool.
 pub const AGENT_MEMORY: Duration = Duration::from_secs(24 * 3600);
-/// When more than this share of the agents …
+/// If more than this share of the agents leave gracefully, the judge assumes an uninstall.
 pub const ALL_LEFT_SHARE: Percent = Percent::constant(50);
-/// … left within this time, they were taken away, and nothing is written for them.
+/// The window in which graceful leaves are counted to detect an uninstall. The nodes of those
+/// agents are then not marked.
 pub const ALL_LEFT_WITHIN: Duration = Duration::from_secs(300);
-/// A leader that sees a minority for this long makes way.
+/// How long a leader must see only a minority of the nodes before it steps down.
 pub const STEP_DOWN_AFTER: Duration = Duration::from_secs(10);
-/// An aggregator that the mesh lost within this time may lead the larger side of a partition: a
-/// minority shows within a minute.
+/// How long the judge remembers an aggregator that the mesh lost, which may be leading the larger
+/// side of a partition. A minority becomes apparent within a minute.
 pub const AGGREGATOR_REMEMBERED: Duration = Duration::from_secs(300);
-/// How long an isolated leader that made way does not stand: longer than a takeover
-/// (10 s of lease, two tries 2 s apart).
+/// How long an isolated leader stays out of the election after stepping down. It exceeds a failover
+/// (a 10 s lease and two attempts 2 s apart).
 pub const STAND_ASIDE: Duration = Duration::from_secs(15);
-/// Another aggregator's view older than this says nothing.
+/// The age beyond which another aggregator's view of the cluster is ignored.
 pub const PEER_VIEW_FRESH: Duration = Duration::from_secs(30);
 
 // ---- memory of episodes --------------------------------------------------------
 
-/// Damping looks back this far.
+/// The window in which flap damping counts a node's episodes.
 pub const DAMPING_WINDOW: Duration = Duration::from_secs(30 * 60);
-/// From this episode within the window on, persistence doubles with each.
+/// The episode within the damping window from which each one doubles the failure threshold.
 pub const DAMPING_FROM: u32 = 3;
 /// Largest power of two that damping multiplies by: 32 s in the default profile.
 pub const DAMPING_POWER_MAX: u32 = 3;
-/// Taken-back Unknowns are remembered this long …
+/// How long the judge remembers marks that a kubelet reverted.
 pub const TAKEN_BACK_WINDOW: Duration = Duration::from_secs(600);
-/// … and this many make all evidence weak: the mesh does not see what the API sees.
+/// The number of reverted marks within that window that makes all evidence weak, because the mesh
+/// evidently disagrees with the API server.
 pub const TAKEN_BACK_MAX: usize = 2;
-/// A node whose kubelet took our Unknown back is given this long to be sound: until then new
-/// evidence about it is weak. Where a node loses most of its packets, silences of seconds and
-/// heartbeats follow one another, and with a short persistence each would be written.
+/// How long new evidence about a node stays weak after its kubelet reverted a mark. A node that
+/// loses most of its packets alternates between seconds of silence and heartbeats, and with a short
+/// failure threshold each silence would be marked.
 pub const CAME_BACK_WITHIN: Duration = Duration::from_secs(30);
-/// A node that a peer reaches within this time of taking its Unknown back was
-/// simply quicker with its kubelet than with its agent. People are told after it.
+/// If a peer reaches a node within this time after its kubelet reverted a mark, the kubelet simply
+/// recovered before the agent. Otherwise the judge emits a notice after this time.
 pub const TAKEN_BACK_EXCUSED_WITHIN: Duration = Duration::from_secs(60);
-/// A write's outcome that is not told within this time is lost.
+/// How long the judge waits for the outcome of a write before it considers the outcome lost.
 pub const WRITE_OUTCOME_WITHIN: Duration = Duration::from_secs(30);
-/// After a refused or failed write the matter rests this long before it is decided anew.
+/// The delay after a rejected or failed write before the judge decides again.
 pub const DECIDE_ANEW_AFTER: Duration = Duration::from_secs(1);
-/// An accuser that answers refuted about more members than this, or about more than half of
-/// all (as the mesh's own members judge themselves), is wrong about everybody …
+/// An accuser is distrusted if its failure reports were refuted for more members than this, or for
+/// more than half of all members (the rule that mesh members apply to themselves).
 ///
-/// Members are counted, not answers: a node that only one zone reaches refutes its honest
-/// accusers in the others once a second, and their word about other nodes must stand.
+/// The count is of members, not of answers. A node that only one zone reaches refutes its honest
+/// accusers in the other zones once a second, and their reports about other nodes must still count.
 pub const REFUTED_MAX: usize = 10;
-/// … and not believed as long as these lie within this time.
+/// The window in which an accuser's refuted reports count towards distrusting it.
 pub const REFUTED_WINDOW: Duration = Duration::from_secs(60);
 
 // ---- bounds --------------------------------------------------------------------
 
-/// Nodes held, and watched by the Kubernetes edge: a third more than 15,000, which is three times
-/// what Kubernetes is tested to, so that a roll-out that surges over whole pools fits in.
+/// The maximum number of Nodes that the judge tracks and the Kubernetes client watches. It is a
+/// third more than 15,000, three times the size that Kubernetes is tested to, so a rollout that
+/// surges whole pools fits.
 pub const NODES_MAX: usize = 20_000;
-/// Members remembered beside the Nodes, for those whose Node is listed later.
+/// The maximum number of members remembered while their Node has not been listed yet.
 pub const MEMBERS_MAX: usize = NODES_MAX;
-/// Accusers of one node: ten observers, their indirect probes' takers, and verifiers.
+/// The maximum number of accusers kept per node: ten observers, the members that probe indirectly
+/// for them, and verifiers.
 pub const ACCUSERS_MAX: usize = 32;
-/// Aggregators known; three are deployed.
+/// The maximum number of aggregators tracked; three are deployed.
 pub const AGGREGATORS_MAX: usize = 16;
-/// Observers kept of one member: the mesh gives it 10, or all of up to 11 members.
+/// The maximum number of observers kept per member. The mesh assigns 10, or all others in a mesh of
+/// up to 11 members.
 pub const OBSERVERS_MAX: usize = 16;
-/// Observers asked in one round, aggregators besides.
+/// The maximum number of observers used as verifiers in one round, in addition to aggregators.
 pub const OBSERVERS_ASKED_MAX: usize = 5;
-/// Of these, how many at most from the subject's own zone when other zones have some.
+/// The maximum number of those observers from the subject's own zone, if other zones have
+/// observers.
 pub const OBSERVERS_INSIDE: usize = 1;
-/// Rounds kept of one case: enough for the two that decide and for late answers.
+/// The number of rounds kept per case: enough for the two that decide and for late answers.
 pub const ROUNDS_KEPT: usize = 6;
-/// An answer is taken this long: a TCP and TLS try of about 1 s, stretched.
+/// How long a verifier's answer is accepted after the request: a TCP and TLS check of about 1 s,
+/// plus a margin for slow verifiers.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// Datagrams of verification that may await an answer: three rounds of a cluster of 5,000 in which
-/// many fall, and each node is asked about some.
+/// The maximum number of unanswered verification requests: three rounds of a mass failure in a
+/// cluster of 5,000, with every node acting as a verifier.
 pub const ASKS_MAX: usize = 16_384;
 /// Nodes verified in one round at most: with 8 verifiers each that is 210 datagrams.
 pub const CASES_PER_ROUND_MAX: usize = 1_000;
-/// Addresses tried of one node: two families, two interfaces each.
+/// The maximum number of addresses checked per node: two IP families with two interfaces each.
 pub const ADDRESSES_MAX: usize = swimlet_protocol::member::ADDRESSES_MAX;
-/// The kubelet's default port, for Nodes that do not tell.
+/// The default kubelet port, used for Nodes that report none.
 pub const KUBELET_PORT: u16 = 10_250;
-/// Accusers whose refutations are counted; the oldest count goes first.
+/// The maximum number of accusers whose refuted reports are counted; the oldest is evicted first.
 pub const REFUTED_ACCUSERS_MAX: usize = 1_024;
-/// Taken-back Unknowns remembered.
+/// The maximum number of reverted marks remembered.
 pub const TAKEN_BACK_KEPT: usize = 64;
-/// Agents whose Node was deleted that are watched: a scale-down takes some dozens at a time, and
-/// their hosts are gone minutes later.
+/// The maximum number of agents tracked after their Node was deleted. A scale-down removes a few
+/// dozen at a time, and their hosts are gone minutes later.
 pub const ORPHANS_MAX: usize = 1_024;
-/// How long after its Node's deletion a host that lives is no longer on its way out. An autoscaler
-/// deletes the machine first, a cloud's controller looks for it every 5 s.
+/// How long after its Node's deletion a live host is no longer assumed to be shutting down. An
+/// autoscaler deletes the machine first, and a cloud controller checks for it every 5 s.
 pub const ORPHAN_AFTER: Duration = Duration::from_secs(300);
-/// Outputs that may wait to be polled; the edge drains after each input, so only a
-/// mass event fills it, and what finds no room is decided again at the next tick.
+/// The maximum number of outputs waiting to be polled. The caller drains them after each input, so
+/// only a mass failure fills the queue; dropped outputs are decided again at the next tick.
 pub const OUTPUTS_MAX: usize = 65_536;
 
 // ---- pace ----------------------------------------------------------------------
 
-/// Open cases are looked at this often; news pulls it forward.
+/// The interval between evaluations of open cases; new input brings the next one forward.
 pub const TICK_OPEN: Duration = Duration::from_millis(100);
-/// Smallest time between two looks, but for [`TICK_AWAITED`]: an evaluation of 2,000 open
+/// The minimum time between two evaluations, except for [`TICK_AWAITED`]. Evaluating 2,000 open
 /// cases takes a few milliseconds.
 pub const TICK_MIN: Duration = Duration::from_millis(50);
-/// The same for what one of few cases waits for: its next round, its verifiers' answers, its Lease.
-/// Each write waits for all three in turn (ADR 38).
+/// The minimum time between two evaluations when few cases are open and one gets what it waits for:
+/// its next round, its verifiers' answers or its Lease. Each mark waits for all three in turn (ADR
+/// 38).
 pub const TICK_AWAITED: Duration = Duration::from_millis(10);
-/// Or so many times what the last look took, up to [`TICK_MIN`]: an answer that saves a node must not
-/// queue behind looks at 15,000 others.
+/// The gap between evaluations is also at least this many times the duration of the last one, up to
+/// [`TICK_MIN`]. An answer that clears a node must not queue behind evaluations of 15,000 others.
 pub const TICK_GAP_FACTOR: u32 = 4;
-/// So many open cases are few: they add little to the count of all nodes that each look makes.
+/// The maximum number of open cases that counts as few. That many add little to the count of all
+/// nodes that each evaluation makes.
 pub const FEW_CASES_MAX: usize = 100;
-/// Without open cases the judge looks this often: for silent agents and brakes.
+/// The interval between evaluations when no case is open; they check for silent agents and update
+/// the circuit breakers.
 pub const TICK_IDLE: Duration = Duration::from_secs(1);
 /// Rounds due within this time go out together, so that cases share datagrams.
 pub const ROUND_SLACK: Duration = Duration::from_millis(150);

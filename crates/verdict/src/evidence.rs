@@ -1,4 +1,4 @@
-//! What a decision rests on.
+//! The evidence for a decision.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -8,74 +8,76 @@ use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 use crate::node::{Lifecycle, ReadyCondition};
 use crate::table::{Agent, Heartbeats, Port};
 
-/// What a decision rests on, for the writer, for people and for `explain`.
+/// The evidence for a decision, used by the writer, in messages and by `explain`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Evidence {
-    /// When it began: no answer, and no heartbeat, was seen after it.
+    /// When the failure began; no answer and no heartbeat was seen after this time.
     pub began: Moment,
-    /// For how long it had stood when the decision was taken.
+    /// How long the failure had lasted when the decision was made.
     pub stood: Duration,
     /// The Ready condition as the judge saw it last.
     pub ready: Option<ReadyCondition>,
-    /// What the agent did.
+    /// The observed state of the node's agent.
     pub agent: Agent,
-    /// What the kubelet's port did.
+    /// The observed state of the kubelet's port.
     pub port: Port,
-    /// What the heartbeats did.
+    /// The observed state of the kubelet's heartbeats.
     pub heartbeats: Heartbeats,
-    /// For how long the heartbeats were watched and did not move.
+    /// How long the heartbeats were observed without a change.
     pub heartbeats_silent: Duration,
-    /// The fingerprint of the node's Lease as it was read last; `None` without one. A fresh
-    /// read that shows another voids the decision.
+    /// The fingerprint of the node's Lease at the last read; `None` if it has no Lease. A live read
+    /// with a different fingerprint invalidates the decision.
     pub lease: Option<u64>,
-    /// Who could not reach it over a path that had worked, one a host, in a stable order.
+    /// The members that failed to reach the node over a path that had worked, one per host, in a
+    /// stable order.
     pub witnesses: Vec<Witness>,
-    /// How many hosts had to be among them.
+    /// The number of witnesses required.
     pub need: usize,
-    /// Full rounds of verification that found it silent.
+    /// The number of complete verification rounds that found the node silent.
     pub rounds: u32,
-    /// Why it was taken for weak, if it was.
+    /// The reason that the evidence is weak, if it is.
     pub weakness: Option<Weakness>,
-    /// Lifecycle conditions that stood on the Node.
+    /// The lifecycle conditions that were set on the Node.
     pub lifecycle: Vec<Lifecycle>,
 }
 
-/// Someone who could not reach a node.
+/// A member that failed to reach a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Witness {
-    /// Its zone, by the API server's word.
+    /// The zone of the member's host, according to the API server.
     pub zone: Zone,
     /// The Node it runs on; `None` for an aggregator whose host is unknown.
     pub host: Option<NodeName>,
-    /// Its key in the mesh.
+    /// The member's key.
     pub member: MemberKey,
-    /// Whether it is an aggregator.
+    /// Whether the member is an aggregator.
     pub aggregator: bool,
 }
 
-/// What makes evidence weak: silent heartbeats are needed besides.
+/// The reason that evidence is weak. Weak evidence counts only if heartbeats have also stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Weakness {
-    /// Witnesses of one zone only, in a cluster of several.
+    /// All witnesses are in one zone, although the cluster has several.
     OneZone,
     /// Only the agent's or only the kubelet's path had worked before.
     OnePath,
-    /// Nobody has reached it since this judge began to listen: it may have been cut off from
-    /// its peers for long, and an Unknown of an earlier leader taken back.
+    /// No member has reached the node since this judge started. It may have been cut off from its
+    /// peers for a long time, and may have reverted an earlier leader's mark.
     NeverHeard,
-    /// Many nodes fell within a minute in a cluster of one zone.
+    /// Many nodes failed within a minute in a single-zone cluster.
     ManyAtOnce,
-    /// The Lease of another node that fell within the same minute was renewed since: some lost
-    /// their peers, and not their power.
+    /// Another node that failed within the same minute has renewed its Lease since, so some nodes
+    /// lost connectivity and not power.
     OthersLive,
-    /// Its kubelet has just taken an Unknown of ours back.
+    /// The node's kubelet has just reverted a mark.
     CameBack,
-    /// Two of our Unknowns were taken back lately.
+    /// Kubelets have recently reverted two marks.
     TakenBackLately,
 }
 
 impl Evidence {
-    /// One sentence or two for people: the condition's message, and the Event's.
+    /// Returns a short human-readable description, used as the message of the condition and the
+    /// Event.
     #[must_use]
     pub fn summary(&self) -> String {
         let mut text = match (self.agent, self.port) {

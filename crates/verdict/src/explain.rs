@@ -1,4 +1,4 @@
-//! Everything that is held about one node, for `explain`.
+//! The judge's state for one node, as shown by `explain`.
 
 use std::time::Duration;
 
@@ -10,84 +10,85 @@ use crate::standing::Standing;
 use crate::table::Port;
 use crate::verdict::{Rule, Verdict};
 
-/// What the judge holds about one node, and what it rests on.
+/// The judge's state and evidence for one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Explanation {
-    /// Where it stands.
+    /// The node's current verdict and status.
     pub standing: Standing,
     /// The Node as the watch showed it last.
     pub seen: NodeSeen,
-    /// What the rules say of it now; `None` while a suspicion is too young to say anything.
+    /// The current assessment; `None` while a suspicion is too recent to assess.
     pub found: Option<Found>,
-    /// What keeps a write back, if the rules ask for one.
+    /// The rule that suppresses marking, if the node would otherwise be marked.
     pub withheld: Option<Rule>,
-    /// Whether this judge may write anything now: it leads, has waited, and its picture is fresh.
+    /// Whether this judge may mark nodes now: it leads, its initial wait is over and its Node cache
+    /// is fresh.
     pub may_write: bool,
-    /// How long a silent host must have been silent now, damping included.
+    /// The node's current failure threshold, including flap damping.
     pub persistence: Duration,
-    /// Who misses the node's agent, the longest wait first. At most
+    /// The members whose probes of the agent fail, longest wait first. At most
     /// [`ACCUSERS_MAX`](crate::constants::ACCUSERS_MAX).
     pub accusers: Vec<Accusation>,
-    /// What verifiers found, the latest first, one word of each.
+    /// The latest result of each verifier, newest first.
     pub words: Vec<Word>,
     /// When the last heartbeat was seen, of whatever kind.
     pub heartbeat: Option<Moment>,
-    /// What its agent says of its own node.
+    /// The agent's self-check state, if it has reported.
     pub own: Option<OwnWord>,
-    /// When past episodes were written, oldest first.
+    /// The times at which the node was marked in past episodes, oldest first.
     pub episodes: Vec<Moment>,
 }
 
-/// What the rules say.
+/// The result of applying the detection rules to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The verdict once its conditions hold.
+    /// The verdict that applies once its conditions are met.
     pub verdict: Verdict,
-    /// The rule that leads to it.
+    /// The rule that produces the verdict.
     pub rule: Rule,
-    /// Whether its conditions hold.
+    /// Whether the conditions for the verdict are met.
     pub ripe: bool,
-    /// Whether heartbeats must be silent for two of their periods besides.
+    /// Whether heartbeats must also have stopped for two heartbeat periods.
     pub needs_silence: bool,
-    /// What it rests on.
+    /// The evidence for the verdict.
     pub evidence: Evidence,
 }
 
-/// Someone who waits for an answer of the node's agent.
+/// A member's report that the node's agent does not answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Accusation {
-    /// Who.
+    /// The member that reported the failure.
     pub who: Witness,
-    /// Since when.
+    /// The time since which the member has been waiting for an answer.
     pub since: Moment,
-    /// Whether its own probes stayed unanswered; else it was asked to look.
+    /// Whether the member reported on its own, and not in reply to a verification request.
     pub unasked: bool,
 }
 
-/// What a verifier found.
+/// One verifier's result for a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Word {
-    /// Who.
+    /// The verifier that ran the checks.
     pub who: Witness,
-    /// When it was asked.
+    /// When the verification was requested.
     pub asked: Moment,
     /// Whether the agent stayed silent on a path that had worked.
     pub agent_silent: bool,
-    /// The most alive thing that the kubelet's port did; `None` if that says nothing.
+    /// The best response from the kubelet's port; `None` if the check is not evidence.
     pub port: Option<Port>,
     /// Whether it had a path to the node that had worked.
     pub has_path: bool,
-    /// Whether its own health forbids it to speak against others.
+    /// Whether the verifier is too degraded for its failure reports to count.
     pub sick: bool,
 }
 
-/// What an agent says of its own node.
+/// The state of an agent's self-checks, from its reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OwnWord {
-    /// When it said so last.
+    /// The time of the agent's latest report.
     pub at: Moment,
-    /// Since when it has said that the kubelet fails.
+    /// The time since which the agent has reported that the kubelet fails.
     pub kubelet_fails_since: Option<Moment>,
-    /// Since when it has said that the API server does not answer.
+    /// The time since which the agent has reported that the API server is unreachable.
     pub api_fails_since: Option<Moment>,
 }

@@ -1,4 +1,4 @@
-//! Everything the judge is told.
+//! The judge's inputs.
 
 use std::time::Duration;
 
@@ -8,151 +8,151 @@ use swimlet_protocol::{MemberKey, NodeName};
 use crate::node::{NodeRef, NodeSeen};
 use crate::regime::RegimeSeen;
 
-/// One piece of news for the judge. Ages, not times: the judge turns them into
-/// moments of its own clock.
+/// An input to the judge. Inputs carry ages instead of timestamps; the judge converts them to its
+/// own clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
     /// The Node watch saw a Node.
     Node(NodeSeen),
     /// The Node watch, or a relist, says that it is gone.
     NodeGone(NodeRef),
-    /// A relist finished: every Node there is has been fed.
+    /// A list or relist finished: every existing Node has been sent.
     NodesListed,
-    /// Whether the Node watch can be trusted. No decision is taken on a stale one.
+    /// The health of the Node watch. The judge makes no decision while it is stale.
     NodeWatch(WatchHealth),
-    /// An observer's word about a member.
+    /// An observer's report of its probes of a member.
     Claim {
-        /// Whose word.
+        /// The observer that made the report.
         accuser: MemberKey,
-        /// About whom.
+        /// The member that was probed.
         subject: MemberKey,
-        /// What it found.
+        /// The result of the observer's probes.
         finding: Finding,
-        /// How long ago it found it, holding times of all hops included.
+        /// The age of the finding, including the time queued at each hop.
         age: Duration,
-        /// The accuser's local health multiplier, 0 = healthy, 8 = sick.
+        /// The accuser's local health multiplier, from 0 (healthy) to 8 (degraded).
         health: u8,
     },
-    /// What an agent found on its own node.
+    /// The results of an agent's self-checks on its own node.
     Report {
-        /// Which agent.
+        /// The agent that ran the checks.
         node: MemberKey,
-        /// How long ago, as for a claim.
+        /// The age of the report, including the time queued at each hop.
         age: Duration,
-        /// `:10248/healthz` on its loopback.
+        /// The result of checking `:10248/healthz` on the node's loopback address.
         kubelet_healthz: Check,
-        /// The kubelet's own port.
+        /// The result of checking the kubelet's serving port.
         kubelet_port: Check,
-        /// A TCP connect to the API server.
+        /// The result of a TCP connect to the API server.
         api: Check,
     },
-    /// A direct answer of a member, of whatever kind.
+    /// A member was heard from directly, by any kind of message.
     Heard {
-        /// Which member; an agent or another aggregator.
+        /// The member that was heard: an agent or another aggregator.
         node: MemberKey,
-        /// How long ago.
+        /// The time since the member was heard.
         age: Duration,
     },
-    /// The mesh's membership changed. Aggregators (this one included) are fed too.
+    /// The mesh's membership changed. This is also sent for aggregators, including this one.
     Member {
-        /// Which member.
+        /// The member whose membership changed.
         key: MemberKey,
-        /// What happened.
+        /// The kind of change.
         change: MemberChange,
-        /// Whether it is an aggregator.
+        /// Whether the member is an aggregator.
         aggregator: bool,
-        /// The Node an aggregator runs on; `None` for agents, and if unknown.
-        /// Aggregators of unknown hosts count as one host together. It replaces what
-        /// was told before, `None` too: the edge derives it anew from the Nodes.
+        /// The Node that an aggregator runs on; `None` for agents or if unknown. All aggregators
+        /// with an unknown host count as one host. The value replaces the previous one, even if it
+        /// is `None`, because the caller derives it again from the Nodes.
         host: Option<NodeName>,
-        /// State sync's memory: how long ago anyone heard it, if it was within 24 h.
+        /// The time since any member heard this one, according to state sync, if within 24 h.
         ///
-        /// `None` for an agent that is in the member table and of which nobody says
-        /// when it was heard. Such a word neither makes its Node a monitored one nor
-        /// renews the memory of one: a Node that had no agent until now stays
-        /// [`crate::Verdict::Unmonitored`], and is not written, until its agent is heard
-        /// once or somebody tells an age. Only after a goodbye does a `Joined` without an
-        /// age count, as a return at this moment. Ignored for aggregators.
+        /// It is `None` for an agent that is in the member table with no known age. Such an input
+        /// neither makes the Node monitored nor keeps it so: a Node that had no agent stays
+        /// [`crate::Verdict::Unmonitored`], and is not marked, until its agent is heard or an age
+        /// is reported. A `Joined` without an age counts only after a graceful leave, as a return
+        /// at this moment. Ignored for aggregators.
         heard_age: Option<Duration>,
     },
-    /// The answer to [`crate::Output::Observe`]: who watches a member.
+    /// The response to [`crate::Output::Observe`]: the observers of a member.
     Observers {
-        /// Whom.
+        /// The member whose observers were requested.
         subject: MemberKey,
-        /// Who; at most [`crate::constants::OBSERVERS_MAX`] are kept.
+        /// The member's observers; at most [`crate::constants::OBSERVERS_MAX`] are kept.
         observers: Vec<MemberKey>,
     },
     /// A verifier's answers to one [`crate::Output::Verify`].
     Verified {
-        /// Which verifier.
+        /// The verifier that answered.
         verifier: MemberKey,
-        /// The round it was asked in.
+        /// The round number of the request.
         round: u32,
-        /// Its local health multiplier, 0 = healthy, 8 = sick.
+        /// The verifier's local health multiplier, from 0 (healthy) to 8 (degraded).
         health: u8,
-        /// What it found.
+        /// The verifier's result for each subject.
         answers: Vec<AnswerSeen>,
     },
     /// A node's Lease was read live.
     Lease {
-        /// Which node.
+        /// The node whose Lease was read.
         node: NodeRef,
-        /// What was read.
+        /// The result of the read.
         read: LeaseRead,
     },
-    /// Whether our own calls to the API server succeed. Told when it changes.
+    /// Whether this aggregator's API server calls succeed. Sent on each change.
     ///
-    /// Failing is an outage and not one lost call: no decision is taken while it lasts, and
-    /// every silence of heartbeats starts anew after it. So the edge tells it after two
-    /// failures in a row, or after one that comes more than 4 s after the last answer.
+    /// Failing means an outage, not one lost call: the judge makes no decision during it, and
+    /// restarts every heartbeat silence after it. The Kubernetes client therefore reports it after
+    /// two consecutive failures, or after one that comes more than 4 s after the last response.
     Api(ApiHealth),
     /// Whether this aggregator holds the election's Lease.
     Leadership(bool),
     /// Whether writes are paused by the `swimlet.dev/pause` annotation.
     Paused(bool),
-    /// Who notices dead nodes besides us. Told when it changes; unknown before.
+    /// The cluster's heartbeat regime. Sent on each change; unknown until then.
     Regime(RegimeSeen),
-    /// What became of a decision.
+    /// The writer reports the outcome of a decision.
     Written {
-        /// Which node.
+        /// The node that the decision was about.
         node: NodeRef,
         /// The decision's episode.
         episode: u64,
-        /// What became of it.
+        /// The outcome of the write.
         outcome: WriteOutcome,
     },
     /// What share of the nodes another aggregator sees alive.
     PeerView {
-        /// Which aggregator.
+        /// The aggregator that sent its view.
         aggregator: MemberKey,
-        /// What it sees.
+        /// The share of nodes that it sees alive.
         seen: SeenShare,
     },
-    /// This process did not run: it was stopped, its machine was suspended, or it was
-    /// starved. Answers may have been lost in full socket buffers meanwhile, so nothing
-    /// that was found before may ripen by that time: open cases collect their evidence
-    /// anew, and nothing is written for one full detection.
+    /// This process was paused: it was stopped, its machine was suspended, or it was starved of
+    /// CPU. Answers may have been lost to full socket buffers, so the pause must not count towards
+    /// earlier evidence. Open cases collect their evidence again, and no node is marked for one
+    /// detection interval.
     ///
-    /// To be fed before anything else after a wake-up that came late; feeding it twice
-    /// for the same pause does no harm. The judge notices by itself when it is called
-    /// later than [`crate::constants::LATE_MAX`] after [`crate::Judge::next_wake`].
+    /// Send this before any other input after a late wake-up; sending it twice for one pause is
+    /// harmless. The judge also detects a pause itself when it is called more than
+    /// [`crate::constants::LATE_MAX`] after [`crate::Judge::next_wake`].
     Suspended {
-        /// For how long.
+        /// The length of the pause.
         missed: Duration,
     },
     /// Time passed; call at [`crate::Judge::next_wake`].
     Wake,
 }
 
-/// What an observer found.
+/// The result of an observer's probes of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// Probes stay unanswered.
+    /// The subject does not answer probes.
     Missed {
-        /// Age of its earliest unanswered probe after the last answer, when it found this.
+        /// The age of the earliest unanswered probe since the last answer, at the time of the
+        /// finding.
         silent: Duration,
     },
-    /// It answered (again).
+    /// The subject answered, possibly after earlier failures.
     Answered,
 }
 
@@ -168,20 +168,20 @@ pub enum WatchHealth {
 /// Whether our own calls to the API server succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApiHealth {
-    /// They do.
+    /// Calls to the API server succeed.
     Working,
-    /// They fail.
+    /// Calls to the API server fail.
     Failing,
 }
 
-/// What happened to a member.
+/// A change in a member's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberChange {
-    /// It joined, or came back.
+    /// The member joined or rejoined.
     Joined,
-    /// It said goodbye.
+    /// The member left gracefully.
     Left,
-    /// The mesh holds it down, or forgot it.
+    /// The mesh declared the member down, or removed it from the table.
     Gone,
 }
 
@@ -197,24 +197,25 @@ pub struct AnswerSeen {
     /// How long before it was asked the verifier had last reached that agent; `None` if it did not
     /// within the baseline window.
     pub agent_reached: Option<Duration>,
-    /// What its kubelet's port did.
+    /// The result of checking the subject's kubelet port.
     pub port: PortAnswer,
-    /// The same for the port.
+    /// Whether the verifier had reached that kubelet port within the baseline window.
     pub port_baseline: bool,
 }
 
-/// What a live read of a node's Lease gave.
+/// The result of a live read of a node's Lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseRead {
-    /// There is one.
+    /// The node has a Lease that is in use.
     Renewed {
         /// Changes with each renewal, and with nothing else.
         fingerprint: u64,
         /// `spec.leaseDurationSeconds`: a kubelet renews every quarter of it. `None`
         /// if unset: the kubelet's default of 40 s is assumed.
         duration: Option<Duration>,
-        /// Whether the kubelet may have been told to renew no more: kubelets of the external regime may be, and
-        /// this one has reported its status since. Then its next report is all that can show that it lives.
+        /// Whether the kubelet may have been configured to stop renewing. That is possible in the
+        /// external regime if it has reported its status since the last renewal. Only its next
+        /// status report can then show that it is alive.
         may_have_ended: bool,
     },
     /// There is none (404), or one that is not in use: a kubelet with
@@ -222,16 +223,16 @@ pub enum LeaseRead {
     /// before the Node's `lastHeartbeatTime` by more than its duration; both are the
     /// node's own clock, so the edge can tell.
     None,
-    /// The read failed: it says nothing.
+    /// The read failed, which is no evidence about the node.
     Failed,
 }
 
-/// What became of a decision.
+/// The outcome of the attempt to write a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// The condition was written.
+    /// The node was marked `Ready=Unknown`.
     Written,
-    /// Observe mode: it would have been written.
+    /// The node would have been marked, but the aggregator is in observe mode.
     WouldWrite,
     /// The fresh read showed another Ready condition than the judge saw.
     Superseded,
@@ -243,12 +244,12 @@ pub enum WriteOutcome {
     Failed,
 }
 
-/// How much of the cluster someone sees alive.
+/// The share of the cluster's nodes that an aggregator sees alive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SeenShare {
-    /// Nodes seen alive.
+    /// The number of nodes seen alive.
     pub alive: u32,
-    /// Nodes of the API's list that had an agent within 24 h and did not leave on purpose.
+    /// The number of listed Nodes that had an agent within 24 h and did not leave gracefully.
     pub of: u32,
 }
 

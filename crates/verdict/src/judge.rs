@@ -1,11 +1,10 @@
-//! The judge: one door in, one door out.
+//! The judge's state machine, with one method for input and one for output.
 //!
-//! [`Judge::handle`] takes news and, when it is time, looks at every open case;
-//! [`Judge::poll`] gives what follows. The parts: [`mesh`] takes what members say,
-//! [`news`] what the API server says, [`rounds`] asks verifiers and takes their
-//! answers, [`settle`] decides, [`withdraw`] takes back, [`pulse`] keeps the time, the
-//! brakes and the sweep, [`pause`] deals with the time in which this process did not run,
-//! [`fallback`] with the regime, [`orphans`] with hosts that outlive their Node.
+//! [`Judge::handle`] takes an input and, when a tick is due, evaluates every open case;
+//! [`Judge::poll`] returns the outputs. [`mesh`] handles members' reports and [`news`] updates from
+//! the API server. [`rounds`] runs verification, [`settle`] decides, and [`withdraw`] withdraws
+//! decisions. [`pulse`] runs the tick, the circuit breakers and the sweep. [`pause`] handles
+//! process pauses, [`fallback`] the regime, and [`orphans`] hosts that outlive their Node.
 
 mod explain;
 mod fallback;
@@ -38,7 +37,7 @@ use crate::switches::Switches;
 use crate::verdict::Verdict;
 use crate::world::{Aggregator, Census, World};
 
-/// Turns evidence about nodes into decisions; see the crate's documentation.
+/// The state machine that turns evidence about nodes into decisions; see the crate documentation.
 #[derive(Clone, Debug)]
 pub struct Judge {
     config: Config,
@@ -130,13 +129,13 @@ struct Refuted {
 }
 
 impl Judge {
-    /// A judge that knows nothing yet.
+    /// Creates a judge with no known nodes.
     #[must_use]
     pub fn new(now: Moment, config: Config) -> Self {
         Self::with_switches(now, config, Switches::default())
     }
 
-    /// For tests that show what a part of the judge guards.
+    /// Creates a judge with some safeguards disabled, for tests that show what each one prevents.
     #[doc(hidden)]
     #[must_use]
     pub fn with_switches(now: Moment, config: Config, switches: Switches) -> Self {
@@ -189,8 +188,7 @@ impl Judge {
         }
     }
 
-    /// Takes one piece of news. `now` must not run backwards; if it does, the
-    /// latest moment seen counts.
+    /// Handles one input. `now` must not go backwards; if it does, the latest time seen is used.
     pub fn handle(&mut self, now: Moment, input: Input) {
         let before = self.now;
         self.now = self.now.max(now);
@@ -201,13 +199,11 @@ impl Judge {
         }
     }
 
-    /// Says how long the last call and what followed from it took this process, by the time
-    /// that it spent on the processor.
+    /// Reports the CPU time that this process spent on the last call and its outputs.
     ///
-    /// The judge has no clock, and by the next call's alone its own work would look like a
-    /// pause: a look at thousands of dead nodes on a slow machine would void the evidence
-    /// against all of them, and so would the next. Time in which the process did not run is
-    /// not to be told here.
+    /// The judge has no clock, so its own work would otherwise look like a pause: evaluating
+    /// thousands of dead nodes on a slow machine would invalidate the evidence against all of them,
+    /// every time. Do not include time in which the process did not run.
     pub fn worked(&mut self, took: Duration) {
         self.worked += took;
         if self.now == self.last_tick {
@@ -215,30 +211,31 @@ impl Judge {
         }
     }
 
-    /// The next thing to be done, if any. Drain it after each [`Self::handle`].
+    /// Returns the next output, if any. Drain the outputs after each [`Self::handle`].
     pub fn poll(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// When to feed [`Input::Wake`] at the latest.
+    /// Returns the latest time at which to send [`Input::Wake`].
     #[must_use]
     pub fn next_wake(&self) -> Option<Moment> {
         Some(self.next_tick)
     }
 
-    /// Where a node stands.
+    /// Returns the current verdict and status of a node; `None` if it is unknown.
     #[must_use]
     pub fn standing(&self, node: &NodeName) -> Option<Standing> {
         self.world.nodes.get(node).map(|node| self.stand(node))
     }
 
-    /// Where every node stands, by name.
+    /// Returns the current verdict and status of every node, ordered by name.
     pub fn standings(&self) -> impl Iterator<Item = Standing> {
         self.world.nodes.iter().map(|(_, node)| self.stand(node))
     }
 
-    /// Nodes whose Ready is not Unknown, and was written by nobody for [`UNREPORTED_AFTER`]: a dead node
-    /// that no detector has noticed looks so (KEP-6371). While the watch is stale it is as it was before.
+    /// Counts the Nodes whose Ready condition is not Unknown and has not been updated for
+    /// [`UNREPORTED_AFTER`]. A dead node that no detector has noticed looks like this (KEP-6371).
+    /// Time stops counting while the watch is stale.
     #[must_use]
     pub fn unreported(&self) -> usize {
         let seen_until = match self.watch {
@@ -256,7 +253,7 @@ impl Judge {
             .count()
     }
 
-    /// Which brakes are on, and on what figures, as of the last look.
+    /// Returns the state of the circuit breakers and their inputs, as of the last evaluation.
     #[must_use]
     pub fn brakes(&self) -> Brakes {
         Brakes {
@@ -272,13 +269,14 @@ impl Judge {
         }
     }
 
-    /// What share of the nodes this aggregator sees alive: what to tell the others.
+    /// Returns the share of nodes that this aggregator sees alive, to be sent to the other
+    /// aggregators.
     #[must_use]
     pub fn seen(&self) -> SeenShare {
         self.census.seen
     }
 
-    /// What was counted.
+    /// Returns a snapshot of the judge's counters and gauges.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {
@@ -289,7 +287,7 @@ impl Judge {
         }
     }
 
-    /// The silences that ended by themselves.
+    /// Returns statistics of transient outages.
     #[must_use]
     pub const fn silences(&self) -> &Silences {
         &self.silences

@@ -1,32 +1,32 @@
-//! The judge: evidence about nodes in, one [`Decision`] per node out.
+//! The judge: a state machine that turns evidence about nodes into one [`Decision`] per node.
 //!
-//! The crate is pure: no clock, no socket, no randomness. [`Judge::handle`] takes
-//! news, [`Judge::poll`] gives what follows from it, and [`Judge::next_wake`] says
-//! when to come back without news.
+//! The crate uses no clock, socket or randomness. [`Judge::handle`] takes an input,
+//! [`Judge::poll`] returns the resulting outputs, and [`Judge::next_wake`] says when to call
+//! again if no input arrives.
 //!
-//! # How a death becomes a decision
+//! # How a failure becomes a decision
 //!
-//! 1. A [`Input::Claim`] opens a case. Its age and silence become a moment of our own
-//!    clock: since when that accuser has waited for an answer.
-//! 2. While the case is open the leader asks verifiers, round by round, to try the
-//!    node's agent and its kubelet port on every address ([`Output::Verify`]), and
-//!    has its Lease read ([`Output::ReadLease`]).
-//! 3. Answers fold into one cell of the total table ([`table::row`]): agent × port ×
-//!    heartbeats. Any answer of the agent ends the case; any packet of the host ends
+//! 1. A failure report ([`Input::Claim`]) opens a case. The judge converts its age and silence
+//!    to local time: the time since which that accuser has been waiting for an answer.
+//! 2. While the case is open, the leader asks verifiers in rounds to check the node's agent
+//!    and its kubelet port on every address ([`Output::Verify`]), and requests a read of
+//!    the node's Lease ([`Output::ReadLease`]).
+//! 3. The answers select one entry of the decision table ([`table::row`]): agent × port ×
+//!    heartbeats. Any answer from the agent closes the case; any packet from the host ends
 //!    the silence.
-//! 4. A row that is written becomes a [`Decision`] once its conditions hold: enough
-//!    witnesses, one a host, each over a path that had worked; two full rounds; the
-//!    persistence interval, counted from the earliest unanswered probe that a second
-//!    host confirms; no heartbeat since. Weak evidence ([`Weakness`]) needs heartbeats
-//!    silent for two of their periods besides.
-//! 5. Between a ripe row and a write stand the brakes, holds, pauses, the freshness of
-//!    watch and Lease, and a new leader's waiting time.
+//! 4. An entry that marks the node becomes a [`Decision`] once its conditions are met: enough
+//!    witnesses, one per host, each over a path that had worked; two full rounds; the
+//!    failure threshold, measured from the earliest unanswered probe that a second host
+//!    confirms; and no heartbeat since. Weak evidence ([`Weakness`]) also requires that
+//!    heartbeats have stopped for two periods.
+//! 5. Circuit breakers, holds, a pause, a stale watch or Lease read, and a new leader's
+//!    initial wait can still suppress or delay the mark.
 //!
-//! # Nodes that the mesh cannot judge
+//! # Nodes that the mesh cannot check
 //!
-//! Nodes that never had an agent are [`Verdict::Unmonitored`]. In the standard regime, and
-//! while the regime is not known, the in-tree controller watches their heartbeats. In the
-//! others ([`Regime`]) the judge does, and for nodes that too few verifiers reach as well:
+//! Nodes that never had an agent are [`Verdict::Unmonitored`]. In the standard regime, and while
+//! the regime is unknown, the in-tree controller watches their heartbeats. In the other regimes
+//! ([`Regime`]) the judge watches them, and also those of nodes that too few verifiers reach:
 //! [`Verdict::HeartbeatSilent`].
 
 mod assess;

@@ -1,4 +1,4 @@
-//! What the API server says of a Node, as the judge needs it.
+//! The parts of a Node object that the judge needs.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -15,22 +15,22 @@ use crate::constants::KUBELET_PORT;
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeUid(Arc<str>);
 
-/// One Node object: its name and which object of that name.
+/// A reference to one Node object, by name and UID.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeRef {
-    /// Its name.
+    /// The Node's name.
     pub name: NodeName,
-    /// Its UID.
+    /// The Node's UID.
     pub uid: NodeUid,
 }
 
-/// What the Node watch says of a Node. Fed on every change of the object.
+/// A Node as the watch reports it. Sent on every change of the object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSeen {
-    /// Which Node.
+    /// The Node's name and UID.
     pub node: NodeRef,
-    /// The key its agent has in the mesh: a function of cluster and name, never
-    /// the agent's word.
+    /// The mesh key of the Node's agent. It is derived from the cluster and Node name, never
+    /// supplied by the agent.
     pub key: MemberKey,
     /// `topology.kubernetes.io/zone`; empty if unset.
     pub zone: Zone,
@@ -53,9 +53,9 @@ pub struct NodeSeen {
 /// A Node's Ready condition, as far as the judge compares it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadyCondition {
-    /// Its status.
+    /// The condition's status.
     pub status: ReadyStatus,
-    /// Its reason.
+    /// The condition's reason.
     pub reason: String,
     /// `lastHeartbeatTime` in µs since the Unix epoch, by the *node's* clock: it is
     /// compared for change and never with any other clock.
@@ -71,30 +71,30 @@ pub struct ReadyCondition {
 pub enum ReadyStatus {
     /// The kubelet says that it is ready.
     True,
-    /// The kubelet says that it is not: a living kubelet all the same.
+    /// The kubelet reports that it is not ready, which still shows that it is alive.
     False,
-    /// Someone else says that the kubelet is not heard of; the kubelet never writes this.
+    /// A controller reports that the kubelet is not responding; the kubelet never writes this.
     Unknown,
 }
 
-/// Node lifecycle conditions of KEP-5683. They explain a silence; they make no
-/// dead node alive.
+/// The Node lifecycle conditions of KEP-5683. They can explain a silence but do not change a
+/// verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lifecycle {
-    /// `GracefulNodeShutdownInProgress`.
+    /// The `GracefulNodeShutdownInProgress` condition: the kubelet is shutting the node down.
     GracefulNodeShutdownInProgress,
-    /// `DrainInProgress`.
+    /// The `DrainInProgress` condition: the node is being drained.
     DrainInProgress,
-    /// `Drained`.
+    /// The `Drained` condition: the node has been drained.
     Drained,
-    /// `MaintenancePlanned`.
+    /// The `MaintenancePlanned` condition: maintenance is scheduled for the node.
     MaintenancePlanned,
-    /// `MaintenanceInProgress`.
+    /// The `MaintenanceInProgress` condition: the node is under maintenance.
     MaintenanceInProgress,
 }
 
 impl NodeSeen {
-    /// Where its kubelet serves, an entry per address.
+    /// Returns the kubelet's socket addresses, one per Node address.
     pub fn kubelets(&self) -> impl Iterator<Item = SocketAddr> + '_ {
         let port = match self.kubelet_port {
             0 => KUBELET_PORT,

@@ -1,4 +1,4 @@
-//! What the judge concludes, and what it asks for.
+//! The judge's outputs: decisions, requests and notices.
 
 use swimlet_protocol::frame::VerifySubject;
 use swimlet_protocol::{MemberKey, NodeName};
@@ -8,62 +8,63 @@ use crate::input::SeenShare;
 use crate::node::NodeRef;
 use crate::verdict::{Rule, Verdict};
 
-/// One thing the judge wants done. [`Output::Decide`] alone is a conclusion; the
-/// others ask for evidence, or announce.
+/// An output of the judge. Only [`Output::Decide`] is a conclusion; the others request evidence or
+/// report something.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// A verdict about a node changed. Boxed: evidence is large, and rare.
     Decide(Box<Decision>),
-    /// Tell me who watches this member: [`crate::Input::Observers`].
+    /// Requests a member's observers. Answer with [`crate::Input::Observers`].
     Observe {
-        /// Whom.
+        /// The member whose observers are requested.
         subject: MemberKey,
     },
-    /// Ask these verifiers, and feed what they answer as [`crate::Input::Verified`].
+    /// Send these verification requests, and pass the answers back as [`crate::Input::Verified`].
     Verify {
-        /// Comes back with each answer.
+        /// The round number, echoed in each answer.
         round: u32,
-        /// Whom to ask for what; one datagram each.
+        /// The request for each verifier; each is one datagram.
         asks: Vec<Ask>,
     },
     /// Read this node's Lease live: [`crate::Input::Lease`].
     ReadLease(NodeRef),
-    /// Release the election's Lease, and do not stand while
-    /// [`crate::Judge::may_stand`] says no.
+    /// Release the leader Lease, and stay out of the election while [`crate::Judge::may_stand`]
+    /// returns false.
     StepDown {
-        /// Why.
+        /// The reason for stepping down.
         reason: StepDownReason,
     },
-    /// Something people should know.
+    /// A notice for operators.
     Notice(Notice),
 }
 
-/// A verdict about one node, with what it rests on.
+/// A verdict about one node, with its evidence.
 ///
-/// If [`Verdict::reason`] is `Some`, the decision asks for `Ready=Unknown` to be
-/// written, and its evidence carries the Ready condition as the judge saw it: a
-/// fresh read that shows another status or heartbeat voids the decision.
+/// If [`Verdict::reason`] is `Some`, the decision requests that the node be marked `Ready=Unknown`.
+/// Its evidence carries the Ready condition that the judge saw; a live read that shows a different
+/// status or heartbeat invalidates the decision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// Which Node object.
+    /// The Node that the decision is about.
     pub node: NodeRef,
-    /// Numbers this judge's decisions that write, anew also where one was withdrawn or refused
-    /// before; what withdraws one bears its number. Comes back in [`crate::Input::Written`].
+    /// The sequence number of a decision to mark a node. A decision repeated after a withdrawal or
+    /// rejection gets a new number, and a withdrawal carries the number of the decision it
+    /// withdraws. Echoed in [`crate::Input::Written`].
     pub episode: u64,
-    /// The verdict.
+    /// The verdict about the node.
     pub verdict: Verdict,
-    /// What it rests on.
+    /// The evidence for the verdict.
     pub evidence: Evidence,
-    /// Which rule led to it.
+    /// The rule that produced the verdict.
     pub rule: Rule,
 }
 
-/// What one verifier is asked in one round.
+/// A verification request to one verifier in one round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// Whom to ask; may be ourselves.
+    /// The member to send the request to, which may be this aggregator.
     pub verifier: MemberKey,
-    /// What to try, at most [`swimlet_protocol::frame::SUBJECTS_MAX`].
+    /// The nodes and addresses to check, at most [`swimlet_protocol::frame::SUBJECTS_MAX`].
     pub subjects: Vec<VerifySubject>,
 }
 
@@ -72,82 +73,82 @@ pub struct Ask {
 pub enum StepDownReason {
     /// It sees half of the nodes or fewer, and another aggregator sees more.
     AnotherSeesMore {
-        /// What we see.
+        /// The share of nodes that this aggregator sees alive.
         mine: SeenShare,
-        /// What the other sees.
+        /// The share of nodes that the other aggregator sees alive.
         other: SeenShare,
     },
     /// It sees half of the nodes or fewer, and no other aggregator.
     Isolated {
-        /// What we see.
+        /// The share of nodes that this aggregator sees alive.
         mine: SeenShare,
     },
 }
 
-/// Something people should know; each is said once when it begins and once when it ends.
+/// A notice for operators. It is emitted when a situation begins or ends, and is not repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// A brake went on.
+    /// A circuit breaker tripped.
     BrakeOn {
-        /// Which.
+        /// The circuit breaker that tripped.
         brake: Brake,
     },
-    /// A brake went off.
+    /// A circuit breaker reset.
     BrakeOff {
-        /// Which.
+        /// The circuit breaker that reset.
         brake: Brake,
     },
-    /// Somebody paused all writes, or let them go on, and the leader obeys.
+    /// An operator paused or resumed all marking, and the leader has applied the change.
     Pause {
-        /// Whether they are paused from now on.
+        /// Whether marking is now paused.
         on: bool,
     },
     /// A node's kubelet port answers, its agent does not.
     AgentMissing {
-        /// Which node.
+        /// The node whose agent does not answer.
         node: NodeName,
     },
     /// No peer reaches a node whose kubelet reaches the API server.
     MeshCutOff {
-        /// Which node.
+        /// The node that is cut off from its peers.
         node: NodeName,
     },
     /// Too few verifiers have a path to a silent node.
     Unverifiable {
-        /// Which node.
+        /// The node that cannot be verified.
         node: NodeName,
-        /// Hosts that found it silent over a path that worked.
+        /// The number of hosts that found the node silent over a path that had worked.
         witnesses: usize,
-        /// Hosts needed.
+        /// The number of hosts required.
         need: usize,
     },
-    /// A verdict that would be written is not.
+    /// Marking a node was suppressed.
     Withheld {
-        /// Which node.
+        /// The node that would have been marked.
         node: NodeName,
-        /// Why not.
+        /// The rule that suppressed the mark.
         rule: Rule,
     },
-    /// All agents left within minutes: nodes are covered by none.
+    /// Most agents left gracefully within minutes, as in an uninstall, so the mesh no longer covers
+    /// their nodes.
     CoveredByNone {
-        /// How many left.
+        /// The number of agents that left.
         left: usize,
     },
-    /// Our Unknown was taken back by a kubelet that no peer has reached for a minute since.
+    /// A kubelet reverted a mark, and no peer has reached its node in the minute since.
     TakenBack {
-        /// Which node.
+        /// The node whose mark was reverted.
         node: NodeName,
     },
-    /// A Node was deleted, and its host lives on: its kubelet never registers again until it
-    /// is restarted.
+    /// A Node was deleted but its host is still running. Its kubelet does not register again until
+    /// it is restarted.
     NodeDeleted {
-        /// The name it had.
+        /// The name of the deleted Node.
         node: NodeName,
     },
-    /// Many nodes say that they cannot reach the API server: it is the control
-    /// plane, not they.
+    /// Many nodes report that they cannot reach the API server, which points to the control plane.
     ApiCutOffMany {
-        /// How many.
+        /// The number of nodes that report the failure.
         nodes: usize,
     },
     /// Live nodes flap, or will: their Leases are slower than the in-tree controller expects.
@@ -158,42 +159,44 @@ pub enum Notice {
 /// with an agent is still marked once its heartbeats have stopped for two intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Brake {
-    /// (1) Half or fewer of the nodes with an agent are seen alive.
+    /// The quorum breaker (brake 1): half or fewer of the nodes with an agent are seen alive.
     Minority,
-    /// (2) More than [`crate::constants::BRAKE_SHARE_MAX`] of the monitored nodes would be marked.
-    /// No setting changes that limit.
+    /// The max-unhealthy breaker (brake 2): more than [`crate::constants::BRAKE_SHARE_MAX`] of the
+    /// monitored nodes would be marked. No setting changes that limit.
     Share,
-    /// (3) Many nodes fell within a minute: each other zone must confirm.
+    /// The zone-confirmation breaker (brake 3): many nodes failed within a minute, so every other
+    /// zone must confirm.
     Graded,
-    /// All agents left within minutes.
+    /// Most agents left gracefully within minutes, as in an uninstall.
     CoveredByNone,
 }
 
-/// Which brakes are on, and on what figures.
+/// The state of the circuit breakers, and the counts that they are based on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Brakes {
-    /// Brake 1.
+    /// Whether the quorum breaker has tripped.
     pub minority: bool,
-    /// Brake 2: the next write would exceed the share.
+    /// Whether the max-unhealthy breaker has tripped: the next mark would exceed the limit.
     pub share: bool,
-    /// Brake 3.
+    /// Whether the zone-confirmation breaker has tripped.
     pub graded: bool,
-    /// All agents left.
+    /// Whether most agents have left gracefully within minutes.
     pub covered_by_none: bool,
-    /// Writes are paused by hand.
+    /// Whether an operator has paused marking.
     pub paused: bool,
-    /// What we see alive.
+    /// The share of nodes that this aggregator sees alive.
     pub seen: SeenShare,
-    /// Nodes that bear our Unknown.
+    /// The number of nodes that swimlet has marked `Ready=Unknown`.
     pub unknown: usize,
-    /// Nodes with an agent: the measure for brakes 2 and 3.
+    /// The number of nodes with an agent: the denominator for the max-unhealthy and
+    /// zone-confirmation breakers.
     pub monitored: usize,
-    /// Nodes that fell within the last minute.
+    /// The number of nodes that failed within the last minute.
     pub fell: usize,
 }
 
 impl Brake {
-    /// The brake's name in metrics and messages.
+    /// Returns the circuit breaker's name in metrics and messages.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

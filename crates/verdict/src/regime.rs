@@ -1,8 +1,9 @@
-//! Who notices dead nodes besides us, as it was observed.
+//! The cluster's detected heartbeat configuration.
 
 use std::fmt;
 
-/// How a cluster keeps heartbeats, and who watches them.
+/// The cluster's heartbeat configuration: how often kubelets renew, and which component watches
+/// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Regime {
     /// Kubernetes' defaults: Leases every 10 s, and the in-tree controller acts on them
@@ -15,11 +16,11 @@ pub enum Regime {
     External,
 }
 
-/// What the Kubernetes edge says of the regime, each time it changes.
+/// The regime that the Kubernetes client detected. Sent on each change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RegimeSeen {
-    /// The regime; `None` while it is not known, or no longer sure. Then nothing is done that
-    /// only one of them calls for.
+    /// The regime; `None` while it is unknown or uncertain, in which case no regime-specific
+    /// behaviour applies.
     pub regime: Option<Regime>,
     /// Whether live nodes flap because their Leases are slower than the in-tree controller
     /// expects.

@@ -1,5 +1,5 @@
-//! Silences that ended by themselves: what a cluster's network and machines do without anybody
-//! having died, and so which profile suits it.
+//! Statistics of transient outages. They show how the cluster's network and machines behave without
+//! a real failure, and so which profile suits it.
 
 use std::time::Duration;
 
@@ -7,22 +7,23 @@ use swimlet_protocol::{Moment, NodeName};
 
 use crate::config::Profile;
 
-/// A longer silence is an outage that in-tree detection notices as well (its grace was 40 s, and
-/// is 50 s since 1.32): it says nothing about how patient swimlet must be.
+/// The longest silence that counts as a transient outage. The in-tree controller also detects
+/// longer ones (its grace period was 40 s, and is 50 s since 1.32), so they do not help in choosing
+/// a failure threshold.
 pub const SILENCE_MAX: Duration = Duration::from_secs(40);
 
-/// Silences of nodes that answered again within [`SILENCE_MAX`], measured as persistence is: from
-/// the earliest unanswered probe that a second host confirms.
+/// Statistics of transient outages: silences that ended within [`SILENCE_MAX`]. Like the failure
+/// threshold, each is measured from the earliest unanswered probe that a second host confirms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Silences {
-    /// Since when they are counted.
+    /// When counting began.
     pub since: Moment,
-    /// How many there were.
+    /// The number of transient outages.
     pub healed: u64,
-    /// How many of these were as long as each profile waits: in that profile each would have been
-    /// written, or nearly. In the order of [`Profile::ALL`].
+    /// For each profile, in the order of [`Profile::ALL`], the number of outages that reached its
+    /// failure threshold. In that profile each would have been marked, or nearly.
     pub as_long_as: [u64; Profile::ALL.len()],
-    /// The longest, and whose it was.
+    /// The duration and node of the longest transient outage.
     pub longest: Option<(Duration, NodeName)>,
 }
 

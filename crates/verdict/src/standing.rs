@@ -1,84 +1,84 @@
-//! What the judge holds, for pages, metrics and `explain`.
+//! Node status and counters, for the status page, metrics and `explain`.
 
 use swimlet_protocol::{MemberKey, Moment};
 
 use crate::node::NodeRef;
 use crate::verdict::{Rule, Verdict};
 
-/// Where a node stands.
+/// A node's current verdict and status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// Which Node.
+    /// The Node's name and UID.
     pub node: NodeRef,
-    /// Its agent's key.
+    /// The member key of the node's agent.
     pub key: MemberKey,
-    /// The verdict.
+    /// The current verdict.
     pub verdict: Verdict,
-    /// The rule that led to it.
+    /// The rule that produced the verdict.
     pub rule: Rule,
-    /// Since when.
+    /// The time since which the node has had this verdict.
     pub since: Moment,
-    /// Whether it is accused and the matter is open.
+    /// Whether the node has an open case.
     pub suspected: bool,
-    /// Distinct accusers whose accusation stands.
+    /// The number of distinct members with a current failure report about the node.
     pub accusers: usize,
-    /// Whether somebody is at work on it: by a hold, or by a lifecycle condition.
+    /// Whether the node is in maintenance: it has a hold or a lifecycle condition.
     pub in_maintenance: bool,
     /// When its agent was last heard.
     pub heard: Option<Moment>,
-    /// What is known, in a sentence for people.
+    /// A human-readable summary of the node's state.
     pub summary: String,
 }
 
-/// What the judge counted since it was made, and what it holds now.
+/// The judge's counters since its creation, and its current gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Nodes held.
+    /// The number of Nodes tracked.
     pub nodes: usize,
     /// Nodes with an open case.
     pub open_cases: usize,
     /// Answers awaited from verifiers.
     pub asks_open: usize,
-    /// Claims taken.
+    /// Failure and recovery reports received.
     pub claims: u64,
-    /// Claims about members that are no known node's agent.
+    /// Reports about members that are not the agent of a known Node.
     pub claims_unknown: u64,
-    /// Claims older than a later answer, or too old.
+    /// Reports that were too old, or older than a later answer.
     pub claims_stale: u64,
-    /// Claims ignored because their accuser was refuted too often of late.
+    /// Reports ignored because their accuser was recently refuted too often.
     pub claims_discredited: u64,
-    /// Accusers that made room for others, at the bound of a case.
+    /// Accusers evicted because a case had reached its limit.
     pub accusers_overflow: u64,
-    /// Rounds of verification asked.
+    /// Verification rounds started.
     pub rounds: u64,
-    /// Answers taken.
+    /// Verifier answers accepted.
     pub answers: u64,
-    /// Answers to nothing we asked, or too late.
+    /// Verifier answers that were unsolicited or too late.
     pub answers_unasked: u64,
-    /// Asks that found no room.
+    /// Verification requests dropped because too many were open.
     pub asks_overflow: u64,
-    /// Lease reads asked for.
+    /// Lease reads requested.
     pub lease_reads: u64,
-    /// Nodes beyond the bound.
+    /// Nodes not tracked because the limit was reached.
     pub nodes_overflow: u64,
-    /// Members beyond the bound.
+    /// Members not tracked because the limit was reached.
     pub members_overflow: u64,
-    /// Agents without a Node beyond the bound.
+    /// Agents of deleted Nodes not tracked because the limit was reached.
     pub orphans_overflow: u64,
-    /// Outputs that found no room and are decided again later.
+    /// Outputs dropped because the queue was full; they are decided again later.
     pub outputs_overflow: u64,
-    /// Lease reads put off because too many were in flight.
+    /// Lease reads postponed because too many were in flight.
     pub lease_reads_put_off: u64,
-    /// Decisions whose outcome was never told.
+    /// Decisions whose write outcome was never reported.
     pub outcomes_lost: u64,
-    /// Episodes opened by a written verdict.
+    /// Episodes in which a node was marked, or would have been in observe mode.
     pub episodes: u64,
-    /// Decisions with a verdict that is written.
+    /// Decisions to mark a node.
     pub decisions_written: u64,
-    /// Our Unknowns that were taken back by a kubelet no peer reached.
+    /// Marks reverted by a kubelet that no peer had reached.
     pub taken_back: u64,
-    /// Pauses of our process, told or noticed.
+    /// Pauses of this process, whether reported or detected.
     pub suspensions: u64,
-    /// Decisions voided by a newer Ready condition, a heartbeat or an answer.
+    /// Decisions invalidated by a newer Ready condition, a heartbeat or an answer.
     pub voided: u64,
 }

@@ -2,16 +2,16 @@
 //!
 //! Only [`crate::Judge::with_switches`] takes them: no configuration reaches them.
 
-/// What is on. Everything is, but in a test that shows what happens without.
+/// The judge's safeguards. All are enabled, except in tests that show what each one prevents.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Switches {
-    /// Verifiers are asked before a node is held unreachable; without, the silence that
-    /// observers claim is enough.
+    /// Whether verifiers must confirm that a node is unreachable. If not, observers' reports
+    /// suffice.
     pub verification: bool,
-    /// Only a path that worked can fail.
+    /// Whether a failed check counts only on a path that had worked.
     pub baseline: bool,
-    /// The brakes by their numbers: minority, share, graded.
+    /// Whether each circuit breaker is enabled: quorum, max-unhealthy and zone confirmation.
     pub brakes: [bool; 3],
     /// Several hosts must find a node silent; without, one is enough.
     pub distinct_accusers: bool,

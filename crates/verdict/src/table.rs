@@ -1,68 +1,69 @@
-//! The total table: agent × kubelet port × heartbeats → row.
+//! The decision table: agent × kubelet port × heartbeats → row.
 
 use crate::verdict::{Rule, Verdict};
 
-/// What is known of a node's agent.
+/// The observed state of a node's agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Agent {
-    /// It answers someone.
+    /// The agent answers at least one member.
     Answers,
-    /// It answers nobody.
+    /// The agent answers no member.
     Silent,
-    /// It said goodbye.
+    /// The agent left gracefully.
     Left,
 }
 
-/// What is known of a node's kubelet port: the most alive answer that any
-/// verifier got and that counts for this node.
+/// The observed state of a node's kubelet port: the best response that any verifier got and that
+/// counts for this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Port {
     /// TLS was finished and HTTP answered.
     AnswersTls,
-    /// The kernel accepts, and nobody answers.
+    /// The kernel accepts connections, but the kubelet does not respond.
     AcceptsOnly,
-    /// It refuses: a packet of the host, or of a firewall before it.
+    /// Connections are refused, by the host or by a firewall in front of it.
     Refuses,
     /// Nothing comes back on a path that worked.
     Silent,
-    /// No verifier had a path that worked, so silence says nothing.
+    /// No verifier had a path that worked, so silence is not evidence.
     NeverReachable,
 }
 
-/// What is known of a node's heartbeats.
+/// The observed state of a node's heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Heartbeats {
-    /// One was seen after the evidence began.
+    /// A heartbeat was seen after the evidence began.
     Moving,
-    /// None was, and there is a Lease to show it.
+    /// The node has a Lease, and no heartbeat was seen after the evidence began.
     Silent,
-    /// There is no Lease to look at (external regime), and nothing else moved.
+    /// The node has no Lease (external regime), and no other heartbeat was seen.
     None,
 }
 
-/// What a cell of the table says.
+/// One entry of the decision table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     /// The verdict once the row's conditions hold.
     pub verdict: Verdict,
-    /// How long the evidence must have stood.
+    /// How long the failure must have lasted.
     pub persistence: Persistence,
-    /// Whether heartbeats must be silent for two observed periods besides.
+    /// Whether heartbeats must also have stopped for two observed periods.
     pub needs_silence: bool,
     /// The rule that the decision names.
     pub rule: Rule,
-    /// Why this cell has this row.
+    /// A human-readable reason for this entry.
     pub because: &'static str,
 }
 
-/// How long evidence must have stood.
+/// How long a failure must last before a verdict applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Persistence {
-    /// Nothing is written: the row holds at once.
+    /// The verdict applies immediately and does not mark the node.
     None,
-    /// The profile's interval: the host is silent.
+    /// The profile's failure threshold, used when the host is silent.
     Profile,
-    /// In-tree's default grace: the host, and so its data plane, may live.
+    /// The in-tree controller's default grace period, used when the host and its data plane may be
+    /// up.
     InTreeGrace,
 }
 
@@ -87,12 +88,10 @@ impl Heartbeats {
     pub const ALL: [Self; 3] = [Self::Moving, Self::Silent, Self::None];
 }
 
-/// The row of a cell. Total by construction: the compiler checks that no cell is
-/// missing.
+/// Looks up the decision table. The compiler checks that every combination has an entry.
 ///
-/// An agent's own word about its node (its checks of the kubelet and of the API
-/// server) is no column: it exists only where the agent answers, and stands beside
-/// this table.
+/// An agent's self-checks of the kubelet and the API server are not a column: they exist only while
+/// the agent answers, and are evaluated separately.
 #[must_use]
 pub const fn row(agent: Agent, port: Port, heartbeats: Heartbeats) -> Row {
     match agent {

@@ -2,42 +2,42 @@
 
 use std::fmt;
 
-/// What the judge holds a node to be.
+/// The judge's conclusion about a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Verdict {
-    /// Its agent answers.
+    /// The node's agent answers.
     Alive,
-    /// No packet of any kind comes from the host. Written.
+    /// The host sends no packets of any kind. The node is marked.
     Unreachable,
-    /// The host lives, its kubelet does not. Written.
+    /// The host is up but its kubelet is down. The node is marked.
     KubeletDown,
-    /// The host lives, its kubelet does not reach the API server. Written.
+    /// The host is up but its kubelet cannot reach the API server. The node is marked.
     ApiCutOff,
-    /// No heartbeat for long, of a node that the mesh cannot judge and nobody else
-    /// watches. Written.
+    /// Heartbeats have long stopped on a node that the mesh cannot check and no other detector
+    /// watches. The node is marked.
     HeartbeatSilent,
-    /// No peer reaches it, its kubelet reaches the API server.
+    /// No peer reaches the node, but its kubelet reaches the API server.
     MeshCutOff,
-    /// Its kubelet answers, its agent does not.
+    /// The kubelet answers, but the agent does not.
     AgentMissing,
-    /// Its agent said goodbye; its kubelet is checked directly.
+    /// The agent left gracefully, so the kubelet is checked directly.
     Left,
-    /// Too few verifiers have a path to it.
+    /// Too few verifiers have a working path to the node.
     Unverifiable,
-    /// It never had an agent.
+    /// The node never had an agent.
     Unmonitored,
-    /// A verdict that would be written is not: a brake, a hold or a pause.
+    /// The node would be marked, but a circuit breaker, hold or pause suppresses that.
     Withheld,
 }
 
-/// Which rule led to a verdict.
+/// The rule that produced a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Rule {
     /// The agent answers.
     AgentAnswers,
     /// No packet came from the host to any verifier, on any known address.
     NoPacketFromHost,
-    /// The same on weak evidence, and its heartbeats stayed silent for two periods.
+    /// No packet came from the host, the evidence was weak, and heartbeats stopped for two periods.
     NoPacketAndHeartbeatsSilent,
     /// The agent says that both of the kubelet's ports fail.
     AgentSaysKubeletFails,
@@ -45,30 +45,30 @@ pub enum Rule {
     PortDeadAndHeartbeatsSilent,
     /// The agent's check of the API server fails.
     AgentSaysApiFails,
-    /// The agent answers, the node's heartbeats do not move.
+    /// The agent answers, but the node's heartbeats have stopped.
     HeartbeatsSilent,
-    /// No heartbeat for in-tree's default grace period and two observed periods, and the
-    /// regime leaves it to us.
+    /// No heartbeat came for the in-tree default grace period and two observed periods, and the
+    /// regime leaves detection to swimlet.
     HeartbeatExpired,
     /// A heartbeat was seen after the evidence began.
     HeartbeatAfterEvidence,
-    /// The kubelet took our Unknown back, and no peer reaches it.
+    /// The kubelet reverted the mark, and no peer reaches the node.
     TakenBack,
     /// The kubelet's port answers.
     PortAnswers,
-    /// The agent said goodbye.
+    /// The agent left gracefully.
     SaidGoodbye,
     /// Fewer hosts with a working path than needed.
     TooFewVerifiers,
     /// No agent was ever heard, or labels say there is none.
     NoAgentEver,
-    /// Brake 1: half or fewer of the nodes are seen alive.
+    /// The quorum breaker: half or fewer of the nodes are seen alive.
     BrakeMinority,
-    /// Brake 2: too many nodes would bear our Unknown.
+    /// The max-unhealthy breaker: too many nodes would be marked.
     BrakeShare,
-    /// Brake 3: many nodes fell at once, and a zone has not confirmed it.
+    /// The zone-confirmation breaker: many nodes failed at once, and a zone has not confirmed it.
     BrakeGraded,
-    /// All agents left within minutes.
+    /// Most agents left gracefully within minutes, as in an uninstall.
     BrakeCoveredByNone,
     /// The `swimlet.dev/hold` annotation.
     Hold,
@@ -76,14 +76,14 @@ pub enum Rule {
     Paused,
     /// The Node is being removed.
     BeingRemoved,
-    /// A decision was overtaken before it was written: by a heartbeat, by newer
-    /// evidence, or by the end of what lets this process write.
+    /// The decision was superseded before it was written: by a heartbeat, by newer evidence, or
+    /// because this process may no longer write.
     Overtaken,
 }
 
 impl Verdict {
-    /// The reason of the Ready condition that records this verdict; `None` if the
-    /// verdict is not written.
+    /// Returns the Ready condition's reason for this verdict; `None` if the verdict does not mark
+    /// the node.
     ///
     /// KEP-6371 forbids external detectors one reason only, `NodeStatusUnknown`.
     #[must_use]
@@ -103,7 +103,7 @@ impl Verdict {
         }
     }
 
-    /// Whether a Ready condition's reason is one that we write.
+    /// Returns whether swimlet uses this reason when it marks a node.
     #[must_use]
     pub fn is_reason(reason: &str) -> bool {
         Self::WRITTEN
@@ -126,7 +126,7 @@ impl Verdict {
         Self::Withheld,
     ];
 
-    /// The verdicts that are written.
+    /// The verdicts for which a node is marked `Ready=Unknown`.
     pub const WRITTEN: [Self; 4] = [
         Self::Unreachable,
         Self::KubeletDown,

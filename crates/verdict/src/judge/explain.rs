@@ -11,7 +11,7 @@ use crate::verdict::Rule;
 use crate::world::Host;
 
 impl Judge {
-    /// Everything held about one node; `None` if there is no Node of that name.
+    /// Returns the judge's state and evidence for one node; `None` if no Node has that name.
     #[must_use]
     pub fn explain(&self, name: &NodeName) -> Option<Explanation> {
         let node = self.world.nodes.get(name)?;

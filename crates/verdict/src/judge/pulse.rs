@@ -88,8 +88,8 @@ impl Judge {
         }
     }
 
-    /// Whether this aggregator may stand for election: not while it sees a minority
-    /// and another one more, and not right after it made way for want of any other.
+    /// Returns whether this aggregator may run for leader. It may not while it sees no majority and
+    /// another aggregator sees more, nor just after it stepped down because it was isolated.
     #[must_use]
     pub fn may_stand(&self) -> bool {
         let outdone = !self.census.seen.is_majority() && self.sees_more().is_some();
