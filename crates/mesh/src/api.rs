@@ -1,4 +1,4 @@
-//! What goes into a mesh member and what comes out.
+//! The inputs, outputs and events of a mesh member.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,12 +10,13 @@ use swimlet_protocol::{
     ClusterId, Frame, Generation, Identity, Incarnation, MemberKey, MemberRecord, MemberState,
 };
 
-/// How a member starts.
+/// The configuration of a mesh member.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The cluster; frames of another never reach us, because its certificates do not.
+    /// The cluster's id. Frames from other clusters never arrive, because their certificates are
+    /// rejected.
     pub cluster: ClusterId,
-    /// What this member says of itself.
+    /// This member's own record.
     pub me: MemberRecord,
     /// Seeds every random choice: two members with equal inputs and seeds behave alike.
     pub seed: u64,
@@ -27,221 +28,221 @@ pub struct Config {
     pub peers: Vec<SocketAddr>,
 }
 
-/// Something happened.
+/// An input to a mesh member.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// Time passed. Due at [`Mesh::next_wake`](crate::Mesh::next_wake); packets that arrived before must be handed in first.
     Wake,
     /// A datagram came over a link bound to that identity by its certificate.
     Frame {
-        /// The link's other end.
+        /// The member that sent the frame.
         from: MemberKey,
-        /// What it said.
+        /// The decoded frame.
         frame: Frame,
     },
-    /// A link stands, whoever dialled it.
+    /// A link was established, by either side.
     LinkUp {
-        /// Who is at its other end, by its certificate.
+        /// The peer's identity, from its certificate.
         peer: Identity,
         /// The address its packets come from.
         addresses_seen: SocketAddr,
     },
     /// A link is gone: closed by either side, or idle for too long.
     LinkDown {
-        /// Who was at its other end.
+        /// The peer whose link closed.
         peer: MemberKey,
     },
-    /// No address of the peer answered as the peer.
+    /// A dial failed: the peer answered at none of its addresses.
     DialFailed {
-        /// Who was dialled.
+        /// The peer that was dialled.
         peer: MemberKey,
     },
     /// A member opened a sync stream to us. Answered with [`Output::SyncReply`].
     SyncRequested {
-        /// Who asks, by its certificate.
+        /// The requester's identity, from its certificate.
         from: Identity,
-        /// Names the stream; comes back in the reply.
+        /// The stream's ID, to be echoed in the reply.
         token: u64,
-        /// What it asks and says of itself.
+        /// The sync request, including the requester's own record.
         request: SyncRequest,
     },
     /// A part of the answer to a sync stream of ours.
     SyncAnswered {
-        /// Who answered.
+        /// The member that sent the part.
         from: MemberKey,
-        /// One part.
+        /// The received part of the member table.
         part: SyncPart,
     },
-    /// A [`Output::Join`] came to nothing.
+    /// An [`Output::Join`] failed.
     JoinFailed {
         /// The address that was tried.
         address: SocketAddr,
     },
     /// Active verification: try the subject now. Answered with [`Output::Probed`].
     ProbeNow {
-        /// Whom.
+        /// The member to probe.
         subject: MemberKey,
-        /// Comes back in the answer.
+        /// The request's ID, echoed in the answer.
         token: u64,
     },
-    /// What this member's own local checks found; it goes to the aggregators.
+    /// This member's self-check results, to be sent to the aggregators.
     SelfReport(SelfReport),
-    /// On aggregators: the judge's word, to be spread.
+    /// On aggregators: a verdict of the judge, to be gossiped.
     Verdict {
-        /// About whom.
+        /// The member that the verdict is about.
         subject: MemberKey,
-        /// In which generation.
+        /// The subject's generation that the verdict applies to.
         generation: Generation,
-        /// Down, or alive again.
+        /// Whether the subject is down; false means that it is alive again.
         down: bool,
     },
     /// Name resolution answered (again); replaces the configured seeds.
     Seeds(Vec<SocketAddr>),
-    /// Say goodbye to all neighbours. What comes after is only polled out.
+    /// Leave the mesh gracefully, notifying all neighbours. Afterwards, only drain the outputs.
     Leave,
 }
 
-/// Something to be done at the edge.
+/// An action for the caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Build a link to this member, trying the addresses in order. Answered by
     /// [`Input::LinkUp`] or [`Input::DialFailed`].
     Dial {
-        /// Whom; its certificate must say so.
+        /// The member to dial; the peer's certificate must match it.
         peer: MemberKey,
-        /// Where.
+        /// The addresses to try, in order.
         addresses: Vec<SocketAddr>,
     },
-    /// The link is of no more use.
+    /// Close a link that is no longer needed.
     Close {
-        /// Whose.
+        /// The peer whose link to close.
         peer: MemberKey,
     },
     /// Send a datagram over the link to this member.
     Send {
-        /// To whom.
+        /// The member to send the frame to.
         to: MemberKey,
-        /// What.
+        /// The frame to send.
         frame: Frame,
     },
     /// Dial an address whose member we do not know yet, and open a sync stream.
     /// Answered by [`Input::LinkUp`] and [`Input::SyncAnswered`], or [`Input::JoinFailed`].
     Join {
-        /// Where.
+        /// The address to dial.
         address: SocketAddr,
-        /// What to ask there.
+        /// The sync request to send once connected.
         request: SyncRequest,
     },
     /// Open a sync stream on the link to this member.
     Sync {
-        /// With whom.
+        /// The member to sync with.
         to: MemberKey,
-        /// What to ask.
+        /// The sync request to send.
         request: SyncRequest,
     },
     /// Answer a sync stream that was opened to us, with these messages in order.
     SyncReply {
-        /// The stream.
+        /// The ID of the stream that the request arrived on.
         token: u64,
         /// The answer; the last part has `more == false`.
         parts: Vec<SyncPart>,
     },
-    /// What a [`Input::ProbeNow`] found.
+    /// The result of an [`Input::ProbeNow`].
     Probed {
         /// The request's token.
         token: u64,
-        /// Who was probed.
+        /// The member that was probed.
         subject: MemberKey,
-        /// What came of it.
+        /// The result of the probe.
         outcome: ProbeOutcome,
     },
-    /// Something worth telling.
+    /// An event for the caller to log, count or pass to the judge.
     Event(Event),
 }
 
-/// What a member notices: for logs, metrics, the story a demo tells and, on
-/// aggregators, for the judge.
+/// An event that a member observed, for logs, metrics, the demo and, on aggregators, the judge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A member is new here, or came back in a new generation.
     Joined {
-        /// Who.
+        /// The member that joined.
         key: MemberKey,
-        /// What it says of itself.
+        /// The member's record.
         record: Arc<MemberRecord>,
     },
-    /// On aggregators: a state sync told of a member that was unknown here, or, soon after
-    /// our start, of one that we know by others' news alone. A living one was announced by
-    /// [`Event::Joined`] before; a gone one does not enter the table, so further syncs may
-    /// tell of it again. At most one per member of a sync.
+    /// On aggregators: a state sync listed a member that was unknown here or, soon after startup,
+    /// one known only from gossip. A live member has already been announced by [`Event::Joined`]. A
+    /// gone one does not enter the table, so later syncs may list it again. Emitted at most once
+    /// per member and sync.
     ///
-    /// A judge that starts while its predecessors are gone knows from this alone whom the
-    /// mesh gave up meanwhile.
+    /// This is the only way for a judge that starts while its predecessors are gone to learn which
+    /// members the mesh declared down in the meantime.
     Remembered {
-        /// Who.
+        /// The member that the sync listed.
         key: MemberKey,
-        /// What it said of itself.
+        /// The member's record.
         record: Arc<MemberRecord>,
-        /// What the answering side holds it to be.
+        /// The member's state in the responder's table.
         state: MemberState,
-        /// How long ago anyone is known to have heard it, to the second; at most
-        /// `u32::MAX` seconds. The age a judge may go by, where `Joined` tells none.
+        /// The time since any member is known to have heard it, in whole seconds, at most
+        /// `u32::MAX`. The judge uses this age, which `Joined` does not carry.
         heard: Duration,
     },
     /// A member's state in the table changed.
     StateChanged {
-        /// Who.
+        /// The member whose state changed.
         key: MemberKey,
-        /// What it was held to be.
+        /// The previous state.
         from: MemberState,
-        /// What it is held to be now.
+        /// The new state.
         to: MemberState,
-        /// On whose word; `None` for our own observation.
+        /// The member that reported the change; `None` if this member observed it.
         by: Option<MemberKey>,
     },
-    /// A member said goodbye.
+    /// A member left gracefully.
     Left {
-        /// Who.
+        /// The member that left.
         key: MemberKey,
     },
-    /// A member that was long gone is no longer known here.
+    /// A member that had long been down or left was removed from the table.
     Forgotten {
-        /// Who it was.
+        /// The member that was removed.
         key: MemberKey,
     },
     /// A probe of ours went unanswered.
     Missed {
-        /// By whom.
+        /// The member that missed the probe.
         subject: MemberKey,
         /// Time since the earliest probe that stayed unanswered after its last answer.
         silent: Duration,
-        /// How many in a row, this one included.
+        /// The number of consecutive missed probes, including this one.
         in_row: u32,
     },
-    /// On aggregators: a claim arrived or was made by ourselves; its age is as of now.
+    /// On aggregators: a failure or recovery report arrived or was made locally. Its age is
+    /// current.
     Claim(Claim),
     /// On aggregators: an agent's self-report arrived, from itself or passed on.
     Report(SelfReport),
-    /// Others suspected us and we raised our incarnation.
+    /// This member refuted a suspicion by raising its incarnation.
     Refuted {
         /// Our new incarnation.
         incarnation: Incarnation,
     },
     /// Two names share one key; the later member is refused.
     NameCollision {
-        /// The key.
+        /// The key that both names hash to.
         key: MemberKey,
     },
     /// Two members claim one address. The one whose link answers there keeps it.
     AddressConflict {
-        /// Who had it before.
+        /// The member that had the address before.
         before: MemberKey,
-        /// Who claims it now.
+        /// The member that claims the address now.
         now: MemberKey,
-        /// The address.
+        /// The address that both members claim.
         address: SocketAddr,
     },
-    /// We were not run for so long that no timer of ours could be trusted.
+    /// This process was paused for so long that its timers cannot be trusted.
     Suspended {
         /// How late the wake-up came.
         late: Duration,

@@ -1,15 +1,14 @@
-//! The sans-IO SWIM member.
+//! A SWIM member as a state machine without I/O.
 //!
-//! [`Mesh`] is one member of the mesh: it is handed what happened ([`Input`]) with
-//! the moment at which it happened, and is polled for what is to be done
-//! ([`Output`]). It owns no socket, no clock and no randomness of its own, so the
-//! same code runs over QUIC and in a simulation, and a run can be repeated from its seed.
+//! [`Mesh`] is one member of the mesh. The caller passes it each [`Input`] with the current time,
+//! and polls it for each [`Output`] to perform. It has no socket, clock or randomness of its own,
+//! so the same code runs over QUIC and in the simulator, and a seed reproduces a run.
 //!
-//! | module | holds |
+//! | module | contents |
 //! | --- | --- |
-//! | [`api`] | what goes in and what comes out |
-//! | [`constants`] | every constant, with its reason |
-//! | [`table`] | the member table: the truth about who is in the mesh |
+//! | [`api`] | inputs, outputs and events |
+//! | [`constants`] | every constant, with its rationale |
+//! | [`table`] | the member table, the source of truth for membership |
 //! | [`stats`] | counters |
 
 pub mod api;

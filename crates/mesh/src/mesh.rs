@@ -134,25 +134,25 @@ pub struct Mesh {
 }
 
 impl Mesh {
-    /// A member that starts now.
+    /// Creates a member that starts at `now`.
     #[must_use]
     pub fn new(now: Moment, config: Config) -> Self {
         Self::start(now, config, None)
     }
 
-    /// One of many members in this process, which share what they know of each other's names.
-    /// It behaves as one made by [`Mesh::new`].
+    /// Creates one of many members in this process, sharing names and records through `commons`. It
+    /// behaves like one created by [`Mesh::new`].
     #[must_use]
     pub fn sharing(now: Moment, config: Config, commons: &Commons) -> Self {
         Self::start(now, config, Some(commons.clone()))
     }
 
-    /// One of many members in this process that starts in the midst of its mesh: it holds all
-    /// of `members` alive, as if it had just joined and synced, and links to those whom it
-    /// watches. As any other, an aggregator asks some agents what they remember.
+    /// Creates one of many members in this process that starts in a formed mesh. It considers all
+    /// of `members` alive, as if it had just joined and synced, and dials its subjects. As usual,
+    /// an aggregator fetches the tables of a few agents.
     ///
-    /// For simulations of what happens in a large mesh, in which each member would otherwise
-    /// have to be told of each other first. Of what it was told there are no events.
+    /// This is for simulations of large meshes, where every member would otherwise first have to
+    /// learn of every other. No events are emitted for the initial members.
     #[must_use]
     pub fn with_members(now: Moment, config: Config, members: &Roster) -> Self {
         let mut mesh = Self::sharing(now, config, members.commons());
@@ -163,7 +163,7 @@ impl Mesh {
         mesh
     }
 
-    /// For tests that show what a part of the member guards.
+    /// Disables some safeguards, for tests that show what each one prevents.
     #[doc(hidden)]
     #[must_use]
     pub const fn with_switches(mut self, switches: Switches) -> Self {
@@ -244,10 +244,10 @@ impl Mesh {
         mesh
     }
 
-    /// Takes note of what happened at `now`. Moments must not run backwards.
+    /// Handles one input at `now`. Time must not go backwards.
     ///
-    /// Nothing but [`Input::Wake`] fires timers, so packets that queued up while the
-    /// process was not run are heard before anyone is judged by the time that passed.
+    /// Only [`Input::Wake`] fires timers, so packets that queued up while the process was paused
+    /// are handled before any timeout.
     pub fn handle(&mut self, now: Moment, input: Input) {
         if self.leaving {
             self.handle_leaving(&input);
@@ -284,7 +284,7 @@ impl Mesh {
         }
     }
 
-    /// The next thing to be done, until there is none.
+    /// Returns the next output, if any. Call it until it returns `None`.
     pub fn poll(&mut self) -> Option<Output> {
         let output = self.outputs.pop_front();
         if output.is_none() && self.outputs.capacity() > 0 {
@@ -319,14 +319,14 @@ impl Mesh {
         self.table.members()
     }
 
-    /// How many of them are held to be that.
+    /// Returns the number of other members in `state`.
     #[must_use]
     pub const fn count(&self, state: MemberState) -> usize {
         self.table.count(state)
     }
 
-    /// Who watches that member and is not gone, in the order of their keys; this member
-    /// included where it does.
+    /// Returns the observers of a member that are not down or left, in key order. This member is
+    /// included if it is one.
     #[must_use]
     pub fn observers_of(&self, key: MemberKey) -> Vec<MemberKey> {
         let mut observers = self.table.observers_of(key);
@@ -338,14 +338,14 @@ impl Mesh {
         observers
     }
 
-    /// Whom this member watches, in the order of their keys.
+    /// Returns the members that this one probes, in key order.
     #[must_use]
     pub fn subjects(&self) -> Vec<MemberKey> {
         let observed = |(&key, watch): (&MemberKey, &Watch)| watch.observed.then_some(key);
         self.watches.iter().filter_map(observed).collect()
     }
 
-    /// Another number once these are others, or one of them says other things of itself.
+    /// Returns a counter that changes whenever the set of subjects or one of their records changes.
     #[must_use]
     pub const fn subjects_version(&self) -> u64 {
         self.subjects_version
@@ -359,13 +359,14 @@ impl Mesh {
             .and_then(|member| member.last_contact)
     }
 
-    /// The local health multiplier (Lifeguard, arXiv 1707.00788 §IV-A): 0 is healthy, 8 is sick.
+    /// Returns the local health multiplier (Lifeguard, arXiv 1707.00788 §IV-A), from 0 (healthy) to
+    /// 8 (degraded).
     #[must_use]
     pub fn health(&self) -> u8 {
         self.health.score()
     }
 
-    /// Counters.
+    /// Returns a snapshot of the member's counters and gauges.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let count = |n: usize| n as u64;

@@ -13,10 +13,10 @@ use swimlet_protocol::{MemberKey, MemberRecord};
 
 use crate::constants::RINGS;
 
-/// Names and records shared by the members of one process.
+/// Member names and records shared by all members of one process.
 ///
-/// What is in it changes no member's behaviour, only its memory and the time it takes. It
-/// grows with every name any of them ever knew, so it is for processes that end.
+/// The contents affect only memory use and speed, never behaviour. They grow with every name that
+/// any member has known, so this is for short-lived processes.
 #[derive(Clone, Debug, Default)]
 pub struct Commons(Arc<Mutex<Shared>>);
 
@@ -52,10 +52,10 @@ pub(crate) struct KeyHash {
 pub(crate) struct KeyHasher(u64);
 
 impl Commons {
-    /// For members that will know each other by these keys.
+    /// Creates shared state that already contains `keys`.
     ///
-    /// Not needed, but cheaper than learning one after the other where most of the keys are
-    /// known at once; where members join one by one it makes each look past the others.
+    /// This is optional. It is cheaper than adding keys one by one if most are known at once, but
+    /// if members join gradually, each has to skip the keys that it does not know yet.
     pub fn of(keys: impl IntoIterator<Item = MemberKey>) -> Self {
         Self(Arc::new(Mutex::new(Shared {
             names: Arc::new(Names::of(keys)),

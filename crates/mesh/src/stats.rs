@@ -1,6 +1,6 @@
-//! Counters.
+//! The counters and gauges of a mesh member.
 
-/// What a member did and dropped since its start, and how long its queues are now.
+/// A member's counters since its start, and its current gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Probes sent.
@@ -9,7 +9,7 @@ pub struct Stats {
     pub acks: u64,
     /// Probes that went unanswered.
     pub misses: u64,
-    /// Misses that were not said aloud because our own health forbade it.
+    /// Missed probes that were not reported because this member was degraded.
     pub misses_withheld: u64,
     /// Times the clock jumped and open probes got a second chance.
     pub suspensions: u64,
@@ -19,17 +19,17 @@ pub struct Stats {
     pub indirect_made: u64,
     /// Times we refuted a suspicion against ourselves.
     pub refutations: u64,
-    /// Claims sent, repeated ones included.
+    /// Failure and recovery reports sent, including repeats.
     pub claims_sent: u64,
-    /// Claims dropped because they were too old or the queue was full.
+    /// Reports dropped because they were too old or the queue was full.
     pub claims_dropped: u64,
     /// Self-reports dropped because the queue was full.
     pub reports_dropped: u64,
-    /// News dropped because the queue was full.
+    /// Membership updates dropped because the queue was full.
     pub news_dropped: u64,
     /// State syncs begun.
     pub syncs: u64,
-    /// State syncs refused or put off because of the pace.
+    /// State syncs refused or postponed by the rate limit.
     pub syncs_deferred: u64,
     /// Joins tried.
     pub joins: u64,
@@ -39,33 +39,34 @@ pub struct Stats {
     pub dropped_unknown: u64,
     /// Frames from a link whose member is not known here.
     pub dropped_stranger: u64,
-    /// Frames that speak for somebody else without the role that allows it.
+    /// Frames sent on behalf of another member without the role that allows it.
     pub dropped_role: u64,
-    /// Frames with a generation that cannot be.
+    /// Frames with an implausible generation.
     pub dropped_generation: u64,
-    /// Frames that answer nothing we asked.
+    /// Frames that answer no request of this member.
     pub dropped_unasked: u64,
-    /// News and claims that tell nothing new.
+    /// Updates and failure reports that contained nothing new.
     pub dropped_stale: u64,
     /// Members refused because the table is full.
     pub dropped_full: u64,
-    /// Requests beyond what we do for one peer at a time.
+    /// Requests and reports dropped at a limit: of concurrent probes, volunteered subjects,
+    /// accusers or relayed reports.
     pub dropped_busy: u64,
-    /// Outputs dropped because nobody polled them out.
+    /// Outputs dropped because the caller did not poll them.
     pub dropped_outputs: u64,
-    /// Errors foca gave back; each is a fault of ours.
+    /// Errors returned by foca; each indicates a bug in swimlet.
     pub foca_errors: u64,
     /// Members known, ourselves not counted.
     pub members: u64,
-    /// Of them alive.
+    /// Known members that are alive or suspect.
     pub members_alive: u64,
-    /// Links that stand.
+    /// Established links.
     pub links: u64,
-    /// Subjects we watch.
+    /// Subjects that this member probes.
     pub subjects: u64,
-    /// News waiting to be spread.
+    /// Membership updates waiting to be gossiped.
     pub news_queue: u64,
-    /// Claims waiting to be sent.
+    /// Failure and recovery reports waiting to be sent.
     pub claims_queue: u64,
     /// Probes that wait for their answer.
     pub probes_open: u64,

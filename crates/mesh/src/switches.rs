@@ -2,16 +2,17 @@
 //!
 //! Only [`crate::Mesh::with_switches`] takes them: no configuration reaches them.
 
-/// What is on. Everything is, but in a test that shows what happens without.
+/// The member's safeguards. All are enabled, except in tests that show what each one prevents.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Switches {
-    /// Lifeguard's local health: timeouts stretch, and who doubts itself, hears nobody or
-    /// misses most subjects alone accuses nobody.
+    /// Whether Lifeguard's local health applies: timeouts stretch, and a member reports no failures
+    /// if it is degraded, receives no packets, or alone fails to reach most of its subjects.
     pub local_health: bool,
-    /// Several accusers bring a member down; without, one is enough.
+    /// Whether declaring a member down takes several accusers. If not, one is enough.
     pub distinct_accusers: bool,
-    /// Co-observers are asked before a subject is accused; without, one lost probe is enough.
+    /// Whether indirect probes are requested before a failure is reported. If not, one lost probe
+    /// is enough.
     pub indirect_probes: bool,
 }
 

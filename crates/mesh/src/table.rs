@@ -1,8 +1,8 @@
-//! The member table: the truth about who is in the mesh, as this member holds it.
+//! The member table: this member's source of truth for mesh membership.
 //!
-//! A table of 5,000 stands in each of 5,000 members of a simulation, so what is held of a
-//! member nobody is linked to takes 32 bytes: its record is shared with whoever told of it,
-//! and what only neighbours and odd ones have stands aside.
+//! A simulation keeps a table of 5,000 in each of 5,000 members, so the entry for a member without
+//! a link takes 32 bytes. Its record is shared with the member that sent it, and fields that only
+//! neighbours and unusual members need are stored separately.
 
 mod addresses;
 mod roster;
@@ -23,18 +23,18 @@ use addresses::Addresses;
 
 pub use roster::Roster;
 
-/// One member, as this one holds it.
+/// One entry of the member table.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// Its key.
+    /// The member's key.
     pub key: MemberKey,
-    /// What it says of itself.
+    /// The member's record.
     pub record: Arc<MemberRecord>,
-    /// Its incarnation.
+    /// The member's incarnation number.
     pub incarnation: Incarnation,
-    /// What it is held to be.
+    /// The member's state in this table.
     pub state: MemberState,
-    /// Since when.
+    /// When the member entered this state.
     pub since: Moment,
     /// When anyone is known to have heard it last.
     pub heard: Moment,
@@ -135,7 +135,7 @@ impl Member {
         self.state.is_gone()
     }
 
-    /// Its generation.
+    /// Returns the member's generation.
     #[must_use]
     pub fn generation(&self) -> Generation {
         self.record.generation

@@ -108,7 +108,8 @@ impl Mesh {
         !self.table.aggregators().iter().any(alive)
     }
 
-    /// Whether it needs its seeds: it is in no mesh yet, or knows of no aggregator that lives.
+    /// Returns whether the member needs its seeds: it has not joined yet, or knows no live
+    /// aggregator.
     #[must_use]
     pub fn seeks(&self) -> bool {
         !self.joins.joined || self.is_lonely()

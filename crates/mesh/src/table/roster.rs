@@ -8,8 +8,8 @@ use swimlet_protocol::{ClusterId, Few, Incarnation, MemberKey, MemberRecord, Mom
 use super::{Entry, Member, Table};
 use crate::names::{Commons, Directory};
 
-/// A whole mesh, all alive, for thousands of members in one process that start in its midst:
-/// to copy a table takes a hundredth of the time that it takes to be told.
+/// A member table of a whole mesh with all members alive, for thousands of members in one process
+/// that start in a formed mesh. Copying it takes a hundredth of the time of syncing it.
 #[derive(Debug)]
 pub struct Roster {
     commons: Commons,
@@ -17,7 +17,7 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// The mesh of these members, in the generations of their records.
+    /// Builds the table from these members' records, with the generations that they contain.
     pub fn new(
         cluster: &ClusterId,
         commons: &Commons,
