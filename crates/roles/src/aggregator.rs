@@ -1,4 +1,4 @@
-//! What an aggregator does between the mesh, the judge and the Kubernetes edge.
+//! The aggregator's logic that connects the mesh, the judge and the Kubernetes client.
 
 mod members;
 mod wire;
@@ -18,21 +18,20 @@ use crate::baseline::KubeletPort;
 use crate::member::{self, Event};
 use members::Known;
 
-/// A call later than this after [`Aggregator::next_wake`] means that the process did not
-/// run, or barely. A busy machine is late by some tenths of a second; the shortest
-/// persistence is a second.
+/// The delay after [`Aggregator::next_wake`] beyond which the process counts as paused or starved.
+/// A busy machine is a few tenths of a second late; the shortest failure threshold is one second.
 pub const PAUSED: Duration = Duration::from_secs(1);
-/// How often the other aggregators are told what we see, and [`Output::Stand`] is said.
+/// The interval at which this aggregator sends its view to the others and emits [`Output::Stand`].
 pub const VIEW_EVERY: Duration = Duration::from_secs(5);
-/// The same after Nodes have come, gone or moved.
+/// The maximum delay before the next view after Nodes were added, removed or readdressed.
 pub const VIEW_SOON: Duration = Duration::from_secs(1);
 /// Outputs waiting to be polled, beside the judge's own: views for the other aggregators,
 /// and what one wish of the judge leads to. Whoever drives the machine drains it after
 /// each input.
 const OUTPUTS_MAX: usize = 16_384;
 
-/// Owns the [`Judge`]: evidence from the mesh and from the API server in, questions and
-/// decisions out.
+/// The state machine that owns the [`Judge`]. It takes evidence from the mesh and the API server,
+/// and emits requests and decisions.
 #[derive(Clone, Debug)]
 pub struct Aggregator {
     me: MemberKey,
@@ -55,74 +54,74 @@ pub struct Aggregator {
     stats: Stats,
 }
 
-/// What an aggregator is made of.
+/// The configuration of an aggregator.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The judge's; it names this aggregator.
+    /// The judge's configuration, which includes this aggregator's key.
     pub judge: swimlet_verdict::Config,
-    /// What this aggregator says of itself.
+    /// This aggregator's member record.
     pub record: MemberRecord,
-    /// The Node it runs on, if it was told; else it is found by its addresses.
+    /// The Node that the aggregator runs on, if configured; otherwise it is found by address.
     pub host: Option<NodeName>,
 }
 
-/// What the machine is told.
+/// An input to the aggregator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// What this aggregator's own member tells.
+    /// An event from this aggregator's own mesh member.
     Member(Event),
-    /// What the Kubernetes edge tells: Nodes, heartbeats, leadership, outcomes.
+    /// An input from the Kubernetes client: Nodes, heartbeats, leadership or write outcomes.
     Edge(News),
     /// Time passed. Due at [`Aggregator::next_wake`].
     Wake,
 }
 
-/// What the machine wants.
+/// An action for the aggregator's caller to perform.
 #[derive(Clone, Debug)]
 pub enum Output {
-    /// Hand this to this aggregator's own member: frames for others, verification, the
-    /// judge's word for the mesh, the ports to be swept.
+    /// Pass this to the aggregator's own mesh member: a frame to send, a verification request, a
+    /// verdict to gossip or the ports to sweep.
     Member(member::Input),
-    /// A verdict about a node changed: write it if it asks for it, and tell what became
-    /// of it by [`News::Written`].
+    /// A node's verdict changed. Mark the node if the verdict requires it, and report the outcome
+    /// with [`News::Written`].
     Decide(Box<Decision>),
     /// Read this node's Lease live: [`News::Lease`].
     ReadLease(NodeRef),
     /// Release the election's Lease.
     StepDown(StepDownReason),
-    /// Whether to stand for election. Said every [`VIEW_EVERY`]: the time to bring what is
-    /// shown of [`Aggregator::judge`] up to date.
+    /// Whether to run for leader. Emitted every [`VIEW_EVERY`], which is also the time to refresh
+    /// anything displayed from [`Aggregator::judge`].
     Stand(bool),
-    /// A round of verification began; for who tells of it.
+    /// A verification round began. This is informational only.
     Round {
-        /// Who is tried, in the order of their keys.
+        /// The members being verified, in key order.
         subjects: Vec<MemberKey>,
-        /// By how many.
+        /// The number of verification requests in the round.
         verifiers: usize,
     },
-    /// Something people should know.
+    /// A notice for operators.
     Notice(Notice),
 }
 
-/// What was counted beside [`swimlet_verdict::Stats`].
+/// The aggregator's counters, in addition to [`swimlet_verdict::Stats`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// Pauses of the process that were noticed here.
     pub pauses: u64,
-    /// Times the picture was made anew, because events of the member were lost.
+    /// Times the membership view was rebuilt because member events were lost.
     pub rebuilt: u64,
-    /// Outputs that found no room.
+    /// Outputs dropped because the queue was full.
     pub outputs_dropped: u64,
 }
 
 impl Aggregator {
-    /// An aggregator that knows of itself alone.
+    /// Creates an aggregator that knows only itself.
     #[must_use]
     pub fn new(now: Moment, config: Config) -> Self {
         Self::with_switches(now, config, Switches::default())
     }
 
-    /// For tests that show what a part of the judge guards.
+    /// Creates an aggregator with some of the judge's safeguards disabled, for tests.
     #[doc(hidden)]
     #[must_use]
     pub fn with_switches(now: Moment, config: Config, switches: Switches) -> Self {
@@ -143,10 +142,10 @@ impl Aggregator {
         aggregator
     }
 
-    /// Takes one piece of news. `now` must not run backwards.
+    /// Handles one input. `now` must not go backwards.
     ///
-    /// If the call comes so late that this process cannot have run
-    /// ([`Self::is_late`]), the judge is told of the pause before anything else.
+    /// If the call is so late that the process must have been paused ([`Self::is_late`]), the judge
+    /// learns of the pause first.
     pub fn handle(&mut self, now: Moment, input: Input) {
         if self.is_late(now) {
             self.stats.pauses += 1;
@@ -164,7 +163,7 @@ impl Aggregator {
         }
     }
 
-    /// The next thing to be done, if any. Drain it after each [`Self::handle`].
+    /// Returns the next output, if any. Drain the outputs after each [`Self::handle`].
     pub fn poll(&mut self) -> Option<Output> {
         loop {
             if let Some(output) = self.outputs.pop_front() {
@@ -175,23 +174,23 @@ impl Aggregator {
         }
     }
 
-    /// When to feed [`Input::Wake`] at the latest.
+    /// Returns the latest time at which to send [`Input::Wake`].
     #[must_use]
     pub fn next_wake(&self) -> Moment {
         let wake = self.judge.next_wake();
         wake.map_or(self.view_due, |wake| wake.min(self.view_due))
     }
 
-    /// Whether a call at `now` comes so late that the process did not run meanwhile. Then
-    /// whoever drives the machine wakes it at once and lets its member read the packets
-    /// that the kernel has queued, before anything else is handed in.
+    /// Returns whether a call at `now` is so late that the process must have been paused. The
+    /// caller must then wake the aggregator at once, and let its member read the packets that the
+    /// kernel has queued, before any other input.
     #[must_use]
     pub fn is_late(&self, now: Moment) -> bool {
         self.missed(now) > PAUSED
     }
 
-    /// As [`Judge::worked`]: how long the last call, and doing what it wanted done, kept the
-    /// processor. Whoever drives the machine tells it before the next call.
+    /// Reports the CPU time spent on the last call and its outputs, like [`Judge::worked`]. Call it
+    /// before the next input.
     pub fn worked(&mut self, took: Duration) {
         self.worked += took;
         self.judge.worked(took);
@@ -202,7 +201,7 @@ impl Aggregator {
         now.since(self.next_wake()).saturating_sub(self.worked)
     }
 
-    /// The judge, for what is shown of it.
+    /// Returns the judge, for status output and metrics.
     #[must_use]
     pub const fn judge(&self) -> &Judge {
         &self.judge
@@ -219,7 +218,7 @@ impl Aggregator {
         here.map(|(key, _)| *key)
     }
 
-    /// What was counted.
+    /// Returns a snapshot of the aggregator's counters.
     #[must_use]
     pub const fn stats(&self) -> Stats {
         self.stats

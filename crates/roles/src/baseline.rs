@@ -1,8 +1,7 @@
-//! Which kubelet ports a member has reached lately, and which it tries next.
+//! The baseline: the kubelet ports that a member reached recently, and which one it checks next.
 //!
-//! Only a path that worked can fail: a verifier's "no" counts only if it reached
-//! that port within the baseline window before. Worker-to-worker 10250 is often
-//! closed by a firewall, and such a silence says nothing about a node.
+//! A verifier's failed check counts only if it reached that port within the baseline window.
+//! Firewalls often block port 10250 between workers, and that silence is no evidence about a node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,18 +10,18 @@ use std::time::Duration;
 use swimlet_protocol::frame::PortAnswer;
 use swimlet_protocol::{MemberRecord, Moment, NodeName, Role};
 
-/// How long a success counts.
+/// How long a successful check keeps a kubelet port in the baseline.
 pub const WINDOW: Duration = Duration::from_secs(25 * 60);
 /// Most ports remembered: every address of every node of the largest cluster.
 pub const PORTS_MAX: usize = 40_000;
-/// How often an observer tries one of its subjects' ports, once all were tried; more
-/// often if there are so many that a turn would take longer than [`TURN`].
+/// The interval between an observer's checks of its subjects' ports, one port at a time, once each
+/// has been checked. It shortens if a full pass would take longer than [`TURN`].
 pub const INTERVAL: Duration = Duration::from_secs(60);
-/// All ports are tried within this time: well within the window, so that one failed try
-/// does not end it.
+/// The maximum time for one pass over all ports. It is well within the window, so one failed check
+/// does not drop a port from the baseline.
 pub const TURN: Duration = Duration::from_secs(600);
-/// Between two tries while a subject's port was not tried yet: ten subjects within five
-/// seconds of a start. A kubelet meets ten such checks, once.
+/// The interval between checks while a subject's port is still unchecked: ten subjects within five
+/// seconds of startup. Each kubelet receives ten such checks, once.
 pub const START_INTERVAL: Duration = Duration::from_millis(500);
 /// A port that fails a check is tried again after this, and after twice as long each time …
 const RETRY_FIRST: Duration = Duration::from_secs(10);
@@ -30,7 +29,7 @@ const RETRY_FIRST: Duration = Duration::from_secs(10);
 /// packet, or a kubelet that starts, must not cost a node its witnesses for a whole turn.
 const RETRIES_MAX: u32 = 4;
 
-/// Where the kubelet of a Node serves.
+/// A kubelet endpoint of a Node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KubeletPort {
     /// One address of the Node, and the port.
@@ -40,8 +39,8 @@ pub struct KubeletPort {
 }
 
 impl KubeletPort {
-    /// Where the kubelet of the agent that says this of itself serves, one entry an
-    /// address; nothing for an aggregator.
+    /// Returns the kubelet endpoints for an agent's record, one per address; empty for an
+    /// aggregator.
     #[must_use]
     pub fn all_of(record: &MemberRecord) -> Vec<Self> {
         if record.role != Role::Agent || record.kubelet_port == 0 {
@@ -73,7 +72,7 @@ impl Baseline {
             .is_some_and(|at| now.since(*at) <= WINDOW)
     }
 
-    /// Takes note of what a check found. Only an answer of the kubelet itself is a success.
+    /// Records the result of a check. Only a response from the kubelet itself counts as a success.
     pub fn note(&mut self, now: Moment, port: SocketAddr, answer: PortAnswer) {
         if !is_reached(answer) {
             return;
@@ -95,7 +94,7 @@ impl Baseline {
         reached.filter(|at| now.since(**at) <= WINDOW).count()
     }
 
-    /// Successes that found no room.
+    /// Returns the number of successes that were not recorded because the baseline was full.
     #[must_use]
     pub const fn overflow(&self) -> u64 {
         self.overflow

@@ -1,4 +1,4 @@
-//! An agent's word about its own node: what its checks found, over time.
+//! An agent's self-checks of its own node, and the reports made from them.
 
 use std::time::Duration;
 
@@ -6,26 +6,29 @@ use swimlet_mesh::constants::KEEP_INTERVAL;
 use swimlet_protocol::frame::{Check, PortAnswer, SelfReport};
 use swimlet_protocol::{Generation, MemberKey, Moment};
 
-/// Between two reports. They are the aggregators' steady proof that this agent lives.
+/// The interval between self-check reports. They also show the aggregators that this agent is
+/// alive.
 pub const INTERVAL: Duration = Duration::from_secs(10);
 // A report comes before the second probe of the aggregator is due, and takes it along.
 const _: () = assert!(INTERVAL.as_millis() < 2 * KEEP_INTERVAL.as_millis());
-/// Between two reports while something fails, so that a recovery is seen soon.
+/// The interval between reports while a check fails, so that a recovery is seen soon.
 pub const INTERVAL_FAILING: Duration = Duration::from_secs(2);
-/// While all is well the API server is tried with each third look alone: 5,000 nodes would knock there 500
-/// times a second.
+/// While all checks pass, the API server is checked only once in this many rounds. Otherwise 5,000
+/// nodes would connect to it 500 times a second.
 pub const LOOKS_PER_API: u32 = 3;
-/// A kubelet's port that works is tried every five minutes. No verdict rests on it while the kubelet says that it
-/// is well, and it takes a TLS handshake.
+/// A working kubelet port is checked once in this many rounds, which is every five minutes. The
+/// check costs a TLS handshake, and no verdict depends on it while the kubelet reports healthy.
 pub const LOOKS_PER_PORT: u32 = 10 * LOOKS_PER_API;
-/// For each check. A kubelet under load answers slowly; the verdict needs 50 s of failure.
+/// The timeout of each check. A kubelet under load answers slowly, and a verdict needs 50 s of
+/// failure.
 pub const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Turns what an agent finds at its own node into its reports.
+/// The state machine that schedules an agent's self-checks and turns their results into reports.
 ///
-/// It asks for a look ([`Output::Look`], [`Output::Glance`]), is told what was found ([`Input::Looked`],
-/// [`Input::Glanced`]) and makes a report of it. What never worked says nothing when it fails: a kubelet without
-/// `:10248`, an API server behind a proxy.
+/// It requests checks ([`Output::Look`], [`Output::Glance`]), receives the results
+/// ([`Input::Looked`], [`Input::Glanced`]) and emits a report. The failure of a check that never
+/// succeeded is not evidence: the kubelet may not serve `:10248`, or the API server may be behind a
+/// proxy.
 #[derive(Clone, Debug)]
 pub struct SelfChecks {
     me: MemberKey,
@@ -39,14 +42,14 @@ pub struct SelfChecks {
     output: Option<Output>,
 }
 
-/// What the machine is told.
+/// An input to the self-check state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input {
     /// The answer to [`Output::Look`].
     Looked(Looked),
     /// The answer to [`Output::Glance`].
     Glanced {
-        /// Whether the kubelet answered that it is well.
+        /// Whether the kubelet's health endpoint reported healthy.
         healthz: bool,
         /// Whether the API server was reached; `None` if it was not tried.
         api: Option<bool>,
@@ -55,13 +58,14 @@ pub enum Input {
     Wake,
 }
 
-/// What it wants.
+/// An action for the caller of the self-check state machine to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Do the three checks, each for [`TIMEOUT`] at most, and tell what they found. Never
-    /// asked twice before it is answered.
+    /// Run all three checks, each with a timeout of [`TIMEOUT`], and report the results. It is not
+    /// requested again until it is answered.
     Look,
-    /// The same without the kubelet's port.
+    /// Check the kubelet's health endpoint, and optionally the API server, but not the kubelet's
+    /// serving port.
     Glance {
         /// Whether the API server is tried too.
         api: bool,
@@ -71,12 +75,12 @@ pub enum Output {
     Report(SelfReport),
 }
 
-/// What one look found.
+/// The results of one full round of self-checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Looked {
-    /// Whether the kubelet's own health check answered that it is well.
+    /// Whether the kubelet's health endpoint reported healthy.
     pub healthz: bool,
-    /// What the kubelet's port did.
+    /// The result of checking the kubelet's serving port.
     pub port: PortAnswer,
     /// Whether the API server took a TCP connection; `None` if it is not configured.
     pub api: Option<bool>,
@@ -91,7 +95,7 @@ struct Standing {
 }
 
 impl SelfChecks {
-    /// The checks of the agent `me`; the first look is due at once.
+    /// Creates the self-checks of the agent `me`; the first round is due immediately.
     #[must_use]
     pub fn new(now: Moment, me: MemberKey) -> Self {
         Self {
@@ -105,7 +109,7 @@ impl SelfChecks {
         }
     }
 
-    /// Takes one piece of news.
+    /// Handles one input.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
             Input::Looked(looked) => {
@@ -147,12 +151,12 @@ impl SelfChecks {
         }
     }
 
-    /// The next thing to be done, if any.
+    /// Returns the next output, if any.
     pub fn poll(&mut self) -> Option<Output> {
         self.output.take()
     }
 
-    /// When to feed [`Input::Wake`]; `None` while a look is under way.
+    /// Returns when to send [`Input::Wake`]; `None` while checks are in progress.
     #[must_use]
     pub const fn next_wake(&self) -> Option<Moment> {
         self.due

@@ -1,20 +1,19 @@
-//! The two roles of swimlet around its cores: what an agent does beside [`swimlet_mesh`],
-//! and what an aggregator does between the mesh and [`swimlet_verdict`].
+//! The logic of swimlet's two roles: what an agent does in addition to [`swimlet_mesh`], and how
+//! an aggregator connects the mesh to [`swimlet_verdict`].
 //!
-//! Like the cores it joins, the crate owns no socket, no clock and no randomness. Each of
-//! its machines has their shape: `handle(now, Input)`, then `poll() -> Option<Output>`
-//! until nothing is left, and `next_wake()` for the time without news. The binary drives
-//! them with QUIC, kube-rs and a real clock, the tests and the simulator in virtual time,
-//! so what is simulated is what runs.
+//! Like those crates, this one has no socket, clock or randomness. Its state machines have the
+//! same interface: call `handle(now, Input)`, call `poll() -> Option<Output>` until it returns
+//! nothing, and sleep until `next_wake()`. The binary drives them with QUIC, kube-rs and a real
+//! clock. Tests and the simulator drive the same code in virtual time.
 //!
-//! | machine | of | does |
+//! | state machine | runs in | responsibility |
 //! | --- | --- | --- |
-//! | [`Member`] | both | the mesh's core, frames for members without a link, verification and its baseline |
-//! | [`Verifier`] | inside [`Member`] | tries agents and kubelet ports when an aggregator asks, and keeps the baseline by which its "no" counts |
-//! | [`SelfChecks`] | agents | turns what an agent finds at its own node into its reports |
-//! | [`Aggregator`] | aggregators | owns the judge; feeds it, and turns what it wants into orders |
+//! | [`Member`] | both | the SWIM member, frames awaiting a link, verification and its baseline |
+//! | [`Verifier`] | [`Member`] | checks agents and kubelet ports for aggregators; keeps the baseline |
+//! | [`SelfChecks`] | agents | turns the results of checks on the agent's own node into reports |
+//! | [`Aggregator`] | aggregators | owns the judge, feeds it and turns its outputs into actions |
 //!
-//! How they are wired, in the binary and in a simulation alike:
+//! The binary and the simulator connect them in the same way:
 //!
 //! ```text
 //! links, checks of ports ──► Member ──Event──► Aggregator ──► decisions, Lease reads ──► API server
@@ -22,8 +21,8 @@
 //!                              └─Output::Member──┘    └── Nodes, heartbeats, leadership, outcomes
 //! ```
 //!
-//! Whoever drives a machine drains it after each input. Inputs that have arrived go in
-//! before a due [`Member::next_wake`]: what waits unread is no silence.
+//! The caller drains a state machine's outputs after each input. It delivers pending inputs before
+//! a due [`Member::next_wake`], so that an unread packet is not mistaken for silence.
 
 pub mod aggregator;
 pub mod baseline;

@@ -1,5 +1,5 @@
-//! A member's process, without its I/O: the mesh's core, frames for members to which no
-//! link stands, verification, and who may ask for it.
+//! A member's process without its I/O: the SWIM member, frames waiting for a link, verification,
+//! and the authorization of verification requests.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -18,11 +18,11 @@ use swimlet_protocol::{
 use crate::baseline::KubeletPort;
 use crate::verifier::{self, Subject, Verifier};
 
-/// Peers with frames waiting for a link to be built: as many as an aggregator's transport has
-/// dials waiting. Each keeps its newest frame alone: an older request of verification
-/// is no longer wanted.
+/// The maximum number of peers with a frame waiting for a link; it equals the dial queue of an
+/// aggregator's transport. Only the newest frame per peer is kept, because older verification
+/// requests are obsolete.
 pub const UNSENT_MAX: usize = 4_096;
-/// A frame that has waited longer is not sent: its round is over.
+/// The maximum time that a frame waits for a link; after that its round is over.
 pub const UNSENT_AGE_MAX: Duration = Duration::from_secs(2);
 /// Probes for verification under way: one of each subject of all requests that an
 /// aggregator works on at once.
@@ -31,8 +31,8 @@ const PROBES_MAX: usize = verifier::REQUESTS_MAX_AGGREGATOR * swimlet_protocol::
 /// which the mesh answers with a few hundred at most.
 const OUTPUTS_MAX: usize = 65_536;
 
-/// One member of the mesh, agent or aggregator; what differs is what its owner does with
-/// its [`Event`]s.
+/// A mesh member with its verifier, for an agent or an aggregator. The roles differ in what the
+/// owner does with the [`Event`]s.
 pub struct Member {
     cluster: ClusterId,
     role: Role,
@@ -51,163 +51,165 @@ pub struct Member {
     stats: Stats,
 }
 
-/// What the machine is told.
+/// An input to a member.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Something of the mesh: packets, links, seeds, self-reports, the goodbye. The judge's
-    /// word is told by [`Input::Verdict`] instead; [`MeshInput::ProbeNow`] is this
-    /// machine's own.
+    /// An input for the mesh: packets, links, seeds, self-reports or a graceful leave. Send
+    /// verdicts with [`Input::Verdict`] instead; [`MeshInput::ProbeNow`] is for this state
+    /// machine's internal use.
     Mesh(MeshInput),
     /// Send a frame, over a new link if there is none.
     Send {
-        /// To whom.
+        /// The member to send the frame to.
         to: MemberKey,
-        /// What.
+        /// The frame to send.
         frame: Frame,
     },
-    /// On aggregators: spread the judge's word about the start of that member that is
-    /// known here.
+    /// On aggregators: gossip the judge's verdict about a member, for its currently known
+    /// generation.
     Verdict {
-        /// About whom.
+        /// The member that the verdict is about.
         subject: MemberKey,
-        /// Down, or alive again.
+        /// Whether the subject is down; false means that it is alive again.
         down: bool,
     },
-    /// On aggregators: who watches that member? Answered by [`Event::Observers`].
+    /// On aggregators: request a member's observers. Answered by [`Event::Observers`].
     Observers {
-        /// Whom.
+        /// The member whose observers are requested.
         subject: MemberKey,
     },
-    /// On aggregators: verify for our own judge. Answered by [`Event::Verified`] in this
-    /// member's own name.
+    /// On aggregators: run a verification request of the local judge. Answered by
+    /// [`Event::Verified`] from this member.
     Verify(Verify),
-    /// On aggregators: every kubelet port there is, to be swept for the baseline.
+    /// On aggregators: all kubelet ports in the cluster, to be checked periodically for the
+    /// baseline.
     Sweep(Vec<KubeletPort>),
     /// The answer to [`Output::CheckPort`].
     Checked {
-        /// Which check.
+        /// The token of the check.
         token: u64,
-        /// What the port did.
+        /// The result of the port check.
         answer: PortAnswer,
     },
     /// Time passed. Due at [`Member::next_wake`].
     Wake,
 }
 
-/// What the machine wants.
+/// An action for the member's caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Build a link to this member, as [`MeshOutput::Dial`] says. Nothing happens if one
-    /// stands or is being built.
+    /// Establish a link to a member, as in [`MeshOutput::Dial`]. Nothing happens if one exists or
+    /// is being established.
     Dial {
-        /// Whom; its certificate must say so.
+        /// The member to dial; the peer's certificate must match it.
         peer: Identity,
-        /// Where, best first.
+        /// The addresses to try, best first.
         addresses: Vec<SocketAddr>,
     },
-    /// The link is of no more use.
+    /// Close a link that is no longer needed.
     Close {
-        /// Whose.
+        /// The peer whose link to close.
         peer: MemberKey,
     },
     /// Send a datagram over the link to this member; without one it is lost.
     Send {
-        /// To whom.
+        /// The member to send the frame to.
         to: MemberKey,
-        /// What.
+        /// The frame to send.
         frame: Frame,
     },
-    /// As [`MeshOutput::Join`].
+    /// Dial an address and sync with the member there, as in [`MeshOutput::Join`].
     Join {
-        /// Where.
+        /// The address to dial.
         address: SocketAddr,
-        /// What to ask there.
+        /// The sync request to send once connected.
         request: SyncRequest,
     },
-    /// As [`MeshOutput::Sync`].
+    /// Open a sync stream to a member, as in [`MeshOutput::Sync`].
     Sync {
-        /// With whom.
+        /// The member to sync with.
         to: MemberKey,
-        /// What to ask.
+        /// The sync request to send.
         request: SyncRequest,
     },
-    /// As [`MeshOutput::SyncReply`].
+    /// Respond to a sync request, as in [`MeshOutput::SyncReply`].
     SyncReply {
-        /// The stream.
+        /// The ID of the stream that the request arrived on.
         token: u64,
-        /// The answer.
+        /// The parts of the response, in order.
         parts: Vec<SyncPart>,
     },
-    /// Finish TLS with this port and ask it for its health; answered by [`Input::Checked`].
+    /// Complete a TLS handshake with a kubelet port and request its health endpoint. Answered by
+    /// [`Input::Checked`].
     CheckPort {
-        /// Comes back in the answer.
+        /// The check's ID, to be echoed in the answer.
         token: u64,
-        /// Where.
+        /// The kubelet address to check.
         port: SocketAddr,
         /// Which Node the served certificate should name; `None` if it is not known.
         node: Option<NodeName>,
-        /// How long this may take from now. A check without an answer by then found
-        /// the port silent.
+        /// The timeout, measured from now. If it expires without an answer, the port is silent.
         limit: Duration,
     },
-    /// Something for the member's owner.
+    /// An event for the member's owner.
     Event(Event),
 }
 
-/// What a member tells its owner. To an agent most of it is nothing but a sign that the
-/// mesh is there; [`crate::Aggregator`] takes all of it.
+/// An event that a member reports to its owner. An agent treats most as a sign that the mesh is
+/// running; [`crate::Aggregator`] consumes all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The mesh noticed something.
+    /// An event from the mesh.
     Mesh(MeshEvent),
     /// A verifier answered.
     Verified {
-        /// Which.
+        /// The verifier that answered.
         by: MemberKey,
-        /// What it found.
+        /// The verifier's results.
         answers: Verified,
     },
-    /// A link to that member stands; aggregators are told of its probes and answers too.
+    /// A link to this member was established. Aggregators also get this event for its probes and
+    /// acks.
     Heard(MemberKey),
     /// Another aggregator says how much of the cluster it sees.
     View {
-        /// Which.
+        /// The aggregator that sent its view.
         by: MemberKey,
-        /// What it sees.
+        /// The share of the cluster that it sees alive.
         view: View,
     },
     /// The answer to [`Input::Observers`].
     Observers {
-        /// Whom.
+        /// The member whose observers were requested.
         subject: MemberKey,
-        /// Who watches it.
+        /// The member's observers.
         observers: Vec<MemberKey>,
     },
-    /// A member that is no aggregator asked for verification, and was refused: only
-    /// aggregators may make others knock at ports.
+    /// A verification request from a non-aggregator was refused. Only aggregators may make other
+    /// members connect to ports.
     Refused {
-        /// Which.
+        /// The member that sent the request.
         by: MemberKey,
     },
-    /// Every member, as [`Member::census`] tells: for an owner to which events were lost.
+    /// A snapshot of all members from [`Member::census`], for an owner that lost events.
     Members(Vec<(Arc<MemberRecord>, MemberKey, MemberState)>),
 }
 
-/// What was counted beside [`swimlet_mesh::Stats`] and [`verifier::Stats`].
+/// The member's counters, in addition to [`swimlet_mesh::Stats`] and [`verifier::Stats`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Frames for members without a link that found no room.
+    /// Frames dropped because too many were waiting for a link.
     pub unsent_dropped: u64,
-    /// Outputs that found no room.
+    /// Outputs dropped because the queue was full.
     pub outputs_dropped: u64,
-    /// Ports that an aggregator wanted tried and that no kubelet is known to serve. An agent knocks
-    /// at no other: an aggregator that was taken over gets no port scanner on every node.
+    /// Requested port checks that were refused because no known kubelet serves there. Agents check
+    /// no other ports, so a compromised aggregator cannot use them as port scanners.
     pub ports_refused: u64,
 }
 
 impl Event {
-    /// Whether this is an accusation: a member that misses another says so each second, so
-    /// losing one costs that second and nothing else.
+    /// Returns whether this is a failure report. Observers repeat those every second, so dropping
+    /// one costs only that second.
     #[must_use]
     pub const fn is_repeated(&self) -> bool {
         matches!(self, Self::Mesh(MeshEvent::Claim(claim)) if matches!(claim.finding, Finding::Missed { .. }))
@@ -215,13 +217,13 @@ impl Event {
 }
 
 impl Member {
-    /// A member that knows nobody yet.
+    /// Creates a member that knows no peers yet.
     #[must_use]
     pub fn new(now: Moment, config: swimlet_mesh::Config) -> Self {
         Self::around(now, config, Mesh::new)
     }
 
-    /// One of many in this process, as [`Mesh::sharing`] makes them.
+    /// Creates one of many members in this process, like [`Mesh::sharing`].
     #[must_use]
     pub fn sharing(now: Moment, config: swimlet_mesh::Config, commons: &Commons) -> Self {
         Self::around(now, config, |now, config| {
@@ -229,7 +231,7 @@ impl Member {
         })
     }
 
-    /// As [`Member::sharing`], for tests that show what a part of the mesh guards.
+    /// Like [`Member::sharing`], with some of the mesh's safeguards disabled, for tests.
     #[doc(hidden)]
     #[must_use]
     pub fn switched(
@@ -243,7 +245,7 @@ impl Member {
         })
     }
 
-    /// As [`Member::switched`], in the midst of its mesh, as [`Mesh::with_members`] makes them.
+    /// Like [`Member::switched`], but starts in a formed mesh, like [`Mesh::with_members`].
     #[doc(hidden)]
     #[must_use]
     pub fn with_members(
@@ -280,7 +282,7 @@ impl Member {
         }
     }
 
-    /// Takes one piece of news. `now` must not run backwards.
+    /// Handles one input. `now` must not go backwards.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
             Input::Mesh(input) => self.take(now, input),
@@ -315,7 +317,7 @@ impl Member {
         self.settle(now);
     }
 
-    /// The next thing to be done, if any. Drain it after each [`Self::handle`].
+    /// Returns the next output, if any. Drain the outputs after each [`Self::handle`].
     pub fn poll(&mut self) -> Option<Output> {
         let output = self.outputs.pop_front();
         if output.is_none() && self.outputs.capacity() > 0 {
@@ -325,20 +327,20 @@ impl Member {
         output
     }
 
-    /// When to feed [`Input::Wake`] at the latest. Packets that arrived before go in first.
+    /// Returns the latest time at which to send [`Input::Wake`]. Deliver pending packets first.
     #[must_use]
     pub fn next_wake(&self) -> Moment {
         let due = self.verifier_due();
         self.mesh.next_wake().map_or(due, |wake| wake.min(due))
     }
 
-    /// The mesh's core.
+    /// Returns the SWIM state machine.
     #[must_use]
     pub const fn mesh(&self) -> &Mesh {
         &self.mesh
     }
 
-    /// The verifier.
+    /// Returns the member's verifier.
     #[must_use]
     pub const fn verifier(&self) -> &Verifier {
         &self.verifier
@@ -350,14 +352,14 @@ impl Member {
         self.mesh.key()
     }
 
-    /// Every other member, for an owner to which events were lost.
+    /// Returns a snapshot of all other members, for an owner that lost events.
     #[must_use]
     pub fn census(&self) -> Event {
         let entry = |member: swimlet_mesh::Member| (member.record, member.key, member.state);
         Event::Members(self.mesh.members().map(entry).collect())
     }
 
-    /// What was counted.
+    /// Returns a snapshot of the member's counters.
     #[must_use]
     pub const fn stats(&self) -> Stats {
         self.stats

@@ -1,4 +1,4 @@
-//! Active verification: trying a node's agent and its kubelet port, now.
+//! Active verification: on-demand checks of a node's agent and kubelet port.
 
 mod requests;
 
@@ -13,23 +13,25 @@ use crate::baseline::{Baseline, KubeletPort, Turns, is_reached};
 use crate::sweep::Sweep;
 use requests::{Request, Waiting};
 
-/// How long a kubelet's port has. Below the second between two rounds, so that the
-/// answers of one are there before the next is asked.
+/// The timeout of a kubelet port check. It is shorter than the second between two rounds, so one
+/// round's answers arrive before the next begins.
 pub const PORT_TIMEOUT: Duration = Duration::from_millis(800);
-/// How long an agent has. Without a link the mesh dials it first, and gives up on
-/// that by itself after 1.5 s; an answer is taken up to 5 s after its round was asked.
+/// The timeout of an agent probe. Without a link the mesh dials first, and gives up after 1.5 s;
+/// the judge accepts an answer up to 5 s after the request.
 pub const AGENT_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// Requests that an agent works on at once: one a round from each aggregator, some
-/// rounds deep.
+/// The maximum number of concurrent verification requests on an agent: one per round from each
+/// aggregator, for a few rounds.
 pub const REQUESTS_MAX_AGENT: usize = 8;
-/// The same for an aggregator, which is asked by itself and by the other aggregators about
-/// every case: some seconds' worth of rounds, each round of a mass failure in some tens of
-/// requests.
+/// The maximum number of concurrent verification requests on an aggregator, which verifies every
+/// case for itself and the other aggregators. It covers a few seconds of rounds, at a few dozen
+/// requests per round in a mass failure.
 pub const REQUESTS_MAX_AGGREGATOR: usize = 256;
-/// Port checks for verification at once: the requests of several aggregators in a mass
-/// failure, of a zone with as many nodes. One that waits for a silent port is one descriptor.
+/// The maximum number of concurrent port checks for verification: enough for several aggregators'
+/// requests when a zone of that many nodes fails. Each check that waits on a silent port uses one
+/// file descriptor.
 pub const CHECKS_MAX: usize = 2_048;
-/// Port checks for the baseline at once, beside those.
+/// The maximum number of concurrent port checks for the baseline, in addition to those for
+/// verification.
 pub const BASELINE_CHECKS_MAX: usize = 32;
 /// A port check that has waited this long for its turn is not made: an answer that comes
 /// too late is none.
@@ -38,10 +40,11 @@ const WAIT_MAX: Duration = Duration::from_millis(400);
 /// the machine drains it after each input.
 const OUTPUTS_MAX: usize = 4 * REQUESTS_MAX_AGGREGATOR * SUBJECTS_MAX;
 
-/// Tries nodes on request, and keeps the baseline by which its "no" counts.
+/// The state machine that checks nodes on request and keeps the baseline that decides whether a
+/// failed check counts.
 ///
-/// One of each member, an aggregator's too. A request is answered when all its subjects
-/// are tried or their time is over, [`AGENT_TIMEOUT`] after it came at the latest.
+/// Every member has one, including aggregators. It answers a request once all subjects are checked
+/// or have timed out, at most [`AGENT_TIMEOUT`] after the request arrived.
 #[derive(Clone, Debug)]
 pub struct Verifier {
     requests_max: usize,
@@ -62,79 +65,79 @@ pub struct Verifier {
     stats: Stats,
 }
 
-/// What the machine is told.
+/// An input to the verifier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// An aggregator asks, a member's own aggregator too.
+    /// A verification request from an aggregator, which may be this member itself.
     Asked {
-        /// Which.
+        /// The aggregator that sent the request.
         by: MemberKey,
-        /// For what.
+        /// The round number and the nodes to check.
         request: Verify,
     },
     /// The answer to [`Output::ProbeAgent`].
     Probed {
-        /// Which probe.
+        /// The token of the probe.
         token: u64,
-        /// What came of it; [`ProbeOutcome::NoStatement`] for a member that is not known.
+        /// The result of the probe; [`ProbeOutcome::NoStatement`] for an unknown member.
         outcome: ProbeOutcome,
         /// When that member had answered last before the probe, if ever.
         contact_before: Option<Moment>,
     },
     /// The answer to [`Output::CheckPort`].
     Checked {
-        /// Which check.
+        /// The token of the check.
         token: u64,
-        /// What the port did.
+        /// The result of the port check.
         answer: PortAnswer,
     },
     /// The answer to [`Output::Subjects`].
     Subjects(Vec<KubeletPort>),
-    /// This member watches others than before, or they serve other ports.
+    /// This member's subjects or their kubelet ports changed.
     OtherSubjects,
-    /// On aggregators: every kubelet port there is, to be swept. Replaces the last list.
+    /// On aggregators: all kubelet ports in the cluster, to be checked periodically. Replaces the
+    /// previous list.
     Sweep(Vec<KubeletPort>),
     /// Time passed. Due at [`Verifier::next_wake`].
     Wake,
 }
 
-/// What the machine wants.
+/// An action for the verifier's caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Have the mesh probe this agent now, and answer with [`Input::Probed`].
     ProbeAgent {
-        /// Comes back in the answer.
+        /// The probe's ID, to be echoed in the answer.
         token: u64,
-        /// Whom.
+        /// The agent to probe.
         subject: MemberKey,
     },
-    /// Finish TLS with this port and ask it for its health, and answer with
+    /// Complete a TLS handshake with a kubelet port, request its health endpoint, and answer with
     /// [`Input::Checked`].
     CheckPort {
-        /// Comes back in the answer.
+        /// The check's ID, to be echoed in the answer.
         token: u64,
-        /// Where.
+        /// The kubelet address to check.
         port: SocketAddr,
-        /// Whose kubelet serves there.
+        /// The node whose kubelet is expected at that address.
         of: Subject,
-        /// How long this may take from now. A check without an answer by then found
-        /// the port silent.
+        /// The timeout, measured from now. If it expires without an answer, the port is silent.
         limit: Duration,
     },
-    /// Tell which ports the members that this one watches serve: [`Input::Subjects`].
+    /// Requests the kubelet ports of this member's subjects. Answer with [`Input::Subjects`].
     Subjects,
-    /// A request is answered.
+    /// Send the answer to a verification request.
     Answer {
-        /// Which aggregator asked.
+        /// The aggregator that sent the request.
         to: MemberKey,
         /// The request's round.
         round: u32,
-        /// What was found, in the order of the request.
+        /// The results, in the order of the request.
         answers: Bounded<Answer, SUBJECTS_MAX>,
     },
 }
 
-/// Whose kubelet a check is about.
+/// The node whose kubelet a check targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     /// The Node of this agent.
@@ -143,16 +146,16 @@ pub enum Subject {
     Node(NodeName),
 }
 
-/// What was counted.
+/// The verifier's counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Requests beyond the bound.
+    /// Requests refused because too many were in progress.
     pub requests_refused: u64,
     /// Port checks that were not made, because too many were under way.
     pub checks_untried: u64,
-    /// Ports reached that the baseline had no room for.
+    /// Reached ports that were not recorded because the baseline was full.
     pub baseline_overflow: u64,
-    /// Outputs that found no room.
+    /// Outputs dropped because the queue was full.
     pub outputs_overflow: u64,
 }
 
@@ -180,7 +183,7 @@ enum What {
 }
 
 impl Verifier {
-    /// The verifier of a member in this role, which has reached nobody yet.
+    /// Creates a verifier with an empty baseline for a member in `role`.
     #[must_use]
     pub fn new(now: Moment, role: Role) -> Self {
         let requests_max = match role {
@@ -203,7 +206,7 @@ impl Verifier {
         }
     }
 
-    /// Takes one piece of news. `now` must not run backwards.
+    /// Handles one input. `now` must not go backwards.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
             Input::Asked { by, request } => self.asked(now, by, request),
@@ -225,12 +228,12 @@ impl Verifier {
         }
     }
 
-    /// The next thing to be done, if any. Drain it after each [`Self::handle`].
+    /// Returns the next output, if any. Drain the outputs after each [`Self::handle`].
     pub fn poll(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
 
-    /// When to feed [`Input::Wake`] at the latest.
+    /// Returns the latest time at which to send [`Input::Wake`].
     #[must_use]
     pub fn next_wake(&self) -> Moment {
         let overdue = self.tries.first_key_value();
@@ -246,7 +249,7 @@ impl Verifier {
         self.baseline.count(now)
     }
 
-    /// What was counted.
+    /// Returns a snapshot of the verifier's counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {
