@@ -1,4 +1,4 @@
-//! An issuing authority: signs members' certificates.
+//! A certificate authority that signs members' certificates.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -32,12 +32,12 @@ pub struct Authority {
     expires: SystemTime,
 }
 
-/// Whom a certificate is for.
+/// The subject of a certificate.
 #[derive(Clone, Copy, Debug)]
 pub struct Subject<'a> {
-    /// Its name.
+    /// The member identity that the certificate names.
     pub identity: &'a Identity,
-    /// The UID of its Node; a certificate with one is worth nothing once that Node is deleted.
+    /// The UID of the member's Node. A certificate with a UID is revoked when that Node is deleted.
     pub node_uid: Option<&'a str>,
 }
 
@@ -46,7 +46,7 @@ pub struct Subject<'a> {
 pub struct Issued {
     /// The certificate as PEM.
     pub certificate_pem: String,
-    /// Its private key as PEM (PKCS #8).
+    /// The certificate's private key as PEM (PKCS #8).
     pub key_pem: String,
 }
 
@@ -60,7 +60,7 @@ pub struct IssueError {
     source: rcgen::Error,
 }
 
-/// Why a certificate and a key are no authority.
+/// The error for a certificate and key that are not a usable CA.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid CA certificate or key: {0}")]
 pub struct AuthorityError(String);
@@ -124,7 +124,7 @@ impl Authority {
         })
     }
 
-    /// When the CA that signs expires.
+    /// Returns when the signing CA expires.
     #[must_use]
     pub fn expires(&self) -> SystemTime {
         self.expires
@@ -136,7 +136,7 @@ impl Authority {
         self.certificate_pem.clone()
     }
 
-    /// Its private key as PEM (PKCS #8).
+    /// Returns the CA's private key as PEM (PKCS #8).
     #[must_use]
     pub fn key_pem(&self) -> String {
         self.issuer.key().serialize_pem()
@@ -174,8 +174,8 @@ impl Authority {
         })
     }
 
-    /// A certificate as PEM for `subject` and the key of a signing request (PKCS #10, DER),
-    /// valid from now for `validity`. Whatever names the request bears are not looked at.
+    /// Issues a PEM certificate for `subject` and the key in a signing request (PKCS #10, DER),
+    /// valid from now for `validity`. Any names in the request are ignored.
     ///
     /// # Errors
     /// If the request is malformed, or not signed by the key that it is about.

@@ -1,8 +1,8 @@
-//! Host checks: what a TCP port answers to one who is not its client.
+//! Host checks: how a TCP port responds to an unauthenticated client.
 //!
-//! They decide whether a silent agent's host is dead, so they tell apart what the
-//! kernel says (accepts, refuses), what its userland says (TLS and HTTP), and
-//! silence. Every read is bounded, and each check takes at most its timeout.
+//! They decide whether a silent agent's host is dead, so they distinguish a kernel response
+//! (accepts, refuses), a userland response (TLS and HTTP) and silence. Every read is bounded, and
+//! each check takes at most its timeout.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -60,7 +60,7 @@ pub async fn kubelet_port<'a>(
     kubelet_port_until(address, node.into(), sleep(limit)).await
 }
 
-/// The same as [`kubelet_port`], by a clock of the caller's.
+/// Like [`kubelet_port`], but times out when `time_is_up` completes.
 pub async fn kubelet_port_until(
     address: SocketAddr,
     node: Option<&NodeName>,

@@ -12,10 +12,10 @@ use crate::enrol::Enrolment;
 use crate::event::Refusal;
 use crate::revocation::Revocations;
 
-/// How a transport behaves; [`Config::new`] has the defaults.
+/// The configuration of a transport; [`Config::new`] sets the defaults.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Who this member is. The certificate must name it, after each rotation too.
+    /// This member's identity. The certificate must name it, including after each rotation.
     pub identity: Identity,
     /// UDP addresses to bind, one socket each; one of either family for a
     /// dual-stack host. An IPv6 socket takes no IPv4.
@@ -40,18 +40,18 @@ pub struct Config {
     pub handshakes_per_ip_max: usize,
     /// How long a handshake may take, in either role; default 5 s.
     pub handshake_timeout: Duration,
-    /// Most outgoing dials at once; default 32 for an agent and 1,024 for an aggregator,
-    /// which has to reach thousands of members when a zone is lost: each that is dead
-    /// holds its place for [`Config::dial_attempt_timeout`] an address.
+    /// The maximum number of concurrent outgoing dials; default 32 for an agent and 1,024 for an
+    /// aggregator. An aggregator must reach thousands of members when a zone is lost, and each dead
+    /// one occupies a slot for [`Config::dial_attempt_timeout`] per address.
     pub dials_max: usize,
     /// Most outgoing dials at once or waiting; default 1,024 for an agent and 4,096 for an
     /// aggregator. One more fails at once.
     pub dials_queued_max: usize,
-    /// How long a dial waits at one address for anybody to answer, before it tries the next;
-    /// default 1 s. Whoever answers has [`Config::handshake_timeout`], counted from the same moment.
+    /// How long a dial waits for any response at one address before it tries the next; default 1 s.
+    /// A peer that responds has [`Config::handshake_timeout`], measured from the same start.
     pub dial_attempt_timeout: Duration,
-    /// Most syncs at once, asked and answered each; default 16. An answer of
-    /// 5,000 members is about 2 MB.
+    /// The maximum number of concurrent syncs in each direction; default 16. A response with 5,000
+    /// members is about 2 MB.
     pub syncs_max: usize,
     /// How long one sync may take, in either role; default 10 s.
     pub sync_timeout: Duration,
@@ -61,15 +61,16 @@ pub struct Config {
     /// Capacity of the event queue; default 8,192. Frames leave the last 1,024
     /// places to link events and are dropped, counted, when the rest is full.
     pub events_max: usize,
-    /// Where nodes go that have no certificate and ask for one; default `None`: they are turned
-    /// away. Only an aggregator that can have them signed has it.
+    /// The queue for certificate requests from enrolling nodes; default `None`, which rejects them.
+    /// Only an aggregator that can sign certificates sets it.
     pub enrolments: Option<mpsc::Sender<Enrolment>>,
-    /// Whose certificates are refused. An aggregator's owner keeps it current; all others learn it.
+    /// The revocation list. On an aggregator the owner keeps it current; other members fetch it.
     pub revocations: Revocations,
-    /// How often an aggregator is asked for them, on average; default 60 s.
+    /// The average interval between fetches of the revocation list from an aggregator; default
+    /// 60 s.
     pub revocation_interval: Duration,
-    /// How often the credential files are looked at; default 30 s, half of what a kubelet
-    /// takes to bring changed ones.
+    /// The interval between checks of the credential files; default 30 s, half the time that a
+    /// kubelet takes to update them.
     pub reload_interval: Duration,
 }
 
@@ -85,9 +86,9 @@ pub enum StartError {
          address"
     )]
     Bind {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
-        /// What the operating system said, such as "Address already in use".
+        /// The operating system's error, such as "Address already in use".
         source: io::Error,
     },
     /// The certificate cannot be used.
@@ -96,9 +97,9 @@ pub enum StartError {
     /// The certificate names another member.
     #[error("the certificate is not valid for {identity}: {reason}")]
     Identity {
-        /// Who this member is configured to be.
+        /// This member's configured identity.
         identity: Box<Identity>,
-        /// What the certificate has instead.
+        /// The reason that the certificate does not match.
         reason: Refusal,
     },
     /// TLS cannot be set up with these credentials.

@@ -1,4 +1,4 @@
-//! A member's certificate, key and trusted CAs, read anew while it runs.
+//! A member's certificate, key and trusted CAs, reloaded at run time.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -21,7 +21,7 @@ use crate::tls;
 /// Largest credential file in bytes: a bundle of some hundred CAs.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Where a member's certificate chain, private key and CA bundle come from.
+/// The source of a member's certificate chain, private key and CA bundle.
 ///
 /// The CA bundle may hold several CAs: while a CA is replaced, members trust the
 /// old and the new one, and no link breaks.
@@ -36,23 +36,23 @@ pub enum CredentialsError {
     /// A file cannot be read.
     #[error("cannot read credential file {} ({source}); check the path and the file permissions", .path.display())]
     Read {
-        /// The file.
+        /// The path of the unreadable file.
         path: PathBuf,
-        /// What the operating system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// A file is larger than any credential file.
     #[error("credential file {} has more than {FILE_BYTES_MAX} bytes; is it the right file?", .path.display())]
     TooLarge {
-        /// The file.
+        /// The path of the oversized file.
         path: PathBuf,
     },
     /// A PEM text holds nothing usable.
     #[error("the {what} is not valid PEM: {reason}")]
     Pem {
-        /// Certificate chain, private key or CA bundle.
+        /// The kind of credential: certificate chain, private key or CA bundle.
         what: &'static str,
-        /// What is wrong.
+        /// The reason that the PEM text is unusable.
         reason: String,
     },
     /// The private key is not the certificate's, or of an unknown kind.
@@ -106,17 +106,17 @@ pub(crate) struct Trust {
     pub(crate) clients: Arc<dyn ClientCertVerifier>,
 }
 
-/// From when to when a certificate chain is worth something.
+/// The validity period of a certificate chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// When all of it has begun to be valid.
+    /// The latest start of validity of any certificate in the chain.
     pub from: SystemTime,
-    /// When the first of it expires.
+    /// The earliest expiry of any certificate in the chain.
     pub until: SystemTime,
 }
 
 impl Validity {
-    /// For how long it is valid in all.
+    /// Returns the length of the validity period.
     #[must_use]
     pub fn lifetime(&self) -> Duration {
         self.until.duration_since(self.from).unwrap_or_default()
@@ -158,7 +158,8 @@ impl Credentials {
         }
     }
 
-    /// The same as PEM texts.
+    /// Creates credentials from PEM strings: the certificate chain, its private key and the CA
+    /// bundle.
     #[must_use]
     pub fn from_pem(certificate: &str, key: &str, authorities: &str) -> Self {
         Self {
@@ -180,8 +181,8 @@ impl Credentials {
         Ok(own_name(&chain)?)
     }
 
-    /// Whether other members would take these credentials for those of `expected` now, and for how
-    /// long.
+    /// Checks that other members would now accept these credentials as `expected`, and returns
+    /// their validity period.
     ///
     /// # Errors
     /// If the credentials cannot be read, or would be refused.

@@ -1,8 +1,9 @@
-//! Enrolment: a node without a certificate shows a token, and an aggregator has its key signed.
+//! Enrolment: a node without a certificate presents a token, and an aggregator has its key signed.
 //!
-//! It is a connection of its own, under an application protocol of its own and without a client
-//! certificate: one stream, one question, one answer. The aggregator shows its certificate, so the
-//! token goes to nobody else. Who may have which name is the owner's business: see [`Enrolment`].
+//! It uses a separate connection with its own application protocol and no client certificate: one
+//! stream, one request, one response. The aggregator presents its certificate, so the token reaches
+//! no other party. The transport's owner decides which name a requester may have: see
+//! [`Enrolment`].
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -37,22 +38,22 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long one may take, a handshake and a question to the API server included.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A node without a certificate asks for one. Who drops it refuses it.
+/// A certificate request from a node that has no certificate. Dropping it refuses the request.
 #[derive(Debug)]
 pub struct Enrolment {
-    /// Where it is.
+    /// The requester's address.
     pub remote: SocketAddr,
-    /// What it shows of itself: not checked by anybody yet.
+    /// The requester's token and signing request, which have not been verified yet.
     pub proof: Proof,
     answer: oneshot::Sender<Result<String, String>>,
 }
 
-/// What a node shows to get a certificate.
+/// The credentials that a node presents to get a certificate.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Proof {
-    /// Its token.
+    /// The ServiceAccount token of the agent's pod.
     pub token: String,
-    /// Its signing request (PKCS #10, DER), for [`Authority::sign`](ca::Authority::sign).
+    /// The node's signing request (PKCS #10, DER), for [`Authority::sign`](ca::Authority::sign).
     pub csr: Vec<u8>,
 }
 
@@ -65,16 +66,16 @@ pub enum EnrolError {
     /// No key or no signing request could be made.
     #[error(transparent)]
     Request(#[from] IssueError),
-    /// The token is longer than any token.
+    /// The token is too long, or is not valid UTF-8.
     #[error("invalid token: {0}")]
     Token(String),
-    /// The aggregator was not reached, or is none.
+    /// The aggregator was unreachable, or the peer is not an aggregator.
     #[error("cannot connect: {0}")]
     Dial(#[from] DialError),
-    /// The aggregator said no.
+    /// The aggregator refused the request, for the given reason.
     #[error("refused: {0}")]
     Refused(String),
-    /// The connection broke, or something that is no answer came over it.
+    /// The connection failed, or the response was invalid.
     #[error("invalid response: {0}")]
     Broken(String),
 }
@@ -92,7 +93,7 @@ impl Enrolment {
         let _ = self.answer.send(Ok(chain));
     }
 
-    /// Answers that there will be none, and why; the node will ask again.
+    /// Refuses the request with a reason; the node will retry.
     pub fn refused(self, reason: &str) {
         let _ = self.answer.send(Err(reason.to_owned()));
     }

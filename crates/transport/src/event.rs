@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 /// The bounded queue of events.
 pub type EventReceiver = mpsc::Receiver<Event>;
 
-/// Something happened on the wire.
+/// An event from the transport.
 ///
 /// For one peer, `LinkUp` and `LinkDown` alternate, and its frames come between
 /// them. A second connection of the same peer, as after simultaneous dials, is
@@ -19,72 +19,72 @@ pub type EventReceiver = mpsc::Receiver<Event>;
 pub enum Event {
     /// A link to a peer is up.
     LinkUp {
-        /// Its certificate's name.
+        /// The peer's identity, from its certificate.
         peer: Identity,
-        /// Where it is.
+        /// The peer's address.
         remote: SocketAddr,
         /// Whether we dialled.
         dialled: bool,
     },
     /// The last connection to a peer is gone.
     LinkDown {
-        /// Which peer.
+        /// The peer whose link closed.
         peer: MemberKey,
-        /// How it ended.
+        /// The reason that the link closed.
         reason: LinkLoss,
     },
     /// A [`dial`](crate::Transport::dial) failed at every address.
     DialFailed {
-        /// Who was dialled.
+        /// The peer that was dialled.
         peer: MemberKey,
-        /// What the last address did.
+        /// The error from the last address tried.
         reason: DialError,
     },
     /// A datagram from a peer.
     Frame {
         /// The sender, by its certificate.
         from: MemberKey,
-        /// What it says.
+        /// The decoded frame.
         frame: Frame,
     },
     /// A peer asks for a sync; answer with [`reply`](crate::Transport::reply).
     SyncRequested {
         /// The asking peer, by its certificate; `request.record` belongs to it.
         from: Identity,
-        /// Names the request in the reply.
+        /// The request's ID, to be passed with the reply.
         token: u64,
-        /// What it asks.
+        /// The sync request that the peer sent.
         request: SyncRequest,
     },
     /// A part of the answer to our sync.
     SyncAnswered {
         /// The answering peer, by its certificate.
         from: MemberKey,
-        /// The part; `more` says whether another follows.
+        /// One part of the response; `more` says whether another follows.
         part: SyncPart,
     },
     /// A [`join`](crate::Transport::join) failed.
     JoinFailed {
         /// The seed's address.
         address: SocketAddr,
-        /// Why.
+        /// The reason that the join failed.
         reason: JoinError,
     },
-    /// A stranger was turned away.
+    /// A peer's connection or message was rejected.
     Refused {
-        /// Where it is, or claims to be.
+        /// The peer's source address, which may be spoofed.
         remote: SocketAddr,
-        /// Why.
+        /// The reason for the rejection.
         reason: RefusedReason,
     },
 }
 
-/// How a link ended.
+/// The reason that a link closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkLoss {
-    /// We closed it.
+    /// This member closed the link.
     ClosedHere,
-    /// The peer closed it.
+    /// The peer closed the link.
     ClosedByPeer,
     /// The peer does not know the link any more: it restarted.
     Reset,
@@ -92,9 +92,9 @@ pub enum LinkLoss {
     Idle,
     /// The peer sent more malformed datagrams than a member ever would.
     Malformed,
-    /// The Node of its certificate is gone.
+    /// The Node named in the peer's certificate was deleted.
     Revoked,
-    /// QUIC failed, with what it said.
+    /// QUIC failed with the given error message.
     Failed(String),
 }
 
@@ -121,28 +121,28 @@ pub enum Refusal {
     /// Outside its validity period.
     #[error("the certificate has expired according to this host's clock")]
     Expired,
-    /// It names a Node that was deleted.
+    /// The certificate names a Node that was deleted.
     #[error("the certificate belongs to a deleted Node")]
     Revoked,
     /// Its extended key usage does not cover this role in TLS.
     #[error("the certificate's extended key usage lacks client or server authentication")]
     Usage,
-    /// It names no member, or more than one.
+    /// The certificate names no member, or more than one.
     #[error("the certificate must have exactly one URI SAN, with a member's identity: {0}")]
     NoIdentity(String),
-    /// It names a member of another cluster.
+    /// The certificate names a member of another cluster.
     #[error("the certificate belongs to cluster {found}")]
     WrongCluster {
         /// The other cluster's id.
         found: String,
     },
-    /// It names another member than the one that was dialled.
+    /// The certificate names a different member than the one that was dialled.
     #[error("the certificate was issued for {found}")]
     WrongName {
-        /// Who answered.
+        /// The identity in the certificate that the peer presented.
         found: Box<Identity>,
     },
-    /// It names ourselves.
+    /// The certificate names this member itself.
     #[error("the certificate has this member's own name")]
     Ourselves,
     /// Anything else that X.509 verification finds.
@@ -150,13 +150,13 @@ pub enum Refusal {
     Invalid(String),
 }
 
-/// Why a stranger was turned away.
+/// The reason that a peer's connection or message was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RefusedReason {
-    /// Its certificate was refused.
+    /// The peer's certificate was rejected.
     #[error(transparent)]
     Certificate(#[from] Refusal),
-    /// It began a handshake and did not finish it in time.
+    /// The peer began a handshake and did not finish it in time.
     #[error("the handshake timed out")]
     Stalled,
     /// The handshake failed in another way.
@@ -165,18 +165,19 @@ pub enum RefusedReason {
     /// The link table is full.
     #[error("connection limit reached")]
     LinksFull,
-    /// It spoke in another member's name.
+    /// The peer sent a message under another member's identity.
     #[error("{peer} sent a message under another member's identity")]
     Impersonation {
         /// The certificate's name.
         peer: Box<Identity>,
     },
-    /// It bears the name of a peer that lives elsewhere. The two take the link from each other.
+    /// The peer has the same name as a live peer at another address. The two keep replacing each
+    /// other's link.
     #[error("{peer} is already connected from {elsewhere}; two hosts must not share a name")]
     Namesake {
         /// The name in both certificates.
         peer: Box<Identity>,
-        /// Where the other one is.
+        /// The address of the other peer with that name.
         elsewhere: IpAddr,
     },
 }

@@ -1,4 +1,4 @@
-//! What others show before anybody knows who they are, for the fuzz targets in `fuzz/` alone.
+//! Entry points that parse unauthenticated input, only for the fuzz targets in `fuzz/`.
 
 use std::sync::LazyLock;
 
@@ -8,10 +8,10 @@ use crate::ca::Authority;
 use crate::credentials::Trust;
 use crate::{check, tls};
 
-/// The certificate (DER) of whoever shakes hands with us, or serves where a kubelet should.
+/// Fuzzes the parsing of a DER certificate from a mesh peer or a kubelet port.
 ///
 /// # Panics
-/// If a name is taken from it that is not written the same way again.
+/// If an identity parsed from it does not round-trip through its text form.
 pub fn certificate(der: &[u8]) {
     let certificate = CertificateDer::from(der);
     if let Ok(identity) = tls::identity_of(&certificate) {
@@ -25,7 +25,7 @@ pub fn certificate(der: &[u8]) {
     }
 }
 
-/// The first bytes that came back from a kubelet's port.
+/// Fuzzes the parsing of the first bytes of a response from a kubelet port.
 pub fn status_line(answer: &[u8]) {
     let _ = check::parse_status(answer);
 }

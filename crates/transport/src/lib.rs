@@ -1,18 +1,17 @@
-//! QUIC between members: mutual TLS by member identity, one link per peer,
-//! datagrams for frames, streams for state sync, and the host checks.
+//! The QUIC transport between members: mutual TLS by member identity, one link per peer, datagrams
+//! for frames, streams for state sync, and TCP checks of hosts.
 //!
-//! [`Transport::start`] binds the endpoints and returns a handle and the queue of
-//! [`Event`]s. The handle's methods never wait; what comes of them is an event.
-//! A frame is attributed to the name in the certificate of the link it came over,
-//! and to nothing the frame says.
+//! [`Transport::start`] binds the endpoints and returns a handle and a queue of [`Event`]s. The
+//! handle's methods do not wait for the network; their results arrive as events. A frame is
+//! attributed to the identity in its link's certificate, never to anything in the frame.
 //!
-//! | module | holds |
+//! | module | contents |
 //! | --- | --- |
-//! | [`ca`] | an issuing authority, for demos, tests and enrolment |
-//! | [`check`] | what a host's kubelet port, healthz port or any TCP port answers |
-//! | [`credentials`] | certificates from files, read anew while running |
-//! | [`enrol`] | how a node without a certificate gets one |
-//! | [`runtime`] | what a member runs on, and its timers |
+//! | [`ca`] | a certificate authority, for demos, tests and enrolment |
+//! | [`check`] | checks of a kubelet port, a healthz port or any TCP port |
+//! | [`credentials`] | certificates from files, reloaded at run time |
+//! | [`enrol`] | the exchange by which a node gets its certificate |
+//! | [`runtime`] | the async runtime and timers that a member uses |
 
 mod accept;
 pub mod ca;

@@ -23,10 +23,11 @@ use known::Known;
 /// Between two looks of one link: thousands of Nodes may go at once, and thousands of links look.
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
 
-/// Whose certificates are refused. Clones share what they know.
+/// The revocation list: the deleted Nodes whose certificates are rejected. Clones share their
+/// state.
 ///
-/// Only an aggregator's owner tells it of Nodes, and only what was seen: a Node that nobody has
-/// heard of yet is not gone.
+/// Only an aggregator's owner adds Nodes, and only deletions that it observed: a Node that is not
+/// known yet is not revoked.
 #[derive(Clone, Debug, Default)]
 pub struct Revocations(Arc<Inner>);
 
@@ -39,12 +40,13 @@ struct Inner {
 }
 
 impl Revocations {
-    /// The Node of this UID is there: its certificates count, whatever others say.
+    /// Records that the Node with this UID exists, so its certificates are valid whatever other
+    /// aggregators report.
     pub fn is_there(&self, uid: &str) {
         lock(&self.0.known).is_there(UidHash::of(uid));
     }
 
-    /// The Node of this UID was deleted: its certificates are worth nothing.
+    /// Records that the Node with this UID was deleted, which revokes its certificates.
     pub fn revoke(&self, uid: &str) {
         let is_new = lock(&self.0.known).revoke(UidHash::of(uid), this_hour());
         if is_new {
@@ -52,18 +54,18 @@ impl Revocations {
         }
     }
 
-    /// The Node of this UID is not seen any more, and nobody saw it go.
+    /// Records that the Node with this UID is no longer listed, although no deletion was observed.
     pub fn lost_sight(&self, uid: &str) {
         lock(&self.0.known).lost_sight(UidHash::of(uid));
     }
 
-    /// How many Nodes are held gone.
+    /// Returns the number of revoked Nodes.
     #[must_use]
     pub fn count(&self) -> usize {
         lock(&self.0.known).len()
     }
 
-    /// How many were forgotten too early, because there was no room.
+    /// Returns the number of revocations that were dropped early because the list was full.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         lock(&self.0.known).dropped()

@@ -1,4 +1,4 @@
-//! What a member runs on: tokio, with timers and sockets that wake nobody for nothing.
+//! A member's async runtime: tokio, with timers and sockets that avoid needless wake-ups.
 
 mod alarm;
 mod socket;

@@ -54,7 +54,7 @@ counters! {
     frames_other_version,
     /// UDP datagrams sent.
     udp_sent,
-    /// Bytes of their payloads: without the 28 of IPv4's and UDP's headers, or the 48 of IPv6's.
+    /// UDP payload bytes sent, excluding the IP and UDP headers (28 bytes for IPv4, 48 for IPv6).
     udp_sent_bytes,
     /// UDP payloads that are no QUIC packet.
     udp_garbage,
@@ -80,7 +80,7 @@ counters! {
     dials_queue_full,
     /// Dials that a busy peer put off, and that were tried again.
     dials_put_off,
-    /// Events about strangers, and dials over the limit, not told: queue full.
+    /// Events about rejected peers or dials over the limit, dropped because the queue was full.
     events_dropped_queue_full,
     /// Links that came up.
     links_up,
@@ -88,17 +88,17 @@ counters! {
     links_down,
     /// Connections closed at once because the link table was full.
     links_refused_full,
-    /// Second connections of a peer that came beside an open one.
+    /// Duplicate connections from a peer that already had an open one.
     links_doubled,
-    /// Those of them that were settled to one, or settled themselves by ending.
+    /// Duplicate connections that were resolved, by closing one or because one ended.
     links_settled,
     /// Second connections of a peer that lives at another address too: two hosts share its name.
     links_of_namesakes,
     /// Links closed for malformed datagrams.
     links_closed_malformed,
-    /// Syncs asked.
+    /// Syncs requested from peers.
     syncs_asked,
-    /// Syncs asked that failed.
+    /// Requested syncs that failed.
     syncs_failed,
     /// Syncs answered.
     syncs_answered,
@@ -106,13 +106,13 @@ counters! {
     syncs_over_limit,
     /// Sync streams of peers that broke the rules or timed out.
     syncs_bad,
-    /// Nodes without a certificate that got one.
+    /// Enrolment requests answered with a certificate.
     enrolments_signed,
-    /// Nodes without a certificate that were told why they get none.
+    /// Enrolment requests refused with a reason.
     enrolments_refused,
-    /// Such nodes turned away because too many came at once.
+    /// Enrolment requests rejected because too many arrived at once.
     enrolments_over_limit,
-    /// Such nodes that broke the rules, or whom nobody answered in time.
+    /// Enrolments that violated the protocol or timed out.
     enrolments_failed,
     /// Handshakes, in and out, with the certificate of a deleted Node.
     handshakes_revoked,
@@ -120,7 +120,7 @@ counters! {
     links_closed_revoked,
     /// Credential files taken into use while running.
     credentials_reloaded,
-    /// Looks at credential files that had changed and could not be used.
+    /// Reloads that found changed but unusable credential files.
     credentials_rejected,
 }
 

@@ -35,10 +35,10 @@ const ROUND_TRIPS_MAX: usize = 256;
 /// Smallest event queue: room for frames beside the reserve of an eighth.
 const EVENTS_MIN: usize = 16;
 
-/// A member's end of the mesh: endpoints, links and the tasks that serve them.
+/// A member's handle to its QUIC endpoints, its links and the tasks that serve them.
 ///
-/// Cheap to clone. When the last handle is dropped everything stops at once;
-/// [`shutdown`](Self::shutdown) says goodbye first.
+/// Cheap to clone. Dropping the last handle stops everything at once; [`shutdown`](Self::shutdown)
+/// closes the links gracefully first.
 #[derive(Clone)]
 pub struct Transport {
     shared: Arc<Shared>,
@@ -82,7 +82,7 @@ impl Transport {
         &self.shared.addresses
     }
 
-    /// Who this member is.
+    /// Returns this member's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.shared.config.identity
@@ -142,10 +142,10 @@ impl Transport {
         sent
     }
 
-    /// Asks `to` for a sync, over the link to it.
+    /// Requests a sync from `to` over the existing link.
     ///
-    /// Ends in [`Event::SyncAnswered`], once per part. A sync that fails is
-    /// counted and not told: the next difference of digests asks again.
+    /// It results in one [`Event::SyncAnswered`] per part. A failed sync is counted but not
+    /// reported; the next digest mismatch retries it.
     pub fn sync(&self, to: MemberKey, request: SyncRequest) {
         let shared = self.shared.clone();
         let Some(connection) = shared.pool().current(to).cloned() else {
@@ -177,7 +177,7 @@ impl Transport {
         }
     }
 
-    /// Peers with a link.
+    /// Returns the number of peers with a link.
     #[must_use]
     pub fn links(&self) -> usize {
         self.shared.pool().len()
@@ -198,33 +198,33 @@ impl Transport {
         self.shared.admission.in_progress()
     }
 
-    /// The counters.
+    /// Returns a snapshot of the transport's counters.
     #[must_use]
     pub fn stats(&self) -> Stats {
         self.shared.counters.snapshot()
     }
 
-    /// From when to when the certificate in use is valid.
+    /// Returns the validity period of the certificate in use.
     #[must_use]
     pub fn certificate_validity(&self) -> Validity {
         self.shared.store.current().validity
     }
 
-    /// Nodes that this member holds deleted, so that it refuses their certificates.
+    /// Returns the revocation list: the deleted Nodes whose certificates this member rejects.
     #[must_use]
     pub fn revocations(&self) -> &Revocations {
         &self.shared.config.revocations
     }
 
-    /// Whether an aggregator has refused our certificate since the last call, because its Node was
-    /// deleted: time to ask for another.
+    /// Returns whether, since the last call, an aggregator rejected this member's certificate
+    /// because its Node was deleted. The member must then request a new one.
     #[must_use]
     pub fn was_disowned(&self) -> bool {
         self.shared.disowned.swap(false, Ordering::Relaxed)
     }
 
-    /// Looks at the credential files now, instead of within
-    /// [`Config::reload_interval`]; whether new ones were taken into use.
+    /// Checks the credential files now instead of within [`Config::reload_interval`], and returns
+    /// whether new ones were loaded.
     ///
     /// New handshakes use the new credentials. Links that are up stay up.
     ///
@@ -234,41 +234,41 @@ impl Transport {
         reload(&self.shared).await
     }
 
-    /// Plays dead: sockets stay open, everything that comes in or would go out is
-    /// discarded. For demos and tests of sudden death: a closed socket would
-    /// answer, and a closed link would say goodbye.
+    /// Simulates a crash for demos and tests: the sockets stay open, and all packets in both
+    /// directions are dropped. A closed socket would send an error, and a closed link would notify
+    /// the peer.
     pub fn fall_silent(&self) {
         self.shared.outage.lose_all(true, true);
     }
 
-    /// Dies: as [`fall_silent`](Self::fall_silent), but for good. Its links end, of which nobody hears, and
-    /// only the sockets are left until [`shutdown`](Self::shutdown).
+    /// Like [`fall_silent`](Self::fall_silent), but permanent. The links close without notifying
+    /// the peers, and only the sockets remain until [`shutdown`](Self::shutdown).
     pub fn die(&self) {
         self.fall_silent();
         self.shared.close_all(code::STOPPING);
     }
 
-    /// Hears nothing any more, while what it says still goes out: a fault in which a member takes
-    /// all others for dead. For tests and measurements.
+    /// Drops all incoming packets but keeps sending, so this member considers all others dead. For
+    /// tests and measurements.
     pub fn fall_deaf(&self) {
         self.shared.outage.lose_all(true, false);
     }
 
-    /// Keeps back whatever comes in and whatever would go out, while all timers go on: so a process
-    /// looks that is blocked in its I/O (Lifeguard, arXiv 1707.00788 §V). For tests and measurements.
+    /// Delays all packets in both directions while timers keep running, like a process blocked on
+    /// I/O (Lifeguard, arXiv 1707.00788 §V). For tests and measurements.
     pub fn hold(&self) {
         self.shared.outage.hold();
     }
 
     /// Ends [`fall_silent`](Self::fall_silent), [`fall_deaf`](Self::fall_deaf) and
-    /// [`hold`](Self::hold); what was kept back passes now.
+    /// [`hold`](Self::hold), and releases the delayed packets.
     pub fn wake_up(&self) {
         self.shared.outage.lose_all(false, false);
         self.shared.outage.release();
     }
 
-    /// Loses every packet that comes from these hosts or goes there, as where a network falls apart,
-    /// until it is called again; without any host the network is whole. For demos and tests.
+    /// Simulates a partition by dropping all packets to and from these hosts until the next call;
+    /// an empty list heals it. For demos and tests.
     pub fn part_from(&self, hosts: impl IntoIterator<Item = IpAddr>) {
         self.shared.outage.part_from(hosts.into_iter().collect());
     }
@@ -286,7 +286,8 @@ impl Transport {
         self.shared.cancel.cancelled().await;
     }
 
-    /// Closes all links with a goodbye and stops; takes at most about 2 s. Its ports are free a moment later.
+    /// Closes all links gracefully and stops, within about 2 s. The ports are free shortly
+    /// afterwards.
     pub async fn shutdown(self) {
         let shared = &self.shared;
         shared.close_all(code::STOPPING);

@@ -68,11 +68,11 @@ enum Kind {
     },
 }
 
-/// A runtime of this thread alone, for a process that has little to do at a time: threads would wake each
-/// other for every packet. It is to be run here, and a thread has one at most.
+/// Builds a single-threaded runtime for a mostly idle process, in which several threads would wake
+/// each other for every packet. Run it on the calling thread, and create at most one per thread.
 ///
 /// # Errors
-/// If the kernel has no descriptor left.
+/// If no file descriptor is available.
 pub fn single_threaded() -> io::Result<Runtime> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
     let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
@@ -93,7 +93,7 @@ pub fn single_threaded() -> io::Result<Runtime> {
     Ok(runtime)
 }
 
-/// Completes at that moment.
+/// Returns a future that completes at `moment`.
 #[must_use]
 pub fn sleep_until(moment: Instant) -> Sleep {
     let has_alarm = ALARM.with_borrow(Option::is_some);
