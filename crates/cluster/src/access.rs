@@ -1,7 +1,7 @@
-//! The check, at the start, of what RBAC lets us do.
+//! The startup check of the aggregator's RBAC permissions.
 //!
-//! Every user may ask about himself (`SelfSubjectAccessReview`, by `system:basic-user`), so a
-//! missing verb is named before it is needed at three in the morning.
+//! Any user may query its own permissions (`SelfSubjectAccessReview`, through `system:basic-user`),
+//! so a missing verb is reported before an incident needs it.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,20 +19,20 @@ use crate::mode::Mode;
 /// Longest wait for one review.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Something that we need to do.
+/// An RBAC permission that the aggregator needs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Access {
-    /// The verb.
+    /// The RBAC verb, such as `get` or `patch`.
     pub verb: &'static str,
     /// The API group; empty for core.
     pub group: &'static str,
-    /// The resource.
+    /// The resource type, such as `nodes`.
     pub resource: &'static str,
     /// The subresource; empty for none.
     pub subresource: &'static str,
     /// The namespace; `None` for all, or for resources without one.
     pub namespace: Option<String>,
-    /// The one object; `None` for all.
+    /// The name of a single object; `None` for all.
     pub name: Option<String>,
 }
 
@@ -101,8 +101,9 @@ impl fmt::Display for Access {
     }
 }
 
-/// What an aggregator needs. Observe needs no patch, so it may run without the right to; only who keeps
-/// the mesh's CA needs that, and to know whose token it is.
+/// Returns the permissions that an aggregator needs. Observe mode needs no `patch`. Access to the
+/// CA's Secret and ConfigMap, and to TokenReviews, is needed only if the aggregator manages the
+/// mesh CA.
 #[must_use]
 pub fn needed(config: &EdgeConfig) -> Vec<Access> {
     let (namespace, lease) = (&config.election.namespace, &config.election.lease);
@@ -144,10 +145,10 @@ pub fn needed(config: &EdgeConfig) -> Vec<Access> {
     needed
 }
 
-/// Which of these we may not do.
+/// Returns those of `needed` that RBAC does not grant.
 ///
 /// # Errors
-/// If the API server gives no answer to one of the questions.
+/// If an access review fails.
 pub async fn missing(client: &kube::Client, needed: Vec<Access>) -> Result<Vec<Access>, Fault> {
     let mut missing = Vec::new();
     for access in needed {

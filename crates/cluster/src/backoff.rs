@@ -5,8 +5,8 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-/// Grows from `first` by doubling to `most`, each time with up to half as much again, so that
-/// clients that failed together do not come back together.
+/// Exponential back-off that doubles from `first` to `most`. It adds up to 50% jitter, so that
+/// clients that failed together do not retry together.
 #[derive(Debug)]
 pub struct Backoff {
     first: Duration,
@@ -16,7 +16,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The first pause, the longest one, and the seed of the jitter.
+    /// Creates a back-off from its initial delay, its maximum delay and the seed for its jitter.
     #[must_use]
     pub fn new(first: Duration, most: Duration, seed: u64) -> Self {
         Self {
@@ -27,7 +27,7 @@ impl Backoff {
         }
     }
 
-    /// A success: the next failure waits for the first duration again.
+    /// Resets the back-off after a success, so the next failure waits for the initial delay.
     pub fn reset(&mut self) {
         self.failures = 0;
     }

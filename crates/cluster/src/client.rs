@@ -1,4 +1,4 @@
-//! The client that everything here talks through.
+//! The Kubernetes API client that all tasks of this crate use.
 
 mod surface;
 
@@ -17,13 +17,12 @@ pub use self::surface::RETRY_AFTER_MAX;
 use self::surface::Surface;
 use crate::kubeconfig;
 
-/// Most requests that are under way at a time, from all tasks together: what each of them may
-/// have at most, and one each for Nodes, Events, the access check and the regime. So no
-/// request waits here for another's end; a patch that waited would be sent on a look at the Node
-/// that has aged meanwhile.
+/// The maximum number of concurrent requests from all tasks: the sum of their limits, plus one each
+/// for the Node watch, Events, the permission check and regime detection. No request therefore
+/// queues here; a queued patch would be based on an outdated read of its Node.
 ///
-/// 660 patches a second were seen with 16 in flight and no more with 64, so each task has 16. The
-/// election has [a client of its own](Clients::election).
+/// Throughput was 660 patches per second with 16 in flight and no higher with 64, so each task
+/// has 16. The election has [a client of its own](Clients::election).
 pub const IN_FLIGHT_MAX: usize = crate::writer::schedule::WRITES_AT_ONCE
     + crate::leases::READS_AT_ONCE
     + crate::pods::NODES_AT_ONCE * crate::pods::PODS_AT_ONCE
@@ -35,7 +34,7 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest silence on a connection. A watch of 30 s may be silent all the time.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Where the API server is and who we are to it.
+/// The source of the API server's address and the client's credentials.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Source {
     /// The pod's own ServiceAccount.
@@ -43,32 +42,32 @@ pub enum Source {
     InCluster,
     /// A kubeconfig file and, if not its current one, the context to use.
     Kubeconfig {
-        /// The file.
+        /// The path of the kubeconfig file.
         path: PathBuf,
         /// The context; `None` takes the file's current one.
         context: Option<String>,
     },
 }
 
-/// The clients of one cluster: two of its API server, and perhaps its controller managers'.
+/// The clients for one cluster: two for its API server, and optionally one per controller manager.
 ///
-/// The election has its own connections and its own bound, so that a backlog of patches never
-/// keeps a renewal waiting.
+/// The election has its own connections and request limit, so a backlog of patches never delays a
+/// renewal.
 #[derive(Clone)]
 pub struct Clients {
-    /// For everything but the election.
+    /// The client for all requests except leader election.
     pub main: Client,
-    /// For the election alone.
+    /// The client reserved for leader election.
     pub election: Client,
     /// The controller managers' `/metrics`, if their addresses were given.
     pub controllers: Vec<Client>,
-    /// Counters of the first two.
+    /// The request counters of `main` and `election`.
     pub stats: Arc<ClientStats>,
     config: Config,
 }
 
-/// What requests are counted by: the codes that an API server gives swimlet, `none` for no answer, and
-/// `other`.
+/// The labels by which requests are counted: the status codes that an API server returns to
+/// swimlet, `none` for no response, and `other`.
 pub const CODES: [&str; 15] = [
     "200", "201", "401", "403", "404", "409", "410", "422", "429", "500", "502", "503", "504",
     "none", "other",
@@ -83,7 +82,8 @@ pub struct ClientStats {
 }
 
 impl ClientStats {
-    /// Requests that have ended, by one of [`CODES`]. A watch ends here with the head of its answer.
+    /// Returns the number of finished requests for each of [`CODES`]. A watch counts once its
+    /// response headers arrive.
     pub fn requests(&self) -> impl Iterator<Item = (&'static str, u64)> {
         let counts = self.by_code.iter().map(|it| it.load(Ordering::Relaxed));
         CODES.into_iter().zip(counts)
@@ -98,7 +98,7 @@ impl ClientStats {
     }
 }
 
-/// Why there is no client.
+/// An error creating a Kubernetes client.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// The pod has no ServiceAccount token, or this is no pod.
@@ -107,9 +107,9 @@ pub enum ClientError {
     /// The kubeconfig cannot be used.
     #[error("cannot use kubeconfig {path}: {source}", path = path.display())]
     Kubeconfig {
-        /// The file.
+        /// The path of the kubeconfig file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The error from loading the file.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
@@ -157,11 +157,12 @@ impl Clients {
         })
     }
 
-    /// The same, and who asks the controller managers at these addresses. They are trusted by the
-    /// API server's CA, and get our credential; over plain HTTP they get none.
+    /// Adds clients for the controller managers at these addresses. Over HTTPS they are verified
+    /// with the API server's CA and receive this client's credentials; over plain HTTP they receive
+    /// none.
     ///
     /// # Errors
-    /// If no client comes of an address.
+    /// If a client cannot be built for an address.
     pub fn with_controllers(mut self, addresses: &[Uri]) -> Result<Self, ClientError> {
         let build = |address: &Uri| {
             let mut config = self.config.clone();
@@ -178,7 +179,8 @@ impl Clients {
     }
 }
 
-/// One client alone, for a person: each client runs the kubeconfig's credential plugin anew.
+/// Builds a single client, for command-line use. Each additional client would run the kubeconfig's
+/// credential plugin again.
 ///
 /// # Errors
 /// If the configuration makes no sense.

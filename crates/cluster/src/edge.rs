@@ -1,4 +1,4 @@
-//! The edge as one thing: every task of it under one `run()`.
+//! Runs all Kubernetes client tasks under one `run()`.
 
 mod handle;
 
@@ -35,23 +35,23 @@ const INPUTS_MAX: usize = 1024;
 /// How long the tasks have to end: the election's release takes at most three calls of 3 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the edge is configured with.
+/// The configuration of the Kubernetes client tasks.
 #[derive(Clone, Debug)]
 pub struct EdgeConfig {
-    /// The cluster, for the members' keys.
+    /// The cluster id, from which member keys are derived.
     pub cluster: ClusterId,
-    /// Whether anything is written.
+    /// Whether to mark nodes or only report.
     pub mode: Mode,
-    /// Where and as whom to stand for election.
+    /// The leader election's Lease, identity and timing.
     pub election: ElectionConfig,
-    /// The Secret and the ConfigMap, both of this name, that keep the mesh's CA; `None` where
-    /// certificates come from elsewhere.
+    /// The name of both the Secret and the ConfigMap that store the mesh CA; `None` if certificates
+    /// are issued elsewhere.
     pub ca: Option<String>,
-    /// Seeds every jitter.
+    /// The seed for all random jitter.
     pub seed: u64,
 }
 
-/// The edge, ready to run.
+/// The aggregator's Kubernetes client tasks, built but not yet running.
 #[must_use = "the edge does nothing before `run`"]
 pub struct Edge {
     clients: Clients,
@@ -69,13 +69,13 @@ pub struct Edge {
     board: Board,
 }
 
-/// Why the edge ended by itself.
+/// The reason that the Kubernetes client tasks stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum EdgeError {
-    /// A task ended that never should: the process has lost a part and must be restarted.
+    /// A task ended unexpectedly, so the process must be restarted.
     #[error("the task {task:?} ended unexpectedly; restart the process")]
     TaskEnded {
-        /// Which.
+        /// The name of the task that ended.
         task: &'static str,
     },
     /// A task panicked.
@@ -94,8 +94,8 @@ struct Board {
 }
 
 impl Edge {
-    /// Builds the edge: it does nothing before [`Edge::run`]. The receiver yields what the judge
-    /// is to be told, in order.
+    /// Builds the tasks, which do nothing until [`Edge::run`]. The receiver yields the judge's
+    /// inputs, in order.
     pub fn new(clients: Clients, config: EdgeConfig) -> (Self, EdgeHandle, mpsc::Receiver<Input>) {
         let (out, inputs) = mpsc::channel(INPUTS_MAX);
         let stats = EdgeStats {
@@ -167,7 +167,7 @@ impl Edge {
         (edge, handle, inputs)
     }
 
-    /// Has somebody told which Nodes are there and which were deleted, by their UIDs.
+    /// Registers a callback that learns, by UID, which Nodes exist and which were deleted.
     pub fn telling(mut self, teller: FateTeller) -> Self {
         self.watch.tell_fates(teller);
         self

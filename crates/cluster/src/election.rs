@@ -26,10 +26,10 @@ use crate::clock::Clock;
 use crate::fault::{self, Fault};
 use crate::health::CallHealth;
 
-/// The annotation on the election's Lease that stops all writes, by whoever leads.
+/// The annotation on the leader Lease that stops all marking, whichever aggregator leads.
 ///
-/// Absent, or `false`: writes go on. Any other value, the empty one included, is the reason for
-/// the pause. It is read with each renewal, so it takes effect within one.
+/// If it is absent or `false`, marking continues. Any other value, including an empty one, is the
+/// reason for the pause. It is read at each renewal, so it takes effect within one.
 pub const PAUSE_ANNOTATION: &str = "swimlet.dev/pause";
 
 /// Whether this process may write, and until when.
@@ -41,7 +41,7 @@ pub struct Leadership {
     until: Option<Instant>,
 }
 
-/// Where the election takes place, and as whom.
+/// The configuration of the leader election.
 #[derive(Clone, Debug)]
 pub struct ElectionConfig {
     /// Namespace of the Lease.
@@ -50,7 +50,7 @@ pub struct ElectionConfig {
     pub lease: String,
     /// The candidate's name, unique among processes, restarts included.
     pub identity: String,
-    /// Durations.
+    /// The election's lease duration, renew deadline, retry period and call timeout.
     pub timing: Timing,
 }
 

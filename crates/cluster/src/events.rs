@@ -1,8 +1,8 @@
-//! Events on Nodes and Pods, for the people who ask `kubectl describe`.
+//! Kubernetes Events on Nodes and Pods, as shown by `kubectl describe`.
 //!
-//! Best effort by nature: after the Nodes that wait to be written, bounded in rate, without
-//! repetition, and what does not fit is dropped and counted. What was written to a Node, and what
-//! concerns the whole cluster, goes before remarks and pods, of which there may be thousands at
+//! Events are best effort: they yield to pending Node writes, are rate-limited and deduplicated,
+//! and are dropped and counted if the queue is full. Events about marked Nodes and the whole
+//! cluster take priority over informational and pod Events, of which there may be thousands at
 //! once.
 
 mod notices;
@@ -61,11 +61,11 @@ const CLUSTER_NAMESPACE: &str = "default";
 pub struct EventStats {
     /// Events created.
     pub created: AtomicU64,
-    /// Events not repeated.
+    /// Events suppressed as duplicates.
     pub repeated: AtomicU64,
     /// Events dropped because 4,096 waited.
     pub overflow: AtomicU64,
-    /// Events that the server did not take.
+    /// Events that the API server did not accept.
     pub failed: AtomicU64,
 }
 

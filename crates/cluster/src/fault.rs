@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use kube::core::Status;
 
-/// Why a call brought no object.
+/// A failed API server call, classified by how to react.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// 409: the object is not what the caller read (or bears another UID); decide anew.
+    /// 409: the object changed since it was read, or has a different UID. Decide again.
     #[error("the object has changed since it was read")]
     Conflict,
     /// 409 with reason `AlreadyExists`: a create came second.
@@ -16,19 +16,19 @@ pub enum Fault {
     /// 404: the object is gone.
     #[error("the object does not exist")]
     NotFound,
-    /// 410: the resourceVersion is older than what the server remembers; list anew.
+    /// 410: the resourceVersion is older than the server's history. List again.
     #[error("the resourceVersion is too old; a new list is required")]
     Expired,
-    /// 403: RBAC or admission says no. Asking again will not help until someone changes it.
+    /// 403: RBAC or admission denied the request. Retrying does not help until the policy changes.
     #[error("forbidden: {message}")]
     Forbidden {
-        /// The server's words; they name user, verb and resource.
+        /// The server's message, which names the user, verb and resource.
         message: String,
     },
     /// 401: the credential is not accepted.
     #[error("the API server rejected the credentials: {message}")]
     Unauthorized {
-        /// The server's words.
+        /// The server's error message.
         message: String,
     },
     /// 429, or a 5xx: the server is there and wants to be asked later.
@@ -36,7 +36,7 @@ pub enum Fault {
     Busy {
         /// The HTTP status.
         code: u16,
-        /// The server's words, cut to 256 characters.
+        /// The server's message, truncated to 256 characters.
         message: String,
         /// The server's Retry-After.
         after: Option<Duration>,
@@ -46,7 +46,7 @@ pub enum Fault {
     Refused {
         /// The HTTP status.
         code: u16,
-        /// The server's words, cut to 256 characters.
+        /// The server's message, truncated to 256 characters.
         message: String,
     },
     /// An object that the API server never gives out like this: something between it and us is
@@ -62,7 +62,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// How long the server asked to be left alone.
+    /// Returns the server's Retry-After delay, if any.
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
         match self {
@@ -84,8 +84,8 @@ impl Fault {
         }
     }
 
-    /// Whether the same question may be answered differently a little later, without anyone
-    /// changing a configuration.
+    /// Returns whether the fault is transient, so that a retry may succeed without a configuration
+    /// change.
     #[must_use]
     pub fn is_passing(&self) -> bool {
         matches!(

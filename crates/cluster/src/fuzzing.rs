@@ -1,4 +1,4 @@
-//! What is read of the API server's answers, for the fuzz targets in `fuzz/` alone.
+//! Entry points that decode API server responses, only for the fuzz targets in `fuzz/`.
 
 use std::sync::LazyLock;
 
@@ -11,10 +11,10 @@ use crate::fault::Fault;
 use crate::node::NodeView;
 use crate::{election, leases, tokens};
 
-/// One answer, as whatever it can be taken for.
+/// Fuzzes the decoding of an API server response as each type that the client reads.
 ///
 /// # Panics
-/// If a Node that can be used is one without a name.
+/// If a Node without a name is accepted.
 pub fn answer(json: &[u8]) {
     if let Ok(node) = serde_json::from_slice(json) {
         see(&node);

@@ -1,6 +1,6 @@
-//! Whether the API server works, by the fates of the election's calls.
+//! API server health, derived from the results of the election's calls.
 //!
-//! Pure, like the election itself, so that a simulator may drive both.
+//! Like the election, it does no I/O, so a simulator can drive both.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ const FAILURES_MIN: u32 = 2;
 /// periods of 2 s, within which a working API server answers twice.
 const UNANSWERED_MAX: Duration = Duration::from_secs(4);
 
-/// Turns the fates of calls, one at a time, into what [`swimlet_verdict::Input::Api`] tells.
+/// Derives the API server's health, as sent in [`swimlet_verdict::Input::Api`], from the results of
+/// successive calls.
 #[derive(Clone, Copy, Debug)]
 pub struct CallHealth {
     health: ApiHealth,
@@ -24,7 +25,7 @@ pub struct CallHealth {
 }
 
 impl CallHealth {
-    /// Nothing was answered yet, so nothing works yet.
+    /// Creates a tracker that reports `Failing` until the first response.
     #[must_use]
     pub const fn new() -> Self {
         Self {
@@ -34,10 +35,10 @@ impl CallHealth {
         }
     }
 
-    /// Takes in the fate of a call that ended at `now`; a refusal is an answer too.
+    /// Records the result of a call that ended at `now`; a rejection counts as a response.
     ///
-    /// Failing is told after two failures in a row, or after one that comes more than 4 s after
-    /// the last answer; Working with the next answer.
+    /// It returns `Failing` after two consecutive failures, or after one that comes more than 4 s
+    /// after the last response. It returns `Working` from the next response.
     pub fn note(&mut self, now: Moment, answered: bool) -> ApiHealth {
         if answered {
             self.failures = 0;

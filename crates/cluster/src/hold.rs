@@ -21,19 +21,19 @@ use crate::node::{HOLD_ANNOTATION, NodeView};
 /// Longest reason that is kept, in characters: an annotation may have 256 KiB.
 const REASON_CHARS_MAX: usize = 200;
 
-/// What the annotation says.
+/// A parsed `swimlet.dev/hold` annotation, which stops swimlet from marking a Node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hold {
-    /// When it ends, by the wall clock; `None` if nobody said so, or nobody can read it.
+    /// The wall-clock expiry; `None` if none was given or it is invalid.
     pub until: Option<Timestamp>,
-    /// Why, in the words of whoever set it; may be empty.
+    /// The operator's reason for the hold; may be empty.
     pub reason: String,
-    /// What was meant to be its end, and is no time.
+    /// The text of the expiry, if it could not be parsed as a time.
     pub unreadable: Option<String>,
 }
 
 impl Hold {
-    /// What a Node's annotations say; `None` without a hold.
+    /// Returns the hold in a Node's annotations, if there is one.
     #[must_use]
     pub fn among(annotations: &BTreeMap<String, String>) -> Option<Self> {
         Self::parse(annotations.get(HOLD_ANNOTATION)?)
@@ -71,7 +71,7 @@ impl Hold {
         }
     }
 
-    /// Whether it stops writes at this moment.
+    /// Returns whether the hold is in effect at `now`.
     #[must_use]
     pub fn stands(&self, now: Timestamp) -> bool {
         self.until.is_none_or(|until| now < until)

@@ -1,8 +1,8 @@
 //! Live reads of the kubelets' Leases.
 //!
-//! A Lease is read when the judge asks, never watched in bulk and never written: it is the
-//! kubelet's. Every question is answered within 3 s: read, failed, or refused at once because
-//! [`LEASE_READS_MAX`] others wait for their answers.
+//! A Lease is read when the judge requests it. It belongs to the kubelet, and is never watched in
+//! bulk or written. Every request is answered within 3 s: with the Lease, with a failure, or with
+//! an immediate refusal because [`LEASE_READS_MAX`] others are pending.
 
 use std::hash::Hasher;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use crate::fault::{self, Fault};
 use crate::regime::RegimeReport;
 use crate::roster::Roster;
 
-/// Where kubelets keep their Leases.
+/// The namespace of the kubelets' Leases.
 pub const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
-/// Questions that may await their answer. One more is refused at once with
-/// [`LeaseRead::Failed`], at no cost to the API server, and the judge asks again a second later;
-/// its own bound is no larger, so that this does not happen.
+/// The maximum number of pending Lease reads. Another one fails at once with [`LeaseRead::Failed`],
+/// at no cost to the API server, and the judge retries a second later. The judge's own limit is no
+/// larger, so this should not happen.
 ///
-/// With many cases the judge looks every 50 ms and fills the bound with each look, so 64 are worth 1,280
-/// reads a second: a third of 5,000 Nodes that die at once are read in 1.3 s.
+/// With many cases the judge evaluates every 50 ms and fills the limit each time, so 64 allow 1,280
+/// reads per second. If a third of 5,000 Nodes fail at once, their Leases are read in 1.3 s.
 pub const LEASE_READS_MAX: usize = 64;
 /// Reads that are under way at a time, as many as patches: a real API server does not do more in
 /// the same time for more in flight.
@@ -48,7 +48,7 @@ pub struct LeaseStats {
     pub leftover: AtomicU64,
     /// Reads that failed.
     pub failed: AtomicU64,
-    /// Questions refused because [`LEASE_READS_MAX`] awaited their answers.
+    /// Reads refused because [`LEASE_READS_MAX`] were already pending.
     pub overflow: AtomicU64,
 }
 

@@ -1,30 +1,30 @@
-//! The Kubernetes edge of swimlet: what it sees of the cluster, and what it writes to it.
+//! swimlet's Kubernetes client: everything that it reads from and writes to the cluster.
 //!
-//! Nothing here decides about liveness. The Node watch, the election and live reads of Leases
-//! become [`swimlet_verdict::Input`]s; a [`swimlet_verdict::Decision`] becomes one patch of one
-//! condition, under preconditions that make a stale one fail.
+//! This crate makes no liveness decisions. The Node watch, the election and live Lease reads
+//! become [`swimlet_verdict::Input`]s. A [`swimlet_verdict::Decision`] becomes one patch of one
+//! condition, with preconditions that make a stale patch fail.
 //!
-//! | module | does |
+//! | module | responsibility |
 //! | --- | --- |
-//! | [`client`] | the client: no retries of its own, bounds, Retry-After brought to the surface |
-//! | [`nodes`] | list and watch of Nodes |
+//! | [`client`] | the API client: no automatic retries, a request limit, Retry-After exposed |
+//! | [`nodes`] | listing and watching Nodes |
 //! | [`election`] | leader election over a Lease, with the pause annotation |
-//! | [`writer`] | `Ready=Unknown`, by the contract of KEP-6371 |
-//! | [`pods`] | Ready=False on the pods of such a Node, as the in-tree controller would |
-//! | [`events`] | Events for people |
+//! | [`writer`] | marking Nodes `Ready=Unknown`, following KEP-6371 |
+//! | [`pods`] | setting `Ready=False` on a marked Node's pods, as the in-tree controller would |
+//! | [`events`] | Kubernetes Events for operators |
 //! | [`leases`] | live reads of the kubelets' Leases |
-//! | [`regime`] | who notices dead nodes besides us, as observed |
-//! | [`trust`] | the mesh's CA in a Secret, and its public part for the agents |
-//! | [`tokens`] | whose token somebody shows |
-//! | [`access`] | what RBAC lets us do, and what it does not |
-//! | [`edge`] | all of them together, behind one `run()` |
+//! | [`regime`] | detecting the cluster's heartbeat configuration |
+//! | [`trust`] | the mesh CA in a Secret, and its public certificates for the agents |
+//! | [`tokens`] | authenticating ServiceAccount tokens |
+//! | [`access`] | checking the aggregator's RBAC permissions |
+//! | [`edge`] | running all of these behind one `run()` |
 //!
-//! Five parts are pure, for whoever models an API server: the election ([`election::Election`]),
-//! whether the API server works ([`health::CallHealth`]), the regime ([`regime::Observer`]), which
-//! decision is written next ([`writer::schedule::Schedule`]), and what a fresh read of a Node says
-//! against a decision ([`writer::overtaken`]).
+//! Five parts do no I/O, so that code that models an API server can use them: the election
+//! ([`election::Election`]), API server health ([`health::CallHealth`]), regime detection
+//! ([`regime::Observer`]), the write queue ([`writer::schedule::Schedule`]), and the check of a
+//! decision against a live read of its Node ([`writer::overtaken`]).
 //!
-//! Never written: a node's Lease, a taint, `Ready=True`, `lastHeartbeatTime`.
+//! swimlet never writes a node's Lease, a taint, `Ready=True` or `lastHeartbeatTime`.
 
 pub mod access;
 mod authority;
@@ -64,5 +64,5 @@ pub use nodes::{Fate, FateTeller};
 pub use regime::RegimeReport;
 pub use trust::{KeptCa, TrustError, TrustStore};
 
-/// Under which name our patches stand in `managedFields`.
+/// The field manager name of swimlet's patches in `managedFields`.
 pub const FIELD_MANAGER: &str = "swimlet";

@@ -1,4 +1,4 @@
-//! Whether anything is written.
+//! The mode: whether swimlet marks nodes or only reports.
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,7 +13,7 @@ pub enum Mode {
     Enforce,
 }
 
-/// A text that names no mode.
+/// The error for an unknown mode name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid mode {0:?}; use observe or enforce")]
 pub struct ModeError(String);

@@ -19,10 +19,11 @@ use swimlet_verdict::{
 
 use crate::hold::Hold;
 
-/// The annotation that stops writes for one Node: `[[until] TIME] [REASON]`. Absent, `false`, or
-/// ended: no hold. What cannot be read holds.
+/// The annotation that stops swimlet from marking one Node: `[[until] TIME] [REASON]`. There is no
+/// hold if it is absent, `false` or expired. A value that cannot be parsed is a hold.
 pub const HOLD_ANNOTATION: &str = "swimlet.dev/hold";
-/// The label that says a Node runs no agent, for what cannot be told otherwise; value `false`.
+/// The label that, with the value `false`, declares that a Node runs no agent, where swimlet cannot
+/// detect that itself.
 pub const AGENT_LABEL: &str = "swimlet.dev/agent";
 
 /// Labels of Nodes that no DaemonSet of ours runs on: virtual kubelets, Fargate, Windows.
@@ -298,13 +299,13 @@ pub(crate) fn micros(time: Option<&Time>) -> Option<i64> {
     time.map(|time| time.0.as_microsecond())
 }
 
-/// Decodes a time of a status; one that no calendar here has is none.
+/// Decodes a status timestamp, returning `None` for one that cannot be parsed or is out of range.
 ///
-/// The API server takes any year and any port from whoever may write a Node's status. One Node that cannot be
-/// read would hide all others, because lists are read as a whole.
+/// The API server accepts any year and any port from a client that may write a Node's status. Lists
+/// are decoded as a whole, so one undecodable Node would hide all the others.
 ///
 /// # Errors
-/// If it is neither text nor null.
+/// If the value is neither a string nor null.
 pub fn readable_time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Time>, D::Error> {
     let text = Option::<Cow<'de, str>>::deserialize(from)?;
     Ok(text.and_then(|text| text.parse().ok()).map(Time))

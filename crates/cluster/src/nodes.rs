@@ -28,12 +28,12 @@ use crate::roster::{Full, Roster};
 /// How long the server is asked to keep a watch open. Its cache sends a bookmark once a minute
 /// and 2 s before this timeout (`cacher.go`), so within it something always arrives.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
-/// Silence after which the picture counts as old: a watch's timeout and 5 s for reopening it.
+/// The silence after which the Node cache is stale: the watch timeout plus 5 s to reopen it.
 pub const STALE_AFTER: Duration = Duration::from_secs(35);
 /// Nodes a page of the list: about 5 MB of JSON in a cluster with many images.
 const PAGE_NODES: u32 = 500;
-/// Most Nodes that are known at a time: as many as the judge holds. What exceeds it is not
-/// watched over, and counted.
+/// The maximum number of Nodes tracked, equal to the judge's limit. Further Nodes are counted but
+/// not monitored.
 pub const NODES_MAX: usize = swimlet_verdict::constants::NODES_MAX;
 /// Longest wait for a page of the list.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,24 +59,24 @@ pub struct WatchStats {
     pub failures: AtomicU64,
     /// Objects that were no usable Node.
     pub unusable: AtomicU64,
-    /// Nodes beyond [`NODES_MAX`].
+    /// Nodes ignored because [`NODES_MAX`] were already tracked.
     pub overflow: AtomicU64,
-    /// Times the picture became stale.
+    /// Times the Node cache became stale.
     pub stale: AtomicU64,
 }
 
-/// What is known for sure of the Node with a UID.
+/// What the watch knows about the existence of the Node with a given UID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is there.
+    /// The Node exists.
     There,
-    /// It was deleted: the watch told so, or a list shows another Node of that name.
+    /// The Node was deleted: the watch reported it, or a list shows another Node with its name.
     Deleted,
-    /// A list does not show it any more: it may be gone, or the list another cluster's.
+    /// The Node is no longer listed. It may be deleted, or the list may be from another cluster.
     OutOfSight,
 }
 
-/// Is told of each Node that is seen and of each that goes; must not wait.
+/// A callback for each Node that is seen or disappears. It must not block.
 pub type FateTeller = Arc<dyn Fn(&NodeUid, Fate) + Send + Sync>;
 
 /// The watch's task.

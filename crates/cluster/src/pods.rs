@@ -1,16 +1,17 @@
-//! The pod marker: pods of a Node that bears our Unknown leave their Services.
+//! The pod marker, which takes the pods of a marked Node out of their Services.
 //!
-//! The in-tree node lifecycle controller marks pods when its own pass turned a Node from ready to
-//! not ready (`monitorNodeHealth` compares the condition before and after its own write); after an
-//! Unknown of ours its pass finds nothing to change, and marks nobody. So what
-//! `MarkPodsNotReady` does is done here: every pod with a Ready condition that is not False gets
-//! False and a transition time, reason and message stay, and a Warning `NodeNotReady` is
-//! recorded. The kubelet alone sets it back.
+//! The in-tree node lifecycle controller marks pods when its own pass turns a Node from ready to
+//! not ready (`monitorNodeHealth` compares the condition before and after its own write). After
+//! swimlet has marked a Node, that pass finds nothing to change and marks no pods. This module
+//! therefore does what `MarkPodsNotReady` does: it sets every pod's Ready condition that is not
+//! False to False with a transition time, keeps the reason and message, and records a Warning
+//! `NodeNotReady`. Only the kubelet sets it back.
 //!
-//! In the external regime that controller marks the pods of every Node that stops being ready, whoever
-//! wrote it: there this is a backstop, for what it has not done after [`BACKSTOP_AFTER`].
+//! In the external regime that controller marks the pods of every Node that stops being ready,
+//! whichever client changed it. There this module is a backstop for pods that are still unmarked
+//! after [`BACKSTOP_AFTER`].
 //!
-//! Nodes first, pods after: while conditions wait to be written, no pod is begun.
+//! Nodes take priority: no pod is started while conditions wait to be written.
 
 mod mark;
 
@@ -59,7 +60,7 @@ pub struct PodStats {
     pub unmarked: AtomicU64,
     /// Patches refused because the pod had changed.
     pub conflicts: AtomicU64,
-    /// Looks at a Node that were repeated because the last one had aged.
+    /// Node reads that were repeated because the previous one was too old.
     pub rechecked: AtomicU64,
     /// Passes over a Node that failed and are repeated.
     pub failed: AtomicU64,

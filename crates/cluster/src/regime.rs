@@ -31,9 +31,9 @@ pub use self::report::{
 };
 pub(crate) use self::task::{RegimeBoard, RegimeTask};
 
-/// Time between two looks at a Lease, once the burst is spent.
+/// The interval between Lease samples once the initial burst is spent.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(20);
-/// Looks that may be made at once: a sample of 16 kubelets, each looked at twice.
+/// The size of the initial burst of Lease reads: a sample of 16 kubelets, each read twice.
 pub const LOOKS_BURST: u32 = 32;
 /// Kubelets that wait for their second look at a time: half of the burst, so that it is there
 /// for them.

@@ -1,4 +1,4 @@
-//! Whose token this is, by the API server's word.
+//! Authentication of ServiceAccount tokens through the TokenReview API.
 
 use std::time::Duration;
 
@@ -21,24 +21,24 @@ const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 /// The same for its UID, as it was when the token was made.
 const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
 
-/// Why a token says nothing.
+/// The reason that a token was not accepted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// The API server does not know it, or it is for somebody else.
+    /// The API server rejected the token, or it is for another audience.
     #[error(
         "the token was rejected: {0}; a pod's token becomes invalid when the pod or its Node is \
          deleted"
     )]
     Unknown(String),
-    /// It is another account's.
+    /// The token belongs to another account.
     #[error("the token belongs to {found}, expected {expected}")]
     OtherAccount {
-        /// Whose it is.
+        /// The account that the token belongs to.
         found: String,
-        /// Whose it should be.
+        /// The expected account.
         expected: String,
     },
-    /// Any pod's, so no node's.
+    /// The token is not bound to a pod on a node.
     #[error("the token is not bound to a pod on a node; mount it as a projected volume")]
     Unbound,
     /// The Node that it names is gone.
@@ -58,7 +58,7 @@ pub enum TokenError {
     Unreviewed(Fault),
 }
 
-/// Whose token this is, if it is for `audience`.
+/// Authenticates a token for `audience` with a TokenReview and returns its user.
 ///
 /// # Errors
 /// [`TokenError::Unknown`] and [`TokenError::Unreviewed`].
@@ -122,8 +122,8 @@ pub fn node_of(user: &UserInfo, account: &str) -> Result<NodeRef, TokenError> {
     }
 }
 
-/// Makes sure that this Node is there, and no other of its name: neither Node nor token can say so
-/// of themselves, for a machine may outlive its Node.
+/// Checks that this Node still exists with the same UID. A token cannot prove that, because a
+/// machine may outlive its Node.
 ///
 /// # Errors
 /// [`TokenError::Deleted`], [`TokenError::Replaced`] and [`TokenError::Unreviewed`].

@@ -1,8 +1,8 @@
-//! The mesh's CA as it is kept in the cluster: a Secret that the aggregators share, and its public
-//! part in a ConfigMap of the same name that every agent mounts.
+//! Storage of the mesh CA: a Secret that the aggregators share, and a ConfigMap of the same name
+//! with the public certificates, which every agent mounts.
 //!
-//! Both come with the manifests, empty. So nobody needs the right to create Secrets, and whoever
-//! fills the Secret first, under its resourceVersion, has made the CA (docs/adr/0022).
+//! The manifests create both empty, so no component needs permission to create Secrets. The first
+//! aggregator to fill the Secret, under its resourceVersion, creates the CA (docs/adr/0022).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,16 +16,17 @@ use serde::de::DeserializeOwned;
 
 use crate::fault::{Fault, timed};
 
-/// The CA's certificate, in the Secret and in the ConfigMap; several are a bundle, the first of
-/// which signs.
+/// The name of the entry that contains the CA certificates, in both the Secret and the ConfigMap.
+/// In a bundle, the first certificate signs.
 pub const CERTIFICATES: &str = "ca.crt";
-/// Its private key, in the Secret.
+/// The name of the Secret entry that contains the CA's private key.
 pub const KEY: &str = "ca.key";
-/// The private key of the CA that signs next, in the Secret.
+/// The name of the Secret entry that contains the private key of the CA that will sign next.
 pub const NEXT_KEY: &str = "next.key";
-/// On the ConfigMap: "replace the CA". The value says who and why.
+/// The ConfigMap annotation that requests a CA rotation. Its value says who asked and why.
 pub const ROTATE_ANNOTATION: &str = "swimlet.dev/rotate-ca";
-/// On the Secret: how far the CA's replacement is. The ConfigMap has a copy for people.
+/// The Secret annotation that records the progress of a CA rotation. The ConfigMap has a copy for
+/// operators.
 pub const ROTATION_ANNOTATION: &str = "swimlet.dev/ca-rotation";
 /// Longest wait for one call.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,26 +36,27 @@ const TRIES_MAX: usize = 8;
 /// What the Secret holds: a CA's certificates and private keys, as PEM.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct KeptCa {
-    /// The certificate, and others that are trusted besides.
+    /// The signing CA's certificate, followed by any other trusted ones.
     pub certificates: String,
-    /// The key of the first of them.
+    /// The private key of the signing CA.
     pub key: String,
-    /// The key of the one that signs next, if there is one.
+    /// The private key of the CA that will sign next, if any.
     pub next_key: Option<String>,
-    /// How far the replacement of the CA is, while it is replaced.
+    /// The progress of the CA rotation, while one is in progress.
     pub rotation: Option<String>,
 }
 
-/// What a publication met.
+/// The result of publishing the CA bundle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Published {
-    /// Whether agents read anything new now.
+    /// Whether the ConfigMap changed.
     pub is_new: bool,
-    /// Who asks for another CA, and why; not while one is on its way.
+    /// The value of the annotation that requests a rotation; `None` without one, or during a
+    /// rotation.
     pub asked: Option<String>,
 }
 
-/// Why there is no CA, or why nobody learns of it.
+/// An error loading, creating or publishing the mesh CA.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TrustError {
     /// The Secret or the ConfigMap is not there.
@@ -63,33 +65,33 @@ pub enum TrustError {
          manifests, so apply them again"
     )]
     Missing {
-        /// Secret or ConfigMap.
+        /// The kind of the missing object: Secret or ConfigMap.
         kind: &'static str,
-        /// Its name.
+        /// The name of the missing object.
         name: String,
-        /// Where it should be.
+        /// The namespace in which it was expected.
         namespace: String,
     },
-    /// The Secret holds something, and not a CA.
+    /// The Secret contains data that is not a valid CA.
     #[error(
         "Secret {name:?} contains no valid CA ({reason}); restore it, or create a new CA: scale \
          the aggregators to 0, remove all data from the Secret, and scale them up again"
     )]
     Garbage {
-        /// Its name.
+        /// The name of the Secret.
         name: String,
-        /// What is wrong.
+        /// The reason that its contents are invalid.
         reason: String,
     },
-    /// None could be made.
+    /// Creating a CA failed.
     #[error("cannot create a CA: {0}")]
     Unmade(String),
-    /// The API server said no, or nothing.
+    /// An API server request was rejected or not answered.
     #[error("cannot store the CA in the cluster: {0}")]
     Api(#[from] Fault),
 }
 
-/// Where the CA is kept.
+/// The Secret and ConfigMap that store the mesh CA.
 #[derive(Clone)]
 pub struct TrustStore {
     secrets: Api<Secret>,
@@ -110,12 +112,12 @@ impl TrustStore {
         }
     }
 
-    /// The CA in the Secret, after `change`: that gets what is there, `None` if it is empty, and says
-    /// what is to take its place, if anything. Of several that change it at the same time one is
-    /// first, and the others are asked again about what it wrote.
+    /// Reads the CA from the Secret, applies `change` and returns the result. `change` receives the
+    /// current CA, or `None` if the Secret is empty, and may return a replacement. After a conflict
+    /// with a concurrent writer, it is called again with that writer's CA.
     ///
     /// # Errors
-    /// See [`TrustError`]. What is no CA is never overwritten.
+    /// See [`TrustError`]. Data that is not a valid CA is never overwritten.
     pub async fn open<E: std::fmt::Display>(
         &self,
         change: impl Fn(Option<&KeptCa>) -> Result<Option<KeptCa>, E>,
@@ -145,7 +147,8 @@ impl TrustStore {
         kept.ok_or_else(|| self.garbage("it is empty"))
     }
 
-    /// Puts the public certificates where agents read them, and how far a rotation is where people do.
+    /// Publishes the CA certificates in the ConfigMap for agents, and the rotation progress for
+    /// operators.
     ///
     /// # Errors
     /// See [`TrustError`].
@@ -215,7 +218,7 @@ impl TrustStore {
         }))
     }
 
-    /// The Secret cannot be used, for whoever looks closer than this does.
+    /// Builds the error for an unusable Secret, for callers that validate its contents further.
     pub fn garbage(&self, reason: impl std::fmt::Display) -> TrustError {
         TrustError::Garbage {
             name: self.name.clone(),

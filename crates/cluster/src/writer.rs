@@ -1,13 +1,12 @@
-//! The condition writer: takes decisions, and writes `Ready=Unknown` under the contract of
-//! KEP-6371.
+//! The condition writer, which marks Nodes `Ready=Unknown` according to KEP-6371.
 //!
-//! Per Node the newest decision wins. Nothing is ever replayed, and nothing is written on what
-//! was decided long ago: a decision that could not be begun within some seconds, or not be
-//! written, is reported back, and the judge decides anew on what it knows by then. That
-//! includes the decisions that waited while the server asked to be left alone.
+//! The newest decision per Node wins. The writer never replays a request or acts on an old
+//! decision. It returns a decision that could not start within a few seconds, or could not be
+//! written, and the judge decides again with current evidence. That includes decisions that were
+//! queued while the server asked for a back-off.
 //!
-//! The rules are pure: what is written next, and when nothing is, [`schedule`]; what a fresh read
-//! of the Node says against a decision, [`overtaken()`].
+//! The rules do no I/O: [`schedule`] decides what to write and when, and [`overtaken()`] checks a
+//! decision against a live read of its Node.
 
 mod attempt;
 #[cfg(test)]
@@ -47,19 +46,19 @@ pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Counters of the writer.
 #[derive(Debug, Default)]
 pub struct WriterStats {
-    /// Decisions taken in.
+    /// Decisions submitted.
     pub decisions: AtomicU64,
     /// Decisions replaced by a newer one before they were begun.
     pub replaced: AtomicU64,
-    /// Decisions refused because as many waited as there can be Nodes.
+    /// Decisions refused because the queue already held the maximum number of Nodes.
     pub overflow: AtomicU64,
     /// Conditions written.
     pub written: AtomicU64,
     /// Conditions that `observe` would have written.
     pub would_write: AtomicU64,
-    /// Decisions given back unwritten because they had waited too long.
+    /// Decisions returned unwritten because they had been queued too long.
     pub aged: AtomicU64,
-    /// Decisions that a fresh read had overtaken.
+    /// Decisions that a live read showed to be superseded.
     pub superseded: AtomicU64,
     /// Patches that the API server refused because the Node had changed.
     pub conflicts: AtomicU64,
@@ -69,7 +68,7 @@ pub struct WriterStats {
     pub failed: AtomicU64,
     /// Attempts that stopped because we no longer led, or writes were paused.
     pub unauthorized: AtomicU64,
-    /// Decisions given back unwritten after a pause for the API server's sake.
+    /// Decisions returned unwritten after the writer had backed off.
     pub asked_anew: AtomicU64,
 }
 

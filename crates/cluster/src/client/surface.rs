@@ -23,8 +23,8 @@ use tower::{BoxError, Service};
 
 use super::ClientStats;
 
-/// Longest Retry-After that is honoured as it stands. A proxy that says a day would otherwise
-/// silence the product for a day; the caller asks again after this and is told again.
+/// The longest Retry-After that is honoured. Otherwise a proxy that asks for a day would disable
+/// swimlet for a day; the caller retries after this and may be delayed again.
 pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(120);
 
 /// A client's service within a bound, with what kube hides brought to the surface.

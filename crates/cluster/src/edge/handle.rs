@@ -19,7 +19,7 @@ use crate::pods::PodStats;
 use crate::regime::RegimeReport;
 use crate::writer::{Queue, WriterStats};
 
-/// What the rest of the process holds of the edge. Cheap to clone.
+/// A handle through which the rest of the process uses the Kubernetes client tasks. Cheap to clone.
 #[derive(Clone)]
 pub struct EdgeHandle {
     pub(super) decisions: Arc<Queue>,
@@ -37,43 +37,44 @@ pub struct EdgeHandle {
     pub(super) stats: EdgeStats,
 }
 
-/// Counters of every part.
+/// The counters of all Kubernetes client tasks.
 #[derive(Clone, Debug, Default)]
 pub struct EdgeStats {
-    /// The client.
+    /// The counters of API requests.
     pub client: Arc<ClientStats>,
-    /// The election.
+    /// The counters of the leader election.
     pub election: Arc<ElectionStats>,
-    /// The Node watch.
+    /// The counters of the Node watch.
     pub watch: Arc<WatchStats>,
-    /// The condition writer.
+    /// The counters of the condition writer.
     pub writer: Arc<WriterStats>,
-    /// The pod marker.
+    /// The counters of the pod marker.
     pub pods: Arc<PodStats>,
-    /// Events.
+    /// The counters of the Event sender.
     pub events: Arc<EventStats>,
-    /// Reads of Leases.
+    /// The counters of Lease reads.
     pub leases: Arc<LeaseStats>,
 }
 
-/// Whether the edge does its work, and if not, why.
+/// The readiness of the Kubernetes client, by component.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
     /// Whether the last call to the API server was answered.
     pub api: ApiHealth,
-    /// Whether the picture of the Nodes is complete and current.
+    /// Whether the Node cache is complete and current.
     pub watch: WatchHealth,
-    /// What RBAC does not let us do; `None` while unknown.
+    /// The missing RBAC permissions; `None` until the check has finished.
     pub missing: Option<Arc<[Access]>>,
 }
 
 impl EdgeHandle {
-    /// Hands a decision to the writer; the newest about a Node wins. One that writes nothing
-    /// withdraws an older one at once, even after its attempt has begun, unless its patch is
-    /// already on its way. That a Node lives also stops the marking of its pods.
+    /// Submits a decision to the writer; the newest per Node wins. A decision that does not mark
+    /// the node withdraws an older one at once, even during its attempt, unless the patch was
+    /// already sent. An `Alive` verdict also stops the marking of the Node's pods.
     ///
     /// # Errors
-    /// If too many wait, as many as there can be Nodes; the error is what the judge is to be told.
+    /// If the queue already holds the maximum number of Nodes; the error is the input to pass to
+    /// the judge.
     pub fn decide(&self, decision: Decision) -> Result<(), Box<Input>> {
         if decision.verdict == Verdict::Alive {
             self.fallen.spare(&decision.node.uid);
@@ -87,12 +88,12 @@ impl EdgeHandle {
         })
     }
 
-    /// Asks for a live read of a node's Lease; the answer comes as an [`Input::Lease`], within
-    /// 3 s of the question.
+    /// Requests a live read of a node's Lease. The result arrives as an [`Input::Lease`] within
+    /// 3 s.
     ///
     /// # Errors
-    /// If [too many](crate::leases::LEASE_READS_MAX) await their answers; the error is what the
-    /// judge is to be told.
+    /// If [too many](crate::leases::LEASE_READS_MAX) reads are pending; the error is the input to
+    /// pass to the judge.
     pub fn read_lease(&self, node: NodeRef) -> Result<(), Box<Input>> {
         self.lease_reads.ask(node).map_err(|node| {
             Box::new(Input::Lease {
@@ -102,9 +103,8 @@ impl EdgeHandle {
         })
     }
 
-    /// Makes an Event of what the judge wants known: on the Node that it is about, or on the
-    /// election's Lease if it concerns the whole cluster. Without repetition and bounded in
-    /// rate; never waits.
+    /// Records a notice as an Event on its Node, or on the leader Lease if it concerns the whole
+    /// cluster. Events are deduplicated and rate-limited; this never blocks.
     pub fn notice(&self, notice: &Notice) {
         self.announcer.announce(notice);
     }
@@ -114,31 +114,31 @@ impl EdgeHandle {
         self.wish.send_modify(|wish| wish.step_downs += 1);
     }
 
-    /// Stand for election, or do not. A leader that is told not to releases the Lease.
+    /// Sets whether to run for leader. A leader that stops running releases the Lease.
     pub fn stand(&self, standing: bool) {
         self.wish
             .send_if_modified(|wish| std::mem::replace(&mut wish.standing, standing) != standing);
     }
 
-    /// Whether we lead; answers by the clock.
+    /// Returns the current leadership, which expires by the clock.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         *self.leadership.borrow()
     }
 
-    /// The reason of the pause that is on, if one is.
+    /// Returns the reason for the pause, if marking is paused.
     #[must_use]
     pub fn pause(&self) -> Option<Arc<str>> {
         self.pause.borrow().clone()
     }
 
-    /// Who holds the Lease, by the last look at it; empty after a release.
+    /// Returns the Lease holder as of the last read; empty after a release.
     #[must_use]
     pub fn holder(&self) -> Option<Arc<str>> {
         self.holder.borrow().clone()
     }
 
-    /// Whether the edge does its work.
+    /// Returns the readiness of the Kubernetes client.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         Readiness {
@@ -166,7 +166,7 @@ impl EdgeHandle {
         self.regime.clone()
     }
 
-    /// The counters.
+    /// Returns the counters of all Kubernetes client tasks.
     #[must_use]
     pub fn stats(&self) -> &EdgeStats {
         &self.stats
@@ -174,7 +174,8 @@ impl EdgeHandle {
 }
 
 impl Readiness {
-    /// Whether everything is as it should be.
+    /// Returns whether the API server responds, the Node cache is fresh and no permission is
+    /// missing.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.api == ApiHealth::Working

@@ -54,12 +54,12 @@ use swimlet_protocol::Moment;
 /// are shortened: a takeover without release takes at most `lease` + `retry` + jitter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// How long after its last seen change a record is respected.
+    /// The lease duration: how long a record stays valid after it was last seen to change.
     pub lease: Duration,
     /// How long after sending its last successful write a leader acts. The gap to `lease` is what
     /// a request that was begun at the last moment may take.
     pub renew_deadline: Duration,
-    /// Time between two renewals, and between two looks of a candidate.
+    /// The interval between a leader's renewals, and between a candidate's reads.
     pub retry: Duration,
     /// Most time that one call may take; longer is a failure of unknown outcome.
     pub call: Duration,
@@ -70,7 +70,7 @@ pub struct Timing {
 /// Its times are the holder's wall clock: they are compared for change only.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Who holds the lease; empty after a release.
+    /// The identity of the lease holder; empty after a release.
     pub holder: String,
     /// How long the record is respected after it was last seen to change.
     pub duration: Duration,
@@ -82,7 +82,7 @@ pub struct Record {
     pub transitions: i32,
 }
 
-/// What a call to the API server brought.
+/// The result of an election call to the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
     /// The record as it now is.
@@ -94,12 +94,12 @@ pub enum Seen {
     /// Neither success nor refusal; a write may have happened or not. `after` is the server's
     /// Retry-After.
     Failed {
-        /// How long the server asks to be left alone.
+        /// The server's Retry-After delay, if any.
         after: Option<Duration>,
     },
 }
 
-/// What the caller does next.
+/// The next action for the election's caller to perform.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Read the Lease.
@@ -162,7 +162,8 @@ const RELEASE_TRIES: u8 = 3;
 const CONFLICTS_AT_ONCE: u8 = 3;
 
 impl Timing {
-    /// 10 s / 7 s / 2 s, calls of at most 3 s.
+    /// The default timing: a 10 s lease, a 7 s renew deadline, a 2 s retry period and a 3 s call
+    /// timeout.
     pub const DEFAULT: Self = Self {
         lease: Duration::from_secs(10),
         renew_deadline: Duration::from_secs(7),
@@ -178,8 +179,8 @@ impl Default for Timing {
 }
 
 impl Election {
-    /// A candidate named `me`, which must be unique among processes, restarts included: a record
-    /// that bears it is taken for our own.
+    /// Creates a candidate named `me`. The name must be unique across processes and restarts,
+    /// because the candidate treats any record with that name as its own.
     #[must_use]
     pub fn new(now: Moment, me: String, timing: Timing, seed: u64) -> Self {
         Self {
@@ -210,8 +211,8 @@ impl Election {
         self.observed.as_ref().map(|observed| &observed.record)
     }
 
-    /// Stand for election or not. A leader that stops standing releases the Lease. To say the same again
-    /// changes nothing.
+    /// Sets whether to run for leader. A leader that stops running releases the Lease. Repeating
+    /// the same value has no effect.
     pub fn stand(&mut self, now: Moment, standing: bool) {
         let stops = self.standing && !standing;
         self.standing = standing;
@@ -245,7 +246,7 @@ impl Election {
         }
     }
 
-    /// The next thing to do.
+    /// Returns the next action to perform.
     pub fn poll(&mut self, now: Moment) -> Action {
         if self.leads_until.is_some_and(|until| until <= now) {
             // Nothing may be written on the strength of what was known before the time ran out.

@@ -16,11 +16,11 @@ const GRACE_UNSET: Duration = Duration::from_secs(50);
 pub struct Controller {
     /// `--node-monitor-grace-period`: the shortest, where they differ.
     pub grace: Option<Duration>,
-    /// `--node-liveness-source` (KEP-6371).
+    /// The value of `--node-liveness-source` (KEP-6371), if known.
     pub source: Option<Source>,
 }
 
-/// Who watches heartbeats (KEP-6371).
+/// The component that detects node failures, as set by `--node-liveness-source` (KEP-6371).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// The node lifecycle controller.
@@ -30,8 +30,8 @@ pub enum Source {
 }
 
 impl Controller {
-    /// What these pods' command lines say together; nothing, if one of them cannot be read: the
-    /// least cautious word must not stand for all.
+    /// Derives the combined settings from these pods' command lines. If any cannot be parsed,
+    /// nothing is known, so that the least cautious setting is not assumed for all.
     #[must_use]
     pub fn of(pods: &[Pod]) -> Self {
         let each: Option<Vec<Self>> = pods.iter().map(Self::of_one).collect();

@@ -19,7 +19,8 @@ use crate::nodes::NODES_MAX;
 /// A look that is not answered within this time is given up: twice what its reader has.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// See the module. Holds at most as many kubelets as the watch knows Nodes.
+/// The state machine that detects the regime from kubelets' heartbeats and chooses which Lease to
+/// sample next. It tracks at most as many kubelets as the watch knows Nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Observer {
     pub(super) kubelets: BTreeMap<NodeName, Kubelet>,
@@ -39,23 +40,23 @@ pub struct Observer {
     spent_until: Moment,
 }
 
-/// What a look at a Lease brought.
+/// The result of sampling a node's Lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
-    /// There is one.
+    /// The node has a Lease that has been renewed.
     Lease {
         /// `renewTime` in µs since the Unix epoch, by the node's clock.
         renewed: i64,
-        /// `leaseDurationSeconds`.
+        /// The Lease's `leaseDurationSeconds`, if set.
         duration: Option<Duration>,
     },
-    /// There is none, or one that was never renewed.
+    /// The node has no Lease, or one that was never renewed.
     None,
     /// The read failed.
     Failed,
 }
 
-/// What is to be done next.
+/// The next action for the observer's caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Read this node's Lease, and tell by [`Observer::looked`].
@@ -107,7 +108,7 @@ impl Observer {
         }
     }
 
-    /// The Node is gone.
+    /// Forgets a Node that is gone.
     pub fn forget(&mut self, node: &NodeRef) {
         let known = self.kubelets.get(&node.name);
         if known.is_some_and(|known| known.node == *node) {
@@ -115,12 +116,12 @@ impl Observer {
         }
     }
 
-    /// What a controller manager says of itself.
+    /// Records the controller managers' settings.
     pub fn controller(&mut self, controller: Controller) {
         self.controller = controller;
     }
 
-    /// Which Lease to look at next. One at a time.
+    /// Returns the next Lease to sample, or how long to sleep. Only one read is pending at a time.
     pub fn poll(&mut self, now: Moment) -> Action {
         if let Some((_, asked)) = &self.asked {
             let until = *asked + LOOK_TIMEOUT;
@@ -146,7 +147,7 @@ impl Observer {
         Action::Look(node)
     }
 
-    /// What a look brought.
+    /// Records the result of sampling a node's Lease.
     pub fn looked(&mut self, now: Moment, node: &NodeRef, look: Look) {
         if self.asked.take_if(|(asked, _)| asked == node).is_none() {
             return;

@@ -18,27 +18,27 @@ use super::{FLAPS_MIN, GRACE_DEFAULT_MOST, GRACE_LEAST, GRACE_SHARE, LOOKS_MIN, 
 /// `nodeLeaseDurationSeconds` that the documentation of the relaxed regime recommends.
 const LEASE_RELAXED: Duration = Duration::from_secs(480);
 
-/// Which regime the cluster is in, and what says so. Durations are in seconds.
+/// The detected regime and the evidence for it. Durations are in seconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct RegimeReport {
     /// The regime; `None` while it is not known.
     #[serde(serialize_with = "named")]
     pub regime: Option<Regime>,
-    /// What that rests on, in a sentence for people.
+    /// A human-readable sentence that gives the evidence for the regime.
     pub because: String,
-    /// Nodes.
+    /// The number of Nodes observed.
     pub nodes: usize,
-    /// Kubelets whose Lease was looked at within an hour.
+    /// The number of kubelets whose Lease was sampled within the last hour.
     pub looked_at: usize,
-    /// Those by their `nodeLeaseDurationSeconds`, the shortest first.
+    /// The sampled kubelets grouped by `nodeLeaseDurationSeconds`, shortest first.
     pub leases: Vec<LeaseShare>,
     /// How often kubelets report their status.
     pub status_reports: StatusReports,
     /// What is known of the in-tree controller.
     pub in_tree: InTree,
-    /// Whether Leases and grace period go together.
+    /// Whether the heartbeat periods are safe under the grace period.
     pub rule: Rule,
-    /// What liveness costs the API server.
+    /// The API server write rate that heartbeats cause.
     pub writes: Writes,
     /// Live nodes flap, or will: Leases are slower than the in-tree controller expects.
     pub unsafe_leases: Option<UnsafeLeases>,
@@ -46,12 +46,12 @@ pub struct RegimeReport {
     pub next: Next,
 }
 
-/// Kubelets with one setting.
+/// A group of sampled kubelets with the same Lease duration.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct LeaseShare {
     /// `nodeLeaseDurationSeconds`; `None` for kubelets that renew no Lease.
     pub lease_duration_s: Option<u64>,
-    /// How many of those that were looked at.
+    /// The number of sampled kubelets in the group.
     pub kubelets: usize,
     /// The longest time between two renewals that was seen, if two were.
     pub renews_every_s: Option<f64>,
@@ -74,13 +74,13 @@ pub struct InTree {
     pub control_plane_visible: bool,
     /// `--node-monitor-grace-period`, by the command lines of its pods.
     pub grace_configured_s: Option<f64>,
-    /// How long after its last heartbeat it gave a node up, as seen last: the grace period and
-    /// up to 7 s.
+    /// The last observed time from a node's final heartbeat until the controller marked it: the
+    /// grace period plus up to 7 s.
     pub grace_seen_s: Option<f64>,
-    /// The longest pause of a live kubelet's heartbeats that it let pass: its grace period is
-    /// longer.
+    /// The longest heartbeat gap of a live kubelet that the controller tolerated, which is a lower
+    /// bound for its grace period.
     pub pause_passed_s: f64,
-    /// Nodes that it gave up since this process started.
+    /// The number of nodes that the controller has marked since this process started.
     pub given_up: u64,
 }
 
@@ -92,18 +92,18 @@ pub struct Rule {
     pub longest_pause_s: Option<f64>,
     /// The grace period, if it is configured where we can read it, or was seen.
     pub grace_s: Option<f64>,
-    /// Whether it holds; `None` while the grace period is unproven.
+    /// Whether the rule is met; `None` while the grace period is unknown.
     pub holds: Option<bool>,
 }
 
-/// Writes a second, of all kubelets together.
+/// Heartbeat writes per second, summed over all kubelets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Writes {
-    /// Renewals of Leases, by the settings of those that were looked at.
+    /// Lease renewals per second, estimated from the sampled kubelets' settings.
     pub leases_per_s: f64,
-    /// What they are with Kubernetes' defaults.
+    /// Lease renewals per second with the Kubernetes defaults.
     pub leases_standard_per_s: f64,
-    /// What they are in the relaxed regime with Leases of 480 s.
+    /// Lease renewals per second in the relaxed regime, with 480 s Leases.
     pub leases_relaxed_per_s: f64,
     /// Status reports, as counted; `None` in the first minutes.
     pub status_reports_per_s: Option<f64>,
@@ -114,9 +114,9 @@ pub struct Writes {
 pub struct UnsafeLeases {
     /// Kubelets with such Leases, of those that were looked at.
     pub kubelets: usize,
-    /// Times that live nodes with such Leases were given up within 15 min.
+    /// The number of times the controller marked live nodes with such Leases in the last 15 min.
     pub flaps: usize,
-    /// What mends it, in this order.
+    /// The steps that fix the configuration, in order.
     pub mend: Vec<&'static str>,
 }
 
@@ -124,12 +124,12 @@ pub struct UnsafeLeases {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Next {
-    /// Look on: too little is known.
+    /// Wait, because too little is known yet.
     #[default]
     Wait,
-    /// Mend the unsafe combination first.
+    /// Fix the unsafe combination of Lease duration and grace period first.
     Mend,
-    /// Stay as it is: the controller manager's flags are out of reach.
+    /// Keep the standard regime, because the controller manager's flags are not accessible.
     StayAtStandard,
     /// Give every controller manager a longer grace period, and leave the Leases as they are.
     RaiseGrace,
@@ -154,7 +154,7 @@ impl RegimeReport {
         self.regime == Some(Regime::External)
     }
 
-    /// What the judge is told.
+    /// Returns the part of the report that the judge needs.
     #[must_use]
     pub fn seen(&self) -> RegimeSeen {
         RegimeSeen {
@@ -165,7 +165,7 @@ impl RegimeReport {
 }
 
 impl Observer {
-    /// What can be concluded now.
+    /// Builds a report from the observations so far.
     #[must_use]
     pub fn report(&self, now: Moment) -> RegimeReport {
         let looked: Vec<(&Kubelet, Option<Duration>)> = self

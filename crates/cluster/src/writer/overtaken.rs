@@ -32,8 +32,8 @@ pub fn overtaken(fresh: &NodeSeen, decision: &Decision) -> Option<WriteOutcome> 
     (stopped || !same).then_some(WriteOutcome::Superseded)
 }
 
-/// Whether a fresh read of the node's Lease shows a renewal since the judge read it: then its
-/// kubelet lives. A Lease that was deleted meanwhile shows none.
+/// Returns whether a live read of the node's Lease shows a renewal since the judge's read, which
+/// means that the kubelet is alive. A deleted Lease shows none.
 #[must_use]
 pub fn renewed(fresh: &LeaseRead, decision: &Decision) -> bool {
     match (fresh, decision.evidence.lease) {

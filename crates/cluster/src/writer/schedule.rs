@@ -34,15 +34,14 @@ const DECISION_AGE_MAX: Duration = Duration::from_secs(4);
 /// this long was slow, or this process did not run meanwhile, and then the node may be alive
 /// again without its Ready condition having changed.
 const READ_AGE_MAX: Duration = Duration::from_secs(2);
-/// How often [`Schedule::due`] is asked at least.
+/// The maximum interval between calls to [`Schedule::due`].
 pub const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// A longer gap between two looks at what is due is a pause of this process, not a busy machine.
 const PAUSED: Duration = Duration::from_millis(1_500);
 /// Longest pause that a server may ask for, before jitter. The API server's own priority and
 /// fairness asks for seconds; a proxy that says an hour must not close the writer for as long.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
-/// The decisions that wait to be written, at most one per Node, and the pauses for the API
-/// server's sake.
+/// The queue of decisions to write, at most one per Node, and the writer's back-off state.
 #[derive(Debug)]
 pub struct Schedule {
     /// Places grow, so that they order by age: the oldest decision is the first, and none is
@@ -66,34 +65,34 @@ struct Waiting {
     since: Moment,
 }
 
-/// A decision whose attempt begins.
+/// A decision whose write attempt has started.
 #[derive(Clone, Debug)]
 pub struct Begun {
-    /// What is to be written.
+    /// The decision to write.
     pub decision: Decision,
     began: Moment,
     /// Set when the decision is withdrawn meanwhile.
     withdrawn: Arc<AtomicBool>,
 }
 
-/// What is to be done now.
+/// The work that is due now.
 #[derive(Debug, Default)]
 #[must_use = "the judge waits for what is given back, and a begun attempt for its end"]
 pub struct Due {
-    /// Decisions that the judge gets back unwritten, with the reason.
+    /// The decisions returned to the judge unwritten, each with its outcome.
     pub back: Vec<(Decision, WriteOutcome)>,
-    /// Attempts that begin.
+    /// The write attempts to start.
     pub begin: Vec<Begun>,
 }
 
-/// What is to be done about an attempt's end.
+/// The action to take after a write attempt ends.
 #[derive(Debug)]
 #[must_use = "the judge waits for the outcome"]
 pub enum Ended {
-    /// Tell the judge.
+    /// Report this decision's outcome to the judge.
     Tell(Box<Decision>, WriteOutcome),
-    /// The writer rests until then. The decision waits with the others, unless a newer one
-    /// does: the judge is told when it makes sense to ask again, not before.
+    /// The writer backs off until this time. The decision is queued again unless a newer one is,
+    /// and the judge is notified only when a retry makes sense.
     Rests(Moment),
 }
 
@@ -105,7 +104,7 @@ impl Begun {
         self.is_withdrawn() || now.since(self.began) > READ_AGE_MAX
     }
 
-    /// Whether the judge has taken it back.
+    /// Returns whether the decision was withdrawn.
     #[must_use]
     pub fn is_withdrawn(&self) -> bool {
         self.withdrawn.load(Ordering::Relaxed)
@@ -113,7 +112,7 @@ impl Begun {
 }
 
 impl Schedule {
-    /// Nothing waits. `seed` decides the jitter of the pauses.
+    /// Creates an empty schedule. `seed` determines the back-off jitter.
     #[must_use]
     pub fn new(now: Moment, stats: Arc<WriterStats>, seed: u64) -> Self {
         Self {
@@ -129,12 +128,12 @@ impl Schedule {
         }
     }
 
-    /// Takes a decision; the newest about a Node wins. One that writes nothing withdraws what
-    /// waits, and what is under way and has not sent its patch yet.
+    /// Queues a decision; the newest per Node wins. A decision that does not mark the node
+    /// withdraws a queued one, and one in progress that has not sent its patch.
     ///
     /// # Errors
-    /// If as many wait as there can be Nodes: the decision comes back. A withdrawal always finds
-    /// room.
+    /// Returns the decision if the queue already holds the maximum number of Nodes. A withdrawal
+    /// always succeeds.
     pub fn put(&mut self, now: Moment, decision: Decision) -> Result<(), Box<Decision>> {
         add_one(&self.stats.decisions);
         let writes = decision.verdict.reason().is_some();
@@ -154,11 +153,11 @@ impl Schedule {
         Ok(())
     }
 
-    /// What is to be done now: nothing without leadership or in a pause of all writes, nothing
-    /// while the writer rests, and nothing that has waited too long. That is given back even
-    /// when there is no room for it, so that the judge decides anew at once.
+    /// Returns the work that is due. No attempt starts without leadership, while marking is paused
+    /// or while the writer backs off. Decisions queued too long are returned even if no write slot
+    /// is free, so that the judge decides again at once.
     ///
-    /// To be asked every [`LOOK_EVERY`] at least, and whenever something may have changed.
+    /// Call it at least every [`LOOK_EVERY`], and whenever something may have changed.
     pub fn due(&mut self, now: Moment, may_act: bool) -> Due {
         let mut due = Due::default();
         let gap = now.since(self.looked);
@@ -197,8 +196,8 @@ impl Schedule {
         due
     }
 
-    /// Takes in how the attempt on a decision ended: with an outcome, or with a fault of the API
-    /// server, after which the writer rests unless the fault is one Node's own.
+    /// Records how a write attempt ended. After an API server fault the writer backs off, unless
+    /// the fault is specific to one Node.
     pub fn ended(
         &mut self,
         now: Moment,
@@ -225,7 +224,7 @@ impl Schedule {
         }
     }
 
-    /// Until when the writer rests, if it does.
+    /// Returns the end of the current back-off, if any.
     #[must_use]
     pub fn rests_until(&self) -> Option<Moment> {
         self.closed_until
