@@ -30,19 +30,19 @@ pub use wire::{Wire, WireError};
 /// declared down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Id {
-    /// Its number.
+    /// The index of the member's node.
     pub node: u32,
     renewed: u16,
 }
 
-/// That a member declared another one down.
+/// A record that one member declared another down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Down {
-    /// When, since the start.
+    /// The time of the declaration, since the start of the run.
     pub at: Duration,
-    /// Who.
+    /// The member that made the declaration.
     pub by: NodeId,
-    /// Whom.
+    /// The member that was declared down.
     pub about: NodeId,
 }
 
@@ -287,7 +287,7 @@ impl Baseline {
 }
 
 impl Id {
-    /// That member, never declared down so far.
+    /// Creates the identity of the member on `node`, before it was ever declared down.
     #[must_use]
     pub const fn new(node: u32) -> Self {
         Self { node, renewed: 0 }

@@ -17,21 +17,22 @@ pub enum Target {
     /// Every node.
     #[default]
     All,
-    /// These, by index.
+    /// The nodes with these indexes.
     Nodes(Vec<u32>),
-    /// All but these.
+    /// All nodes except those with these indexes.
     Except(Vec<u32>),
-    /// So many that host no aggregator.
+    /// This many random nodes that host no aggregator.
     Random(u32),
-    /// Such a part of all nodes, none that hosts an aggregator.
+    /// This fraction of all nodes, drawn from those that host no aggregator.
     Share(Ppm),
     /// Every node of a zone.
     Zone(u16),
     /// The node that hosts the leading aggregator.
     LeaderHost,
-    /// Every node of its zone.
+    /// Every node in the leader's zone.
     LeaderZone,
-    /// That node and others, such a part of all together: the side of a partition that leads.
+    /// The leader's host and enough other nodes to make up this fraction of the cluster: the
+    /// leader's side of a partition.
     LeaderWith(Ppm),
     /// The nodes that host an aggregator.
     AggregatorHosts,
@@ -43,18 +44,18 @@ pub enum Target {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Part {
-    /// All of them: the whole machine.
+    /// The whole machine, with all its processes.
     #[default]
     Host,
-    /// The agent.
+    /// The agent process.
     Agent,
     /// The aggregator, where there is one.
     Aggregator,
-    /// The kubelet.
+    /// The kubelet process.
     Kubelet,
 }
 
-/// What a path leads to.
+/// The destination port that a network fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Port {
@@ -70,18 +71,19 @@ pub enum Port {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Block {
-    /// Without a word.
+    /// Drops packets silently.
     #[default]
     Drop,
-    /// With a TCP reset or an ICMP message: to a prober it looks like the host's refusal.
+    /// Rejects packets with a TCP reset or an ICMP message, which a prober cannot tell from a
+    /// refusal by the host.
     Reject,
 }
 
-/// How a kubelet fails.
+/// The state of a simulated kubelet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum KubeletState {
-    /// It works.
+    /// The kubelet works normally.
     Running,
     /// It was killed: its ports refuse, nothing is renewed.
     Dead,
@@ -89,14 +91,14 @@ pub enum KubeletState {
     Hung,
 }
 
-/// As what a crashed node comes back.
+/// The identity with which a crashed node comes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Return {
-    /// As it was.
+    /// The node keeps its Node object and address.
     #[default]
     Same,
-    /// With another address.
+    /// The node keeps its Node object and gets a new address.
     OtherAddress,
     /// As another Node object of the same name, with another address and UID.
     Replaced,
@@ -108,167 +110,167 @@ pub enum Return {
 pub enum Fault {
     /// Power is lost. Ends with a boot.
     Crash {
-        /// Which nodes.
+        /// The nodes that lose power.
         target: Target,
-        /// As what they come back.
+        /// The identity with which the nodes come back.
         #[serde(default)]
         returns: Return,
     },
     /// Nothing is run; packets queue in the sockets. Ends with a resume.
     Freeze {
-        /// On which nodes.
+        /// The nodes whose processes are frozen.
         target: Target,
-        /// What.
+        /// The processes to freeze on each node.
         #[serde(default)]
         part: Part,
     },
     /// Lifeguard's anomaly (arXiv 1707.00788 §V): all packets to and from the host are held
     /// while its timers go on, and released after it.
     Sick {
-        /// Which nodes.
+        /// The nodes whose packets are delayed.
         target: Target,
         /// How long packets are held at a time; zero: as long as the fault lasts.
         #[serde(default)]
         held: Span,
-        /// How long they flow in between.
+        /// How long packets flow normally between two delays.
         #[serde(default)]
         free: Span,
     },
-    /// Each packet takes the mesh's process that long.
+    /// The mesh process needs a fixed CPU time for each packet.
     Slow {
-        /// On which nodes.
+        /// The nodes whose mesh process is slowed.
         target: Target,
         /// CPU time of one packet.
         per_packet: Span,
     },
-    /// The mesh's process has that part of one CPU, in periods of 100 ms as cgroups have it.
+    /// The mesh process is throttled to a fraction of one CPU, in 100 ms periods as with cgroups.
     Starve {
-        /// On which nodes.
+        /// The nodes whose mesh process is throttled.
         target: Target,
-        /// The part.
+        /// The CPU quota, as a fraction of one CPU.
         quota: Ppm,
     },
     /// The kubelet fails. Ends with a start.
     Kubelet {
-        /// On which nodes.
+        /// The nodes whose kubelet fails.
         target: Target,
-        /// How.
+        /// The kubelet's state during the fault.
         state: KubeletState,
         /// Whether it is started again with a configuration without `:10248`.
         #[serde(default)]
         drops_healthz: bool,
     },
-    /// A process of ours ends. Ends with its start.
+    /// A swimlet process exits. It starts again when the fault ends.
     Stop {
-        /// On which nodes.
+        /// The nodes on which the process exits.
         target: Target,
-        /// Agent, aggregator, or both.
+        /// The processes that exit: the agent, the aggregator or both.
         part: Part,
-        /// Whether it says goodbye.
+        /// Whether the process leaves the mesh gracefully.
         #[serde(default)]
         goodbye: bool,
-        /// Not at once, but spread over that time.
+        /// The period over which the exits are spread; zero stops all at once.
         #[serde(default)]
         over: Span,
     },
     /// An agent is killed and started again and again.
     RestartLoop {
-        /// On which nodes.
+        /// The nodes whose agent restarts.
         target: Target,
-        /// From start to start.
+        /// The time from one start to the next.
         every: Span,
         /// How long it runs each time.
         up: Span,
     },
-    /// All agents are restarted, each after a goodbye.
+    /// A rolling restart of all agents, each of which leaves gracefully.
     Roll {
-        /// How many at a time.
+        /// The fraction of agents restarted in each batch.
         at_once: Ppm,
-        /// How long each is away.
+        /// How long each agent is down.
         down: Span,
     },
     /// The wall clock steps: seen in generations and heartbeat times.
     ClockStep {
-        /// On which nodes.
+        /// The nodes whose wall clock steps.
         target: Target,
-        /// By how much.
+        /// The size of the step.
         by: Span,
-        /// Whether into the past.
+        /// Whether the clock steps backwards.
         #[serde(default)]
         back: bool,
     },
     /// Packets from some nodes to others do not arrive.
     Cut {
-        /// From which nodes.
+        /// The source nodes of the blocked packets.
         from: Target,
-        /// To which nodes; for [`Port::Api`] it is not looked at.
+        /// The destination nodes of the blocked packets; ignored for [`Port::Api`].
         #[serde(default)]
         to: Target,
-        /// Which of them.
+        /// The ports that are blocked.
         ports: Vec<Port>,
-        /// The other way as well.
+        /// Whether the reverse direction is blocked too.
         #[serde(default)]
         both: bool,
-        /// How.
+        /// Whether packets are dropped or rejected.
         #[serde(default)]
         block: Block,
     },
     /// Some nodes and all others do not reach each other.
     Partition {
-        /// One side.
+        /// The nodes on one side of the partition.
         target: Target,
-        /// On which ports.
+        /// The ports that are blocked between the two sides.
         ports: Vec<Port>,
     },
     /// Packets are lost on some paths, in addition to what the network loses.
     Loss {
-        /// From which nodes.
+        /// The source nodes of the lossy paths.
         from: Target,
-        /// To which nodes.
+        /// The destination nodes of the lossy paths.
         #[serde(default)]
         to: Target,
-        /// How many.
+        /// The probability that a packet is lost.
         rate: Ppm,
-        /// The other way as well.
+        /// Whether the reverse direction loses packets too.
         #[serde(default)]
         both: bool,
     },
-    /// Every packet may be lost, doubled or overtaken.
+    /// Any packet on the network may be lost, duplicated or reordered.
     Weather {
-        /// How many are lost.
+        /// The probability that a packet is lost.
         #[serde(default)]
         loss: Ppm,
-        /// How many arrive twice.
+        /// The probability that a packet is duplicated.
         #[serde(default)]
         duplicate: Ppm,
-        /// How many are overtaken.
+        /// The probability that a packet is reordered.
         #[serde(default)]
         reorder: Ppm,
     },
     /// Network cards drop UDP payloads above so many bytes, in and out.
     Mtu {
-        /// On which nodes.
+        /// The nodes with the reduced MTU.
         target: Target,
-        /// The largest that passes.
+        /// The largest UDP payload that passes, in bytes.
         bytes: u16,
     },
     /// The API server does not answer.
     ApiDown,
-    /// The API server takes that much longer.
+    /// The API server responds slowly.
     ApiSlow {
-        /// How much longer.
+        /// The latency added to each request.
         by: Span,
     },
-    /// Watches show changes that much later.
+    /// Watches deliver changes late.
     WatchLag {
-        /// How much later.
+        /// The delay added to each watch event.
         by: Span,
     },
     /// New nodes join.
     Join {
-        /// How many.
+        /// The number of nodes that join.
         count: u32,
-        /// Spread over that time.
+        /// The period over which the joins are spread.
         #[serde(default)]
         over: Span,
         /// The first takes the address of this node, which keeps its Node object.
@@ -277,28 +279,29 @@ pub enum Fault {
     },
     /// The autoscaler removes nodes: a deletion taint, then the machine and its Node object go.
     Remove {
-        /// Which.
+        /// The nodes to remove.
         target: Target,
-        /// From the taint to the end.
+        /// The time from the deletion taint to the removal.
         #[serde(default)]
         grace: Span,
     },
     /// An agent claims that it reaches nobody: as an observer, a co-observer and a verifier.
     Liar {
-        /// Which nodes'.
+        /// The nodes whose agents send false reports.
         target: Target,
     },
     /// `swimlet.dev/pause` on our Lease.
     Pause,
     /// `swimlet.dev/hold` on Nodes.
     Hold {
-        /// Which.
+        /// The nodes that get the annotation.
         target: Target,
     },
 }
 
 impl Fault {
-    /// Whose it is, where it is about nodes.
+    /// Returns the nodes that the fault targets (the source nodes for `Cut` and `Loss`), or `None`
+    /// if it has no target.
     #[must_use]
     pub const fn target(&self) -> Option<&Target> {
         match self {

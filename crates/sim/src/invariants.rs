@@ -74,21 +74,21 @@ pub enum Name {
 
 /// What a checker may ask about a run. A [`World`] knows it all; tests forge it.
 pub trait Facts {
-    /// The clock.
+    /// Returns the current simulated time.
     fn now(&self) -> Moment;
-    /// What the cluster was built from.
+    /// Returns the topology that the cluster was built from.
     fn topology(&self) -> &Topology;
-    /// Packets that its network loses now on every path.
+    /// Returns the current packet loss rate that applies to every path.
     fn loss(&self) -> Ppm;
     /// By how much a fault slows each request to the API server down now.
     fn api_slow(&self) -> Duration;
-    /// Nodes that there are or were.
+    /// Returns the number of nodes, including removed ones.
     fn nodes(&self) -> u32;
-    /// Members that there are or were.
+    /// Returns the number of members, including stopped ones.
     fn members(&self) -> u32;
     /// What was true of a node from which moment on, oldest first.
     fn history(&self, node: NodeId) -> &[(Moment, Truth)];
-    /// What is true of it now.
+    /// Returns the node's current ground truth.
     fn truth(&self, node: NodeId) -> Option<Truth> {
         self.history(node).last().map(|(_, truth)| *truth)
     }
@@ -98,7 +98,7 @@ pub trait Facts {
     fn runs_on(&self, member: MemberId) -> Option<NodeId>;
     /// How many others a member knows.
     fn knows(&self, member: MemberId) -> usize;
-    /// What a member holds another to be.
+    /// Returns the state of `about` in the member table of `by`.
     fn held(&self, by: MemberId, about: MemberId) -> Option<MemberState>;
     /// How new a member's word about another is: generation, then incarnation.
     fn age(&self, by: MemberId, about: MemberId) -> Option<(u64, u16)>;
@@ -138,11 +138,11 @@ pub const ANSWER_ARRIVES_WITHIN: Duration = Duration::from_secs(2);
 /// heartbeats: takeover of the Lease 14 s, a new leader's own interval, 15 s of silence in
 /// `cautious`, rounds; the rest is room.
 pub const WRITTEN_WITHIN: Duration = Duration::from_secs(60);
-/// A pause is seen with the next renewal of our Lease.
+/// The time within which a pause takes effect; it is read at the next renewal of the leader Lease.
 pub const PAUSE_SEEN_WITHIN: Duration = Duration::from_secs(10);
-/// A hold is seen with the watch.
+/// The time within which a hold takes effect; it arrives through the Node watch.
 pub const HOLD_SEEN_WITHIN: Duration = Duration::from_secs(5);
-/// More violations say nothing more.
+/// The maximum number of violations recorded per run; further ones add no information.
 pub const VIOLATIONS_MAX: usize = 32;
 
 /// An invariant that did not hold.
@@ -150,13 +150,13 @@ pub const VIOLATIONS_MAX: usize = 32;
 pub struct Violation {
     /// When it was seen, on the world's clock.
     pub at: Moment,
-    /// Which.
+    /// The invariant that was violated.
     pub name: Name,
-    /// What was seen.
+    /// A description of the violation.
     pub text: String,
 }
 
-/// All of them, over one run.
+/// The invariant checkers for one run, and the violations they found.
 pub struct Invariants {
     checkers: Vec<Box<dyn Checker>>,
     violations: Vec<Violation>,
@@ -206,7 +206,7 @@ impl fmt::Debug for Invariants {
 }
 
 impl Invariants {
-    /// Every invariant.
+    /// Creates a checker for every invariant.
     #[must_use]
     pub fn all() -> Self {
         Self {
@@ -240,7 +240,7 @@ impl Invariants {
         }
     }
 
-    /// Looks around. To be called about once a second of the world.
+    /// Checks the invariants against the current state. Call it about once per simulated second.
     pub fn look(&mut self, facts: &dyn Facts) {
         for checker in &mut self.checkers {
             let mut found = Found {
@@ -251,7 +251,7 @@ impl Invariants {
         }
     }
 
-    /// What was violated so far.
+    /// Returns the violations found so far.
     #[must_use]
     pub fn violations(&self) -> &[Violation] {
         &self.violations
@@ -259,7 +259,7 @@ impl Invariants {
 }
 
 impl Name {
-    /// As files and reports write it.
+    /// Returns the name used in scenario files and reports.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -32,30 +32,31 @@ pub use grid::{Cell, CellCounts, GridTotals, cells, grid_cell, totals};
 pub use jobs::each;
 pub use load::Load;
 
-/// Times, from the shortest to the longest.
+/// Summary statistics of a set of durations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Times {
-    /// How many there are.
+    /// The number of samples.
     pub count: usize,
-    /// The median.
+    /// The median, in milliseconds.
     pub p50_ms: u64,
-    /// The 90th percentile.
+    /// The 90th percentile, in milliseconds.
     pub p90_ms: u64,
-    /// The 99th percentile.
+    /// The 99th percentile, in milliseconds.
     pub p99_ms: u64,
-    /// The longest.
+    /// The maximum, in milliseconds.
     pub max_ms: u64,
 }
 
 impl Times {
-    /// Of the crashes of several worlds together.
+    /// Summarizes the detection times of several runs together.
     #[must_use]
     pub fn of_all(worlds: &[Detection]) -> Self {
         let micros = worlds.iter().flat_map(|world| world.micros.iter().copied());
         Self::of(micros.collect())
     }
 
-    /// Of these times in microseconds. Percentiles are nearest ranks: each is one of them.
+    /// Summarizes durations given in microseconds. Percentiles use the nearest-rank method, so each
+    /// is one of the samples.
     #[must_use]
     pub fn of(mut micros: Vec<u64>) -> Self {
         micros.sort_unstable();

@@ -22,114 +22,114 @@ pub struct MemberId(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct FaultId(pub u32);
 
-/// Something that happened.
+/// A timestamped event in a simulation run.
 #[derive(Clone, Debug)]
 pub struct Record {
-    /// When, on the world's clock.
+    /// The simulated time of the event.
     pub at: Moment,
-    /// What.
+    /// The event's kind and details.
     pub what: What,
 }
 
-/// What happened.
+/// The kind and details of a recorded event.
 #[derive(Clone, Debug)]
 pub enum What {
     /// A fault began; the nodes are those that it hits.
     FaultBegan {
-        /// Which.
+        /// The ID of the fault that began.
         id: FaultId,
-        /// What it is.
+        /// The fault's definition.
         fault: Fault,
-        /// The nodes that were drawn.
+        /// The nodes that the fault affects.
         nodes: Vec<NodeId>,
     },
     /// A fault ended.
     FaultEnded {
-        /// Which.
+        /// The ID of the fault that ended.
         id: FaultId,
     },
     /// A host lost its power.
     Crashed {
-        /// Which.
+        /// The node that lost power.
         node: NodeId,
     },
     /// A host booted.
     Booted {
-        /// Which.
+        /// The node that booted.
         node: NodeId,
     },
     /// A node joined the cluster.
     Added {
-        /// Which.
+        /// The node that joined.
         node: NodeId,
     },
     /// A node's object is gone.
     Removed {
-        /// Which.
+        /// The node whose Node object was deleted.
         node: NodeId,
     },
     /// A member's process started.
     Started {
-        /// Which.
+        /// The member that started.
         member: MemberId,
     },
     /// A member's process ended.
     Stopped {
-        /// Which.
+        /// The member that stopped.
         member: MemberId,
-        /// Whether it said goodbye.
+        /// Whether the member left gracefully.
         goodbye: bool,
     },
-    /// A member's own table changed about another.
+    /// A member's state changed in another member's table.
     Held {
-        /// Whose table.
+        /// The member whose table changed.
         by: MemberId,
-        /// About whom.
+        /// The member whose state changed.
         about: MemberId,
-        /// What it was held to be.
+        /// The previous state.
         from: MemberState,
-        /// What it is held to be now.
+        /// The new state.
         to: MemberState,
     },
-    /// An aggregator heard that a member is missed.
+    /// An aggregator received a failure report.
     Accused {
-        /// Where it was heard.
+        /// The aggregator that received the report.
         at: MemberId,
-        /// Who misses it.
+        /// The member whose probes failed.
         by: MemberId,
-        /// Whom.
+        /// The member that did not answer.
         about: MemberId,
     },
     /// A member refuted a suspicion.
     Refuted {
-        /// Who.
+        /// The member that refuted the suspicion.
         member: MemberId,
     },
-    /// A member noticed that it was not run.
+    /// A member detected that its process had been paused.
     Suspended {
-        /// Who.
+        /// The member that was paused.
         member: MemberId,
-        /// For how long.
+        /// How late the member woke up.
         late: Duration,
     },
-    /// A judge decided.
+    /// An aggregator's judge made a decision about a node.
     Decided {
-        /// Whose judge.
+        /// The aggregator that made the decision.
         by: MemberId,
-        /// About which node.
+        /// The node that the decision is about.
         node: NodeId,
-        /// What.
+        /// The decision, with its verdict and evidence.
         decision: Box<Decision>,
     },
-    /// The API server took our Unknown.
+    /// The API server accepted a patch that marks a node `Ready=Unknown`.
     Written {
-        /// Whose.
+        /// The aggregator that marked the node.
         by: MemberId,
-        /// About which node.
+        /// The node that was marked.
         node: NodeId,
-        /// With which verdict.
+        /// The verdict for which the node was marked.
         verdict: Verdict,
-        /// In which episode of that judge.
+        /// The decision's episode number in that aggregator's judge.
         episode: u64,
         /// When the evidence began, on the world's clock.
         evidence_began: Moment,
@@ -138,52 +138,52 @@ pub enum What {
     },
     /// A decision was not written.
     NotWritten {
-        /// Whose.
+        /// The aggregator that made the decision.
         by: MemberId,
-        /// About which node.
+        /// The node that the decision is about.
         node: NodeId,
-        /// What became of it.
+        /// The outcome of the write attempt.
         outcome: WriteOutcome,
     },
     /// The controller manager wrote an Unknown of its own.
     InTree {
-        /// About which node.
+        /// The node that the controller manager marked.
         node: NodeId,
     },
     /// A kubelet wrote `Ready=True` over an Unknown.
     TakenBack {
-        /// Which node's.
+        /// The node whose condition was reverted.
         node: NodeId,
-        /// Whether the Unknown was ours.
+        /// Whether swimlet had set the reverted condition.
         ours: bool,
     },
     /// An aggregator leads now.
     Leads {
-        /// Which.
+        /// The aggregator that became the leader.
         member: MemberId,
     },
     /// An aggregator does not lead any more.
     Follows {
-        /// Which.
+        /// The aggregator that is no longer the leader.
         member: MemberId,
     },
-    /// A leader makes way.
+    /// The leader steps down.
     StepsDown {
-        /// Which.
+        /// The aggregator that steps down.
         member: MemberId,
-        /// Why.
+        /// The reason for stepping down.
         reason: StepDownReason,
     },
-    /// A judge tells people something.
+    /// A judge emitted a notice for operators.
     Noticed {
-        /// Whose.
+        /// The aggregator that emitted the notice.
         by: MemberId,
-        /// What.
+        /// The notice that was emitted.
         notice: Notice,
     },
 }
 
-/// What is true of a node, whoever believes what.
+/// The ground truth about a node, regardless of what any member believes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Truth {
     /// Its Node object exists.
@@ -196,11 +196,11 @@ pub struct Truth {
     pub sick: bool,
     /// What its kubelet does, frozen or not.
     pub kubelet: KubeletState,
-    /// Whether its kubelet is stopped as a process is.
+    /// Whether the kubelet process is frozen.
     pub kubelet_frozen: bool,
     /// Its agent's process runs.
     pub agent: bool,
-    /// Its agent's process is stopped as a process is.
+    /// Whether the agent process is frozen.
     pub agent_frozen: bool,
     /// Its agent gets too little CPU, or loses packets by a fault of its own.
     pub impaired: bool,
@@ -212,20 +212,20 @@ pub struct Truth {
     pub api: bool,
 }
 
-/// How many others there is a path with, both ways.
+/// The share of other nodes with which a node has two-way connectivity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
-    /// None.
+    /// No other node.
     Nobody,
-    /// Half of them or fewer.
+    /// Half of the other nodes or fewer.
     Few,
-    /// More than half.
+    /// More than half of the other nodes.
     Most,
-    /// All.
+    /// Every other node.
     All,
 }
 
-/// What was counted, summed over all members since the world began.
+/// The simulator's counters, over all members since the start of the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Counters {
     /// Events handled: packets, timers and calls.
@@ -234,7 +234,7 @@ pub struct Counters {
     pub inputs: u64,
     /// Mesh datagrams sent.
     pub frames_sent: u64,
-    /// The same by kind.
+    /// Mesh datagrams sent, by frame type.
     pub frames: Frames,
     /// Bytes of them with QUIC, UDP and IP around, and of handshakes, streams and QUIC's acks.
     pub bytes_sent: u64,
@@ -254,7 +254,7 @@ pub struct Counters {
     pub streams: u64,
     /// Kubelet ports tried.
     pub port_checks: u64,
-    /// API requests of aggregators, by kind.
+    /// The number of API read requests by aggregators.
     pub api_reads: u64,
     /// Patches of Nodes by aggregators that were taken.
     pub api_patches: u64,
@@ -266,41 +266,41 @@ pub struct Counters {
     pub queue_max: u64,
     /// Most packets that waited at one process.
     pub inbox_max: u64,
-    /// Most bytes sent by one member, and which is in [`crate::World::traffic`].
+    /// The most bytes sent by any one member; [`crate::World::traffic`] has the figure per member.
     pub bytes_sent_max: u64,
 }
 
 /// Mesh datagrams by kind, and what they carried.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Frames {
-    /// Probes.
+    /// The number of probes sent.
     pub probes: u64,
-    /// Their answers.
+    /// The number of probe acknowledgements sent.
     pub acks: u64,
     /// Requests for indirect probes.
     pub probe_requests: u64,
-    /// Answers to these.
+    /// The number of replies to indirect probe requests.
     pub probe_reports: u64,
-    /// News in frames of their own.
+    /// The number of dedicated gossip frames.
     pub gossip: u64,
-    /// Accusations on their way to aggregators.
+    /// The number of frames that carry failure reports to aggregators.
     pub claims: u64,
-    /// Self-reports on the same way.
+    /// The number of frames that carry self-check reports to aggregators.
     pub reports: u64,
     /// Requests for active verification.
     pub verify: u64,
-    /// Answers to these.
+    /// The number of replies to verification requests.
     pub verified: u64,
-    /// Goodbyes.
+    /// The number of graceful leave messages.
     pub leaves: u64,
     /// What aggregators tell each other of their views.
     pub views: u64,
-    /// Pieces of news, on whatever frame.
+    /// The number of membership updates carried in frames of any type.
     pub news: u64,
 }
 
 impl Frames {
-    /// What was sent since then.
+    /// Returns the counts accumulated since the snapshot `then`.
     #[must_use]
     pub const fn since(self, then: Self) -> Self {
         Self {
@@ -347,24 +347,24 @@ pub struct Traffic {
     pub bytes: u64,
 }
 
-/// What one member sees and holds.
+/// A snapshot of one member's state and its view of the mesh.
 #[derive(Clone, Debug)]
 pub struct MemberView {
     /// Its process runs, and is not stopped.
     pub running: bool,
-    /// Its host.
+    /// The node that the member runs on.
     pub host: NodeId,
     /// Whether it is an aggregator.
     pub aggregator: bool,
-    /// Its name in the mesh.
+    /// The member's name in the mesh.
     pub name: NodeName,
     /// Members it knows, itself not counted.
     pub members: usize,
-    /// Of them held alive or suspected.
+    /// The number of known members that it considers alive or suspect.
     pub alive: usize,
-    /// Its links.
+    /// The number of links that the member has.
     pub links: usize,
-    /// Its local health multiplier.
+    /// The member's local health multiplier, from 0 (healthy) to 8 (degraded).
     pub health: u8,
     /// The mesh's counters.
     pub stats: swimlet_mesh::Stats,

@@ -26,7 +26,7 @@ pub use run::{Failure, Outcome, Summary, WriteSeen, run, run_with};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
-    /// Its name: the file's, without the ending.
+    /// The scenario's name: its file name without the extension.
     pub name: String,
     /// What it shows, in a sentence or two.
     pub shows: String,
@@ -35,45 +35,45 @@ pub struct Scenario {
     pub numbers: Vec<u8>,
     /// How long it runs, from the end of the start on.
     pub lasts: Span,
-    /// With how many seeds the tests run it; 0: it is for hands that have the time.
+    /// The number of seeds with which tests run the scenario; 0 for one that is only run manually.
     #[serde(default = "one")]
     pub seeds: u32,
     /// Whether writes that no expectation speaks of are left to the invariants.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub open: bool,
-    /// The cluster.
+    /// The topology of the simulated cluster.
     #[serde(default)]
     pub topology: Topology,
-    /// Its network.
+    /// The properties of the simulated network.
     #[serde(default)]
     pub network: Network,
-    /// What goes wrong, in any order.
+    /// The faults to inject, in any order.
     #[serde(default, rename = "fault", skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<Event>,
-    /// What must hold.
+    /// The expectations that the run must meet.
     #[serde(default, rename = "expect", skip_serializing_if = "Vec::is_empty")]
     pub expects: Vec<Expect>,
 }
 
-/// One thing that goes wrong at a time.
+/// A fault and its schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Event {
-    /// What expectations call it.
+    /// The name by which expectations refer to this fault.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// When it begins.
+    /// When the fault begins, from the start of the run.
     pub at: Span,
     /// How long it lasts; to the end of the run without it.
     #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
     pub lasts: Option<Span>,
-    /// From beginning to beginning, if it happens more than once.
+    /// The time from one occurrence's start to the next, if the fault repeats.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub every: Span,
-    /// How often it happens.
+    /// The number of occurrences; at least 1.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub times: u32,
-    /// What it is.
+    /// The fault to inject.
     pub what: Fault,
 }
 
@@ -91,7 +91,8 @@ fn is_zero(span: &Span) -> bool {
 }
 
 impl Scenario {
-    /// One that only the invariants judge: the form in which exploration reports.
+    /// Creates a scenario without expectations, checked only by the invariants. Exploration reports
+    /// its findings in this form.
     #[must_use]
     pub fn open(name: String, topology: Topology, network: Network, lasts: Span) -> Self {
         Self {

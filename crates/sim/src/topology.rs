@@ -10,21 +10,23 @@ use crate::units::{Ppm, Span};
 pub struct Topology {
     /// Nodes at the start, each with a kubelet and an agent.
     pub nodes: u32,
-    /// Zones; nodes are dealt to them in turn, so node `i` is in zone `i % zones`.
+    /// The number of zones. Nodes are assigned round-robin, so node `i` is in zone `i % zones`.
     pub zones: u16,
-    /// Aggregators. The `i`th runs on node `i` beside its agent, so with as many zones each has one.
+    /// The number of aggregators. The `i`th runs on node `i` next to its agent, so with as many
+    /// zones each zone has one.
     pub aggregators: u16,
     /// How fast and how cautious the judges are.
     pub profile: Profile,
     /// `nodeLeaseDurationSeconds`; zero: kubelets write no Lease.
     pub lease: Span,
-    /// `nodeStatusReportFrequency`.
+    /// The kubelets' `nodeStatusReportFrequency`; at least 10 s.
     pub status_report: Span,
     /// In-tree's `--node-monitor-grace-period`; zero: the controller manager writes no Unknown of its own.
     pub in_tree_grace: Span,
-    /// Brake 2, in whole percent; `None`: the judge's default.
+    /// The threshold of the max-unhealthy circuit breaker, 1 to 100 percent; `None` for the judge's
+    /// default.
     pub brake_share: Option<u8>,
-    /// How it starts.
+    /// Whether the cluster starts already formed or cold.
     pub start: Start,
     /// Nodes without an agent, the last ones.
     pub agentless: u32,
@@ -68,23 +70,24 @@ pub enum TopologyError {
         /// The nodes asked for.
         nodes: u32,
     },
-    /// Not a percentage.
+    /// `brake_share` is not between 1 and 100.
     #[error("brake_share = {0}: it is a percentage, 1 to 100")]
     BrakeShare(u8),
-    /// A lease without renewals.
+    /// `lease` is neither zero nor at least 4 s.
     #[error("lease = {0}: kubelets renew every quarter of it; use at least 4s, or 0s for no Lease")]
     Lease(Span),
-    /// No status report ever.
+    /// `status_report` is shorter than 10 s.
     #[error("status_report = {0}: use at least 10s")]
     StatusReport(Span),
 }
 
-/// Most nodes: what the mesh's table holds, aggregators and replaced nodes besides.
+/// The maximum number of nodes. The member table has room for this many, plus aggregators and
+/// replaced nodes.
 pub const NODES_MAX: u32 = 15_000;
-/// Most aggregators.
+/// The maximum number of aggregators in a topology.
 pub const AGGREGATORS_MAX: u16 = 8;
 
-/// How a world starts.
+/// The initial state of a simulated cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Start {
@@ -99,12 +102,12 @@ pub enum Start {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Profile {
-    /// 4 s of silence.
+    /// A failure threshold of 4 s.
     #[default]
     Default,
-    /// 1 s of silence.
+    /// A failure threshold of 1 s.
     Fast,
-    /// 15 s of silence.
+    /// A failure threshold of 15 s.
     Cautious,
 }
 
@@ -122,11 +125,11 @@ pub enum Guard {
     Verification,
     /// Only a path that worked can fail.
     Baseline,
-    /// Brake 1: no writes by who sees half of the nodes or fewer.
+    /// The quorum circuit breaker, for a leader that sees half of the nodes or fewer.
     BrakeMinority,
-    /// Brake 2: no writes beyond a share of the nodes.
+    /// The max-unhealthy circuit breaker, which limits the share of nodes marked.
     BrakeShare,
-    /// Brake 3: every zone must confirm when many fall at once.
+    /// The zone-confirmation circuit breaker: every zone must confirm when many nodes fail at once.
     BrakeGraded,
 }
 
@@ -134,36 +137,36 @@ pub enum Guard {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Network {
-    /// One way between two hosts of a zone.
+    /// The one-way latency between two hosts in the same zone.
     pub within: Latency,
-    /// One way between two zones.
+    /// The one-way latency between two zones.
     pub between: Latency,
-    /// Packets lost, each way.
+    /// The probability that a packet is lost, in each direction.
     pub loss: Ppm,
-    /// Packets that arrive twice.
+    /// The probability that a packet is duplicated.
     pub duplicate: Ppm,
-    /// Packets that are overtaken: they take up to 20 ms more.
+    /// The probability that a packet is reordered, by a delay of up to 20 ms.
     pub reorder: Ppm,
     /// Largest UDP payload that arrives, in bytes.
     pub mtu: u16,
-    /// One way between an aggregator or kubelet and the API server.
+    /// The one-way latency between an aggregator or kubelet and the API server.
     pub api: Latency,
-    /// What a change of a Node takes to reach a watch, beside the way.
+    /// The delay until a Node change reaches a watch, in addition to network latency.
     pub watch_lag: Span,
 }
 
-/// How long one way takes: between `min` and `max`, evenly, and a straggler up to `tail`.
+/// A one-way latency distribution: uniform between `min` and `max`, with stragglers up to `tail`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Latency {
-    /// The shortest.
+    /// The minimum latency.
     pub min: Span,
-    /// The longest of the usual.
+    /// The maximum latency of packets that are not stragglers.
     pub max: Span,
-    /// The longest of all.
+    /// The maximum latency of stragglers.
     #[serde(default)]
     pub tail: Span,
-    /// How many straggle.
+    /// The probability that a packet is a straggler.
     #[serde(default)]
     pub straggle: Ppm,
 }

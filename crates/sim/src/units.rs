@@ -20,13 +20,13 @@ pub struct Span(u64);
 #[serde(try_from = "String", into = "String")]
 pub struct Ppm(u32);
 
-/// A text that is no quantity.
+/// An error parsing a duration or a fraction.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnitError {
-    /// Not a length of time.
+    /// The text is not a valid duration.
     #[error("{0:?} is no length of time; write 250us, 500ms, 1.5s, 10m or 2h")]
     Span(String),
-    /// Not a share.
+    /// The text is not a valid fraction of at most 100%.
     #[error("{0:?} is no share; write 15%, 0.25% or 40ppm, at most 100%")]
     Ppm(String),
 }
@@ -43,34 +43,34 @@ const PPM_UNITS: [(&str, u64); 2] = [("%", 10_000), ("ppm", 1)];
 const PPM_MAX: u64 = 1_000_000;
 
 impl Span {
-    /// Nothing.
+    /// The zero duration.
     pub const ZERO: Self = Self(0);
 
-    /// So many microseconds.
+    /// Creates a span from microseconds.
     #[must_use]
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros)
     }
 
-    /// So many milliseconds.
+    /// Creates a span from milliseconds.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis * 1_000)
     }
 
-    /// So many seconds.
+    /// Creates a span from seconds.
     #[must_use]
     pub const fn from_secs(secs: u64) -> Self {
         Self(secs * 1_000_000)
     }
 
-    /// In microseconds.
+    /// Returns the span in microseconds.
     #[must_use]
     pub const fn as_micros(self) -> u64 {
         self.0
     }
 
-    /// As the standard library has it.
+    /// Converts the span to a `Duration`.
     #[must_use]
     pub const fn duration(self) -> Duration {
         Duration::from_micros(self.0)
@@ -78,24 +78,24 @@ impl Span {
 }
 
 impl Ppm {
-    /// Never.
+    /// A probability or fraction of 0%.
     pub const ZERO: Self = Self(0);
-    /// Always, or all.
+    /// A probability or fraction of 100%.
     pub const ONE: Self = Self(1_000_000);
 
-    /// So many millionths; more than all of them is all.
+    /// Creates a fraction from parts per million, clamped to 1,000,000.
     #[must_use]
     pub const fn new(ppm: u32) -> Self {
         Self(if ppm > 1_000_000 { 1_000_000 } else { ppm })
     }
 
-    /// So many percent; more than 100 is 100.
+    /// Creates a fraction from a percentage, clamped to 100.
     #[must_use]
     pub const fn percent(percent: u32) -> Self {
         Self::new(percent.saturating_mul(10_000))
     }
 
-    /// In millionths, 0 to 1,000,000.
+    /// Returns the fraction in parts per million, 0 to 1,000,000.
     #[must_use]
     pub const fn get(self) -> u32 {
         self.0

@@ -207,13 +207,13 @@ impl World {
         Ok(world)
     }
 
-    /// Its clock.
+    /// Returns the current simulated time.
     #[must_use]
     pub fn now(&self) -> Moment {
         self.now
     }
 
-    /// When its start was over.
+    /// Returns the simulated time at which the cluster's setup finished and the run began.
     #[must_use]
     pub fn began(&self) -> Moment {
         self.began
@@ -229,7 +229,7 @@ impl World {
         self.seed
     }
 
-    /// What it was built from.
+    /// Returns the topology that the world was built from.
     #[must_use]
     pub fn topology(&self) -> &Topology {
         &self.topology
@@ -241,7 +241,7 @@ impl World {
         &self.network
     }
 
-    /// Lets time pass.
+    /// Advances the simulation by `time`.
     pub fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         while self.step(end) {}
@@ -384,7 +384,7 @@ impl World {
         &self.records
     }
 
-    /// The same, and forgets it.
+    /// Returns the records collected so far and clears them.
     pub fn take_records(&mut self) -> Vec<Record> {
         std::mem::take(&mut self.records)
     }
@@ -419,7 +419,7 @@ impl World {
         self.hosts.get(node.0 as usize)?.aggregator
     }
 
-    /// Every aggregator.
+    /// Returns the IDs of all aggregators.
     #[must_use]
     pub fn aggregators(&self) -> Vec<MemberId> {
         // They run on the first hosts.
@@ -511,7 +511,7 @@ impl World {
         life.aggregator.as_ref()?.judge().standing(name)
     }
 
-    /// What a member sees and holds.
+    /// Returns a snapshot of a member's state and its view of the mesh.
     #[must_use]
     pub fn member_view(&self, member: MemberId) -> Option<MemberView> {
         let process = self.processes.get(member.0 as usize)?;
@@ -547,7 +547,7 @@ impl World {
         Some(life.aggregator.as_ref()?.judge())
     }
 
-    /// What a member sent.
+    /// Returns the traffic that a member has sent since the start of the run.
     #[must_use]
     pub fn traffic(&self, member: MemberId) -> Traffic {
         self.processes
@@ -556,7 +556,7 @@ impl World {
             .unwrap_or_default()
     }
 
-    /// What was counted.
+    /// Returns a snapshot of the simulator's counters.
     #[must_use]
     pub fn counters(&self) -> Counters {
         let sent = self.processes.iter().map(|process| process.traffic.bytes);

@@ -5,11 +5,11 @@ use foca::{Codec, Header, Member, Message, State};
 
 use super::Id;
 
-/// The codec.
+/// A foca codec with fixed-size big-endian fields.
 #[derive(Clone, Copy, Debug)]
 pub struct Wire;
 
-/// A packet that is none, or a buffer that is full.
+/// An error encoding or decoding a foca packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// The buffer is full.
@@ -18,7 +18,7 @@ pub enum WireError {
     /// The packet is cut off.
     #[error("the packet ends too early")]
     Short,
-    /// Nobody sends this.
+    /// The packet contains this unknown message kind or member state.
     #[error("no such kind of message or state: {0}")]
     Kind(u8),
 }

@@ -97,7 +97,7 @@ fn quiet(dice: &mut Dice, topology: &Topology) -> u64 {
     }
 }
 
-/// The scenario of a seed.
+/// Generates the random scenario for a seed.
 #[must_use]
 pub fn generate(seed: u64) -> Scenario {
     // The world takes the seed as it is; the schedule must not be made of the same numbers.

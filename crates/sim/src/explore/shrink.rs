@@ -7,12 +7,12 @@ use crate::scenario::{Event, Scenario, parse};
 use crate::topology::{Network, Start, Topology};
 use crate::units::Span;
 
-/// What is left of a scenario.
+/// The result of shrinking a failing scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shrunk {
-    /// The shortest that was found.
+    /// The smallest scenario found that still violates the invariant.
     pub scenario: Scenario,
-    /// How many were tried.
+    /// The number of candidate scenarios that were run.
     pub tried: u32,
 }
 

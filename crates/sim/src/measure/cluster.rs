@@ -23,112 +23,112 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Members that are asked what they see; asking all in each step would cost more than the run.
 const ASKED: u32 = 64;
 
-/// What members send when nothing happens.
+/// Measurements of a cluster in steady state.
 #[derive(Clone, Debug, Serialize)]
 pub struct Steady {
-    /// Nodes.
+    /// The number of nodes.
     pub nodes: u32,
-    /// Simulated seconds.
+    /// The length of the measurement, in simulated seconds.
     pub seconds: u64,
     /// Datagrams sent, per member and 1,000 seconds.
     pub datagrams_per_member_ks: u64,
     /// Bytes sent with QUIC, UDP and IP, per member and second.
     pub bytes_per_member_s: u64,
-    /// Writes, which are all false.
+    /// The number of times a node was marked; in steady state each is a false positive.
     pub false_writes: u64,
-    /// Times that anybody came to hold anybody down.
+    /// The number of times any member declared another down.
     pub downs: u64,
-    /// What its members bore, looked at every ten seconds.
+    /// The peak load on members, sampled every 10 s.
     pub load: Load,
-    /// All counters, over the settling as well.
+    /// The simulator's counters, including the warm-up period.
     pub counters: Counters,
-    /// CPU seconds that these simulated ones took.
+    /// The CPU time that simulating `seconds` took, in seconds.
     pub cpu_s: f64,
 }
 
-/// A cluster that grew at once.
+/// Measurements of a cluster that many nodes joined in a short time.
 #[derive(Clone, Debug, Serialize)]
 pub struct Joined {
-    /// Nodes that joined.
+    /// The number of nodes that joined.
     pub joined: u32,
-    /// Over so many seconds.
+    /// The period over which they joined, in seconds.
     pub over_s: u64,
     /// After how many seconds the asked members saw all; `None`: not within the time.
     pub converged_s: Option<u64>,
-    /// Writes about nodes with which nothing was wrong.
+    /// The number of false positives: marks of healthy nodes.
     pub false_writes: u64,
     /// Times that leadership changed.
     pub leader_changes: u64,
-    /// What its members bore, looked at every second.
+    /// The peak load on members, sampled every second.
     pub load: Load,
-    /// All counters.
+    /// The simulator's counters for the whole run.
     pub counters: Counters,
 }
 
 /// A cluster whose agents were all restarted.
 #[derive(Clone, Debug, Serialize)]
 pub struct Rolled {
-    /// Nodes.
+    /// The number of nodes.
     pub nodes: u32,
     /// Seconds that the restarts took.
     pub over_s: u64,
     /// Seconds until all saw all again after the start; `None`: not within the time.
     pub converged_s: Option<u64>,
-    /// Writes.
+    /// The number of times a node was marked.
     pub writes: u64,
-    /// Times that anybody came to hold anybody down.
+    /// The number of times any member declared another down.
     pub downs: u64,
-    /// What its members bore, looked at every second.
+    /// The peak load on members, sampled every second.
     pub load: Load,
-    /// All counters.
+    /// The simulator's counters for the whole run.
     pub counters: Counters,
 }
 
 /// A cluster that lost a zone.
 #[derive(Clone, Debug, Serialize)]
 pub struct ZoneLost {
-    /// Nodes.
+    /// The number of nodes before the zone failed.
     pub nodes: u32,
-    /// The seed.
+    /// The run's random seed.
     pub seed: u64,
     /// Simulated seconds, the settling before it too.
     pub seconds: u64,
     /// Whether the leader was in the zone.
     pub with_leader: bool,
-    /// Nodes that fell.
+    /// The number of nodes in the failed zone.
     pub fell: usize,
-    /// Of them written.
+    /// The number of failed nodes that were marked.
     pub written: usize,
-    /// From the loss to the first write of each.
+    /// The time from the zone failure until each node was first marked.
     pub times: Times,
-    /// Writes about others.
+    /// The number of false positives: marks of healthy nodes.
     pub false_writes: u64,
-    /// All counters.
+    /// The simulator's counters for the whole run.
     pub counters: Counters,
 }
 
-/// Bad weather in a cluster of 128.
+/// A network impairment applied to a cluster of 128 nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Weathers {
-    /// So many members hear nothing.
+    /// This many nodes receive no packets from their peers.
     Deaf(u32),
     /// One member in a hundred loses 80 % of its packets, 20 s on and off.
     Lossy,
-    /// Everything loses so many percent.
+    /// Every path loses this percentage of its packets.
     Loss(u32),
 }
 
-/// What came of it.
+/// The result of a run under a network impairment.
 #[derive(Clone, Debug, Serialize)]
 pub struct Weathered {
-    /// The weather.
+    /// The impairment that was applied.
     pub weather: Weathers,
-    /// The seed.
+    /// The run's random seed.
     pub seed: u64,
-    /// Writes about members with which nothing was wrong.
+    /// The number of false positives: marks of nodes that the impairment did not single out.
     pub false_writes: u64,
-    /// Writes about the others.
+    /// The number of marks of nodes that the impairment singled out.
     pub writes: u64,
     /// Down events at members that the weather spares, about such members.
     pub false_downs: u64,

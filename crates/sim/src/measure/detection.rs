@@ -32,43 +32,43 @@ const APART: Duration = Duration::from_millis(3_170);
 /// Clusters up to this size are small.
 const SMALL_MAX: u32 = 500;
 
-/// From crash to write, over one world.
+/// The time from a crash until the node is marked, measured over one run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Detection {
-    /// Nodes.
+    /// The number of nodes.
     pub nodes: u32,
     /// The judges' profile.
     pub profile: Profile,
     /// The world's seed.
     pub seed: u64,
-    /// Crashes.
+    /// The number of node crashes.
     pub crashes: usize,
-    /// Of them never written.
+    /// The number of crashes after which the node was never marked.
     pub never: usize,
-    /// Writes about others.
+    /// The number of false positives: marks of healthy nodes.
     pub false_writes: u64,
     /// From the crash to the write, in microseconds, in order of the crashes.
     #[serde(skip)]
     pub micros: Vec<u64>,
-    /// The same in short.
+    /// Summary statistics of `micros`.
     pub times: Times,
 }
 
 /// From crash to first Down, over one cluster of plain foca.
 #[derive(Clone, Debug, Serialize)]
 pub struct FocaDetection {
-    /// Members.
+    /// The number of members.
     pub nodes: u32,
-    /// The seed.
+    /// The run's random seed.
     pub seed: u64,
-    /// Crashes.
+    /// The number of member crashes.
     pub crashes: usize,
-    /// Of them never declared down by anybody.
+    /// The number of crashed members that no member declared down.
     pub never: usize,
     /// From the crash to the first Down anywhere, in microseconds.
     #[serde(skip)]
     pub micros: Vec<u64>,
-    /// The same in short.
+    /// Summary statistics of `micros`.
     pub times: Times,
 }
 

@@ -33,17 +33,17 @@ const END: Duration = Duration::from_secs(160);
 /// One cell of the grid, with one seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Cell {
-    /// C: how many are sick.
+    /// The number of degraded members (C in the Lifeguard paper).
     pub sick: u32,
-    /// D: for how long packets are held.
+    /// How long packets are delayed at a time, in milliseconds (D in the paper).
     pub held_ms: u64,
-    /// I: for how long they flow.
+    /// How long packets flow between delays, in milliseconds (I in the paper).
     pub free_ms: u64,
-    /// The seed: which members are sick, and all the rest.
+    /// The random seed, which selects the degraded members and drives the rest of the run.
     pub seed: u64,
 }
 
-/// What came of it.
+/// The events counted in one cell of the grid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct CellCounts {
     /// Down events at healthy members about healthy ones.
@@ -52,22 +52,23 @@ pub struct CellCounts {
     pub false_all: u64,
     /// Down events at any member about sick ones: no fault.
     pub about_sick: u64,
-    /// Writes about a member not sick then or in the last 10 s.
+    /// The number of false positives: marks of a member that was not degraded then or in the last
+    /// 10 s.
     pub false_writes: u64,
-    /// Writes about the others.
+    /// The number of marks that were not false positives.
     pub writes: u64,
 }
 
-/// Sums over cells.
+/// Totals over the cells of the grid, for swimlet and for plain foca.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct GridTotals {
-    /// Ours.
+    /// The totals for swimlet.
     pub ours: CellCounts,
-    /// Plain foca's.
+    /// The totals for plain foca.
     pub foca: CellCounts,
     /// Ours in parts per million of foca's, at healthy members about healthy ones.
     pub at_healthy_ppm: u64,
-    /// The same of all false events.
+    /// swimlet's `false_all` count in parts per million of foca's.
     pub all_ppm: u64,
 }
 
@@ -96,10 +97,10 @@ fn sick(cell: Cell) -> BTreeSet<NodeId> {
     drawn.into_iter().map(NodeId).collect()
 }
 
-/// Runs a cell: ours, then plain foca's.
+/// Runs one cell and returns the counts for swimlet and for plain foca, in that order.
 ///
 /// # Errors
-/// If there is no such cluster, which there is.
+/// If the topology is invalid, which the grid's fixed topology is not.
 pub fn grid_cell(cell: Cell) -> Measured<(CellCounts, CellCounts)> {
     Ok((ours(cell)?, foca(cell)))
 }

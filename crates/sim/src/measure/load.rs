@@ -8,12 +8,12 @@ use swimlet_protocol::Moment;
 use crate::record::MemberId;
 use crate::world::World;
 
-/// The most that any member bore, looked at now and then.
+/// The peak load on members, from periodic samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Load {
-    /// News that wait to be spread.
+    /// The longest queue of membership updates at any member.
     pub news_max: u64,
-    /// Claims that wait to be sent to aggregators.
+    /// The longest queue of failure reports at any member.
     pub claims_max: u64,
     /// News dropped because too many waited, the oldest first; syncs make up for them.
     pub news_dropped: u64,

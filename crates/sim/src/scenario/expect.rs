@@ -16,135 +16,134 @@ use crate::units::Span;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Expect {
-    /// Each of these nodes is written, `times` times.
+    /// Each of the nodes is marked exactly `times` times.
     Written {
-        /// Which nodes.
+        /// The nodes that must be marked.
         of: Of,
-        /// As what.
+        /// The verdict for which they must be marked.
         #[serde(default)]
         verdict: VerdictName,
-        /// The first write comes no later.
+        /// The deadline for each node's first mark.
         within: Span,
-        /// Nor before.
+        /// The earliest time for each node's first mark.
         #[serde(default)]
         after: Span,
-        /// How often each is written.
+        /// The number of times each node must be marked.
         #[serde(default = "once")]
         times: u32,
     },
-    /// These nodes may be written, so often each; nothing says that they are.
+    /// The nodes may be marked, up to `times` times each, but need not be.
     MayBeWritten {
-        /// Which nodes.
+        /// The nodes that may be marked.
         of: Of,
-        /// As what; anything without it.
+        /// The verdict for which they may be marked; `None` allows any.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         verdict: Option<VerdictName>,
-        /// At most so often each.
+        /// The maximum number of marks per node.
         #[serde(default = "once")]
         times: u32,
-        /// None before.
+        /// The earliest time at which a node may be marked.
         #[serde(default)]
         after: Span,
-        /// None later.
+        /// The latest time at which a node may be marked; `None` for no limit.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         within: Option<Span>,
     },
-    /// Some of these nodes are not written: at most so many are.
+    /// At most a given number of the nodes are marked.
     WrittenAtMost {
-        /// Which nodes.
+        /// The nodes to count.
         of: Of,
-        /// So many of them.
+        /// The maximum number of them that may be marked.
         nodes: u32,
     },
-    /// People are told of it.
+    /// A notice of the given kind is emitted.
     Noticed {
-        /// What.
+        /// The kind of notice expected.
         notice: NoticeKind,
-        /// About one of these, where it is about a node.
+        /// The nodes, one of which the notice must name if it is about a node.
         #[serde(default)]
         of: Of,
-        /// No later.
+        /// The deadline for the notice.
         within: Span,
     },
-    /// People are not bothered with it.
+    /// No notice of the given kind is emitted.
     NotNoticed {
-        /// What.
+        /// The kind of notice that must not occur.
         notice: NoticeKind,
     },
     /// A leader's judge decided this of each of these nodes.
     Decided {
-        /// Which nodes.
+        /// The nodes that must receive the verdict.
         of: Of,
-        /// What.
+        /// The expected verdict.
         verdict: VerdictName,
-        /// No later.
+        /// The deadline for the decision.
         within: Span,
     },
-    /// From then to the end no judge of a leader holds these nodes to be anything else.
+    /// At the end of the run, the leader's verdict for each of the nodes is the given one.
     EndsAs {
-        /// Which nodes.
+        /// The nodes to check.
         of: Of,
-        /// What.
+        /// The expected final verdict.
         verdict: VerdictName,
     },
-    /// By then the kubelets of these nodes have their Ready condition `True` again, and
-    /// keep it.
+    /// The Ready condition of each of the nodes is `True` at the deadline.
     ReadyBy {
-        /// Which nodes.
+        /// The nodes that must be Ready.
         of: Of,
-        /// No later.
+        /// The deadline, at which the condition is checked.
         within: Span,
     },
     /// By then all members that run hold all others that run alive.
     OneMesh {
-        /// Since when it is counted.
+        /// The fault from whose start `within` is measured.
         #[serde(default)]
         of: Of,
-        /// No later.
+        /// The deadline, at which the member tables are checked.
         within: Span,
     },
     /// No member that nothing is wrong with holds another such one to be down, ever.
     NoFalseDowns,
-    /// At most so many such events, over all members.
+    /// Healthy members declare other healthy members down at most a given number of times in total.
     FalseDownsAtMost {
-        /// So many.
+        /// The maximum number of false Down events.
         events: u64,
     },
-    /// The leadership changes so often at most, after the start.
+    /// Leadership changes at most a given number of times after the start.
     LeaderChangesAtMost {
-        /// So often.
+        /// The maximum number of leader changes.
         changes: u32,
     },
-    /// A Ready=True of a kubelet over our Unknown comes at most so often, over all nodes.
+    /// Kubelets revert at most a given number of marks, over all nodes.
     TakenBackAtMost {
-        /// So often.
+        /// The maximum number of marks that kubelets revert.
         times: u32,
     },
     /// The in-tree controller writes nothing about any node but these.
     InTreeOnly {
-        /// Which nodes.
+        /// The nodes that the in-tree controller may mark.
         of: Of,
     },
     /// No member knows more than so many others at the end.
     MembersAtMost {
-        /// So many.
+        /// The maximum number of other members in any member's table.
         members: usize,
     },
     /// No more packets than that wait at any process at any time.
     InboxAtMost {
-        /// So many.
+        /// The maximum number of packets queued at one process.
         packets: u64,
     },
-    /// A member notices that it was not run.
+    /// A member detects that its process was paused.
     Suspended {
-        /// On one of these nodes.
+        /// The nodes, on at least one of which a member must detect the pause.
         of: Of,
     },
-    /// Each member sends no more than that, on average over the run.
+    /// Traffic stays within the given rates, averaged over the run and over all members.
     TrafficAtMost {
-        /// Datagrams a second.
+        /// The maximum average rate per member, in datagrams per second.
         datagrams_per_s: u64,
-        /// Bytes a second.
+        /// The maximum average rate per member, in bytes per second.
         bytes_per_s: u64,
     },
 }
@@ -157,12 +156,12 @@ const fn once() -> u32 {
 /// hit, `[1, 2]` lists them, and leaving it out means those of every fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Of {
-    /// Those that any fault hit.
+    /// The nodes that any fault affected.
     #[default]
     Every,
-    /// Those that the fault of that name hit.
+    /// The nodes that the fault with this name affected.
     Fault(String),
-    /// These.
+    /// The listed nodes.
     Nodes(Vec<NodeId>),
 }
 
@@ -199,13 +198,13 @@ pub enum VerdictName {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum NoticeKind {
-    /// Brake 1 went on.
+    /// The quorum circuit breaker tripped.
     BrakeMinority,
-    /// Brake 2 went on.
+    /// The max-unhealthy circuit breaker tripped.
     BrakeShare,
-    /// Brake 3 went on.
+    /// The zone-confirmation circuit breaker tripped.
     BrakeGraded,
-    /// The brake of a mesh that left went on.
+    /// The circuit breaker for a mass graceful leave of agents tripped.
     BrakeCoveredByNone,
     /// [`Notice::AgentMissing`]
     AgentMissing,
@@ -232,7 +231,7 @@ pub enum NoticeKind {
 }
 
 impl VerdictName {
-    /// The verdict itself.
+    /// Returns the verdict that this name stands for.
     #[must_use]
     pub const fn verdict(self) -> Verdict {
         match self {

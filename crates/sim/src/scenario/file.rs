@@ -8,19 +8,19 @@ use crate::fault::{Fault, Target};
 use crate::topology::TopologyError;
 use crate::units::Span;
 
-/// Why a file is no scenario.
+/// An error in a scenario file.
 #[derive(Debug, thiserror::Error)]
 pub enum ScenarioError {
-    /// Not the form; the message names line and key.
+    /// The TOML is malformed or does not match the schema; the message names the line and key.
     #[error("{0}")]
     Form(#[from] toml::de::Error),
-    /// No such cluster.
+    /// The topology is invalid.
     #[error("[topology]: {0}")]
     Topology(#[from] TopologyError),
     /// A value that the form allows and the cluster does not.
     #[error("{place}: {message}")]
     Value {
-        /// Where.
+        /// The key or table that contains the invalid value.
         place: String,
         /// What is wrong with it, and what to write instead.
         message: String,

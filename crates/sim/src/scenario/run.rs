@@ -20,61 +20,62 @@ use crate::world::World;
 /// Between two looks at the world.
 const STEP: Duration = Duration::from_secs(1);
 
-/// What came of a run.
+/// The result of running a scenario with one seed.
 #[derive(Clone, Debug, Serialize)]
 pub struct Outcome {
     /// The scenario's name.
     pub scenario: String,
-    /// The seed.
+    /// The run's random seed.
     pub seed: u64,
-    /// Equal for equal runs, on every machine.
+    /// The hash of the run's event trace, in hexadecimal. Identical runs have the same hash on
+    /// every machine.
     pub trace_hash: String,
-    /// What did not hold; empty if all did.
+    /// The violated invariants and unmet expectations; empty if the run passed.
     pub failures: Vec<Failure>,
-    /// What happened, in figures.
+    /// The run's statistics.
     pub summary: Summary,
 }
 
-/// Something that did not hold.
+/// A violated invariant or an unmet expectation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Failure {
     /// When it was seen, counted from the run's start.
     pub at: Span,
     /// The invariant; `None` for an expectation of the file.
     pub invariant: Option<Name>,
-    /// What was seen.
+    /// A description of the failure.
     pub text: String,
 }
 
-/// A run in figures.
+/// The statistics of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Summary {
-    /// What was written.
+    /// Every mark that swimlet made, in order.
     pub writes: Vec<WriteSeen>,
     /// Times that a kubelet wrote `Ready=True` over an Unknown of ours.
     pub taken_back: u32,
-    /// Unknowns of the in-tree controller.
+    /// The number of times the in-tree controller marked a node `Ready=Unknown`.
     pub in_tree: u32,
     /// Times that a member with which nothing was wrong came to hold another such one down.
     pub false_downs: u64,
     /// Times that leadership began after the start.
     pub leaders: u32,
-    /// What people were told, and how often.
+    /// The number of notices emitted, by kind.
     pub notices: BTreeMap<String, u32>,
     /// The engine's counters.
     pub counters: Counters,
 }
 
-/// One write.
+/// One occurrence of swimlet marking a node `Ready=Unknown`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct WriteSeen {
-    /// When, counted from the run's start.
+    /// The time of the mark, from the start of the run.
     pub at: Span,
-    /// About which node.
+    /// The node that was marked.
     pub node: NodeId,
-    /// As what.
+    /// The name of the verdict for which it was marked.
     pub verdict: String,
-    /// Whose.
+    /// The aggregator that marked it.
     pub by: MemberId,
 }
 
@@ -117,7 +118,7 @@ pub fn run(scenario: &Scenario, seed: u64) -> Result<Outcome, TopologyError> {
     run_with(scenario, seed, |_| {})
 }
 
-/// The same, and shows each record as it happens.
+/// Runs a scenario like `run`, and passes each record to `show` as it happens.
 ///
 /// # Errors
 /// If the topology cannot be.
@@ -470,7 +471,7 @@ pub(super) fn since(began: Moment, at: Moment) -> Span {
 }
 
 impl Outcome {
-    /// Whether everything held.
+    /// Returns whether every invariant and expectation held.
     #[must_use]
     pub fn holds(&self) -> bool {
         self.failures.is_empty()
