@@ -199,7 +199,7 @@ impl Answer {
         Self::status(StatusCode::FORBIDDEN, "Forbidden", message)
     }
 
-    /// Any document.
+    /// A response with the given status code and JSON body.
     pub fn json(code: StatusCode, document: &Value) -> Self {
         Self {
             code,
@@ -219,7 +219,7 @@ impl Answer {
         }
     }
 
-    /// The same with a `Retry-After` header, in whole seconds.
+    /// Adds a `Retry-After` header, in whole seconds, to this answer.
     #[must_use]
     pub fn retry_after(mut self, seconds: u32) -> Self {
         self.retry_after_s = Some(seconds);

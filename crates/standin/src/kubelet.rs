@@ -42,7 +42,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(7);
 
 const LEASE_NAMESPACE: &str = "kube-node-lease";
 
-/// What a hollow kubelet is to be.
+/// The configuration of a hollow (simulated) kubelet.
 #[derive(Clone, Debug)]
 pub struct KubeletSpec {
     /// The Node's name, also its host name and the name of its Lease.
@@ -87,9 +87,9 @@ impl KubeletSpec {
 /// A Pod of a hollow kubelet: one container that runs as long as the kubelet does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HollowPod {
-    /// Its namespace, which must be there.
+    /// The pod's namespace, which must already exist.
     pub namespace: String,
-    /// Its name.
+    /// The pod's name.
     pub name: String,
 }
 
@@ -99,7 +99,7 @@ pub enum KubeletError {
     /// No client could be made for the server.
     #[error("cannot make a client for the hollow kubelet: {0}")]
     Client(#[source] kube::Error),
-    /// Its port could not be had.
+    /// The kubelet's port could not be set up.
     #[error(transparent)]
     Port(#[from] PortError),
     /// The server did not take what the kubelet registers.
@@ -107,11 +107,11 @@ pub enum KubeletError {
         "the server did not take {what} of the hollow kubelet {name}: {source}; is it there and without a fault?"
     )]
     Register {
-        /// Node, Pod or Lease.
+        /// The kind of object that could not be created: Node, Pod or Lease.
         what: &'static str,
         /// The kubelet's name.
         name: String,
-        /// What the client says.
+        /// The Kubernetes client's error.
         source: kube::Error,
     },
 }

@@ -55,7 +55,7 @@ impl fmt::Display for Verb {
 /// One answered request. A watch is answered when its headers are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestRecord {
-    /// What it wanted done.
+    /// The request's Kubernetes verb.
     pub verb: Verb,
     /// The plural resource, as in the path: `nodes`, `leases`, also one that is not served.
     pub resource: String,
@@ -63,9 +63,9 @@ pub struct RequestRecord {
     pub subresource: Option<String>,
     /// The namespace of the path.
     pub namespace: Option<String>,
-    /// The name of the path; none for collections and creations.
+    /// The object name in the path; `None` for collections and creations.
     pub name: Option<String>,
-    /// What the path asks beside that, as it was sent; empty if nothing.
+    /// The query string as it was sent; empty if there was none.
     pub query: String,
     /// The client's `User-Agent`, empty if it sent none.
     pub user_agent: String,

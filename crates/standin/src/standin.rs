@@ -84,7 +84,7 @@ pub enum StartError {
     Listen {
         /// The address asked for.
         address: SocketAddr,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
     /// A namespace of the options cannot be created.
@@ -95,7 +95,7 @@ pub enum StartError {
         /// The name asked for.
         name: String,
     },
-    /// There is no way to the server behind the door.
+    /// A client for the upstream API server could not be built.
     #[error("cannot make a client for the API server behind: {0}")]
     Upstream(#[source] kube::Error),
 }
@@ -264,7 +264,7 @@ impl Standin {
         self.shared.requests.records()
     }
 
-    /// The figures.
+    /// Returns a snapshot of the server's counters.
     pub fn counters(&self) -> Counters {
         Counters {
             resource_version: self.shared.store.version(),
@@ -299,7 +299,7 @@ impl Standin {
         self.shared.faults.delay(matcher, delay);
     }
 
-    /// Takes all answers and delays back; holds stay.
+    /// Removes all injected answers and delays; holds remain.
     pub fn clear_answers(&self) {
         self.shared.faults.clear_answers();
     }

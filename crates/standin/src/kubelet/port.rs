@@ -52,14 +52,14 @@ const UNAUTHORIZED: &[u8] =
 /// Why a hollow kubelet's port could not be put into a state.
 #[derive(Debug, thiserror::Error)]
 pub enum PortError {
-    /// The port cannot be had.
+    /// Listening on the port failed.
     #[error(
         "cannot listen on {address} for a hollow kubelet: {source}; choose another port, or 0 for a free one"
     )]
     Listen {
         /// The address asked for.
         address: SocketAddr,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
     /// No certificate could be made.
@@ -67,7 +67,7 @@ pub enum PortError {
     Certificate {
         /// The kubelet's name.
         name: String,
-        /// What the certificate maker says.
+        /// The certificate generator's error.
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// Connects to the port still succeed.
