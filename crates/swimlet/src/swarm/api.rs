@@ -48,7 +48,7 @@ pub struct Change {
     pub at: Duration,
 }
 
-/// What the API server's side is like.
+/// The configuration of the API server and the hollow kubelets.
 #[derive(Clone, Debug)]
 pub struct Server {
     /// The admin's kubeconfig of a real API server, which has the namespace `swimlet-system`; without

@@ -1,13 +1,13 @@
 //! What the aggregators hold of the nodes.
 
-/// What the judges hold at one moment, the least of all aggregators.
+/// A snapshot of the judges' state. Each count is the minimum over all aggregators.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Judges {
-    /// Nodes judged Alive.
+    /// The number of nodes with the verdict `Alive`.
     pub alive: usize,
-    /// Kubelet ports reached.
+    /// The number of kubelet ports that the aggregator has reached.
     pub paths: usize,
-    /// Whether one of them holds the Lease.
+    /// Whether any aggregator holds the leader Lease.
     pub led: bool,
 }
 

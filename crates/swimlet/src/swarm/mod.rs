@@ -61,17 +61,17 @@ const DESCRIPTORS_MORE: usize = 1_000;
 /// What members notice and nobody has looked at yet. More is missed, so a large mesh is not told of.
 const NOTICED_MAX: usize = 262_144;
 
-/// What cluster to start.
+/// The configuration of the cluster to start.
 pub struct Plan {
-    /// Nodes that there will be.
+    /// The planned number of nodes.
     pub nodes: usize,
-    /// Where the API server's side runs.
+    /// The runtime for the API server side: the fake API server and the hollow kubelets.
     pub beside: Runtime,
-    /// What that side is like.
+    /// The configuration of the API server and the hollow kubelets.
     pub server: Server,
-    /// What the threads are called that the aggregators run on.
+    /// The name of the threads that run the aggregators.
     pub threads: &'static str,
-    /// Whether somebody will ask [`Swarm::held`].
+    /// Whether to record membership changes for [`Swarm::held`].
     pub noting: bool,
     /// How fast the members' clocks go. A machine that has too little processor time for so many carries them
     /// at a slower pace.
@@ -102,14 +102,14 @@ struct Builder {
     lanes: Vec<Apart>,
 }
 
-/// A member begins or ceases to hold another one down.
+/// A membership change: one member declared another down, or stopped considering it down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// Who: nodes by their indexes, aggregators after them.
+    /// The index of the member whose view changed. Nodes come first, then aggregators.
     pub by: usize,
-    /// Whom.
+    /// The index of the member that the change is about, numbered like `by`.
     pub about: usize,
-    /// Whether it holds it down now.
+    /// Whether `by` now considers `about` down.
     pub down: bool,
 }
 
@@ -118,7 +118,7 @@ pub struct Held {
 pub struct Outside {
     /// The command line, without the program's name.
     pub arguments: Vec<String>,
-    /// Where it serves its metrics.
+    /// The address of the agent's metrics endpoint.
     pub admin: SocketAddr,
 }
 
@@ -139,12 +139,12 @@ pub struct Mesh {
     pub sent: Sent,
 }
 
-/// What was sent.
+/// Traffic totals of the members' transports.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sent {
-    /// UDP datagrams.
+    /// The number of UDP datagrams sent.
     pub datagrams: u64,
-    /// Bytes of their payloads.
+    /// The number of UDP payload bytes sent.
     pub bytes: u64,
     /// Handshakes begun by either side, failed ones included.
     pub dials: u64,
@@ -262,7 +262,7 @@ impl Swarm {
         self.builder.crowd.tempo
     }
 
-    /// Nodes, dead ones included.
+    /// Returns the number of nodes, including dead ones.
     #[must_use]
     pub fn nodes(&self) -> usize {
         self.nodes.len()
@@ -361,7 +361,7 @@ impl Swarm {
             .collect()
     }
 
-    /// Asks every running member.
+    /// Queries every running member and returns a summary of the mesh.
     pub async fn mesh(&self) -> Mesh {
         let agents = self.nodes.iter().filter_map(Node::member);
         let aggregators = self.aggregators.iter().map(|a| (&a.member, &a.transport));
@@ -416,7 +416,7 @@ impl Swarm {
         gaps
     }
 
-    /// Asks every aggregator.
+    /// Queries every aggregator and returns a summary of the judges' state.
     pub async fn judges(&self) -> Judges {
         let mut judges = Judges {
             alive: usize::MAX,
