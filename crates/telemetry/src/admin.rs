@@ -70,10 +70,10 @@ impl Metrics {
 }
 
 impl OwnMetrics {
-    /// As [`Metrics::install`], for one member alone.
+    /// Like [`Metrics::install`], but records for one member only.
     ///
     /// # Errors
-    /// If the catalogue's buckets are none.
+    /// If the catalogue has an empty list of histogram buckets.
     pub fn new(role: Role) -> Result<Self, BuildError> {
         let recorder = Arc::new(builder()?.build_recorder());
         metrics::with_local_recorder(&*recorder, || introduce(role));
@@ -89,7 +89,7 @@ impl OwnMetrics {
         poll_fn(poll).await
     }
 
-    /// All of them, as Prometheus scrapes them.
+    /// Renders this member's metrics in Prometheus' text format.
     #[must_use]
     pub fn render(&self) -> String {
         Metrics(self.0.handle()).render()
@@ -97,7 +97,7 @@ impl OwnMetrics {
 }
 
 impl Readiness {
-    /// Conditions by name; none holds yet.
+    /// Creates the named readiness conditions, all initially false.
     #[must_use]
     pub fn new(names: &[&'static str]) -> Self {
         let condition = |&name| Condition {

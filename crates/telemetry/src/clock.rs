@@ -94,7 +94,8 @@ impl Clock {
         time.mul_f64(self.crowd.map_or(1.0, |(crowd, _)| crowd.slower()))
     }
 
-    /// The same where the clock's pace may change meanwhile: the longest.
+    /// Returns the longest real time that `time` on this clock can take if its pace changes
+    /// meanwhile.
     #[must_use]
     pub fn may_take(&self, time: Duration) -> Duration {
         time.mul_f64(self.crowd.map_or(1.0, |(crowd, _)| crowd.slowest))
@@ -157,7 +158,7 @@ impl Tempo {
         *self.stretch.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the crowd's clock shows: the time since the making, by the members' clocks.
+    /// Returns the time since this tempo was created, as measured by the members' slowed clocks.
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         // The pace may not change between the two, or the clock would go back.
