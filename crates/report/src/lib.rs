@@ -19,7 +19,7 @@ pub fn write(name: &str, command: &str, figures: &Value) -> io::Result<PathBuf> 
     Ok(path)
 }
 
-/// The same report for who puts it elsewhere.
+/// Builds the JSON of a report without writing it, for callers that store it elsewhere.
 #[must_use]
 pub fn report(name: &str, command: &str, figures: &Value) -> Value {
     json!({
@@ -54,8 +54,8 @@ pub fn cpu_s() -> f64 {
     cpu_of_s(&read("/proc/self/stat"), 2)
 }
 
-/// The same of any process or thread by the text of its `stat`: the sum, in seconds, of so many of utime,
-/// stime, cutime and cstime (proc_pid_stat(5)).
+/// Returns the CPU time in seconds of a process or thread from the text of its `stat` file: the sum
+/// of the given number of utime, stime, cutime and cstime, in that order (proc_pid_stat(5)).
 #[must_use]
 pub fn cpu_of_s(stat: &str, fields: usize) -> f64 {
     // The command's name comes second, and may hold spaces.
