@@ -17,7 +17,7 @@ const PORT: u16 = 7946;
 /// oldest go first.
 const HELD_MAX: usize = 4_096;
 
-/// The ways of all members to each other.
+/// The simulated links of all members, with their fault switches and traffic counters.
 #[derive(Debug)]
 pub struct Lines {
     network: u8,
@@ -38,24 +38,24 @@ enum Passes {
     Nothing,
 }
 
-/// What carries a member's packets.
+/// The socket that sends and receives a member's packets.
 pub trait Socket: Send {
-    /// What it sends, and to whom.
+    /// An outgoing packet with its destination.
     type Outgoing: Send;
-    /// What comes in, and from whom.
+    /// An incoming packet with its source.
     type Incoming: Send;
 
-    /// Sends a packet, and says of how many bytes.
+    /// Sends a packet and returns its size in bytes.
     fn send(
         &mut self,
         packet: Self::Outgoing,
     ) -> impl Future<Output = anyhow::Result<usize>> + Send;
 
-    /// The next packet. Nothing is lost if this is not waited for to its end.
+    /// Receives the next packet. Cancel safe: dropping the future loses no packet.
     fn receive(&mut self) -> impl Future<Output = anyhow::Result<Self::Incoming>> + Send;
 }
 
-/// A member's way to the others.
+/// A member's socket behind a switch that can drop or delay its packets.
 #[derive(Debug)]
 pub struct Line<S: Socket> {
     socket: S,
@@ -78,7 +78,7 @@ impl Lines {
         }
     }
 
-    /// Each member has a loopback address of its own.
+    /// Returns the socket address of `member`. Each member has its own loopback address.
     #[must_use]
     pub fn address(&self, member: usize) -> SocketAddr {
         let [high, low] = u16::try_from(member + 1).unwrap_or(u16::MAX).to_be_bytes();

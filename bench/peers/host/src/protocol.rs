@@ -7,7 +7,7 @@ use std::str::FromStr;
 use anyhow::{Context, bail};
 use tokio::time::Instant;
 
-/// What the harness wants.
+/// A command from the benchmark harness to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// This member dies without a word; its sockets stay and discard.
@@ -19,55 +19,55 @@ pub enum Order {
     Hold(usize),
     /// It hears again, and what was kept back arrives.
     Heal(usize),
-    /// Tell what all have sent.
+    /// Requests the traffic totals of all members.
     Sent,
 }
 
-/// What a cluster tells.
+/// An event that the cluster reports to the benchmark harness.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum News {
-    /// Everybody knows everybody.
+    /// Every member has seen every other member alive.
     Formed,
     /// An order was carried out.
     Did {
-        /// When.
+        /// When the command was executed, in milliseconds since the program started.
         ms: u64,
     },
-    /// What all members sent so far.
+    /// The traffic totals of all members so far.
     Sent {
-        /// UDP datagrams.
+        /// The number of UDP datagrams sent.
         datagrams: u64,
-        /// Bytes of payload.
+        /// The number of payload bytes sent.
         bytes: u64,
     },
-    /// A member begins to hold another one dead.
+    /// A member declared another member dead.
     Down {
-        /// When.
+        /// When the member was declared dead, in milliseconds since the program started.
         ms: u64,
-        /// Who.
+        /// The index of the member whose view changed.
         by: usize,
-        /// Whom.
+        /// The index of the member that was declared dead.
         about: usize,
     },
-    /// A member ceases to.
+    /// A member considers another member alive again.
     Up {
-        /// When.
+        /// When the view changed, in milliseconds since the program started.
         ms: u64,
-        /// Who.
+        /// The index of the member whose view changed.
         by: usize,
-        /// Whom.
+        /// The index of the member that is considered alive again.
         about: usize,
     },
-    /// The aggregator wrote to the API server that a node is not to be reached. Swimlet's alone.
+    /// The aggregator marked a node unreachable in the API server. Only swimlet reports this.
     Written {
-        /// When.
+        /// When the node was marked, in milliseconds since the program started.
         ms: u64,
-        /// Which node.
+        /// The index of the marked node.
         about: usize,
     },
 }
 
-/// Where a cluster tells its news, and the clock that it tells them by.
+/// Prints events to standard output and provides the clock for their timestamps.
 #[derive(Clone, Copy, Debug)]
 pub struct Teller(Instant);
 
@@ -83,17 +83,18 @@ impl Teller {
         u64::try_from(self.0.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Writes a line; without a reader the input ends too.
+    /// Prints an event as one line. Write errors are ignored: if the reader is gone, standard input
+    /// ends too.
     pub fn tell(&self, news: News) {
         let _ = writeln!(std::io::stdout(), "{news}");
     }
 
-    /// An order was carried out now.
+    /// Reports that a command was executed just now.
     pub fn did(&self) {
         self.tell(News::Did { ms: self.ms() });
     }
 
-    /// From now on one member holds another one dead, or does not any more.
+    /// Reports that member `by` now considers member `about` dead (`down`) or alive again.
     pub fn held(&self, by: usize, about: usize, down: bool) {
         let ms = self.ms();
         self.tell(if down {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::protocol::{News, Teller};
 
-/// What one member holds of the others.
+/// One member's view of which other members are alive.
 #[derive(Debug)]
 pub struct View {
     by: usize,
