@@ -53,6 +53,7 @@ fn pictures(folder: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
     for (suite, of) in [
         ("sim", of_sim as fn(&Findings) -> Vec<Picture>),
         ("api", of_api),
+        ("e2e", of_e2e),
         ("peers", of_peers),
         ("swarm", of_swarm),
     ] {
@@ -111,6 +112,18 @@ fn of_sim(findings: &Findings) -> Vec<Picture> {
         lines,
     });
     detection.into_iter().chain(grid).collect()
+}
+
+fn of_e2e(findings: &Findings) -> Vec<Picture> {
+    let requests = last_of(findings, "lose power").map(|(_, lines)| Picture {
+        name: "requests",
+        title: "Failed requests after one of six nodes loses power".to_owned(),
+        x: "seconds after the power loss",
+        y: "failed requests, at 10 requests a second",
+        legend: SeriesLabelPosition::UpperLeft,
+        lines,
+    });
+    requests.into_iter().collect()
 }
 
 fn of_api(findings: &Findings) -> Vec<Picture> {

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use serde_json::Value;
 
 use crate::cli::How;
-use crate::figures::{Figure, Findings, Phase, Unit};
+use crate::figures::{Figure, Findings, Phase, Series, Unit};
 use crate::limits::{Limits, blocking_within};
 use crate::machine::Watch;
 use crate::progress::Progress;
@@ -20,6 +20,13 @@ pub(super) const KUBERNETES: &str = "Kubernetes 1.37.2";
 pub(super) const LIMITS: Limits = Limits::of_time(Duration::from_hours(2));
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
+/// What `e2e` compares: the key in its report, and the name.
+const SIDES: [(&str, &str); 3] = [
+    ("with_swimlet", "swimlet"),
+    ("in_tree", "Kubernetes alone"),
+    ("tuned", "Kubernetes tuned"),
+];
+
 /// A bench that leaves a report.
 struct Bench {
     bench: &'static str,
@@ -28,14 +35,19 @@ struct Bench {
     /// About as long as it takes once it is built.
     takes: Duration,
     figures: fn(&Value) -> Vec<Figure>,
+    series: fn(&Value) -> Vec<Series>,
+    /// Cargo's profile. `test` will do where the bench only drives what it measures.
+    profile: &'static str,
 }
 
 const E2E: Bench = Bench {
     bench: "e2e_report",
     report: "e2e",
-    what: "twelve real kubelets die, with swimlet and without",
-    takes: Duration::from_mins(4),
+    what: "workers lose power: Kubernetes' defaults, Kubernetes tuned, swimlet",
+    takes: Duration::from_mins(14),
     figures: of_e2e,
+    series: failed_requests,
+    profile: "test",
 };
 
 const MASS: Bench = Bench {
@@ -44,14 +56,16 @@ const MASS: Bench = Bench {
     what: "1,667 of 5,000 Nodes are written to a real API server at once",
     takes: Duration::from_mins(5),
     figures: of_mass,
+    series: |_| Vec::new(),
+    profile: "bench",
 };
 
 /// Crash to endpoint gone beside the in-tree detection.
 pub(crate) fn e2e(how: &How) -> anyhow::Result<Findings> {
     if how.quick {
         bail!(
-            "there is no quick run of this suite: `cargo test -p swimlet --test e2e` checks the same \
-             control plane in less time"
+            "there is no quick run of this suite: `tests/run e2e power_loss` measures swimlet alone \
+             in less time"
         );
     }
     Ok(Findings {
@@ -84,10 +98,10 @@ pub(super) fn cargo_bench(name: &str) -> Command {
 impl Bench {
     fn phase(&self, progress: &mut Progress) -> anyhow::Result<Phase> {
         progress.begin(&format!("{} is built", self.bench), 1);
-        self.run(cargo_bench(self.bench).arg("--no-run"), || {})?;
+        self.run(self.cargo().arg("--no-run"), || {})?;
         progress.begin(self.what, self.takes.as_secs());
         let watch = Watch::start();
-        self.run(&mut cargo_bench(self.bench), || {
+        self.run(&mut self.cargo(), || {
             progress.reached(watch.seconds() as u64)
         })?;
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
@@ -97,9 +111,15 @@ impl Bench {
         Ok(Phase {
             name: self.what.to_owned(),
             figures: (self.figures)(&report["figures"]),
-            series: Vec::new(),
+            series: (self.series)(&report["figures"]),
             load: watch.load(),
         })
+    }
+
+    fn cargo(&self) -> Command {
+        let mut command = cargo_bench(self.bench);
+        command.args(["--profile", self.profile]);
+        command
     }
 
     fn run(&self, cargo: &mut Command, meanwhile: impl Fn()) -> anyhow::Result<()> {
@@ -120,7 +140,18 @@ impl Bench {
 fn of_e2e(report: &Value) -> Vec<Figure> {
     let of = |side: &str, stage: &str| &report[side][format!("crash_to_{stage}_ms")];
     let mut figures = Vec::new();
-    for (side, who) in [("with_swimlet", "swimlet"), ("in_tree", "Kubernetes alone")] {
+    for (what, unit, key) in [
+        ("Lease duration", Unit::Seconds, "lease_duration_s"),
+        ("grace period", Unit::Seconds, "grace_period_s"),
+    ] {
+        figures.push(Figure::new(
+            format!("Kubernetes tuned: {what}"),
+            unit,
+            report["tuned"][key].as_f64(),
+        ));
+    }
+    for (side, who) in SIDES {
+        figures.extend(costs(who, &report[side]));
         for (stage, what) in [
             ("unknown", "Unknown"),
             ("tainted", "the first taint"),
@@ -135,6 +166,15 @@ fn of_e2e(report: &Value) -> Vec<Figure> {
             });
         }
     }
+    for tuning in report["tunings"].as_array().into_iter().flatten() {
+        if *tuning != report["tuned"] {
+            let who = format!(
+                "Kubernetes with a grace period of {} s",
+                tuning["grace_period_s"]
+            );
+            figures.extend(costs(&who, tuning));
+        }
+    }
     let [ours, theirs] = ["with_swimlet", "in_tree"].map(|side| of(side, "endpoint_gone"));
     let name = "swimlet: endpoints of the dead that stayed";
     figures.push(Figure::new(name, Unit::Count, ours["never"].as_f64()).must(0.0));
@@ -143,6 +183,50 @@ fn of_e2e(report: &Value) -> Vec<Figure> {
     let name = "crash to endpoint gone, swimlet's by Kubernetes'";
     figures.push(Figure::new(name, Unit::Ratio, ratio).aim(1.0 / 6.0));
     figures
+}
+
+/// What one configuration costs: the user's requests, the API server's writes, false positives.
+fn costs(who: &str, side: &Value) -> [Figure; 3] {
+    [
+        (
+            "failed requests, median",
+            Unit::Count,
+            "/failed_requests/p50",
+        ),
+        ("node Lease writes", Unit::Throughput, "/lease_writes_per_s"),
+        (
+            "living nodes marked when an API server fails",
+            Unit::Count,
+            "/living_nodes_marked",
+        ),
+    ]
+    .map(|(what, unit, at)| {
+        Figure::new(
+            format!("{who}: {what}"),
+            unit,
+            side.pointer(at).and_then(Value::as_f64),
+        )
+    })
+}
+
+/// For each side, the mean number of requests that had failed by each second after a power loss.
+fn failed_requests(report: &Value) -> Vec<Series> {
+    const SECONDS: u32 = 60;
+    let series = |(side, who): (&str, &str)| {
+        let losses = report[side]["failed_requests_at_ms"].as_array()?;
+        let failed = losses.iter().filter_map(Value::as_array).flatten();
+        let point = |second: f64| {
+            let sent = failed.clone().filter_map(Value::as_f64);
+            let count = sent.filter(|ms| *ms < second * 1_000.0).count();
+            (second, count as f64 / losses.len() as f64)
+        };
+        let points = (0..=SECONDS).map(f64::from).map(point).collect();
+        Some(Series {
+            name: who.to_owned(),
+            points,
+        })
+    };
+    SIDES.into_iter().filter_map(series).collect()
 }
 
 fn of_mass(report: &Value) -> Vec<Figure> {
@@ -181,6 +265,19 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn failed_requests_add_up_as_a_mean_over_the_losses() {
+        let report = json!({ "in_tree": { "failed_requests_at_ms": [[100, 1_500], [1_900]] } });
+        let [series] = &failed_requests(&report)[..] else {
+            panic!("one side was measured")
+        };
+        assert_eq!(series.name, "Kubernetes alone");
+        assert_eq!(
+            series.points[..4],
+            [(0.0, 0.0), (1.0, 0.5), (2.0, 1.5), (3.0, 1.5)]
+        );
+    }
+
     /// Guards a report whose fields were renamed: what is not there is no zero.
     #[test]
     fn a_report_is_read_by_its_names() {
@@ -192,11 +289,26 @@ mod tests {
                     json!({ "p50": ms, "never": 0 }),
                 )
             };
-            Value::from_iter(stages.map(seen))
+            let mut side = Value::from_iter(stages.map(seen));
+            side["failed_requests"] = json!({ "p50": ms / 500 });
+            for key in [
+                "lease_duration_s",
+                "grace_period_s",
+                "lease_writes_per_s",
+                "living_nodes_marked",
+            ] {
+                side[key] = json!(1);
+            }
+            side
         };
-        let report = json!({ "with_swimlet": side(5_000), "in_tree": side(50_000) });
+        let report = json!({ "with_swimlet": side(5_000), "in_tree": side(50_000), "tuned": side(20_000), "tunings": [side(5_000), side(20_000)] });
         let figures = of_e2e(&report);
         assert!(figures.iter().all(|figure| figure.value.is_some()));
+        let failed = figures
+            .iter()
+            .filter(|it| it.name.contains("failed requests"));
+        let failed: Vec<_> = failed.map(|it| it.value.unwrap()).collect();
+        assert_eq!(failed, [10.0, 100.0, 40.0, 10.0]);
         assert_eq!(figures.last().unwrap().value, Some(0.1));
         let figures = of_e2e(&json!({}));
         assert!(figures.iter().all(|figure| figure.value.is_none()));

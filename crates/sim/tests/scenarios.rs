@@ -118,7 +118,10 @@ fn page_and_files_agree() -> Result<(), Failed> {
 /// Guards the page: a test that was renamed or dropped shows nothing.
 fn tests_exist() -> Result<(), Failed> {
     let mut sources = String::new();
-    let mut folders = vec![PathBuf::from(format!("{ROOT}/crates"))];
+    let mut folders = vec![
+        Path::new(ROOT).join("crates"),
+        Path::new(ROOT).join("tests/e2e"),
+    ];
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();

@@ -1,26 +1,24 @@
-// Command controlplane is one multi-call binary of real Kubernetes components.
+// Command controlplane is one multi-call binary of unmodified Kubernetes components.
+// It runs the component that it is named after, or the one named by its first argument.
 package main
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 )
 
 func main() {
-	if len(os.Args) < 2 {
-		usage()
+	for len(os.Args) > 0 {
+		if run, known := applets[filepath.Base(os.Args[0])]; known {
+			os.Exit(run())
+		}
+		os.Args = os.Args[1:]
 	}
-	applet := os.Args[1]
-	run, known := applets[applet]
-	if !known {
-		usage()
-	}
-	os.Args = append([]string{filepath.Base(applet)}, os.Args[2:]...)
-	os.Exit(run())
-}
-
-func usage() {
-	fmt.Fprintln(os.Stderr, "usage: controlplane etcd|kube-apiserver|kube-controller-manager|kubelet|kubectl [flags]")
+	names := slices.Sorted(maps.Keys(applets))
+	fmt.Fprintf(os.Stderr, "usage: controlplane %s [flags]\n", strings.Join(names, "|"))
 	os.Exit(64)
 }

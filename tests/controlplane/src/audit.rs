@@ -1,7 +1,8 @@
 //! The API server's audit log, as what it proves: who asked for what.
 
-use std::fs;
-use std::path::Path;
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
@@ -77,20 +78,42 @@ pub(crate) fn policy(bodies: bool) -> Value {
     })
 }
 
-/// The log's events so far, in the order they were written.
-pub(crate) fn read(path: &Path) -> Result<Vec<AuditEvent>> {
-    let text =
-        fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
-    // The last line may be half written; it ends with a newline once it is whole.
-    let whole = text.rfind('\n').map_or("", |end| &text[..end]);
-    whole
-        .lines()
-        .map(|line| {
-            let event: Line = serde_json::from_str(line)
-                .with_context(|| format!("not an audit event: {line}"))?;
-            event.try_into()
-        })
-        .collect()
+/// One API server's audit log. Each line is parsed once, because tests poll it.
+pub(crate) struct Log {
+    path: PathBuf,
+    /// How many bytes of the file `events` come from.
+    offset: u64,
+    events: Vec<AuditEvent>,
+}
+
+impl Log {
+    pub(crate) fn new(path: PathBuf) -> Self {
+        Self {
+            path,
+            offset: 0,
+            events: Vec::new(),
+        }
+    }
+
+    /// The events so far, in the order they were written.
+    pub(crate) fn events(&mut self) -> Result<&[AuditEvent]> {
+        let mut new = Vec::new();
+        let read = File::open(&self.path).and_then(|mut file| {
+            file.seek(SeekFrom::Start(self.offset))?;
+            file.read_to_end(&mut new)
+        });
+        read.with_context(|| format!("cannot read {}", self.path.display()))?;
+        // The last line may be half written; it ends with a newline once it is whole.
+        let lines = new.split_inclusive(|byte| *byte == b'\n');
+        for line in lines.filter(|line| line.ends_with(b"\n")) {
+            let event: Line = serde_json::from_slice(line).with_context(|| {
+                format!("not an audit event: {}", String::from_utf8_lossy(line))
+            })?;
+            self.events.push(event.try_into()?);
+            self.offset += line.len() as u64;
+        }
+        Ok(&self.events)
+    }
 }
 
 /// audit.k8s.io/v1 Event, as far as it is used here.

@@ -18,8 +18,12 @@ pub enum Component {
     ApiServer,
     /// `kube-controller-manager`.
     ControllerManager,
-    /// The real kubelet over a fake container runtime.
+    /// `kube-scheduler`.
+    Scheduler,
+    /// The kubelet.
     Kubelet,
+    /// `kube-proxy`.
+    Proxy,
     /// `kubectl`.
     Kubectl,
 }
@@ -32,7 +36,9 @@ impl Component {
             Self::Etcd => "etcd",
             Self::ApiServer => "kube-apiserver",
             Self::ControllerManager => "kube-controller-manager",
+            Self::Scheduler => "kube-scheduler",
             Self::Kubelet => "kubelet",
+            Self::Proxy => "kube-proxy",
             Self::Kubectl => "kubectl",
         }
     }
@@ -40,14 +46,12 @@ impl Component {
     /// A command that runs it, without its flags.
     ///
     /// A program in `KUBEBUILDER_ASSETS` wins, as in every suite that uses
-    /// envtest; what is not there, and always the hollow kubelet, is ours.
+    /// envtest; what is not there is built from the Go module.
     ///
     /// # Errors
     /// Those of [`controlplane_binary`].
     pub fn command(self) -> Result<Command> {
-        if self != Self::Kubelet
-            && let Some(assets) = assets()
-        {
+        if let Some(assets) = assets() {
             let program = Path::new(&assets).join(self.name());
             if program.is_file() {
                 return Ok(Command::new(program));
@@ -64,14 +68,50 @@ impl Component {
 /// # Errors
 /// When Go is missing or the build fails.
 pub fn controlplane_binary() -> Result<PathBuf> {
-    let program = GoProgram {
-        name: "controlplane",
-        module: &Path::new(env!("CARGO_MANIFEST_DIR")).join("rig"),
-        package: ".",
-        takes: "a cold build takes about 12 minutes on 2 cores, a warm one 15 seconds",
-    };
-    let built = program.path();
+    // A release's build sets these; without them the components call themselves v0.0.0.
+    let version = kubernetes_version()?;
+    let minor = version.split('.').nth(1).unwrap_or_default();
+    let flags = [
+        ("gitVersion", version),
+        ("gitMajor", "1"),
+        ("gitMinor", minor),
+    ]
+    .map(|(name, value)| format!("-X k8s.io/component-base/version.{name}={value}"));
+    let built = built("controlplane", ".", &flags.join(" "));
     built.context("no control plane: build it, or set KUBEBUILDER_ASSETS for the parts it has")
+}
+
+/// Helm, built if it is not there yet.
+///
+/// # Errors
+/// When Go is missing or the build fails.
+pub fn helm_binary() -> Result<PathBuf> {
+    built("helm", "helm.sh/helm/v4/cmd/helm", "")
+}
+
+/// CoreDNS, built if it is not there yet.
+///
+/// # Errors
+/// When Go is missing or the build fails.
+pub fn coredns_binary() -> Result<PathBuf> {
+    built("coredns", "./coredns", "")
+}
+
+/// All programs come from one module, so that they share the compiled Kubernetes libraries.
+fn built(name: &str, package: &str, link_flags: &str) -> Result<PathBuf> {
+    let program = GoProgram {
+        name,
+        module: &Path::new(env!("CARGO_MANIFEST_DIR")).join("rig"),
+        package,
+        takes: "up to 10 minutes on 2 cores with an empty Go cache",
+    };
+    program.linked_with(link_flags)
+}
+
+fn kubernetes_version() -> Result<&'static str> {
+    let mut lines = include_str!("../rig/go.mod").lines();
+    let version = lines.find_map(|line| line.trim().strip_prefix("k8s.io/kubernetes "));
+    version.context("rig/go.mod does not require k8s.io/kubernetes")
 }
 
 fn assets() -> Option<OsString> {

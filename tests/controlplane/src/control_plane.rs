@@ -1,33 +1,30 @@
-//! The control plane itself: etcd, the API server, the controller manager.
+//! The control plane, and the cluster around it.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
-use k8s_openapi::api::core::v1::Node as ApiNode;
-use kube::api::Api;
+use anyhow::{Context, Result, bail, ensure};
 
-use self::services::{Ports, Services, machine_place};
+use self::services::{Ports, machine_place};
 use crate::audit::{self, AuditEvent, AuditStage};
-use crate::binary::Component;
-use crate::host::Host;
+use crate::binary::{Component, coredns_binary};
+use crate::host::{Host, locked};
 use crate::netns::Network;
-use crate::node::{Node, NodeSpec};
+use crate::node::{self, Node};
 use crate::options::{NetworkMode, Options};
 use crate::pki::{self, Authority};
 use crate::process::Process;
 use crate::user::User;
-use crate::wait::eventually;
 use crate::workdir::Workdir;
 
+mod addons;
 mod credentials;
+mod nodes;
 mod services;
 
-/// A hollow kubelet is Ready after 2–12 s.
-const NODE_DEADLINE: Duration = Duration::from_mins(2);
 /// No kubectl command of a test takes longer.
 const KUBECTL_DEADLINE: Duration = Duration::from_mins(1);
 
@@ -41,8 +38,13 @@ pub struct ControlPlane {
     ports: Ports,
     authority: Authority,
     admin_token: String,
+    /// The hosts that run etcd and an API server.
+    servers: Vec<Host>,
+    audit_logs: Mutex<Vec<audit::Log>>,
     hosts: Mutex<Vec<Host>>,
-    services: Mutex<Services>,
+    nodes: Mutex<Vec<Node>>,
+    /// The image archives that every node imports.
+    images: Mutex<Vec<PathBuf>>,
     workdir: Arc<Workdir>,
 }
 
@@ -54,10 +56,17 @@ impl ControlPlane {
     /// the logs are kept then.
     pub async fn start(options: Options) -> Result<Self> {
         // Built before anything is made: it may take minutes.
-        let component = tokio::task::spawn_blocking(|| Component::ApiServer.command());
-        component.await??;
+        let network = options.network;
+        tokio::task::spawn_blocking(move || {
+            if network == NetworkMode::Namespaces {
+                node::require_tools()?;
+                coredns_binary()?;
+            }
+            Component::ApiServer.command()
+        })
+        .await??;
         let workdir = Arc::new(Workdir::create()?);
-        let control_plane = Self::lay_out(options, Arc::clone(&workdir))?;
+        let mut control_plane = Self::lay_out(options, Arc::clone(&workdir))?;
         if let Err(error) = control_plane.boot().await {
             workdir.keep();
             return Err(error);
@@ -65,7 +74,8 @@ impl ControlPlane {
         Ok(control_plane)
     }
 
-    /// The host that the control plane runs on, for further processes there.
+    /// The host at [`ControlPlane::address`]. It runs the control plane, or the load balancer if
+    /// there are control-plane nodes. In namespaces it is also the switch.
     #[must_use]
     pub fn host(&self) -> &Host {
         &self.host
@@ -89,51 +99,51 @@ impl ControlPlane {
         self.workdir.path()
     }
 
-    /// The API server's process, as last started.
+    /// The first API server's process, as last started.
     ///
     /// # Errors
     /// Before it was started.
     pub fn api_server(&self) -> Result<Process> {
-        let service = self.services().api_server.clone();
-        service.ok_or_else(|| anyhow!("the API server was not started"))
+        self.first_server().service(Component::ApiServer.name())
     }
 
-    /// etcd's process.
+    /// The first etcd member's process.
     ///
     /// # Errors
     /// Before it was started.
     pub fn etcd(&self) -> Result<Process> {
-        let service = self.services().etcd.clone();
-        service.ok_or_else(|| anyhow!("etcd was not started"))
+        self.first_server().service(Component::Etcd.name())
     }
 
-    /// Where etcd serves its clients and `/metrics`, in the clear.
+    /// Where the first etcd member serves its clients and `/metrics`, in the clear.
     #[must_use]
     pub fn etcd_address(&self) -> SocketAddr {
-        SocketAddr::new(IpAddr::V4(self.host.address()), self.ports.etcd)
+        (self.first_server().address(), self.ports.etcd).into()
     }
 
-    /// The controller manager's process, as last started.
+    /// The first controller manager's process, as last started.
     ///
     /// # Errors
     /// When [`Options::controllers`] is empty.
     pub fn controller_manager(&self) -> Result<Process> {
-        let service = self.services().controller_manager.clone();
-        service.ok_or_else(|| anyhow!("this rig has no controllers: see Options::controllers"))
+        let service = self
+            .first_server()
+            .service(Component::ControllerManager.name());
+        service.context("this rig has no controllers: see Options::controllers")
     }
 
-    /// Kills the API server, if it runs, starts it anew and waits until it is ready.
+    /// Kills the first API server, if it runs, starts it again and waits until it is ready.
     ///
     /// # Errors
     /// When it is not ready within two minutes.
     pub async fn restart_api_server(&self) -> Result<Process> {
-        self.api_server()?.kill()?;
-        self.start_api_server()?;
-        self.wait_ready().await?;
-        self.api_server()
+        let server = self.first_server();
+        let process = server.restart_service(Component::ApiServer.name())?;
+        self.wait_ready(server).await?;
+        Ok(process)
     }
 
-    /// Kills the controller manager, if it runs, and starts it anew: a failover.
+    /// Kills the first controller manager, if it runs, and starts it again: a failover.
     ///
     /// # Errors
     /// When [`Options::controllers`] is empty.
@@ -147,8 +157,7 @@ impl ControlPlane {
     /// When [`Options::controllers`] is empty.
     pub async fn restart_controller_manager_with(&self, flags: &[String]) -> Result<Process> {
         self.controller_manager()?.kill()?;
-        self.start_controller_manager(flags)?;
-        self.controller_manager()
+        self.start_controller_manager(self.first_server(), flags)
     }
 
     /// Runs kubectl as the admin; returns its standard output.
@@ -181,9 +190,15 @@ impl ControlPlane {
     /// # Errors
     /// When the log cannot be read.
     pub fn audit(&self) -> Result<Vec<AuditEvent>> {
-        let mut events = self.audit_stages()?;
-        events.retain(|event| event.stage != AuditStage::ResponseStarted);
-        Ok(events)
+        self.audit_where(|_| true)
+    }
+
+    /// Those of [`ControlPlane::audit`] that `wanted` selects; cheap enough to poll.
+    ///
+    /// # Errors
+    /// When the log cannot be read.
+    pub fn audit_where(&self, wanted: impl Fn(&AuditEvent) -> bool) -> Result<Vec<AuditEvent>> {
+        self.audit_events(|event| event.stage != AuditStage::ResponseStarted && wanted(event))
     }
 
     /// All audit events so far, among them the start of each watch.
@@ -191,50 +206,7 @@ impl ControlPlane {
     /// # Errors
     /// When the log cannot be read.
     pub fn audit_stages(&self) -> Result<Vec<AuditEvent>> {
-        audit::read(&self.audit_file())
-    }
-
-    /// Adds a host without a kubelet: the place of an aggregator.
-    ///
-    /// # Errors
-    /// When the rig does not run in namespaces.
-    pub fn add_host(&self, name: &str) -> Result<Host> {
-        let network = self.network.as_ref().ok_or_else(|| {
-            anyhow!("hosts live in network namespaces: start with Options::namespaces()")
-        })?;
-        if self.hosts().iter().any(|host| host.name() == name) {
-            bail!("this rig has a host {name} already");
-        }
-        let leg = network.plug(&self.workdir, name)?;
-        let host = Host::in_namespace(name, leg, &self.workdir)?;
-        self.hosts().push(host.clone());
-        Ok(host)
-    }
-
-    /// Adds a node and waits until it is Ready.
-    ///
-    /// # Errors
-    /// When the rig does not run in namespaces, or the node is not Ready
-    /// within two minutes.
-    pub async fn add_node(&self, spec: &NodeSpec) -> Result<Node> {
-        let node = self.start_node(spec)?;
-        self.wait_node_ready(&node).await?;
-        Ok(node)
-    }
-
-    /// Adds several nodes at once and waits until all are Ready.
-    ///
-    /// # Errors
-    /// As for [`ControlPlane::add_node`].
-    pub async fn add_nodes(&self, specs: &[NodeSpec]) -> Result<Vec<Node>> {
-        let nodes: Vec<_> = specs
-            .iter()
-            .map(|spec| self.start_node(spec))
-            .collect::<Result<_>>()?;
-        for node in &nodes {
-            self.wait_node_ready(node).await?;
-        }
-        Ok(nodes)
+        self.audit_events(|_| true)
     }
 }
 
@@ -254,83 +226,77 @@ impl ControlPlane {
         };
         Ok(Self {
             options,
+            servers: vec![host.clone()],
+            audit_logs: Mutex::default(),
             hosts: Mutex::new(vec![host.clone()]),
+            nodes: Mutex::default(),
+            images: Mutex::default(),
             host,
             network,
             ports,
             authority: Authority::new()?,
             admin_token: pki::random_token()?,
-            services: Mutex::default(),
             workdir,
         })
     }
 
-    async fn boot(&self) -> Result<()> {
+    async fn boot(&mut self) -> Result<()> {
+        let specs = self.options.control_plane_nodes.clone();
+        ensure!(
+            [0, 1, 3].contains(&specs.len()),
+            "a cluster has 0, 1 or 3 control-plane nodes, not {}",
+            specs.len()
+        );
         self.write_files()?;
-        self.start_etcd()?;
-        self.start_api_server()?;
-        self.wait_ready().await?;
-        if !self.options.controllers.is_empty() {
-            self.start_controller_manager(&[])?;
+        if !specs.is_empty() {
+            let hosts = specs.iter().map(|spec| self.boot_host(&spec.name));
+            self.servers = hosts.collect::<Result<_>>()?;
+            self.start_load_balancer()?;
+        }
+        for server in &self.servers {
+            self.start_etcd(server)?;
+            self.start_api_server(server)?;
+        }
+        for server in &self.servers {
+            self.wait_ready(server).await?;
+            if !self.options.controllers.is_empty() {
+                self.start_controller_manager(server, &[])?;
+            }
+        }
+        if self.is_cluster() {
+            self.start_addons().await?;
+        }
+        if !specs.is_empty() {
+            self.start_control_plane_nodes(&specs).await?;
         }
         Ok(())
     }
 
-    fn start_node(&self, spec: &NodeSpec) -> Result<Node> {
-        let host = self.add_host(&spec.name)?;
-        let user = User::node(&spec.name);
-        let kubeconfig = self.certificate_kubeconfig(&user, "system:nodes")?;
-        let mut command = Component::Kubelet.command()?;
-        command
-            .arg(flag("kubeconfig", &kubeconfig))
-            .arg(flag("client-ca-file", &self.ca_file()))
-            .arg(flag("root-dir", &host.folder().join("kubelet")))
-            .arg(format!("--node-ip={}", host.address()))
-            .arg(format!("--port={}", Node::KUBELET_PORT))
-            .arg(format!("--healthz-port={}", Node::HEALTHZ_PORT))
-            .args(spec.flags());
-        Node::start(host, command)
+    /// Whether it has nodes and pods, rather than an API server alone.
+    fn is_cluster(&self) -> bool {
+        self.network.is_some()
     }
 
-    async fn wait_node_ready(&self, node: &Node) -> Result<()> {
-        let nodes: Api<ApiNode> = Api::all(self.client_for_admin().await?);
-        let what = format!("node {} to be Ready", node.name());
-        eventually(NODE_DEADLINE, &what, async || {
-            if let Err(ended) = node.kubelet().ensure_running() {
-                return Ok(Some(Err(ended)));
-            }
-            let status = nodes.get(node.name()).await?.status;
-            let conditions = status
-                .and_then(|status| status.conditions)
-                .unwrap_or_default();
-            let ready = conditions
-                .iter()
-                .find(|condition| condition.type_ == "Ready");
-            match ready {
-                Some(ready) if ready.status == "True" => Ok(Some(Ok(()))),
-                Some(ready) => bail!("{:?}: {:?}", ready.reason, ready.message),
-                None => bail!("it has no Ready condition"),
-            }
-        })
-        .await?
+    fn first_server(&self) -> &Host {
+        &self.servers[0]
     }
 
-    fn audit_file(&self) -> PathBuf {
-        self.workdir.path().join("audit.log")
-    }
-
-    fn services(&self) -> MutexGuard<'_, Services> {
-        self.services.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn hosts(&self) -> MutexGuard<'_, Vec<Host>> {
-        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
+    fn audit_events(&self, wanted: impl Fn(&AuditEvent) -> bool) -> Result<Vec<AuditEvent>> {
+        let mut events = Vec::new();
+        let mut logs = locked(&self.audit_logs);
+        for log in logs.iter_mut() {
+            events.extend(log.events()?.iter().filter(|it| wanted(it)).cloned());
+        }
+        if logs.len() > 1 {
+            events.sort_by_key(|event| event.received);
+        }
+        Ok(events)
     }
 }
 
 impl Drop for ControlPlane {
     fn drop(&mut self) {
-        for host in self.hosts().iter().rev() {
+        for host in locked(&self.hosts).iter().rev() {
             let _ = host.kill_all();
         }
         // The leg of the test process goes before the namespaces do.
@@ -339,7 +305,7 @@ impl Drop for ControlPlane {
     }
 }
 
-fn flag(name: &str, path: &Path) -> std::ffi::OsString {
+pub(crate) fn flag(name: &str, path: &Path) -> std::ffi::OsString {
     let mut flag = std::ffi::OsString::from(format!("--{name}="));
     flag.push(path);
     flag

@@ -37,10 +37,15 @@ impl GoProgram<'_> {
     /// # Errors
     /// When Go is missing or the build fails.
     pub fn path(&self) -> Result<PathBuf> {
+        self.linked_with("")
+    }
+
+    /// As [`GoProgram::path`], with further flags for the linker.
+    pub(crate) fn linked_with(&self, link_flags: &str) -> Result<PathBuf> {
         let root = target_dir().join(self.name);
         fs::create_dir_all(&root).with_context(|| format!("cannot create {}", root.display()))?;
         let root = fs::canonicalize(&root)?;
-        let folder = root.join(hash_of(self.module)?);
+        let folder = root.join(hash_of(self.module, self.package, link_flags)?);
         let binary = folder.join(self.name);
         if binary.is_file() {
             return Ok(binary);
@@ -49,7 +54,7 @@ impl GoProgram<'_> {
         lock.lock().context("cannot take the build's lock")?;
         // Another test may have built it while this one waited.
         if !binary.is_file() {
-            self.build(&folder, &binary)?;
+            self.build(&folder, &binary, link_flags)?;
             forget_old_builds(&root, &folder);
         }
         Ok(binary)
@@ -59,17 +64,25 @@ impl GoProgram<'_> {
         clippy::print_stderr,
         reason = "minutes of silence in a test look like a hang"
     )]
-    fn build(&self, folder: &Path, binary: &Path) -> Result<()> {
+    fn build(&self, folder: &Path, binary: &Path, link_flags: &str) -> Result<()> {
         let Self { name, takes, .. } = self;
         eprintln!("building {name} into {} ({takes})", binary.display());
         fs::create_dir_all(folder)?;
         let unfinished = folder.join(format!("{name}.new"));
         let status = Command::new("go")
-            .args(["build", "-trimpath", "-ldflags=-s -w", "-o"])
+            .args([
+                "build",
+                "-trimpath",
+                "-buildvcs=false",
+                "-gcflags=all=-dwarf=false",
+            ])
+            .args([&format!("-ldflags=-s -w {link_flags}"), "-o"])
             .arg(&unfinished)
             .arg(self.package)
             .current_dir(self.module)
             .env("CGO_ENABLED", "0")
+            // The compiler trades memory for time.
+            .env("GOGC", "400")
             .status()
             .map_err(|error| match error.kind() {
                 ErrorKind::NotFound => anyhow!(
@@ -87,22 +100,24 @@ impl GoProgram<'_> {
     }
 }
 
-/// A key for the build: the module's files, by name and content.
-fn hash_of(module: &Path) -> Result<String> {
+/// A key for the build: the files of the module's folder and of the package's, and the flags.
+fn hash_of(module: &Path, package: &str, link_flags: &str) -> Result<String> {
+    let mut folders = vec![module.to_owned()];
+    folders.extend(package.strip_prefix("./").map(|local| module.join(local)));
     let mut names = Vec::new();
-    for entry in
-        fs::read_dir(module).with_context(|| format!("cannot read {}", module.display()))?
-    {
-        let path = entry?.path();
-        let is_source = path
-            .extension()
-            .is_some_and(|extension| extension == "go" || extension == "mod" || extension == "sum");
-        if is_source {
-            names.push(path);
+    for folder in folders {
+        let entries = fs::read_dir(&folder);
+        for entry in entries.with_context(|| format!("cannot read {}", folder.display()))? {
+            names.push(entry?.path());
         }
     }
+    names.retain(|path| {
+        path.extension()
+            .is_some_and(|it| it == "go" || it == "mod" || it == "sum")
+    });
     names.sort();
     let mut hasher = SipHasher13::new();
+    hasher.write(link_flags.as_bytes());
     for path in names {
         let name = path.file_name().unwrap_or_default();
         hasher.write(name.as_encoded_bytes());

@@ -1,28 +1,25 @@
-//! A machine of the rig: its processes, its cable, its firewall.
+//! A machine of the rig: its processes, its power and its cable.
 
-use std::fmt::Write as _;
+use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::JoinHandle;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
+use rustix::process::Signal;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use crate::machine::Machine;
 use crate::netns::{self, Cable, Leg};
-use crate::process::{Process, run};
+use crate::process::{Process, run, send};
 use crate::workdir::Workdir;
 
-/// The table of all rules that faults put into a host's namespace.
-const TABLE: &str = "inet rig";
+mod firewall;
 
-/// Which way a packet goes, seen from the host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Direction {
-    /// To the host.
-    In,
-    /// From the host.
-    Out,
-}
+pub use firewall::Direction;
 
 /// A machine: a network namespace with an address of its own, and what runs in it.
 ///
@@ -37,6 +34,10 @@ struct Inner {
     folder: PathBuf,
     workdir: Arc<Workdir>,
     processes: Mutex<Vec<Process>>,
+    /// What is started again at each boot, in this order.
+    services: Mutex<Vec<(String, Command)>>,
+    /// Only a node has one, and only while it has power.
+    machine: Mutex<Option<Machine>>,
 }
 
 /// Where a host's processes run.
@@ -69,6 +70,8 @@ impl Host {
             folder: workdir.folder(name)?,
             workdir: Arc::clone(workdir),
             processes: Mutex::default(),
+            services: Mutex::default(),
+            machine: Mutex::default(),
         })))
     }
 
@@ -105,10 +108,11 @@ impl Host {
             earlier => format!("{name}.{}.log", earlier + 1),
         };
         let log = self.0.folder.join(log);
-        let process = match &self.0.place {
-            Place::Machine(_) => Process::spawn(name, command, &log)?,
-            Place::Namespace(leg) => {
-                Process::spawn(name, &netns::inside(&leg.namespace, command), &log)?
+        let process = match (&*locked(&self.0.machine), &self.0.place) {
+            (Some(machine), _) => machine.spawn(name, command, &log)?,
+            (None, Place::Machine(_)) => Process::spawn(name, command, &log, None)?,
+            (None, Place::Namespace(leg)) => {
+                Process::spawn(name, &netns::inside(&leg.namespace, command), &log, None)?
             }
         };
         self.0.workdir.note_process(process.pid())?;
@@ -121,6 +125,12 @@ impl Host {
     /// # Errors
     /// When it is missing or fails, with its standard error.
     pub fn run(&self, command: &Command) -> Result<String> {
+        let on_node = locked(&self.0.machine)
+            .as_ref()
+            .map(|it| it.inside(command));
+        if let Some(mut command) = on_node {
+            return run(&mut command, "bash");
+        }
         match &self.0.place {
             Place::Machine(_) => {
                 let mut copy = Command::new("env");
@@ -129,6 +139,21 @@ impl Host {
             }
             Place::Namespace(leg) => run(&mut netns::inside(&leg.namespace, command), "iproute2"),
         }
+    }
+
+    /// Runs `work` on a thread whose sockets are this host's.
+    ///
+    /// # Errors
+    /// Without a namespace; the thread's result tells whether it could enter it.
+    pub fn in_network<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T> + Send + 'static,
+    ) -> Result<JoinHandle<Result<T>>> {
+        let namespace = File::open(format!("/run/netns/{}", self.leg()?.namespace))?;
+        Ok(std::thread::spawn(move || {
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+            work()
+        }))
     }
 
     /// The processes started here that have not ended.
@@ -171,7 +196,9 @@ impl Host {
     /// # Errors
     /// When a process cannot be killed.
     pub fn kill_all(&self) -> Result<()> {
-        self.running().iter().try_for_each(Process::kill)
+        self.running().iter().try_for_each(Process::kill)?;
+        let machine = locked(&self.0.machine).take();
+        machine.map_or(Ok(()), Machine::power_off)
     }
 
     /// Suspends the machine as a hypervisor does: no packet passes and no
@@ -181,7 +208,8 @@ impl Host {
     /// As for [`Host::link_down`].
     pub fn suspend(&self) -> Result<()> {
         self.link_down()?;
-        self.running().iter().try_for_each(Process::freeze)
+        self.signal_all(Signal::STOP);
+        Ok(())
     }
 
     /// Resumes a suspended machine.
@@ -189,140 +217,93 @@ impl Host {
     /// # Errors
     /// As for [`Host::link_down`].
     pub fn resume(&self) -> Result<()> {
-        self.running().iter().try_for_each(Process::thaw)?;
+        self.signal_all(Signal::CONT);
         self.link_up()
     }
 
-    /// Drops all UDP from and to `port` at either end.
-    ///
-    /// # Errors
-    /// Without a namespace, or when nft is missing.
-    pub fn block_udp(&self, port: u16) -> Result<()> {
-        self.add_rules(&[
-            (Direction::In, format!("udp dport {port} drop")),
-            (Direction::In, format!("udp sport {port} drop")),
-            (Direction::Out, format!("udp dport {port} drop")),
-            (Direction::Out, format!("udp sport {port} drop")),
-        ])
-    }
-
-    /// Drops what comes to the TCP `port` of this host: it becomes silent.
-    ///
-    /// # Errors
-    /// As for [`Host::block_udp`].
-    pub fn block_tcp(&self, port: u16) -> Result<()> {
-        self.add_rules(&[(Direction::In, format!("tcp dport {port} drop"))])
-    }
-
-    /// Answers RST for the TCP `port` of this host, as a firewall's REJECT does.
-    ///
-    /// # Errors
-    /// As for [`Host::block_udp`].
-    pub fn reject_tcp(&self, port: u16) -> Result<()> {
-        let rule = format!("tcp dport {port} reject with tcp reset");
-        self.add_rules(&[(Direction::In, rule)])
-    }
-
-    /// Drops everything from and to `peers`.
-    ///
-    /// # Errors
-    /// As for [`Host::block_udp`].
-    pub fn cut_from(&self, peers: &[Ipv4Addr]) -> Result<()> {
-        let rules: Vec<_> = peers
-            .iter()
-            .flat_map(|peer| {
-                [
-                    (Direction::In, format!("ip saddr {peer} drop")),
-                    (Direction::Out, format!("ip daddr {peer} drop")),
-                ]
-            })
-            .collect();
-        self.add_rules(&rules)
-    }
-
-    /// Drops everything that goes `direction`, but not what is local.
-    ///
-    /// # Errors
-    /// As for [`Host::block_udp`].
-    pub fn mute(&self, direction: Direction) -> Result<()> {
-        self.lose(direction, 100)
-    }
-
-    /// Drops each packet that goes `direction` with a chance of `percent` in 100.
-    ///
-    /// # Errors
-    /// As for [`Host::block_udp`].
-    pub fn lose(&self, direction: Direction, percent: u8) -> Result<()> {
-        let interface = match direction {
-            Direction::In => "iifname",
-            Direction::Out => "oifname",
-        };
-        // nft takes no chance of 100 in 100.
-        let chance = match percent {
-            ..100 => format!("numgen random mod 100 < {percent} "),
-            100.. => String::new(),
-        };
-        let rule = format!("{interface} != \"lo\" {chance}drop");
-        self.add_rules(&[(direction, rule)])
-    }
-
-    /// Takes all firewall rules away. It does not put a pulled cable in.
-    ///
-    /// # Errors
-    /// As for [`Host::block_udp`].
-    pub fn heal(&self) -> Result<()> {
-        // Added first: deleting what is not there would be an error.
-        self.nft(&format!("add table {TABLE}\ndelete table {TABLE}\n"))
-    }
-
-    fn add_rules(&self, rules: &[(Direction, String)]) -> Result<()> {
-        let mut script = format!("add table {TABLE}\n");
-        for hook in ["input", "output"] {
-            let chain = format!("{TABLE} {hook} {{ type filter hook {hook} priority 0; }}");
-            writeln!(script, "add chain {chain}").context("cannot format")?;
+    /// Gives the host power, with a new kernel state and its old disk, and starts its services.
+    pub(crate) fn boot(&self) -> Result<()> {
+        let leg = self.leg()?;
+        {
+            let mut machine = locked(&self.0.machine);
+            if machine.is_some() {
+                bail!("{} has power already", self.name());
+            }
+            leg.wire(self.name())?;
+            let (name, folder) = (self.name(), self.folder());
+            *machine = Some(Machine::boot(
+                name,
+                folder,
+                &leg.namespace,
+                &self.0.workdir,
+            )?);
         }
-        for (direction, rule) in rules {
-            let chain = match direction {
-                Direction::In => "input",
-                Direction::Out => "output",
-            };
-            writeln!(script, "add rule {TABLE} {chain} {rule}").context("cannot format")?;
+        for (name, command) in &*locked(&self.0.services) {
+            self.spawn(name, command)?;
         }
-        self.nft(&script)
+        Ok(())
     }
 
-    fn nft(&self, script: &str) -> Result<()> {
-        match &self.0.place {
-            Place::Machine(_) => Err(self.not_in_a_namespace()),
-            Place::Namespace(leg) => netns::nft(&leg.namespace, script),
+    /// Starts a process that every later boot starts too. It replaces the service of that name.
+    pub(crate) fn start_service(&self, name: &str, command: Command) -> Result<Process> {
+        let process = self.spawn(name, &command)?;
+        let mut services = locked(&self.0.services);
+        services.retain(|(other, _)| other != name);
+        services.push((name.to_owned(), command));
+        Ok(process)
+    }
+
+    /// The process that was last started under `name`.
+    pub(crate) fn service(&self, name: &str) -> Result<Process> {
+        let last = self.lock().iter().rfind(|it| it.name() == name).cloned();
+        last.with_context(|| format!("{} runs no {name}", self.name()))
+    }
+
+    /// Kills a service, if it runs, and starts it again.
+    pub(crate) fn restart_service(&self, name: &str) -> Result<Process> {
+        self.service(name)?.kill()?;
+        let services = locked(&self.0.services);
+        let service = services.iter().find(|(other, _)| other == name);
+        self.spawn(name, &service.context("it is not a service")?.1)
+    }
+
+    /// Every process here; on a node, those in containers too.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        let on_node = locked(&self.0.machine).as_ref().map(Machine::processes);
+        on_node.unwrap_or_else(|| self.running().iter().map(Process::pid).collect())
+    }
+
+    pub(crate) fn signal_all(&self, signal: Signal) {
+        for pid in self.pids() {
+            // It may have ended meanwhile.
+            let _ = send(pid, signal);
         }
     }
 
     fn cable(&self) -> Result<&Cable> {
+        let name = self.name();
+        let cable = self.leg()?.cable.as_ref();
+        cable.ok_or_else(|| anyhow!("{name} is the switch itself and has no cable to pull"))
+    }
+
+    fn leg(&self) -> Result<&Leg> {
         match &self.0.place {
-            Place::Machine(_) => Err(self.not_in_a_namespace()),
-            Place::Namespace(leg) => leg.cable.as_ref().ok_or_else(|| {
-                anyhow!(
-                    "{} is the switch itself and has no cable to pull",
-                    self.name()
-                )
-            }),
+            Place::Namespace(leg) => Ok(leg),
+            Place::Machine(_) => bail!(
+                "{} runs on the machine itself: faults of the network need Options::namespaces()",
+                self.name()
+            ),
         }
     }
 
-    fn not_in_a_namespace(&self) -> anyhow::Error {
-        anyhow!(
-            "{} runs on the machine itself: faults of the network need Options::namespaces()",
-            self.name()
-        )
-    }
-
     fn lock(&self) -> MutexGuard<'_, Vec<Process>> {
-        self.0
-            .processes
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0.processes)
     }
+}
+
+/// Locks `mutex` even if a failing test panicked with it: the rig must still be torn down.
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl From<&Host> for IpAddr {

@@ -9,8 +9,9 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use anyhow::{Context, Result, bail};
+use rustix::process::Signal;
 
-use crate::process::{append, run};
+use crate::process::{append, run, send};
 use crate::workdir::{Workdir, machine_lock};
 
 /// The bridge in the control plane's namespace.
@@ -19,6 +20,8 @@ const BRIDGE: &str = "br0";
 const CONTROL_PLANE: u8 = 1;
 /// The host number of the test process' own leg.
 const TEST_LEG: u8 = 254;
+/// The pod network. Each host has the /24 whose third byte is its host number.
+pub(crate) const POD_NETWORK: &str = "10.244.0.0/16";
 
 /// The network of one rig: a bridge in the control plane's namespace, one leg
 /// for the test process, one for each host. Its subnet is a 10.x.y.0/24 that no
@@ -57,7 +60,10 @@ impl Network {
         add(&namespace, "control-plane", None)?;
         // An interface's name has at most 15 bytes, a pid at most 7 digits.
         let test_leg = format!("sw{}", workdir.id());
-        ip(&format!("-n {namespace} link add {BRIDGE} type bridge"))?;
+        // Left to itself, a bridge changes its MAC address as ports come and go.
+        ip(&format!(
+            "-n {namespace} link add {BRIDGE} address 02:00:00:00:00:01 type bridge"
+        ))?;
         let network = {
             // Two rigs must not choose one subnet: the route to the winner's
             // must be there before the next one looks.
@@ -85,6 +91,7 @@ impl Network {
             "-n {namespace} address add {address}/24 dev {BRIDGE}"
         ))?;
         ip(&format!("-n {namespace} link set {BRIDGE} up"))?;
+        add_pod_routes(&namespace, address)?;
         let leg = Leg {
             namespace,
             address,
@@ -102,31 +109,64 @@ impl Network {
         let address = self.address(number);
         let namespace = format!("swimlet-{}-{name}", workdir.id());
         workdir.note_namespace(&namespace)?;
-        add(&namespace, name, Some(address))?;
-        let port = format!("port{number}");
-        let bridge = &self.bridge_namespace;
-        ip(&format!(
-            "link add eth0 netns {namespace} type veth peer name {port} netns {bridge}"
-        ))?;
-        ip(&format!("-n {bridge} link set {port} master {BRIDGE} up"))?;
-        ip(&format!("-n {namespace} address add {address}/24 dev eth0"))?;
-        ip(&format!("-n {namespace} link set eth0 up"))?;
-        let gateway = self.address(CONTROL_PLANE);
-        ip(&format!("-n {namespace} route add default via {gateway}"))?;
-        Ok(Leg {
+        let leg = Leg {
             namespace,
             address,
             cable: Some(Cable {
-                bridge_namespace: bridge.clone(),
-                port,
+                bridge_namespace: self.bridge_namespace.clone(),
+                port: format!("port{number}"),
             }),
-        })
+        };
+        leg.wire(name)?;
+        Ok(leg)
     }
 
     fn address(&self, number: u8) -> Ipv4Addr {
         let [x, y] = self.subnet;
         Ipv4Addr::new(10, x, y, number)
     }
+}
+
+impl Leg {
+    /// Gives the host `name` a new network namespace, as a boot does: it keeps its addresses and
+    /// loses its sockets, firewall rules and pod interfaces.
+    pub(crate) fn wire(&self, name: &str) -> Result<()> {
+        let Self {
+            namespace, address, ..
+        } = self;
+        let cable = self.cable.as_ref().context("the switch has no cable")?;
+        let (bridge, port) = (&cable.bridge_namespace, &cable.port);
+        let _ = ip(&format!("-n {bridge} link del {port}"));
+        remove(namespace);
+        add(namespace, name, Some(*address))?;
+        let [a, b, c, number] = address.octets();
+        let mac = format!("02:00:00:00:01:{number:02x}");
+        ip(&format!(
+            "link add eth0 address {mac} netns {namespace} type veth peer name {port} netns {bridge}"
+        ))?;
+        ip(&format!("-n {bridge} link set {port} master {BRIDGE} up"))?;
+        ip(&format!("-n {namespace} address add {address}/24 dev eth0"))?;
+        ip(&format!("-n {namespace} link set eth0 up"))?;
+        let gateway = Ipv4Addr::new(a, b, c, CONTROL_PLANE);
+        ip(&format!("-n {namespace} route add default via {gateway}"))?;
+        add_pod_routes(namespace, *address)
+    }
+}
+
+/// The subnet for the pods of the host at `address`.
+pub(crate) fn pod_subnet(address: Ipv4Addr) -> String {
+    format!("10.244.{}.0/24", address.octets()[3])
+}
+
+/// Routes to the pods of every other host, also of those that are added later.
+fn add_pod_routes(namespace: &str, own: Ipv4Addr) -> Result<()> {
+    let [a, b, c, _] = own.octets();
+    let hosts = (CONTROL_PLANE + 1..TEST_LEG).map(|number| Ipv4Addr::new(a, b, c, number));
+    let routes = hosts
+        .filter(|host| *host != own)
+        .map(|host| format!("route add {} via {host}\n", pod_subnet(host)));
+    let batch = ["ip", "-batch", "-"];
+    feed(namespace, &batch, &routes.collect::<String>())
 }
 
 impl Drop for Network {
@@ -160,10 +200,15 @@ pub(crate) fn inside(namespace: &str, command: &Command) -> Command {
 
 /// Feeds `script` to nft inside `namespace`.
 pub(crate) fn nft(namespace: &str, script: &str) -> Result<()> {
-    ensure_nft()?;
-    let mut nft = Command::new("nft");
-    nft.args(["-f", "-"]);
-    let mut child = inside(namespace, &nft)
+    run(Command::new("nft").arg("--version"), "nftables")?;
+    feed(namespace, &["nft", "-f", "-"], script)
+}
+
+/// Runs `command` inside `namespace` with `script` as its input.
+fn feed(namespace: &str, command: &[&str], script: &str) -> Result<()> {
+    let mut child = Command::new("ip")
+        .args(["netns", "exec", namespace])
+        .args(command)
         .stdin(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
@@ -174,7 +219,10 @@ pub(crate) fn nft(namespace: &str, script: &str) -> Result<()> {
     let output = child.wait_with_output()?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
-        bail!("nft refused in {namespace}: {}\n{script}", error.trim());
+        bail!(
+            "{command:?} failed in {namespace}: {}\n{script}",
+            error.trim()
+        );
     }
     Ok(())
 }
@@ -182,10 +230,10 @@ pub(crate) fn nft(namespace: &str, script: &str) -> Result<()> {
 /// Kills what runs in the namespace and removes it. Best effort: it may be gone.
 pub(crate) fn remove(namespace: &str) {
     if let Ok(pids) = ip(&format!("netns pids {namespace}")) {
-        for pid in pids.split_whitespace() {
-            let _ = Command::new("sh")
-                .args(["-c", "kill -s KILL \"$1\"", "sh", pid])
-                .status();
+        // A thread of the test may be in there, too: see `Host::in_network`.
+        let pids = pids.split_whitespace().filter_map(|pid| pid.parse().ok());
+        for pid in pids.filter(|pid| *pid != std::process::id()) {
+            let _ = send(pid, Signal::KILL);
         }
     }
     let _ = ip(&format!("netns del {namespace}"));
@@ -217,13 +265,8 @@ fn files_of(namespace: &str) -> PathBuf {
 fn ensure_root() -> Result<()> {
     let user = fs::metadata("/proc/self").context("cannot read /proc/self")?;
     if user.uid() != 0 {
-        bail!("network namespaces need root: run these tests as root (`sudo -E cargo test ...`)");
+        bail!("network namespaces need root: run `tests/run` as root");
     }
-    Ok(())
-}
-
-fn ensure_nft() -> Result<()> {
-    run(Command::new("nft").arg("--version"), "nftables")?;
     Ok(())
 }
 

@@ -1,15 +1,24 @@
-//! A node: a host that runs a kubelet.
+//! A node: a host that runs containerd, a kubelet and kube-proxy.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
+use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use rustix::process::Signal;
 
+use crate::binary::Component;
 use crate::host::Host;
-use crate::process::Process;
+use crate::process::{Process, send};
+
+mod services;
+
+pub(crate) use services::{Access, DNS_ADDRESS, require_tools};
+
+/// How long an orderly shutdown leaves processes between SIGTERM and the loss of power.
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 
 /// What a node is to be like. The defaults are those of a kubelet.
 #[derive(Clone, Debug)]
@@ -53,43 +62,14 @@ impl NodeSpec {
         self.lease_duration = duration;
         self
     }
-
-    /// The flags of the hollow kubelet that say the same.
-    pub(crate) fn flags(&self) -> Vec<String> {
-        let mut labels = self.labels.clone();
-        if let Some(zone) = &self.zone {
-            labels.insert("topology.kubernetes.io/zone".into(), zone.clone());
-        }
-        let labels: Vec<_> = labels
-            .iter()
-            .map(|(key, value)| format!("{key}={value}"))
-            .collect();
-        vec![
-            format!("--node-name={}", self.name),
-            format!("--node-labels={}", labels.join(",")),
-            format!("--lease-duration-seconds={}", self.lease_duration.as_secs()),
-            format!(
-                "--status-report-frequency={}s",
-                self.status_report_frequency.as_secs()
-            ),
-        ]
-    }
 }
 
-/// A host with a hollow kubelet: the real one over a fake container runtime.
+/// A host with a real kubelet, containerd and kube-proxy. The handle is cheap to clone.
 ///
-/// It serves the kubelet's API on [`Node::KUBELET_PORT`], over TLS and with
-/// authentication, and the bare health check on loopback's
-/// [`Node::HEALTHZ_PORT`]. The handle is cheap to clone.
+/// [`Host::die`] cuts its power; its disk survives until [`Node::power_on`].
 #[derive(Clone)]
 pub struct Node {
     host: Host,
-    kubelet: Arc<Kubelet>,
-}
-
-struct Kubelet {
-    command: Command,
-    process: Mutex<Process>,
 }
 
 impl Node {
@@ -98,36 +78,98 @@ impl Node {
     /// The port of the kubelet's health check, on loopback.
     pub const HEALTHZ_PORT: u16 = 10248;
 
-    pub(crate) fn start(host: Host, command: Command) -> Result<Self> {
-        let process = host.spawn("kubelet", &command)?;
-        let kubelet = Arc::new(Kubelet {
-            command,
-            process: Mutex::new(process),
-        });
-        Ok(Self { host, kubelet })
+    /// Makes a node of a host that has booted: imports `images`, then starts the kubelet.
+    pub(crate) fn start(
+        host: Host,
+        spec: &NodeSpec,
+        access: &Access,
+        images: &[impl AsRef<Path>],
+    ) -> Result<Self> {
+        host.start_service("containerd", services::containerd(&host)?)?;
+        let node = Self { host };
+        for image in images {
+            node.import(image.as_ref())?;
+        }
+        let kubelet = services::kubelet(&node, spec, access)?;
+        node.start_service(Component::Kubelet.name(), kubelet)?;
+        node.start_service(Component::Proxy.name(), services::proxy(access)?)?;
+        Ok(node)
+    }
+
+    pub(crate) fn import(&self, archive: &Path) -> Result<()> {
+        let mut import = Command::new("ctr");
+        import.args(["--namespace=k8s.io", "images", "import"]);
+        self.run(&services::after_containerd(import.arg(archive)))?;
+        Ok(())
     }
 
     /// The kubelet's process, as last started.
     #[must_use]
+    #[expect(clippy::expect_used, reason = "`start` makes no node without one")]
     pub fn kubelet(&self) -> Process {
-        let process = self.kubelet.process.lock();
-        process.unwrap_or_else(PoisonError::into_inner).clone()
+        let kubelet = self.service(Component::Kubelet.name());
+        kubelet.expect("a node has a kubelet")
     }
 
-    /// Kills the kubelet, if it runs, and starts it anew, as the service manager would.
+    /// Kills the kubelet, if it runs, and starts it again, as the service manager would.
     ///
     /// # Errors
     /// When it cannot be started.
     pub fn restart_kubelet(&self) -> Result<Process> {
+        self.restart_service(Component::Kubelet.name())
+    }
+
+    /// Boots a node that lost power. It has a new boot ID, and its cable is in.
+    ///
+    /// # Errors
+    /// When it has power, or does not boot.
+    pub fn power_on(&self) -> Result<()> {
+        self.boot()
+    }
+
+    /// Shuts down as `poweroff` does without the kubelet's graceful node shutdown: every process
+    /// gets SIGTERM while the network is up, and the power goes 3 s later.
+    ///
+    /// # Errors
+    /// As for [`Host::die`].
+    pub async fn shut_down(&self) -> Result<()> {
+        // First, so that it restarts no container.
         self.kubelet().kill()?;
-        let process = self.host.spawn("kubelet", &self.kubelet.command)?;
-        let mut current = self
-            .kubelet
-            .process
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        *current = process.clone();
-        Ok(process)
+        self.signal_all(Signal::TERM);
+        tokio::time::sleep(SHUTDOWN_GRACE).await;
+        self.die()
+    }
+
+    /// Shuts down in order and boots again.
+    ///
+    /// # Errors
+    /// As for [`Node::shut_down`] and [`Node::power_on`].
+    pub async fn reboot(&self) -> Result<()> {
+        self.shut_down().await?;
+        self.power_on()
+    }
+
+    /// The pid, as the test sees it, of the process whose command line begins with `words`. It may
+    /// run in a container.
+    ///
+    /// # Errors
+    /// When there is none.
+    pub fn pid_of(&self, words: &[&str]) -> Result<u32> {
+        let wanted = words.join("\0") + "\0";
+        let matches = |pid: &u32| {
+            let line = std::fs::read(format!("/proc/{pid}/cmdline"));
+            line.is_ok_and(|line| line.starts_with(wanted.as_bytes()))
+        };
+        let found = self.pids().into_iter().find(matches);
+        found.with_context(|| format!("{words:?} does not run on {}", self.name()))
+    }
+
+    /// Sends `signal` to the process of [`Node::pid_of`].
+    ///
+    /// # Errors
+    /// When there is none.
+    pub fn signal(&self, words: &[&str], signal: Signal) -> Result<()> {
+        send(self.pid_of(words)?, signal)
     }
 }
 

@@ -2,14 +2,25 @@
 
 use std::time::Duration;
 
+use crate::node::NodeSpec;
+
 /// Where a control plane runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NetworkMode {
     /// On the machine itself, under a loopback address of its own. Needs no
     /// privilege; has no nodes but those that a test makes as objects.
     Machine,
-    /// In a network namespace, with nodes and hosts in theirs. Needs root.
+    /// A whole cluster, each node in namespaces of its own. Needs root.
     Namespaces,
+}
+
+/// What the load balancer does with the connections to an API server that has died.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeadConnections {
+    /// It closes them when its health check has failed three times, after about 6 s.
+    Closed,
+    /// It leaves them open, as many do. Each client has to notice the silence itself.
+    LeftOpen,
 }
 
 /// What a control plane is to be like; the defaults are those of Kubernetes.
@@ -17,6 +28,11 @@ pub enum NetworkMode {
 pub struct Options {
     /// Where it runs.
     pub network: NetworkMode,
+    /// The nodes that run etcd and the control plane behind a load balancer: one or three. With
+    /// none, it runs on a host that is not a node, as in a managed cluster.
+    pub control_plane_nodes: Vec<NodeSpec>,
+    /// How that load balancer treats a dead API server.
+    pub dead_connections: DeadConnections,
     /// The controllers to run, as `--controllers` names them. None: no
     /// controller manager at all.
     pub controllers: Vec<String>,
@@ -40,6 +56,8 @@ impl Options {
     pub fn machine() -> Self {
         Self {
             network: NetworkMode::Machine,
+            control_plane_nodes: Vec::new(),
+            dead_connections: DeadConnections::Closed,
             controllers: Vec::new(),
             node_monitor_grace_period: Duration::from_secs(50),
             node_startup_grace_period: Duration::from_mins(1),
@@ -49,13 +67,13 @@ impl Options {
         }
     }
 
-    /// A control plane in its own namespace, with the controllers that look
-    /// after nodes and endpoints.
+    /// A whole cluster: every controller, the scheduler, and DNS on the first two nodes.
     #[must_use]
     pub fn namespaces() -> Self {
         Self {
             network: NetworkMode::Namespaces,
-            ..Self::machine().node_controllers()
+            controllers: vec![String::from("*")],
+            ..Self::machine()
         }
     }
 

@@ -36,7 +36,8 @@ impl Authority {
 
     /// A credential for a server that is reached under `addresses`.
     pub(crate) fn server(&self, common_name: &str, addresses: &[IpAddr]) -> Result<Credential> {
-        let mut params = CertificateParams::new(vec![String::from("localhost")])?;
+        let mut params =
+            CertificateParams::new(["localhost", "kubernetes.default.svc"].map(String::from))?;
         params.distinguished_name = name(common_name, None);
         params
             .subject_alt_names

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -10,6 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
+use rustix::process::{Pid, Signal, kill_process};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -35,8 +38,14 @@ struct Inner {
 
 impl Process {
     /// Starts `command` with its output going to `log`, under `setpriv`, so
-    /// that the kernel kills it when the test process dies.
-    pub(crate) fn spawn(name: &str, command: &Command, log: &Path) -> Result<Self> {
+    /// that the kernel kills it when the test process dies. With
+    /// `pid_namespace` it starts in that namespace.
+    pub(crate) fn spawn(
+        name: &str,
+        command: &Command,
+        log: &Path,
+        pid_namespace: Option<File>,
+    ) -> Result<Self> {
         let output =
             File::create(log).with_context(|| format!("cannot create {}", log.display()))?;
         let mut guarded = Command::new("setpriv");
@@ -46,7 +55,7 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(output.try_clone().context("cannot share a log file")?)
             .stderr(output);
-        let child = spawn_on_lasting_thread(guarded)
+        let child = spawn_on_lasting_thread(guarded, pid_namespace)
             .with_context(|| format!("cannot start {name} (is util-linux' setpriv installed?)"))?;
         Ok(Self(Arc::new(Inner {
             name: name.to_owned(),
@@ -93,7 +102,7 @@ impl Process {
     /// # Errors
     /// When it has ended.
     pub fn freeze(&self) -> Result<()> {
-        self.signal("STOP")
+        self.signal(Signal::STOP)
     }
 
     /// Lets a frozen process go on (SIGCONT).
@@ -101,7 +110,7 @@ impl Process {
     /// # Errors
     /// When it has ended.
     pub fn thaw(&self) -> Result<()> {
-        self.signal("CONT")
+        self.signal(Signal::CONT)
     }
 
     /// Asks it to end (SIGTERM).
@@ -109,7 +118,7 @@ impl Process {
     /// # Errors
     /// When it has ended already.
     pub fn terminate(&self) -> Result<()> {
-        self.signal("TERM")
+        self.signal(Signal::TERM)
     }
 
     /// Kills it (SIGKILL) and returns once it is gone. Frozen processes die too.
@@ -152,21 +161,12 @@ impl Process {
         bail!("{} ended ({status}): {}", self.name(), &log[tail..]);
     }
 
-    fn signal(&self, signal: &str) -> Result<()> {
+    fn signal(&self, signal: Signal) -> Result<()> {
         let mut child = self.child();
         if let Some(status) = child.try_wait()? {
-            bail!("cannot send SIG{signal} to {self:?}: it has ended ({status})");
+            bail!("cannot send {signal:?} to {self:?}: it has ended ({status})");
         }
-        // The shell's own kill, so that no package has to be installed for it.
-        let done = Command::new("sh")
-            .args(["-c", "kill -s \"$1\" \"$2\"", "sh", signal])
-            .arg(self.0.pid.to_string())
-            .status()
-            .context("cannot run sh")?;
-        if !done.success() {
-            bail!("cannot send SIG{signal} to {self:?}");
-        }
-        Ok(())
+        send(self.0.pid, signal)
     }
 
     fn child(&self) -> MutexGuard<'_, Child> {
@@ -210,6 +210,12 @@ impl ProcessId {
     }
 }
 
+/// Sends `signal` to the process `pid`.
+pub(crate) fn send(pid: u32, signal: Signal) -> Result<()> {
+    let target = Pid::from_raw(pid.try_into()?).context("0 is not a process")?;
+    kill_process(target, signal).with_context(|| format!("cannot send {signal:?} to pid {pid}"))
+}
+
 /// Appends `inner`, with its environment and folder, to the arguments of `outer`.
 pub(crate) fn append(outer: &mut Command, inner: &Command) {
     outer.arg(inner.get_program()).args(inner.get_args());
@@ -246,22 +252,22 @@ pub(crate) fn run(command: &mut Command, package: &str) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-type SpawnRequest = (Command, SyncSender<io::Result<Child>>);
+type SpawnRequest = (Command, Option<File>, SyncSender<io::Result<Child>>);
 
 /// Spawns on a thread that lives as long as the test process.
 ///
 /// The death signal is sent when the *thread* that forked the child ends
 /// (prctl(2), PR_SET_PDEATHSIG), and the threads of a test or of its runtime
 /// end long before the process does.
-fn spawn_on_lasting_thread(command: Command) -> io::Result<Child> {
+fn spawn_on_lasting_thread(command: Command, pid_namespace: Option<File>) -> io::Result<Child> {
     static SPAWNER: OnceLock<SyncSender<SpawnRequest>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {
         // Callers wait for their own child, so that a queue of one is enough.
         let (requests, inbox) = sync_channel::<SpawnRequest>(1);
         std::thread::spawn(move || {
-            while let Ok((mut command, reply)) = inbox.recv() {
+            while let Ok((mut command, pid_namespace, reply)) = inbox.recv() {
                 // A caller that has gone drops its receiver; nobody needs the child then.
-                if let Err(unwanted) = reply.send(command.spawn())
+                if let Err(unwanted) = reply.send(spawn_in(&mut command, pid_namespace))
                     && let Ok(mut child) = unwanted.0
                 {
                     let _ = child.kill().and_then(|()| child.wait());
@@ -273,9 +279,24 @@ fn spawn_on_lasting_thread(command: Command) -> io::Result<Child> {
     let (reply, child) = sync_channel(1);
     let gone = |_| io::Error::other("the thread that spawns processes has died");
     spawner
-        .send((command, reply))
+        .send((command, pid_namespace, reply))
         .map_err(|_| io::Error::other("the thread that spawns processes has died"))?;
     child.recv().map_err(gone)?
+}
+
+/// Spawns in `pid_namespace`, or in this process's own. The choice is a property of the calling
+/// thread and applies to its children only (setns(2)).
+fn spawn_in(command: &mut Command, pid_namespace: Option<File>) -> io::Result<Child> {
+    let Some(namespace) = pid_namespace else {
+        return command.spawn();
+    };
+    let enter =
+        |it: &File| move_into_link_name_space(it.as_fd(), Some(LinkNameSpaceType::ProcessID));
+    let own = File::open("/proc/self/ns/pid")?;
+    enter(&namespace)?;
+    let child = command.spawn();
+    enter(&own)?;
+    child
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 
 /// How often a condition is looked at: small beside the seconds that Kubernetes
 /// takes, large beside the cost of one API read.
-const POLL_INTERVAL: Duration = Duration::from_millis(75);
+const POLL_INTERVAL: Duration = Duration::from_millis(150);
 
 /// Polls `check` until it yields a value, and returns that value.
 ///

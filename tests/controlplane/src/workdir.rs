@@ -1,17 +1,18 @@
 //! The folder of one rig, what it left on the machine, and the sweeping of
 //! rigs whose test process was killed.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
+use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use crate::netns;
-use crate::process::ProcessId;
+use crate::process::{ProcessId, send};
+use crate::{cgroup, netns};
 
 /// How many folders of failed tests are kept for reading; older ones are deleted.
 const FAILED_KEPT: usize = 8;
@@ -34,7 +35,9 @@ pub(crate) struct Workdir {
 struct Traces {
     boot: String,
     owner: Option<ProcessId>,
-    namespaces: Vec<String>,
+    namespaces: BTreeSet<String>,
+    #[serde(default)]
+    cgroups: BTreeSet<PathBuf>,
     processes: Vec<ProcessId>,
 }
 
@@ -100,7 +103,12 @@ impl Workdir {
 
     /// Notes a namespace that is about to be made.
     pub(crate) fn note_namespace(&self, name: &str) -> Result<()> {
-        self.change(|traces| traces.namespaces.push(name.to_owned()))
+        self.change(|traces| traces.namespaces.extend([name.to_owned()]))
+    }
+
+    /// Notes cgroups that are about to be made.
+    pub(crate) fn note_cgroups(&self, directories: &[PathBuf]) -> Result<()> {
+        self.change(|traces| traces.cgroups.extend(directories.iter().cloned()))
     }
 
     /// Notes a process that was started.
@@ -158,6 +166,9 @@ impl Traces {
         for name in &self.namespaces {
             netns::remove(name);
         }
+        for directory in &self.cgroups {
+            cgroup::remove(directory);
+        }
     }
 
     /// Kills what is left of a rig, each process only if it is still the noted one.
@@ -166,16 +177,14 @@ impl Traces {
             return;
         }
         for process in self.processes.iter().filter(|process| process.is_alive()) {
-            let _ = Command::new("sh")
-                .args(["-c", "kill -s KILL \"$1\"", "sh"])
-                .arg(process.pid.to_string())
-                .status();
+            let _ = send(process.pid, Signal::KILL);
         }
     }
 }
 
-/// The project's target folder.
-pub(crate) fn target_dir() -> PathBuf {
+/// Cargo's target folder.
+#[must_use]
+pub fn target_dir() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(
         || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target"),
         PathBuf::from,

@@ -1,9 +1,15 @@
 //! The rig itself, without privileges: an API server on a loopback address.
 
+use std::os::unix::process::ExitStatusExt;
+use std::process::Command;
+use std::time::Duration;
+
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use serde_json::json;
-use swimlet_rig::{ControlPlane, Options, User};
+use swimlet_rig::{ControlPlane, Options, User, eventually};
+
+const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Guards what every API test builds on: objects can be made and patched, a
 /// stale resourceVersion is a conflict, and the audit log tells who did what.
@@ -93,7 +99,7 @@ async fn users_may_only_do_what_they_are_allowed() {
         ])
         .await
         .unwrap();
-    swimlet_rig::eventually(std::time::Duration::from_secs(30), "RBAC", async || {
+    eventually(DEADLINE, "RBAC", async || {
         Ok(nodes.list(&ListParams::default()).await.map(Some)?)
     })
     .await
@@ -123,4 +129,43 @@ async fn the_api_server_can_be_restarted() {
     assert!(!before.is_running());
     assert_ne!(before.pid(), after.pid());
     nodes.get("a").await.unwrap();
+}
+
+/// Guards the faults of processes: each signal arrives, a frozen process still counts as running,
+/// and the log holds its output. One that has ended takes no signal, since its pid may have been
+/// reused, and killing it again is no error.
+#[tokio::test]
+async fn a_process_can_be_frozen_thawed_and_ended() {
+    let control_plane = ControlPlane::start(Options::machine()).await.unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-c", "echo started; exec sleep 1000"]);
+    let process = control_plane.host().spawn("sleeper", &command).unwrap();
+    let started = async || Ok((process.log() == "started\n").then_some(()));
+    eventually(DEADLINE, "its output", started).await.unwrap();
+    // The state letters of proc(5): `S` sleeps, `T` is stopped.
+    let stat = format!("/proc/{}/stat", process.pid());
+    let in_state = async |state: &str| {
+        let is_in = async || {
+            Ok(std::fs::read_to_string(&stat)?
+                .contains(state)
+                .then_some(()))
+        };
+        eventually(DEADLINE, state, is_in).await.unwrap();
+    };
+    process.freeze().unwrap();
+    in_state(") T ").await;
+    assert!(process.is_running());
+    process.thaw().unwrap();
+    in_state(") S ").await;
+    process.terminate().unwrap();
+    assert_eq!(process.wait(DEADLINE).await.unwrap().signal(), Some(15));
+    assert!(!process.is_running());
+
+    let frozen = control_plane.host().spawn("sleeper", &command).unwrap();
+    frozen.freeze().unwrap();
+    frozen.kill().unwrap();
+    assert!(!std::fs::exists(format!("/proc/{}", frozen.pid())).unwrap());
+    assert!(frozen.freeze().is_err());
+    assert!(frozen.terminate().is_err());
+    frozen.kill().unwrap();
 }

@@ -1,4 +1,4 @@
-//! The rig itself, with nodes: needs root, iproute2 and nftables.
+//! The rig itself, with nodes: needs root and what `tests/setup` installs.
 #![expect(
     clippy::panic,
     clippy::unwrap_used,
@@ -16,7 +16,9 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Client;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use serde_json::json;
-use swimlet_rig::{ControlPlane, Direction, Host, Node, NodeSpec, Options, User, eventually};
+use swimlet_rig::{
+    BUSYBOX_IMAGE, ControlPlane, Direction, Host, Node, NodeSpec, Options, User, eventually,
+};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -148,11 +150,13 @@ async fn make_pod(client: &Client, node: &str) {
         "spec": {
             "nodeName": node,
             "serviceAccountName": "default",
-            "containers": [{ "name": "web", "image": "web" }],
+            "containers": [{ "name": "web", "image": BUSYBOX_IMAGE, "command": ["/bin/busybox", "httpd", "-f"] }],
         },
     });
     let pod = serde_json::from_value(pod).unwrap();
-    pods.create(&PostParams::default(), &pod).await.unwrap();
+    // It is refused until the controller manager has made the ServiceAccount.
+    let create = async || Ok(Some(pods.create(&PostParams::default(), &pod).await?));
+    eventually(DEADLINE, "the pod", create).await.unwrap();
 }
 
 /// The nodes of the Service's ready endpoints.
@@ -176,11 +180,11 @@ async fn ready_endpoints(client: &Client) -> anyhow::Result<Vec<String>> {
     Ok(nodes)
 }
 
-/// Guards that the hollow nodes are what the product will meet: addresses and
+/// Guards that the nodes are what the product will meet: addresses and
 /// ports of their own, TLS and authentication, the bare health check, pods that
 /// become Ready and reach their Service.
 #[tokio::test]
-async fn hollow_nodes_look_like_real_ones() {
+async fn nodes_run_pods_behind_a_service() {
     let (control_plane, nodes) = two_nodes().await;
     let client = control_plane.client(&User::Admin).await.unwrap();
     let api: Api<ApiNode> = Api::all(client.clone());
@@ -209,6 +213,8 @@ async fn hollow_nodes_look_like_real_ones() {
     });
     assert_eq!(both.await.unwrap(), ["a", "b"]);
 
+    reaches_the_service(&control_plane).await;
+
     // Enrolment rests on this: the token of a pod names the pod's node.
     let pods: Api<Pod> = Api::namespaced(client.clone(), "default");
     let pod = pods.get("web-a").await.unwrap();
@@ -228,6 +234,24 @@ async fn hollow_nodes_look_like_real_ones() {
         .unwrap();
     let extra = review.status.unwrap().user.unwrap().extra.unwrap();
     assert_eq!(extra["authentication.kubernetes.io/node-name"], ["a"]);
+}
+
+/// From a pod, through CoreDNS and kube-proxy.
+async fn reaches_the_service(control_plane: &ControlPlane) {
+    let script = r#"
+        address=$(busybox nslookup -type=a web.default.svc.cluster.local | busybox awk 'named { print $2; exit } /^Name/ { named = 1 }')
+        printf 'GET / HTTP/1.0\r\n\r\n' | busybox nc -w 2 "$address" 80
+    "#;
+    let exec = ["exec", "web-a", "--", "/bin/busybox", "sh", "-c", script];
+    eventually(DEADLINE, "the Service to answer by name", async || {
+        Ok(control_plane
+            .kubectl(&exec)
+            .await?
+            .starts_with("HTTP/")
+            .then_some(()))
+    })
+    .await
+    .unwrap();
 }
 
 /// Guards the difference that the product turns on: a dead host is silent, a
@@ -262,6 +286,13 @@ async fn a_dead_host_is_silent_and_a_living_one_refuses() {
     assert!(!b.kubelet().is_running());
     assert_eq!(port(b.address(), kubelet).await, Port::Silent);
     controllers_taint(&control_plane, b).await;
+
+    b.power_on().unwrap();
+    port_comes_to(b.address(), kubelet, Port::Accepts).await;
+    let before = b.kubelet();
+    b.reboot().await.unwrap();
+    assert!(!before.is_running());
+    port_comes_to(b.address(), kubelet, Port::Accepts).await;
 }
 
 /// The controllers are there and look: a node whose Ready is Unknown is tainted.
@@ -337,8 +368,11 @@ async fn faults_of_the_network_come_and_go() {
 /// Guards the machine: nothing of a rig survives it.
 #[tokio::test]
 async fn nothing_is_left_behind() {
+    let before = machine_state();
     let control_plane = ControlPlane::start(Options::namespaces()).await.unwrap();
-    let host = control_plane.add_host("a").unwrap();
+    let host = control_plane.add_node(&NodeSpec::new("a")).await.unwrap();
+    let dns = async || Ok(Some(host.pid_of(&["/coredns"])?));
+    let container = eventually(DEADLINE, "a container", dns).await.unwrap();
     let sleeper = host
         .spawn("sleeper", Command::new("sleep").arg("1000"))
         .unwrap();
@@ -350,6 +384,7 @@ async fn nothing_is_left_behind() {
         format!("netns swimlet-{rig}-a"),
         format!("files swimlet-{rig}-a"),
         format!("link sw{rig}"),
+        format!("cgroup swimlet-{rig}-a"),
     ] {
         assert!(traces.contains(&expected), "{expected} not in {traces:?}");
     }
@@ -357,6 +392,40 @@ async fn nothing_is_left_behind() {
     assert!(!sleeper.is_running());
     assert!(!folder.exists());
     assert_eq!(traces_of(rig), Vec::<String>::new());
+    let command_line = std::fs::read(format!("/proc/{container}/cmdline"));
+    assert_eq!(command_line.unwrap_or_default(), b"");
+    assert_eq!(machine_state(), before);
+}
+
+/// The sysctls that a kubelet and kube-proxy would set, and the folders that they and containerd
+/// would create.
+fn machine_state() -> Vec<String> {
+    let sysctls = [
+        "vm/overcommit_memory",
+        "kernel/panic",
+        "kernel/panic_on_oops",
+        "kernel/keys/root_maxkeys",
+        "net/netfilter/nf_conntrack_max",
+    ];
+    let read = |name| {
+        format!(
+            "{name}: {:?}",
+            std::fs::read_to_string(format!("/proc/sys/{name}")).ok()
+        )
+    };
+    let folders = [
+        "/var/lib/kubelet",
+        "/var/log/pods",
+        "/usr/libexec/kubernetes",
+        "/opt/containerd",
+        "/etc/cni/net.d",
+    ];
+    let exists = |name| format!("{name}: {}", Path::new(name).exists());
+    sysctls
+        .map(read)
+        .into_iter()
+        .chain(folders.map(exists))
+        .collect()
 }
 
 /// What the rig named `rig` has on this machine outside its folder.
@@ -374,6 +443,18 @@ fn traces_of(rig: &str) -> Vec<String> {
             }
         }
     }
+    // It fails when another test's cgroup vanishes under it, and still prints the rest.
+    let mut find = Command::new("find");
+    find.args([
+        "/sys/fs/cgroup",
+        "-name",
+        &format!("swimlet-{rig}-*"),
+        "-prune",
+        "-printf",
+        "cgroup %f\\n",
+    ]);
+    let found = String::from_utf8(find.output().unwrap().stdout).unwrap();
+    traces.extend(found.lines().map(String::from));
     traces
 }
 
@@ -388,13 +469,11 @@ async fn victim() {
         return;
     };
     let control_plane = ControlPlane::start(Options::namespaces()).await.unwrap();
-    let host = control_plane.add_host("a").unwrap();
-    let mut processes = control_plane.host().running();
-    processes.push(
-        host.spawn("sleeper", Command::new("sleep").arg("1000"))
-            .unwrap(),
-    );
-    let pids: Vec<_> = processes.iter().map(|process| process.pid()).collect();
+    let node = control_plane.add_node(&NodeSpec::new("a")).await.unwrap();
+    let processes = [control_plane.host().running(), node.running()].concat();
+    let mut pids: Vec<_> = processes.iter().map(|process| process.pid()).collect();
+    let dns = async || Ok(Some(node.pid_of(&["/coredns"])?));
+    pids.push(eventually(DEADLINE, "a container", dns).await.unwrap());
     let told = json!({ "folder": control_plane.folder(), "pids": pids });
     let unfinished = Path::new(&file).with_extension("new");
     std::fs::write(&unfinished, told.to_string()).unwrap();
@@ -415,7 +494,7 @@ async fn a_killed_test_leaves_nothing() {
         .env(VICTIM, &file)
         .spawn()
         .unwrap();
-    let told = eventually(2 * DEADLINE, "the victim's rig", async || {
+    let told = eventually(4 * DEADLINE, "the victim's rig", async || {
         Ok(Some(std::fs::read(&file)?))
     })
     .await;
@@ -436,8 +515,8 @@ async fn a_killed_test_leaves_nothing() {
         .collect();
     assert_eq!(
         pids.len(),
-        4,
-        "etcd, API server, controller manager, sleeper"
+        8,
+        "four of the control plane; containerd, kubelet, kube-proxy; a container"
     );
     eventually(
         DEADLINE,

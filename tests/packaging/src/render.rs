@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
-use swimlet_rig::{Component, GoProgram};
+use swimlet_rig::{Component, helm_binary};
 
 /// The repository's folder.
 #[must_use]
@@ -37,18 +37,12 @@ pub fn template(values: &str) -> Result<Vec<Value>> {
     objects(&run(command)?)
 }
 
-/// Helm, built from the module beside this crate.
+/// Helm, built from the rig's Go module.
 ///
 /// # Errors
 /// When it cannot be built.
 pub fn helm() -> Result<Command> {
-    let program = GoProgram {
-        name: "helm",
-        module: &Path::new(env!("CARGO_MANIFEST_DIR")).join("helm"),
-        package: "helm.sh/helm/v4/cmd/helm",
-        takes: "a minute on 2 cores once the control plane is built",
-    };
-    Ok(Command::new(program.path()?))
+    Ok(Command::new(helm_binary()?))
 }
 
 fn run(mut command: Command) -> Result<String> {

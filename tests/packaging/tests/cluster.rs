@@ -7,8 +7,7 @@
     reason = "a test that cannot go on fails"
 )]
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 
 use serde_json::{Value, json};
 use swimlet_packaging::{helm, kustomize, repository};
@@ -79,27 +78,12 @@ async fn the_api_server_takes_every_installation() {
     }
 }
 
-/// The chart for an API server that was built without a version and says 0.0.0.
-fn chart_without_version(cluster: &ControlPlane) -> PathBuf {
-    let chart = cluster.folder().join("chart");
-    let mut copy = Command::new("cp");
-    copy.arg("-r")
-        .arg(repository().join("daemonset"))
-        .arg(&chart);
-    assert!(copy.status().unwrap().success());
-    let about = std::fs::read_to_string(chart.join("Chart.yaml")).unwrap();
-    let lines = about.lines().filter(|it| !it.starts_with("kubeVersion"));
-    let about = lines.collect::<Vec<_>>().join("\n");
-    std::fs::write(chart.join("Chart.yaml"), about).unwrap();
-    chart
-}
-
 /// Helm installs, and an upgrade leaves the mesh's CA alone: a new one would cut every member off.
 #[tokio::test]
 async fn helm_installs_and_upgrades() {
     let cluster = ControlPlane::start(Options::machine()).await.unwrap();
     let kubeconfig = cluster.kubeconfig(&User::Admin).await.unwrap();
-    let chart = chart_without_version(&cluster);
+    let chart = repository().join("daemonset");
     let run = |arguments: &[&str]| {
         let mut helm = helm().unwrap();
         helm.arg(arguments[0])

@@ -1,3 +1,5 @@
+use std::fs;
+
 use super::*;
 
 const EVENT: &str = r#"{"kind":"Event","apiVersion":"audit.k8s.io/v1","level":"RequestResponse","auditID":"1",
@@ -9,7 +11,7 @@ const EVENT: &str = r#"{"kind":"Event","apiVersion":"audit.k8s.io/v1","level":"R
 fn read_text(name: &str, text: &str) -> Result<Vec<AuditEvent>> {
     let path = std::env::temp_dir().join(format!("rig-{name}-{}.log", std::process::id()));
     fs::write(&path, text)?;
-    let events = read(&path);
+    let events = Log::new(path.clone()).events().map(<[_]>::to_vec);
     fs::remove_file(path)?;
     events
 }
@@ -35,6 +37,20 @@ fn whole_lines_are_read_and_a_half_one_is_left_for_later() {
     );
     assert_eq!((event.name.as_str(), event.namespace.as_str()), ("a", ""));
     assert_eq!((event.code, event.request.is_some()), (409, true));
+}
+
+/// Guards a poll: the half line is read when it is whole, and no line is read twice.
+#[test]
+fn a_growing_log_is_read_in_parts() {
+    let path = std::env::temp_dir().join(format!("rig-growing-{}.log", std::process::id()));
+    let line = EVENT.replace('\n', "") + "\n";
+    let mut log = Log::new(path.clone());
+    let counts = [100, line.len() + 100, 2 * line.len()].map(|length| {
+        fs::write(&path, &line.repeat(2)[..length]).unwrap();
+        log.events().unwrap().len()
+    });
+    fs::remove_file(path).unwrap();
+    assert_eq!(counts, [0, 1, 2]);
 }
 
 /// Guards against a log that silently proves nothing.

@@ -1,6 +1,6 @@
 //! Certificates, tokens, kubeconfigs and the clients made of them.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
@@ -46,10 +46,16 @@ impl ControlPlane {
     /// # Errors
     /// As for [`ControlPlane::kubeconfig`].
     pub async fn client(&self, user: &User) -> Result<Client> {
+        self.client_of(self.address(), user).await
+    }
+
+    /// The same for one API server, past the load balancer.
+    pub(super) async fn client_of(&self, server: SocketAddr, user: &User) -> Result<Client> {
         let file = self.kubeconfig(user).await?;
         let kubeconfig = Kubeconfig::read_from(file)?;
         let mut config =
             Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
+        config.cluster_url = format!("https://{server}").parse()?;
         config.default_retry = false;
         Ok(Client::try_from(config)?)
     }
@@ -102,12 +108,6 @@ impl ControlPlane {
     pub(super) fn write_files(&self) -> Result<()> {
         let files = &self.workdir;
         files.file("ca.crt", &self.authority.certificate())?;
-        let address = IpAddr::V4(self.host.address());
-        let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
-        let server = self
-            .authority
-            .server("kube-apiserver", &[address, loopback])?;
-        self.write_credential("kube-apiserver", &server)?;
         let (private, public) = pki::service_account_keys()?;
         files.file("service-accounts.key", &private)?;
         files.file("service-accounts.pub", &public)?;
@@ -134,7 +134,7 @@ impl ControlPlane {
     }
 
     pub(super) fn certificate_kubeconfig(&self, user: &User, group: &str) -> Result<PathBuf> {
-        self.named_kubeconfig(&user.file_stem(), &user.username(), group)
+        self.named_kubeconfig(&user.file_stem(), &user.username(), group, self.address())
     }
 
     pub(super) fn named_kubeconfig(
@@ -142,6 +142,7 @@ impl ControlPlane {
         stem: &str,
         username: &str,
         group: &str,
+        server: SocketAddr,
     ) -> Result<PathBuf> {
         let name = format!("{stem}.kubeconfig");
         let known = self.workdir.path().join(&name);
@@ -152,7 +153,7 @@ impl ControlPlane {
         let credential = self.authority.client(username, group)?;
         let (certificate, key) = self.write_credential(stem, &credential)?;
         let config = user::kubeconfig(
-            &format!("https://{}", self.address()),
+            &format!("https://{server}"),
             &self.ca_file(),
             &Proof::Certificate {
                 certificate: &certificate,

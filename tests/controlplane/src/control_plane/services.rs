@@ -1,6 +1,7 @@
 //! The components' flags, processes and readiness.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
@@ -9,20 +10,19 @@ use k8s_openapi::api::core::v1::Namespace;
 use kube::api::Api;
 
 use super::{ControlPlane, flag};
+use crate::audit;
 use crate::binary::Component;
-use crate::process::Process;
+use crate::host::{Host, locked};
+use crate::process::{Process, append};
+use crate::user::User;
 use crate::wait::eventually;
 
+/// Outside the subnets of hosts and pods.
+const SERVICE_NETWORK: &str = "10.255.0.0/24";
+/// The address of the Service `kubernetes`.
+const KUBERNETES_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 255, 0, 1);
 /// Ready in 4 s on an idle machine of 2 cores; this is for a busy one.
 const START_DEADLINE: Duration = Duration::from_mins(2);
-
-/// The processes of the control plane, as last started.
-#[derive(Default)]
-pub(super) struct Services {
-    pub(super) etcd: Option<Process>,
-    pub(super) api_server: Option<Process>,
-    pub(super) controller_manager: Option<Process>,
-}
 
 /// Where the components listen.
 #[derive(Clone, Copy)]
@@ -33,28 +33,41 @@ pub(super) struct Ports {
 }
 
 impl ControlPlane {
-    pub(super) fn start_etcd(&self) -> Result<()> {
-        let address = self.host.address();
-        let client = format!("http://{address}:{}", self.ports.etcd);
-        let peer = format!("http://{address}:{}", self.ports.etcd_peer);
+    pub(super) fn start_etcd(&self, host: &Host) -> Result<Process> {
+        let url = |host: &Host, port: u16| format!("http://{}:{port}", host.address());
+        let (client, peer) = (url(host, self.ports.etcd), url(host, self.ports.etcd_peer));
+        let member = |it: &Host| format!("{}={}", it.name(), url(it, self.ports.etcd_peer));
+        let members: Vec<_> = self.servers.iter().map(member).collect();
         let mut command = Component::Etcd.command()?;
         command
-            .arg("--name=rig")
-            .arg(flag("data-dir", &self.workdir.path().join("etcd")))
+            .arg(format!("--name={}", host.name()))
+            .arg(flag("data-dir", &host.folder().join("etcd")))
             .arg(format!("--listen-client-urls={client}"))
             .arg(format!("--advertise-client-urls={client}"))
             .arg(format!("--listen-peer-urls={peer}"))
             .arg(format!("--initial-advertise-peer-urls={peer}"))
-            .arg(format!("--initial-cluster=rig={peer}"))
-            // The data need not outlive the test.
+            .arg(format!("--initial-cluster={}", members.join(",")))
+            // A node's power loss leaves the machine's page cache intact.
             .arg("--unsafe-no-fsync");
-        self.services().etcd = Some(self.host.spawn("etcd", &command)?);
-        Ok(())
+        host.start_service(Component::Etcd.name(), command)
     }
 
-    pub(super) fn start_api_server(&self) -> Result<()> {
+    pub(super) fn start_api_server(&self, host: &Host) -> Result<Process> {
         let file = |name: &str| self.workdir.path().join(name);
-        let address = self.host.address();
+        let address = host.address();
+        let names = [
+            address,
+            self.host.address(),
+            KUBERNETES_ADDRESS,
+            Ipv4Addr::LOCALHOST,
+        ];
+        let serving = self
+            .authority
+            .server("kube-apiserver", &names.map(IpAddr::V4))?;
+        let stem = |what: &str| format!("{}/{what}", host.name());
+        let (certificate, key) = self.write_credential(&stem("serving"), &serving)?;
+        let audit_log = host.folder().join("audit.log");
+        locked(&self.audit_logs).push(audit::Log::new(audit_log.clone()));
         let mut command = Component::ApiServer.command()?;
         command
             .arg(format!(
@@ -63,15 +76,13 @@ impl ControlPlane {
             ))
             .arg(format!("--bind-address={address}"))
             .arg(format!("--secure-port={}", self.ports.api_server))
-            .arg(flag("cert-dir", &file("api-server")))
-            .arg(flag("tls-cert-file", &file("kube-apiserver.crt")))
-            .arg(flag("tls-private-key-file", &file("kube-apiserver.key")))
+            .arg(flag("cert-dir", &host.folder().join("api-server")))
+            .arg(flag("tls-cert-file", &certificate))
+            .arg(flag("tls-private-key-file", &key))
             .arg(flag("client-ca-file", &self.ca_file()))
             .arg(flag("token-auth-file", &file("tokens.csv")))
             .arg("--authorization-mode=Node,RBAC")
             .arg("--enable-admission-plugins=NodeRestriction")
-            // It would wait for token controllers that do not run here.
-            .arg("--disable-admission-plugins=ServiceAccount")
             .arg("--service-account-issuer=https://kubernetes.default.svc")
             .arg(flag(
                 "service-account-key-file",
@@ -81,37 +92,48 @@ impl ControlPlane {
                 "service-account-signing-key-file",
                 &file("service-accounts.key"),
             ))
-            // Outside the subnets that hosts are given.
-            .arg("--service-cluster-ip-range=10.255.0.0/24")
-            .arg("--endpoint-reconciler-type=none")
+            .arg(format!("--service-cluster-ip-range={SERVICE_NETWORK}"))
             .arg("--allow-privileged")
             .arg(flag("audit-policy-file", &file("audit-policy.json")))
-            .arg(flag("audit-log-path", &self.audit_file()))
+            .arg(flag("audit-log-path", &audit_log))
             // One file: rotation would hide its beginning.
             .arg("--audit-log-maxsize=10000")
             // An answered request is in the log.
-            .arg("--audit-log-mode=blocking")
-            .args(&self.options.api_server_flags);
-        self.services().api_server = Some(self.host.spawn("kube-apiserver", &command)?);
-        Ok(())
+            .arg("--audit-log-mode=blocking");
+        if self.is_cluster() {
+            let client = self.authority.client("kube-apiserver", "system:masters")?;
+            let (certificate, key) = self.write_credential(&stem("kubelet-client"), &client)?;
+            command
+                .arg(flag("kubelet-client-certificate", &certificate))
+                .arg(flag("kubelet-client-key", &key))
+                .arg("--kubelet-preferred-address-types=InternalIP");
+        } else {
+            // The plugin would wait for controllers that do not run, and a Service's endpoint
+            // cannot be a loopback address.
+            command.args([
+                "--disable-admission-plugins=ServiceAccount",
+                "--endpoint-reconciler-type=none",
+            ]);
+        }
+        command.args(&self.options.api_server_flags);
+        host.start_service(Component::ApiServer.name(), command)
     }
 
     /// `more` are flags beside the options'; the last one of a name counts.
-    pub(super) fn start_controller_manager(&self, more: &[String]) -> Result<()> {
-        let kubeconfig = self.named_kubeconfig(
-            "kube-controller-manager",
-            "system:kube-controller-manager",
-            "system:masters",
-        )?;
+    pub(super) fn start_controller_manager(&self, host: &Host, more: &[String]) -> Result<Process> {
+        let file = |name: &str| self.workdir.path().join(name);
         let seconds = |flag: &str, duration: Duration| format!("--{flag}={}s", duration.as_secs());
         let options = &self.options;
-        let mut command = Component::ControllerManager.command()?;
+        let mut command = self.elected(Component::ControllerManager, host)?;
         command
-            .arg(flag("kubeconfig", &kubeconfig))
-            .arg("--leader-elect=false")
-            .arg("--use-service-account-credentials=false")
-            // Its own port serves nothing that a test reads.
-            .arg("--secure-port=0")
+            .arg(format!(
+                "--use-service-account-credentials={}",
+                self.is_cluster()
+            ))
+            .arg(flag(
+                "flex-volume-plugin-dir",
+                &host.folder().join("plugins"),
+            ))
             .arg(format!("--controllers={}", options.controllers.join(",")))
             .arg(seconds(
                 "node-monitor-grace-period",
@@ -120,27 +142,64 @@ impl ControlPlane {
             .arg(seconds(
                 "node-startup-grace-period",
                 options.node_startup_grace_period,
-            ))
-            .args(&options.controller_manager_flags)
-            .args(more);
-        let process = self.host.spawn("kube-controller-manager", &command)?;
-        self.services().controller_manager = Some(process);
-        Ok(())
+            ));
+        if self.is_cluster() {
+            command.arg(flag("root-ca-file", &self.ca_file())).arg(flag(
+                "service-account-private-key-file",
+                &file("service-accounts.key"),
+            ));
+        }
+        command.args(&options.controller_manager_flags).args(more);
+        host.start_service(Component::ControllerManager.name(), command)
     }
 
-    /// Waits for `/readyz` and for the namespaces that the API server makes
-    /// after it.
-    pub(super) async fn wait_ready(&self) -> Result<()> {
-        let client = self.client_for_admin().await?;
+    /// The command of a component of which one instance is active. It talks to its host's API server.
+    pub(super) fn elected(&self, component: Component, host: &Host) -> Result<Command> {
+        let name = component.name();
+        // Without ServiceAccounts of their own, the controllers need the admin's permissions.
+        let group = if self.is_cluster() {
+            "rig"
+        } else {
+            "system:masters"
+        };
+        let stem = format!("{}/{name}", host.name());
+        let kubeconfig = self.named_kubeconfig(
+            &stem,
+            &format!("system:{name}"),
+            group,
+            self.address_of(host),
+        )?;
+        let has_rivals = self.servers.len() > 1;
+        let mut command = component.command()?;
+        if has_rivals {
+            // It exits when it loses its Lease, and a kubelet would restart it.
+            let again = r#"while :; do setpriv --pdeathsig KILL -- "$@"; sleep 1; done"#;
+            let once = std::mem::replace(&mut command, Command::new("sh"));
+            append(command.args(["-c", again, "sh"]), &once);
+        }
+        command
+            .arg(flag("kubeconfig", &kubeconfig))
+            .arg(format!("--leader-elect={has_rivals}"))
+            // Its own port serves nothing that a test reads.
+            .arg("--secure-port=0");
+        Ok(command)
+    }
+
+    pub(super) fn address_of(&self, server: &Host) -> SocketAddr {
+        (server.address(), self.ports.api_server).into()
+    }
+
+    /// Waits for one API server's `/readyz`, and for the namespaces that it makes after that.
+    pub(super) async fn wait_ready(&self, server: &Host) -> Result<()> {
+        let client = self
+            .client_of(self.address_of(server), &User::Admin)
+            .await?;
         let namespaces: Api<Namespace> = Api::all(client.clone());
         eventually(START_DEADLINE, "the API server to be ready", async || {
-            let services = self.service_list();
-            if let Some(Err(ended)) = services
-                .iter()
-                .map(Process::ensure_running)
-                .find(Result::is_err)
-            {
-                return Ok(Some(Err(ended)));
+            for component in [Component::Etcd, Component::ApiServer] {
+                if let Err(ended) = server.service(component.name())?.ensure_running() {
+                    return Ok(Some(Err(ended)));
+                }
             }
             let request = http_get("/readyz")?;
             client.request_text(request).await?;
@@ -150,12 +209,6 @@ impl ControlPlane {
             Ok(Some(Ok(())))
         })
         .await?
-    }
-
-    fn service_list(&self) -> Vec<Process> {
-        let services = self.services();
-        let known = [&services.etcd, &services.api_server];
-        known.into_iter().flatten().cloned().collect()
     }
 }
 

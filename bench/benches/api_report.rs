@@ -1,0 +1,123 @@
+//! What liveness writes to the API server: kubelets with the default Leases, kubelets with Leases
+//! of the relaxed regime, and swimlet, all in one run on a real control plane. And afterwards, when a
+//! kubelet that dies alone is written, and that an agent that does is not.
+//!
+//! `just api-report` runs it for some eleven minutes, most of them idle, and leaves
+//! `target/reports/api.json`. Writes are counted in the API server's audit log.
+
+#![allow(
+    clippy::expect_used,
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "a benchmark that cannot go on fails"
+)]
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use swimlet_e2e::{Mode, Setup, World, is_write};
+use swimlet_protocol::Role;
+use swimlet_rig::{AuditEvent, NodeSpec};
+use tokio::time::Instant;
+
+/// Kubelets of each kind.
+const EACH: usize = 6;
+/// `nodeLeaseDurationSeconds` as Kubernetes has it, and in the relaxed regime.
+const LEASES: [(&str, Duration); 2] = [
+    ("standard", Duration::from_secs(40)),
+    ("relaxed", Duration::from_secs(480)),
+];
+/// The relaxed regime's `--node-monitor-grace-period`.
+const GRACE: Duration = Duration::from_mins(10);
+/// Four renewals of a slow Lease: one each quarter of it, up to 4 % late.
+const WINDOW: Duration = Duration::from_secs(500);
+/// The size that the figures are told for.
+const NODES: f64 = 5_000.0;
+
+fn main() {
+    let runtime = tokio::runtime::Runtime::new().expect("a tokio runtime");
+    let figures = runtime.block_on(measure());
+    let path = swimlet_report::write("api", "just api-report", &figures);
+    println!("{figures:#}\n{}", path.expect("a report").display());
+}
+
+async fn measure() -> Value {
+    let specs: Vec<NodeSpec> = LEASES
+        .iter()
+        .flat_map(|(kind, lease)| {
+            let spec =
+                move |index| NodeSpec::new(&format!("{kind}-{index}")).lease_duration(*lease);
+            (0..EACH).map(spec)
+        })
+        .collect();
+    let mut setup = Setup::new(0, 0);
+    setup.nodes.clone_from(&specs);
+    setup.options.node_monitor_grace_period = GRACE;
+    let world = World::start(setup, Mode::Enforce).await;
+    let began = Timestamp::now();
+    println!("{} kubelets are watched for {WINDOW:?}", specs.len());
+    tokio::time::sleep(WINDOW).await;
+
+    let audit = world.control_plane.audit().unwrap();
+    let took = Timestamp::now().duration_since(began).as_secs_f64();
+    let writes: Vec<_> = audit
+        .iter()
+        .filter(|event| event.received >= began && is_write(event))
+        .collect();
+    let per_second = |of: &dyn Fn(&AuditEvent) -> bool| {
+        let count = writes.iter().filter(|event| of(event)).count();
+        f64::from(u32::try_from(count).unwrap()) / took
+    };
+    let kubelets = LEASES.map(|(kind, lease)| {
+        let scale = NODES / f64::from(u32::try_from(EACH).unwrap());
+        let user = format!("system:node:{kind}-");
+        let by = |resource: &'static str| {
+            let user = user.clone();
+            scale
+                * per_second(&move |event| {
+                    event.user.starts_with(&user) && event.resource == resource
+                })
+        };
+        json!({
+            "regime": kind,
+            "lease_duration_s": lease.as_secs(),
+            "lease_writes_per_s": by("leases"),
+            "status_writes_per_s": by("nodes"),
+        })
+    });
+    let ours = world.swimlet_requests(|event| event.received >= began && is_write(event));
+    let swimlet = f64::from(u32::try_from(ours.len()).unwrap()) / took;
+    let leases = |index: usize| kubelets[index]["lease_writes_per_s"].as_f64().unwrap();
+    json!({
+        "kubelets_of_each_kind": EACH,
+        "watched_s": took,
+        "at_5000_nodes": kubelets,
+        "relaxed_of_standard": leases(1) / leases(0),
+        // The same at any size: the Lease of the aggregator that leads.
+        "swimlet_writes_per_s": swimlet,
+        "kubelet_killed": kubelet_killed(&world).await,
+    })
+}
+
+/// A kubelet dies on a node that lives, an agent on another.
+async fn kubelet_killed(world: &World) -> Value {
+    let [without_kubelet, without_agent] = [3, 4].map(|index| world.nodes[index].clone());
+    world.crash_member(Role::Agent, &without_agent).await;
+    without_kubelet.kubelet().kill().unwrap();
+    let began = Instant::now();
+    let ready = loop {
+        let ready = world.ready(without_kubelet.name()).await;
+        if let Ok(ready) = ready
+            && ready.status == "Unknown"
+        {
+            break ready;
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    };
+    json!({
+        "written_after_s": began.elapsed().as_secs_f64(),
+        "reason": ready.reason,
+        "writes_about_the_node_whose_agent_died": world.writes_to(without_agent.name()),
+    })
+}

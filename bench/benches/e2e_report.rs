@@ -1,0 +1,179 @@
+//! What a client of a Service sees when a worker loses power: with Kubernetes' defaults, with
+//! Kubernetes tuned, and with swimlet. All run side by side, each on a real cluster of its own.
+//!
+//! `just e2e-report` runs it and writes `target/reports/e2e.json`.
+
+#![expect(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "a benchmark that cannot go on fails"
+)]
+
+use std::collections::BTreeSet;
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::Api;
+use serde_json::{Value, json};
+use swimlet_e2e::{Mode, PowerLoss, Setup, World, is_write, median};
+use swimlet_rig::{AuditEvent, Node};
+use tokio::time::sleep;
+
+const NODES: usize = 6;
+const CONTROL_PLANE_NODES: usize = 3;
+/// Each worker loses power twice.
+const DEATHS: usize = 6;
+/// `nodeLeaseDurationSeconds` and `--node-monitor-grace-period` at a tenth, a fifth and two fifths
+/// of their defaults. The controller manager then checks every second instead of every five.
+const TUNINGS: [(u64, u64); 3] = [(4, 5), (8, 10), (16, 20)];
+/// How long Lease writes are counted, with all nodes up.
+const STEADY: Duration = Duration::from_secs(40);
+/// How long a control-plane node stays off: longer than any grace period that is tried.
+const OUTAGE: Duration = Duration::from_secs(60);
+
+/// One cluster and its settings.
+struct Candidate {
+    world: World,
+    lease_duration: Duration,
+    grace_period: Duration,
+}
+
+#[tokio::main]
+async fn main() {
+    let defaults = || Setup::new(NODES, CONTROL_PLANE_NODES);
+    let mut candidates = vec![
+        start(defaults(), true).await,
+        start(defaults(), false).await,
+    ];
+    for (lease, grace) in TUNINGS {
+        let mut setup = defaults().leases(Duration::from_secs(lease), Duration::from_secs(grace));
+        setup.options.controller_manager_flags = vec!["--node-monitor-period=1s".into()];
+        candidates.push(start(setup, false).await);
+    }
+    let version = candidates[0].world.client.apiserver_version().await;
+    let runtime = tokio::runtime::Handle::current();
+    let threads = candidates.into_iter().map(|candidate| {
+        let runtime = runtime.clone();
+        tokio::task::spawn_blocking(move || runtime.block_on(candidate.measure()))
+    });
+    let results = futures::future::try_join_all(threads).await.unwrap();
+    let [with_swimlet, in_tree, tunings @ ..] = &results[..] else {
+        unreachable!("five clusters were started")
+    };
+    let is_stable = |it: &&Value| it["living_nodes_marked"] == 0;
+    let figures = json!({
+        "kubernetes": version.unwrap().git_version.trim_start_matches('v'),
+        "kubelets": NODES,
+        "in_tree": in_tree,
+        "tunings": tunings,
+        "tuned": tunings.iter().find(is_stable),
+        "with_swimlet": with_swimlet,
+    });
+    let path = swimlet_report::write("e2e", "just e2e-report", &figures);
+    println!("{figures:#}\n{}", path.unwrap().display());
+}
+
+async fn start(setup: Setup, with_swimlet: bool) -> Candidate {
+    Candidate {
+        lease_duration: setup.nodes[0].lease_duration,
+        grace_period: setup.options.node_monitor_grace_period,
+        world: if with_swimlet {
+            World::start(setup, Mode::Enforce).await
+        } else {
+            World::without_swimlet(setup).await
+        },
+    }
+}
+
+impl Candidate {
+    async fn measure(self) -> Value {
+        let service = self.world.serve(&self.world.nodes).await;
+        let began = Timestamp::now();
+        sleep(STEADY).await;
+        let is_renewal = |it: &AuditEvent| it.namespace == "kube-node-lease" && is_write(it);
+        let renewals = self.since(began, is_renewal).len() as f64;
+        let lease_writes = renewals / Timestamp::now().duration_since(began).as_secs_f64();
+
+        let mut losses = Vec::new();
+        for trial in 0..DEATHS {
+            let node = self.world.victim(trial);
+            losses.push(PowerLoss::measure(&self.world, &node, service).await);
+            node.power_on().unwrap();
+            self.world.wait_ready(node.name(), "True", None).await;
+            self.world.wait_endpoint(&node, true).await;
+            // So that the losses fall into different phases of the Lease's period.
+            sleep(self.lease_duration / 4 * trial as u32 / DEATHS as u32).await;
+        }
+        let mut figures = figures(&losses);
+        figures["lease_duration_s"] = json!(self.lease_duration.as_secs());
+        figures["grace_period_s"] = json!(self.grace_period.as_secs());
+        figures["lease_writes_per_s"] = json!(lease_writes);
+        figures["living_nodes_marked"] = json!(self.false_positives().await);
+        figures
+    }
+
+    /// The test of stability: how many living nodes become Unknown when one API server of three
+    /// loses power. The load balancer closes its connections, and the active controller manager
+    /// is on another node.
+    async fn false_positives(&self) -> usize {
+        let node = self.standby_control_plane_node().await;
+        let began = Timestamp::now();
+        node.die().unwrap();
+        sleep(OUTAGE).await;
+        let sets_unknown = |it: &AuditEvent| {
+            let conditions = it
+                .response
+                .as_ref()
+                .map(|node| &node["status"]["conditions"]);
+            let mut conditions = conditions.and_then(Value::as_array).into_iter().flatten();
+            it.resource == "nodes"
+                && conditions.any(|it| it["type"] == "Ready" && it["status"] == "Unknown")
+        };
+        let marked = self.since(began, sets_unknown).into_iter();
+        let mut marked: BTreeSet<_> = marked.map(|it| it.name).collect();
+        // Otherwise no living node was at risk either.
+        assert!(marked.remove(node.name()), "the dead node was not marked");
+        marked.len()
+    }
+
+    async fn standby_control_plane_node(&self) -> Node {
+        let leases = Api::<Lease>::namespaced(self.world.client.clone(), "kube-system");
+        let lease = leases.get("kube-controller-manager").await.unwrap();
+        let active = lease.spec.unwrap().holder_identity.unwrap();
+        let mut nodes = self.world.nodes[..CONTROL_PLANE_NODES].iter();
+        nodes
+            .rfind(|it| !active.starts_with(it.name()))
+            .unwrap()
+            .clone()
+    }
+
+    fn since(&self, began: Timestamp, wanted: impl Fn(&AuditEvent) -> bool) -> Vec<AuditEvent> {
+        let audit = self
+            .world
+            .control_plane
+            .audit_where(|it| it.received >= began && wanted(it));
+        audit.unwrap()
+    }
+}
+
+fn figures(losses: &[PowerLoss]) -> Value {
+    let figure = |of: &dyn Fn(&PowerLoss) -> u128| {
+        let mut all: Vec<_> = losses.iter().map(of).collect();
+        all.sort_unstable();
+        // A loss that is never noticed ends the run.
+        json!({ "p50": median(&all), "max": all.last(), "all": all, "never": 0 })
+    };
+    let milliseconds =
+        |it: &PowerLoss| Vec::from_iter(it.failed_requests.iter().map(Duration::as_millis));
+    json!({
+        "deaths": losses.len(),
+        "crash_to_unknown_ms": figure(&|it| it.unknown.as_millis()),
+        "crash_to_tainted_ms": figure(&|it| it.tainted.as_millis()),
+        "crash_to_pod_not_ready_ms": figure(&|it| it.pod_not_ready.as_millis()),
+        "crash_to_endpoint_gone_ms": figure(&|it| it.endpoint_gone.as_millis()),
+        "failed_requests": figure(&|it| it.failed_requests.len() as u128),
+        "failed_requests_at_ms": Vec::from_iter(losses.iter().map(milliseconds)),
+    })
+}

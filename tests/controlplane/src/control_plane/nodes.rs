@@ -1,0 +1,144 @@
+//! Adding hosts, nodes and images to a cluster.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use k8s_openapi::api::core::v1::Node as ApiNode;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+
+use super::ControlPlane;
+use super::addons::DNS_LABEL;
+use crate::host::{Host, locked};
+use crate::node::{Access, Node, NodeSpec};
+use crate::user::User;
+use crate::wait::eventually;
+
+/// A node is Ready within 15 s on an idle machine.
+const NODE_DEADLINE: Duration = Duration::from_mins(3);
+/// CoreDNS runs on this many of the first nodes.
+const DNS_NODES: usize = 2;
+
+impl ControlPlane {
+    /// Adds a host that is not a node: a network namespace alone.
+    ///
+    /// # Errors
+    /// When the rig does not run in namespaces.
+    pub fn add_host(&self, name: &str) -> Result<Host> {
+        let network = self.network.as_ref();
+        let network =
+            network.context("hosts need network namespaces: use Options::namespaces()")?;
+        if locked(&self.hosts).iter().any(|host| host.name() == name) {
+            bail!("this rig has a host {name} already");
+        }
+        let leg = network.plug(&self.workdir, name)?;
+        let host = Host::in_namespace(name, leg, &self.workdir)?;
+        locked(&self.hosts).push(host.clone());
+        Ok(host)
+    }
+
+    /// Adds a node and waits until it is Ready.
+    ///
+    /// # Errors
+    /// When the rig does not run in namespaces, or the node is not Ready within three minutes.
+    pub async fn add_node(&self, spec: &NodeSpec) -> Result<Node> {
+        let node = self.start_node(self.boot_host(&spec.name)?, spec)?;
+        self.wait_node_ready(&node).await?;
+        Ok(node)
+    }
+
+    /// Adds several nodes at once and waits until all are Ready.
+    ///
+    /// # Errors
+    /// As for [`ControlPlane::add_node`].
+    pub async fn add_nodes(&self, specs: &[NodeSpec]) -> Result<Vec<Node>> {
+        let start = |spec: &NodeSpec| self.start_node(self.boot_host(&spec.name)?, spec);
+        let nodes: Vec<_> = specs.iter().map(start).collect::<Result<_>>()?;
+        for node in &nodes {
+            self.wait_node_ready(node).await?;
+        }
+        Ok(nodes)
+    }
+
+    /// Every node so far, control-plane nodes first.
+    #[must_use]
+    pub fn nodes(&self) -> Vec<Node> {
+        locked(&self.nodes).clone()
+    }
+
+    /// Imports an image archive on every node, also on those that are added later.
+    ///
+    /// # Errors
+    /// When a node has no power, or containerd rejects the archive.
+    pub fn load_image(&self, archive: &Path) -> Result<()> {
+        locked(&self.images).push(archive.to_owned());
+        self.nodes().iter().try_for_each(|it| it.import(archive))
+    }
+
+    pub(super) fn boot_host(&self, name: &str) -> Result<Host> {
+        let host = self.add_host(name)?;
+        host.boot()?;
+        Ok(host)
+    }
+
+    /// Starts kubelets beside the API servers, and labels their Nodes as kubeadm does.
+    pub(super) async fn start_control_plane_nodes(&self, specs: &[NodeSpec]) -> Result<()> {
+        for (server, spec) in self.servers.iter().zip(specs) {
+            self.start_node(server.clone(), spec)?;
+        }
+        let api: Api<ApiNode> = Api::all(self.client_for_admin().await?);
+        let label =
+            json!({ "metadata": { "labels": { "node-role.kubernetes.io/control-plane": "" } } });
+        for node in self.nodes() {
+            self.wait_node_ready(&node).await?;
+            api.patch(node.name(), &PatchParams::default(), &Patch::Merge(&label))
+                .await?;
+        }
+        Ok(())
+    }
+
+    fn start_node(&self, host: Host, spec: &NodeSpec) -> Result<Node> {
+        let access = Access {
+            ca_file: self.ca_file(),
+            kubelet: self.certificate_kubeconfig(&User::node(&spec.name), "system:nodes")?,
+            proxy: self.named_kubeconfig(
+                "kube-proxy",
+                "system:kube-proxy",
+                "rig",
+                self.address(),
+            )?,
+        };
+        let mut spec = spec.clone();
+        if self.nodes().len() < DNS_NODES {
+            spec.labels.insert(DNS_LABEL.into(), "true".into());
+        }
+        let images = locked(&self.images).clone();
+        let node = Node::start(host, &spec, &access, &images)?;
+        locked(&self.nodes).push(node.clone());
+        Ok(node)
+    }
+
+    async fn wait_node_ready(&self, node: &Node) -> Result<()> {
+        let nodes: Api<ApiNode> = Api::all(self.client_for_admin().await?);
+        let what = format!("node {} to be Ready", node.name());
+        eventually(NODE_DEADLINE, &what, async || {
+            if let Err(ended) = node.kubelet().ensure_running() {
+                return Ok(Some(Err(ended)));
+            }
+            let status = nodes.get(node.name()).await?.status;
+            let conditions = status
+                .and_then(|status| status.conditions)
+                .unwrap_or_default();
+            match conditions
+                .iter()
+                .find(|condition| condition.type_ == "Ready")
+            {
+                Some(ready) if ready.status == "True" => Ok(Some(Ok(()))),
+                Some(ready) => bail!("{:?}: {:?}", ready.reason, ready.message),
+                None => bail!("it has no Ready condition"),
+            }
+        })
+        .await?
+    }
+}

@@ -1,0 +1,125 @@
+//! Firewall rules on a host, as faults.
+
+use std::fmt::Write as _;
+use std::net::Ipv4Addr;
+
+use anyhow::{Context, Result};
+
+use super::Host;
+use crate::netns;
+
+/// The table of all rules that faults put into a host's namespace.
+const TABLE: &str = "inet rig";
+
+/// Which way a packet goes, seen from the host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// To the host.
+    In,
+    /// From the host.
+    Out,
+}
+
+impl Host {
+    /// Drops all UDP from and to `port` at either end.
+    ///
+    /// # Errors
+    /// Without a namespace, or when nft is missing.
+    pub fn block_udp(&self, port: u16) -> Result<()> {
+        self.add_rules(&[
+            (Direction::In, format!("udp dport {port} drop")),
+            (Direction::In, format!("udp sport {port} drop")),
+            (Direction::Out, format!("udp dport {port} drop")),
+            (Direction::Out, format!("udp sport {port} drop")),
+        ])
+    }
+
+    /// Drops what comes to the TCP `port` of this host: it becomes silent.
+    ///
+    /// # Errors
+    /// As for [`Host::block_udp`].
+    pub fn block_tcp(&self, port: u16) -> Result<()> {
+        self.add_rules(&[(Direction::In, format!("tcp dport {port} drop"))])
+    }
+
+    /// Answers RST for the TCP `port` of this host, as a firewall's REJECT does.
+    ///
+    /// # Errors
+    /// As for [`Host::block_udp`].
+    pub fn reject_tcp(&self, port: u16) -> Result<()> {
+        let rule = format!("tcp dport {port} reject with tcp reset");
+        self.add_rules(&[(Direction::In, rule)])
+    }
+
+    /// Drops everything from and to `peers`.
+    ///
+    /// # Errors
+    /// As for [`Host::block_udp`].
+    pub fn cut_from(&self, peers: &[Ipv4Addr]) -> Result<()> {
+        let rules: Vec<_> = peers
+            .iter()
+            .flat_map(|peer| {
+                [
+                    (Direction::In, format!("ip saddr {peer} drop")),
+                    (Direction::Out, format!("ip daddr {peer} drop")),
+                ]
+            })
+            .collect();
+        self.add_rules(&rules)
+    }
+
+    /// Drops everything that goes `direction`, but not what is local.
+    ///
+    /// # Errors
+    /// As for [`Host::block_udp`].
+    pub fn mute(&self, direction: Direction) -> Result<()> {
+        self.lose(direction, 100)
+    }
+
+    /// Drops each packet that goes `direction` with a chance of `percent` in 100.
+    ///
+    /// # Errors
+    /// As for [`Host::block_udp`].
+    pub fn lose(&self, direction: Direction, percent: u8) -> Result<()> {
+        let interface = match direction {
+            Direction::In => "iifname",
+            Direction::Out => "oifname",
+        };
+        // nft takes no chance of 100 in 100.
+        let chance = match percent {
+            ..100 => format!("numgen random mod 100 < {percent} "),
+            100.. => String::new(),
+        };
+        let rule = format!("{interface} != \"lo\" {chance}drop");
+        self.add_rules(&[(direction, rule)])
+    }
+
+    /// Takes all firewall rules away. It does not put a pulled cable in.
+    ///
+    /// # Errors
+    /// As for [`Host::block_udp`].
+    pub fn heal(&self) -> Result<()> {
+        // Added first: deleting what is not there would be an error.
+        self.nft(&format!("add table {TABLE}\ndelete table {TABLE}\n"))
+    }
+
+    fn add_rules(&self, rules: &[(Direction, String)]) -> Result<()> {
+        let mut script = format!("add table {TABLE}\n");
+        for hook in ["input", "output"] {
+            let chain = format!("{TABLE} {hook} {{ type filter hook {hook} priority 0; }}");
+            writeln!(script, "add chain {chain}").context("cannot format")?;
+        }
+        for (direction, rule) in rules {
+            let chain = match direction {
+                Direction::In => "input",
+                Direction::Out => "output",
+            };
+            writeln!(script, "add rule {TABLE} {chain} {rule}").context("cannot format")?;
+        }
+        self.nft(&script)
+    }
+
+    fn nft(&self, script: &str) -> Result<()> {
+        netns::nft(&self.leg()?.namespace, script)
+    }
+}

@@ -1,0 +1,86 @@
+//! The test cluster from the command line, for `tests/run`, `.ci/full` and `just playground`.
+
+#![expect(
+    clippy::print_stdout,
+    clippy::print_stderr,
+    reason = "it is a command-line tool"
+)]
+
+use std::io::BufRead;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, bail};
+use swimlet_e2e::{Mode, Release, Setup, World, programs};
+use swimlet_rig::User;
+
+const USAGE: &str = "usage: cluster COMMAND
+  playground enforce|observe   start a cluster with swimlet, and read faults from the input
+  prepare                      build Kubernetes, Helm, CoreDNS and swimlet's image
+  program COMMIT               build that commit of swimlet and print the binary's path
+  clean                        remove what killed tests left on the machine";
+
+const HELP: &str = "Commands, each followed by a node's name:
+  kill       cut its power          revive   switch it on again
+  shutdown   shut it down in order  reboot   shut it down and boot it
+  unplug     pull its cable         plug     put the cable back
+End the input (Ctrl-D) to remove the cluster.";
+
+#[tokio::main]
+async fn main() -> Result<ExitCode> {
+    let arguments: Vec<_> = std::env::args().skip(1).collect();
+    match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["playground", "enforce"] => playground(Mode::Enforce).await?,
+        ["playground", "observe"] => playground(Mode::Observe).await?,
+        ["prepare"] => {
+            swimlet_rig::controlplane_binary()?;
+            swimlet_rig::coredns_binary()?;
+            swimlet_rig::helm_binary()?;
+            Release::current();
+        }
+        ["program", commit] => println!("{}", Release::at_commit(commit)?.program.display()),
+        ["clean"] => swimlet_rig::remove_abandoned(),
+        _ => {
+            eprintln!("{USAGE}");
+            return Ok(ExitCode::from(64));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn playground(mode: Mode) -> Result<()> {
+    println!("Starting six nodes, three of them with the control plane, and installing swimlet.");
+    let world = World::start(Setup::new(6, 3), mode).await;
+    world.serve(&world.nodes).await;
+    let kubeconfig = world.control_plane.kubeconfig(&User::Admin).await?;
+    println!(
+        "In another terminal:\n\n  export KUBECONFIG={} PATH={}:$PATH\n  kubectl swimlet status\n\n\
+         The Service web has a pod on each node, node-1 to node-6.\n{HELP}",
+        kubeconfig.display(),
+        programs(&world).display(),
+    );
+    for line in std::io::stdin().lock().lines() {
+        let line = line?;
+        match obey(&world, &line).await {
+            Ok(()) => println!("{line}: done"),
+            Err(error) => println!("{error:#}"),
+        }
+    }
+    Ok(())
+}
+
+async fn obey(world: &World, line: &str) -> Result<()> {
+    let [command, name] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+        bail!(HELP);
+    };
+    let node = world.nodes.iter().find(|node| node.name() == name);
+    let node = node.with_context(|| format!("there is no node {name}"))?;
+    match command {
+        "kill" => node.die(),
+        "revive" => node.power_on(),
+        "shutdown" => node.shut_down().await,
+        "reboot" => node.reboot().await,
+        "unplug" => node.link_down(),
+        "plug" => node.link_up(),
+        _ => bail!(HELP),
+    }
+}

@@ -1,0 +1,21 @@
+//! swimlet on a real cluster, installed as the README says, for the end-to-end tests, the
+//! benchmarks and the playground.
+
+#![expect(
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "these are test fixtures: one that cannot go on fails the test"
+)]
+
+mod ledger;
+mod person;
+mod power_loss;
+mod release;
+mod traffic;
+mod world;
+
+pub use ledger::Ledger;
+pub use person::programs;
+pub use power_loss::{PowerLoss, median};
+pub use release::Release;
+pub use world::{Mode, NAMESPACE, SOON, Setup, World, is_write, ready_of, untouched};

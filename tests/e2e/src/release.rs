@@ -1,0 +1,157 @@
+//! One version of swimlet as a user gets it: the program, the image and the chart of a source tree.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+
+use anyhow::{Context, Result, ensure};
+use swimlet_rig::{build_image, target_dir};
+
+/// What `cargo test` and `cargo run` tell a program about its package. Build scripts that watch
+/// these variables would run again in a nested build.
+const PACKAGE_VARIABLES: [&str; 3] = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"];
+
+/// A source tree, built.
+#[derive(Debug)]
+pub struct Release {
+    /// The folder with the README and the chart.
+    pub tree: PathBuf,
+    /// The static binary. It is in the image, and it is the kubectl plugin.
+    pub program: PathBuf,
+    /// The name of the image.
+    pub image: String,
+    /// The image as a file.
+    pub archive: PathBuf,
+    /// The arguments of the README's `helm install`, with this image.
+    pub install: Vec<String>,
+}
+
+impl Release {
+    /// The working tree, built once per process.
+    pub fn current() -> &'static Self {
+        static CURRENT: OnceLock<Release> = OnceLock::new();
+        CURRENT.get_or_init(|| Self::build("current", repository(), &target_dir()).unwrap())
+    }
+
+    /// A commit of this repository. Its tree and its build are kept under the commit's hash.
+    ///
+    /// # Errors
+    /// When git does not know `reference`, or the build fails.
+    pub fn at_commit(reference: &str) -> Result<Self> {
+        let git = |arguments: &[&str]| {
+            run(Command::new("git")
+                .current_dir(repository())
+                .args(arguments))
+        };
+        let commit = git(&[
+            "rev-parse",
+            "--verify",
+            "--end-of-options",
+            &format!("{reference}^{{commit}}"),
+        ])?;
+        let tree = releases()?.join(&commit).join("tree");
+        if !tree.exists() {
+            let unfinished = tree.with_extension("new");
+            fs::create_dir_all(&unfinished)?;
+            let unpack = r#"git archive "$1" | tar --extract --touch --directory "$2""#;
+            let mut bash = Command::new("bash");
+            bash.args(["-o", "pipefail", "-c", unpack, "bash", &commit]);
+            run(bash.arg(&unfinished).current_dir(repository()))?;
+            fs::rename(unfinished, &tree)?;
+        }
+        Self::build(&commit, tree.clone(), &tree.join("target"))
+    }
+
+    /// Does what `just image` does, with buildah in place of Docker.
+    fn build(label: &str, tree: PathBuf, target_dir: &Path) -> Result<Self> {
+        let target = format!("{}-unknown-linux-musl", std::env::consts::ARCH);
+        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        cargo.args(["build", "--locked", "--release", "--target", &target]);
+        cargo.arg("--target-dir").arg(target_dir).current_dir(&tree);
+        for (name, _) in std::env::vars_os() {
+            if PACKAGE_VARIABLES
+                .iter()
+                .any(|it| name.to_string_lossy().starts_with(it))
+            {
+                cargo.env_remove(name);
+            }
+        }
+        run(&mut cargo).context("`tests/setup` installs the musl target and musl-tools")?;
+
+        // The Dockerfile expects `target` in its context, wherever Cargo keeps it.
+        let context = releases()?.join(label).join("context");
+        let in_target = Path::new(&target).join("release/swimlet");
+        let program = target_dir.join(&in_target);
+        let copy = context.join("target").join(in_target);
+        fs::create_dir_all(copy.parent().context("a file has a folder")?)?;
+        fs::copy(&program, copy)?;
+        fs::copy(tree.join("Dockerfile"), context.join("Dockerfile"))?;
+
+        let readme = fs::read_to_string(tree.join("README.md"))?;
+        let install = install_command(&readme, &format!("example.test/{label}"))?;
+        let image = install.iter().find_map(|word| word.strip_prefix("image="));
+        let image = image
+            .context("the README's `helm install` sets no image")?
+            .to_owned();
+        let archive = context.with_file_name("image.tar");
+        build_image(&context, &[&format!("TARGET={target}")], &image, &archive)?;
+        Ok(Self {
+            tree,
+            program: fs::canonicalize(program)?,
+            image,
+            archive,
+            install,
+        })
+    }
+}
+
+/// The arguments of the first `helm install` in `readme`, with `registry` for its placeholder.
+fn install_command(readme: &str, registry: &str) -> Result<Vec<String>> {
+    let joined = readme.replace("\\\n", " ").replace("REGISTRY", registry);
+    let line = joined
+        .lines()
+        .find(|line| line.starts_with("helm install "));
+    let words = line
+        .context("the README has no `helm install`")?
+        .split_whitespace();
+    let words = words.skip(1).take_while(|word| !word.starts_with('#'));
+    Ok(words.map(String::from).collect())
+}
+
+fn repository() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+fn releases() -> Result<PathBuf> {
+    let folder = target_dir().join("releases");
+    fs::create_dir_all(&folder)?;
+    Ok(fs::canonicalize(folder)?)
+}
+
+/// Runs a program to its end and returns its standard output.
+pub(crate) fn run(command: &mut Command) -> Result<String> {
+    let output = command
+        .output()
+        .with_context(|| format!("cannot run {command:?}"))?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "{command:?} failed: {}",
+        error.trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_install_command_is_read_across_lines_and_without_its_comment() {
+        let readme = "Run `helm install x`:\nhelm install a b \\\n  --set image=REGISTRY/c:1  # why\nhelm install d\n";
+        let words = install_command(readme, "r.test").unwrap();
+        assert_eq!(words, ["install", "a", "b", "--set", "image=r.test/c:1"]);
+        assert!(install_command("helm upgrade a b\n", "r.test").is_err());
+    }
+}

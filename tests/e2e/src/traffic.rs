@@ -1,0 +1,64 @@
+//! A client inside the cluster that sends requests to a Service at a fixed rate.
+
+use std::net::SocketAddr;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use anyhow::Result;
+use swimlet_rig::{Node, http_get};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, interval, timeout};
+
+const INTERVAL: Duration = Duration::from_millis(100);
+/// Just under TCP's first retransmission, so that a request is sent to one endpoint only.
+const TIMEOUT: Duration = Duration::from_millis(900);
+
+/// Ten HTTP requests a second, each on a new connection, from a node's network.
+pub(crate) struct Traffic {
+    stop: oneshot::Sender<()>,
+    client: JoinHandle<Result<Vec<Request>>>,
+}
+
+pub(crate) struct Request {
+    pub(crate) sent: Instant,
+    pub(crate) failed: bool,
+}
+
+impl Traffic {
+    pub(crate) fn start(from: &Node, service: SocketAddr) -> Self {
+        let (stop, stopped) = oneshot::channel();
+        let client = from.in_network(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
+            Ok(runtime.block_on(send(service, stopped)))
+        });
+        Self {
+            stop,
+            client: client.unwrap(),
+        }
+    }
+
+    /// Waits for the requests in flight, and returns all.
+    pub(crate) fn finish(self) -> Vec<Request> {
+        drop(self.stop);
+        self.client.join().unwrap().unwrap()
+    }
+}
+
+async fn send(service: SocketAddr, mut stopped: oneshot::Receiver<()>) -> Vec<Request> {
+    let mut requests = JoinSet::new();
+    let mut ticks = interval(INTERVAL);
+    loop {
+        tokio::select! {
+            _ = &mut stopped => return requests.join_all().await,
+            _ = ticks.tick() => requests.spawn(async move {
+                let sent = Instant::now();
+                let answer = timeout(TIMEOUT, http_get(service, "/")).await;
+                let is_answered = matches!(answer, Ok(Ok(text)) if text.starts_with("HTTP/"));
+                Request { sent, failed: !is_answered }
+            }),
+        };
+    }
+}

@@ -1,0 +1,331 @@
+//! A cluster with swimlet on it, and what tests read from it.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use k8s_openapi::api::core::v1::{Node as ApiNode, NodeCondition};
+use k8s_openapi::api::events::v1::Event;
+use kube::api::{Api, ListParams};
+use kube::{Client, ResourceExt};
+use swimlet_protocol::Role;
+use swimlet_rig::{
+    AuditEvent, ControlPlane, Host, Node, User, eventually, holds, http_get, metric,
+};
+
+mod install;
+mod members;
+mod workloads;
+
+pub use install::{Mode, Setup};
+
+/// A generous deadline: the machine that runs this is shared.
+pub const SOON: Duration = Duration::from_secs(60);
+/// Where the README installs swimlet.
+pub const NAMESPACE: &str = "swimlet-system";
+/// The chart's default.
+const AGGREGATORS: usize = 3;
+
+/// A running cluster.
+pub struct World {
+    /// The cluster itself. Dropping it removes the cluster.
+    pub control_plane: ControlPlane,
+    /// The admin's client.
+    pub client: Client,
+    /// The nodes that are expected to run an agent.
+    pub nodes: Vec<Node>,
+}
+
+impl World {
+    /// The nodes that run an aggregator.
+    #[must_use]
+    pub fn places(&self) -> &[Node] {
+        &self.nodes[..AGGREGATORS]
+    }
+
+    /// A node without an aggregator, counted from the last.
+    #[must_use]
+    pub fn victim(&self, from_last: usize) -> Node {
+        let victims = &self.nodes[AGGREGATORS..];
+        victims[victims.len() - 1 - from_last % victims.len()].clone()
+    }
+
+    /// Replaces the admin's client, whose connections may lead to a dead API server.
+    pub async fn reconnect(&mut self) {
+        self.client = self.control_plane.client(&User::Admin).await.unwrap();
+    }
+
+    /// Waits until every Node is Ready, every member knows every other and the paths to
+    /// all kubelets, and somebody leads.
+    pub async fn settled(&self) {
+        eventually(
+            2 * SOON,
+            "all nodes to be Ready and known to all members",
+            async || {
+                for node in &self.nodes {
+                    let ready = self.ready(node.name()).await?;
+                    anyhow::ensure!(
+                        ready.status == "True",
+                        "{} is {}",
+                        node.name(),
+                        ready.status
+                    );
+                    let metrics = self.scrape(Role::Agent, node).await?;
+                    let alive = metric(&metrics, "swimlet_mesh_members{state=\"alive\"}")?;
+                    let others = self.nodes.len() + AGGREGATORS - 1;
+                    anyhow::ensure!(
+                        alive as usize == others,
+                        "{} sees {alive} of {others}",
+                        node.name()
+                    );
+                    let paths = metric(&metrics, "swimlet_baseline_paths")?;
+                    anyhow::ensure!(
+                        paths as usize >= self.paths_of_a_node(),
+                        "{} has {paths} paths",
+                        node.name()
+                    );
+                }
+                let mut leaders = 0.0;
+                for place in self.places() {
+                    let metrics = self.scrape(Role::Aggregator, place).await?;
+                    let alive = metric(&metrics, "swimlet_nodes{verdict=\"Alive\"}")?;
+                    anyhow::ensure!(
+                        alive as usize == self.nodes.len(),
+                        "{alive} nodes are judged Alive"
+                    );
+                    leaders += metric(&metrics, "swimlet_aggregator_leader").unwrap_or(0.0);
+                }
+                anyhow::ensure!(leaders == 1.0, "{leaders} leaders");
+                Ok(Some(()))
+            },
+        )
+        .await
+        .unwrap();
+    }
+
+    /// Kubelet ports that a node's agent surely watches: with up to 11 members those of all
+    /// others. Above that it watches ten or a few less, aggregators perhaps among them.
+    fn paths_of_a_node(&self) -> usize {
+        const FULL_MESH: usize = 11;
+        const SURELY: usize = 5;
+        let others = self.nodes.len() - 1;
+        if self.nodes.len() + AGGREGATORS <= FULL_MESH {
+            others
+        } else {
+            others.min(SURELY)
+        }
+    }
+
+    /// The node of the aggregator that leads.
+    pub async fn leader(&self) -> Node {
+        eventually(SOON, "an aggregator to lead", async || {
+            for place in self.places() {
+                let metrics = self
+                    .scrape(Role::Aggregator, place)
+                    .await
+                    .unwrap_or_default();
+                if metric(&metrics, "swimlet_aggregator_leader").unwrap_or(0.0) == 1.0 {
+                    return Ok(Some(place.clone()));
+                }
+            }
+            Ok(None)
+        })
+        .await
+        .unwrap()
+    }
+
+    /// What `/v1/verdicts` of the first aggregator answers on its own host, and elsewhere.
+    pub async fn verdicts_page(&self) -> (String, String) {
+        const GET: &str = "exec 3<>/dev/tcp/127.0.0.1/10273; \
+            printf 'GET /v1/verdicts HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3";
+        let here = self.places()[0]
+            .run(Command::new("bash").args(["-c", GET]))
+            .unwrap();
+        let elsewhere = self.get(Role::Aggregator, &self.places()[0], "/v1/verdicts");
+        let elsewhere = elsewhere.await.unwrap();
+        (here, elsewhere)
+    }
+
+    async fn scrape(&self, role: Role, host: &Host) -> Result<String> {
+        self.get(role, host, "/metrics").await
+    }
+
+    async fn get(&self, role: Role, host: &Host, path: &str) -> Result<String> {
+        let port = match role {
+            Role::Agent => 10_272,
+            Role::Aggregator => 10_273,
+        };
+        http_get((host.address(), port).into(), path).await
+    }
+
+    /// Whether each aggregator shows 1 for a metric.
+    pub async fn all_show(&self, series: &str) -> Result<bool> {
+        for place in self.places() {
+            let metrics = self.scrape(Role::Aggregator, place).await?;
+            if metric(&metrics, series)? < 1.0 {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// A sum over all aggregators of one metric; one that has just started shows none.
+    pub async fn sum(&self, series: &str) -> f64 {
+        let mut sum = 0.0;
+        for place in self.places() {
+            let metrics = self
+                .scrape(Role::Aggregator, place)
+                .await
+                .unwrap_or_default();
+            sum += metric(&metrics, series).unwrap_or(0.0);
+        }
+        sum
+    }
+
+    /// The whole Node.
+    pub async fn node(&self, name: &str) -> Result<ApiNode> {
+        Ok(Api::<ApiNode>::all(self.client.clone()).get(name).await?)
+    }
+
+    /// A Node's Ready condition.
+    pub async fn ready(&self, name: &str) -> Result<NodeCondition> {
+        ready_of(&self.node(name).await?).context("the Node has no Ready condition")
+    }
+
+    /// Waits for a Node's Ready condition to have this status and reason.
+    pub async fn wait_ready(
+        &self,
+        name: &str,
+        status: &str,
+        reason: Option<&str>,
+    ) -> NodeCondition {
+        let what = format!("{name} to be Ready={status} {}", reason.unwrap_or_default());
+        eventually(SOON, &what, async || {
+            let ready = self.ready(name).await?;
+            let fits =
+                ready.status == status && reason.is_none_or(|r| ready.reason.as_deref() == Some(r));
+            anyhow::ensure!(fits, "it is {} {:?}", ready.status, ready.reason);
+            Ok(Some(ready))
+        })
+        .await
+        .unwrap()
+    }
+
+    /// Waits for the node to carry our Unknown.
+    pub async fn wait_unreachable(&self, name: &str) -> NodeCondition {
+        self.wait_ready(name, "Unknown", Some("NodeUnreachableFromPeers"))
+            .await
+    }
+
+    /// Fails if swimlet writes any Node's or Pod's status within `duration`.
+    pub async fn nothing_is_written(&self, duration: Duration) {
+        let before = self.writes().len();
+        holds(duration, "no write to nodes and pods", async || {
+            Ok(self.writes().len() == before)
+        })
+        .await
+        .unwrap();
+    }
+
+    /// Every write of swimlet to Nodes and Pods, by the audit log.
+    pub fn writes(&self) -> Vec<AuditEvent> {
+        self.swimlet_requests(|it| {
+            ["nodes", "pods"].contains(&it.resource.as_str()) && is_write(it)
+        })
+    }
+
+    /// Successful writes of swimlet to one Node's status.
+    pub fn writes_to(&self, name: &str) -> usize {
+        let ours = self.writes().into_iter();
+        ours.filter(|e| e.resource == "nodes" && e.name == name && e.code == 200)
+            .count()
+    }
+
+    /// The requests of swimlet to the API server that `wanted` selects.
+    pub fn swimlet_requests(&self, wanted: impl Fn(&AuditEvent) -> bool) -> Vec<AuditEvent> {
+        let account = User::service_account(NAMESPACE, "swimlet-aggregator").username();
+        let audit = self
+            .control_plane
+            .audit_where(|it| it.user == account && wanted(it));
+        audit.unwrap()
+    }
+
+    /// Waits for an Event of swimlet about that object.
+    pub async fn wait_event(&self, kind: &str, name: &str, reason: &str) -> Event {
+        let events = Api::<Event>::all(self.client.clone());
+        let what = format!("an Event {reason} about the {kind} {name}");
+        eventually(SOON, &what, async || {
+            let found = events
+                .list(&ListParams::default())
+                .await?
+                .items
+                .into_iter()
+                .find(|event| {
+                    event.regarding.as_ref().is_some_and(|about| {
+                        about.kind.as_deref() == Some(kind) && about.name.as_deref() == Some(name)
+                    }) && event.reason.as_deref() == Some(reason)
+                });
+            Ok(found)
+        })
+        .await
+        .unwrap()
+    }
+
+    /// Cuts the node's power.
+    pub fn kill(&self, node: &Node) {
+        node.die().unwrap();
+    }
+
+    /// Boots the node again, and waits until it is back in the mesh.
+    pub async fn revive(&self, node: &Node) {
+        node.power_on().unwrap();
+        self.wait_ready(node.name(), "True", None).await;
+        self.settled().await;
+    }
+
+    /// The taints on that Node that the controller manager puts on unreachable ones.
+    pub async fn unreachable_taints(&self, name: &str) -> Result<Vec<String>> {
+        let node = self.node(name).await?;
+        let taints = node.spec.and_then(|s| s.taints).unwrap_or_default();
+        let ours = taints
+            .into_iter()
+            .filter(|t| t.key == "node.kubernetes.io/unreachable");
+        Ok(ours.map(|t| t.effect).collect())
+    }
+}
+
+/// A Node's Ready condition.
+pub fn ready_of(node: &ApiNode) -> Option<NodeCondition> {
+    let conditions = node.status.as_ref()?.conditions.as_ref()?;
+    conditions.iter().find(|c| c.type_ == "Ready").cloned()
+}
+
+/// A Node without what its own kubelet, the controller manager and the API server
+/// change all the time: what must stay as it is.
+pub fn untouched(node: &ApiNode) -> serde_json::Value {
+    let mut node = node.clone();
+    node.metadata.resource_version = None;
+    node.metadata.managed_fields = None;
+    if let Some(spec) = &mut node.spec {
+        spec.taints = None;
+    }
+    for condition in node
+        .status
+        .iter_mut()
+        .flat_map(|s| s.conditions.iter_mut().flatten())
+    {
+        if condition.type_ == "Ready" {
+            condition.status = String::new();
+            condition.reason = None;
+            condition.message = None;
+            condition.last_transition_time = None;
+        }
+    }
+    let name = node.name_any();
+    serde_json::to_value(node).unwrap_or_else(|error| panic!("{name}: {error}"))
+}
+
+/// Whether a request changes an object.
+pub fn is_write(event: &AuditEvent) -> bool {
+    ["create", "update", "patch", "delete"].contains(&event.verb.as_str())
+}

@@ -1,0 +1,163 @@
+//! Starting a cluster, and installing swimlet on it.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use k8s_openapi::api::core::v1::{ConfigMap, Node as ApiNode, ServiceAccount};
+use kube::ResourceExt;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+use swimlet_protocol::Role;
+use swimlet_rig::{ControlPlane, NodeSpec, Options, User, eventually, helm_binary};
+
+use super::{AGGREGATORS, NAMESPACE, SOON, World};
+use crate::release::{Release, run};
+
+const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
+/// Leaves a kubelet time to act on one annotation before the next.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The chart's `mode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// swimlet only reports what it would do. The chart's default.
+    Observe,
+    /// swimlet marks nodes and pods.
+    Enforce,
+}
+
+/// A cluster to start.
+#[derive(Clone, Debug)]
+pub struct Setup {
+    /// The control plane. Its nodes are taken from `nodes`.
+    pub options: Options,
+    /// The nodes. The first three run the aggregators, and the first two CoreDNS.
+    pub nodes: Vec<NodeSpec>,
+    /// How many of the first nodes run the control plane: 0 (a managed cluster), 1 or 3.
+    pub control_plane_nodes: usize,
+}
+
+impl Setup {
+    /// `node-1` to `node-COUNT`, in three zones by turns, with Kubernetes' defaults.
+    #[must_use]
+    pub fn new(count: usize, control_plane_nodes: usize) -> Self {
+        let spec = |index: usize| {
+            NodeSpec::new(&format!("node-{}", index + 1)).zone(ZONES[index % ZONES.len()])
+        };
+        Self {
+            options: Options::namespaces(),
+            nodes: (0..count).map(spec).collect(),
+            control_plane_nodes,
+        }
+    }
+
+    /// The same with another `nodeLeaseDurationSeconds` and `--node-monitor-grace-period`.
+    #[must_use]
+    pub fn leases(mut self, duration: Duration, grace_period: Duration) -> Self {
+        for node in &mut self.nodes {
+            node.lease_duration = duration;
+        }
+        self.options.node_monitor_grace_period = grace_period;
+        self
+    }
+}
+
+impl World {
+    /// Starts a cluster, installs the working tree, and waits for the mesh.
+    pub async fn start(setup: Setup, mode: Mode) -> Self {
+        let world = Self::without_swimlet(setup).await;
+        world.install(Release::current(), mode).await;
+        world.settled().await;
+        world
+    }
+
+    /// Starts a cluster and waits until its nodes are Ready.
+    pub async fn without_swimlet(mut setup: Setup) -> Self {
+        let workers = setup.nodes.split_off(setup.control_plane_nodes);
+        setup.options.control_plane_nodes = setup.nodes;
+        let control_plane = ControlPlane::start(setup.options).await.unwrap();
+        control_plane.add_nodes(&workers).await.unwrap();
+        let client = control_plane.client(&User::Admin).await.unwrap();
+        let accounts = Api::<ServiceAccount>::namespaced(client.clone(), "default");
+        let default = async || Ok(accounts.get_opt("default").await?);
+        eventually(SOON, "the default ServiceAccount", default)
+            .await
+            .unwrap();
+        Self {
+            nodes: control_plane.nodes(),
+            control_plane,
+            client,
+        }
+    }
+
+    /// Runs the README's Helm command, and waits until the aggregators have made the CA.
+    pub async fn install(&self, release: &Release, mode: Mode) {
+        self.control_plane.load_image(&release.archive).unwrap();
+        let mut arguments: Vec<_> = release.install.iter().map(String::as_str).collect();
+        if mode == Mode::Enforce {
+            arguments.extend(["--set", "mode=enforce"]);
+        }
+        self.cordon_workers(true).await;
+        self.helm(release, &arguments).await;
+        eventually(SOON, "the aggregators to be scheduled", async || {
+            for place in self.places() {
+                self.pod(Role::Aggregator, place).await?;
+            }
+            Ok(Some(()))
+        })
+        .await
+        .unwrap();
+        self.cordon_workers(false).await;
+        self.deliver_ca().await;
+    }
+
+    /// Runs Helm as the admin, in the release's source tree; returns what it prints.
+    pub async fn helm(&self, release: &Release, arguments: &[&str]) -> String {
+        let kubeconfig = self.control_plane.kubeconfig(&User::Admin).await.unwrap();
+        let mut helm = Command::new(helm_binary().unwrap());
+        helm.args(arguments).current_dir(&release.tree).env_clear();
+        helm.env("KUBECONFIG", kubeconfig)
+            .env("HOME", self.control_plane.folder());
+        run(&mut helm).unwrap()
+    }
+
+    /// Keeps new aggregators off all but the first three nodes, so that a test knows which nodes
+    /// can fail without one.
+    pub async fn cordon_workers(&self, cordon: bool) {
+        let api = Api::<ApiNode>::all(self.client.clone());
+        let patch = Patch::Merge(json!({ "spec": { "unschedulable": cordon } }));
+        for node in &self.nodes[AGGREGATORS..] {
+            api.patch(node.name(), &PatchParams::default(), &patch)
+                .await
+                .unwrap();
+        }
+    }
+
+    /// A kubelet refreshes a pod's ConfigMap volume about once a minute, or when the pod changes.
+    /// An annotation on each agent spares every test that minute.
+    async fn deliver_ca(&self) {
+        let maps = Api::<ConfigMap>::namespaced(self.client.clone(), NAMESPACE);
+        let ca = async || Ok(maps.get("swimlet-ca").await?.data);
+        eventually(2 * SOON, "the CA", ca).await.unwrap();
+        let delivered = async || -> Result<Option<()>> {
+            let mut waiting = Vec::new();
+            for pod in self.pods(Role::Agent).await? {
+                if !super::workloads::is_ready(&pod) {
+                    let seen = json!({ "example.test/refresh": pod.resource_version() });
+                    self.patch_pod(&pod, json!({ "metadata": { "annotations": seen } }))
+                        .await?;
+                    waiting.push(pod.name_any());
+                }
+            }
+            if !waiting.is_empty() {
+                tokio::time::sleep(REFRESH_INTERVAL).await;
+            }
+            ensure!(waiting.is_empty(), "{waiting:?} are not Ready");
+            Ok(Some(()))
+        };
+        eventually(2 * SOON, "the agents to enrol", delivered)
+            .await
+            .unwrap();
+    }
+}

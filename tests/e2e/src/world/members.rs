@@ -1,0 +1,126 @@
+//! The pods of agents and aggregators, and their faults.
+
+use anyhow::{Context, Result};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use kube::api::{Api, ListParams, LogParams, Patch, PatchParams};
+use serde_json::{Value, json};
+use swimlet_protocol::Role;
+use swimlet_rig::{Node, Signal, eventually};
+
+use super::{NAMESPACE, SOON, World};
+use crate::Release;
+
+/// A kubelet restarts a container at once. To keep a member away, its pod is given this image,
+/// which cannot be pulled.
+const MISSING_IMAGE: &str = "localhost:1/missing:1";
+
+impl World {
+    /// The pods of a role that are not being deleted.
+    pub async fn pods(&self, role: Role) -> Result<Vec<Pod>> {
+        let of_role = format!("app.kubernetes.io/component={}", component(role));
+        let mut pods = self
+            .own_pods()
+            .list(&ListParams::default().labels(&of_role))
+            .await?
+            .items;
+        pods.retain(|pod| pod.metadata.deletion_timestamp.is_none());
+        Ok(pods)
+    }
+
+    /// The pod of a role on that node.
+    pub async fn pod(&self, role: Role, node: &Node) -> Result<Pod> {
+        let is_there = |pod: &Pod| {
+            pod.spec.as_ref().and_then(|it| it.node_name.as_deref()) == Some(node.name())
+        };
+        let found = self.pods(role).await?.into_iter().find(is_there);
+        found.with_context(|| format!("{} has no {} pod", node.name(), component(role)))
+    }
+
+    /// What `kubectl logs` prints for it.
+    pub async fn log(&self, role: Role, node: &Node) -> String {
+        let name = self.pod(role, node).await.unwrap().name_any();
+        self.own_pods()
+            .logs(&name, &LogParams::default())
+            .await
+            .unwrap()
+    }
+
+    /// The pid of a member's process, if it runs.
+    pub fn pid(&self, role: Role, node: &Node) -> Result<u32> {
+        node.pid_of(&command_line(role))
+    }
+
+    /// Sends a signal to a member's process. If that ends it, its kubelet starts it again.
+    pub fn signal(&self, role: Role, node: &Node, signal: Signal) {
+        node.signal(&command_line(role), signal).unwrap();
+    }
+
+    /// Has the kubelet stop a member with SIGTERM, and returns its exit code. It stays away until
+    /// [`World::start_member`].
+    pub async fn stop_member(&self, role: Role, node: &Node) -> i32 {
+        let container = self.set_image(role, node, MISSING_IMAGE).await;
+        self.exit_code(role, node, container).await
+    }
+
+    /// Kills a member with SIGKILL. It stays away until [`World::start_member`].
+    pub async fn crash_member(&self, role: Role, node: &Node) {
+        // Frozen, it cannot act on the kubelet's SIGTERM and leave gracefully.
+        self.signal(role, node, Signal::STOP);
+        let container = self.set_image(role, node, MISSING_IMAGE).await;
+        self.signal(role, node, Signal::KILL);
+        assert_eq!(self.exit_code(role, node, container).await, 128 + 9);
+    }
+
+    /// Lets the kubelet start a member again that was stopped or crashed.
+    pub async fn start_member(&self, role: Role, node: &Node) {
+        self.set_image(role, node, &Release::current().image).await;
+    }
+
+    pub(super) async fn patch_pod(&self, pod: &Pod, patch: Value) -> Result<Pod> {
+        let (name, patch) = (pod.name_any(), Patch::Strategic(patch));
+        Ok(self
+            .own_pods()
+            .patch(&name, &PatchParams::default(), &patch)
+            .await?)
+    }
+
+    /// Returns the ID of the container that ran until now.
+    async fn set_image(&self, role: Role, node: &Node, image: &str) -> Option<String> {
+        let pod = self.pod(role, node).await.unwrap();
+        let patch = json!({ "spec": { "containers": [{ "name": "swimlet", "image": image }] } });
+        let pod = self.patch_pod(&pod, patch).await.unwrap();
+        pod.status?.container_statuses?.pop()?.container_id
+    }
+
+    async fn exit_code(&self, role: Role, node: &Node, container: Option<String>) -> i32 {
+        eventually(SOON, "the container to end", async || {
+            let status = self.pod(role, node).await?.status.unwrap_or_default();
+            let statuses = status.container_statuses.into_iter().flatten();
+            let states = statuses.flat_map(|it| [it.state, it.last_state]).flatten();
+            let mut ended = states.filter_map(|state| state.terminated);
+            Ok(ended
+                .find(|it| it.container_id == container)
+                .map(|it| it.exit_code))
+        })
+        .await
+        .unwrap()
+    }
+
+    fn own_pods(&self) -> Api<Pod> {
+        Api::namespaced(self.client.clone(), NAMESPACE)
+    }
+}
+
+/// The image's entry point and the manifests' argument.
+fn command_line(role: Role) -> [&'static str; 2] {
+    ["/swimlet", component(role)]
+}
+
+/// The manifests' name for a role.
+fn component(role: Role) -> &'static str {
+    match role {
+        Role::Agent => "agent",
+        Role::Aggregator => "aggregator",
+    }
+}

@@ -1,0 +1,166 @@
+//! What a person sees with kubectl alone.
+
+use std::path::Path;
+use std::process::{Output, Stdio};
+
+use http::Uri;
+use k8s_openapi::api::rbac::v1::{ClusterRoleBinding, RoleBinding};
+use kube::ResourceExt;
+use kube::api::{Api, PostParams};
+use serde_json::{Value, json};
+use swimlet_e2e::{NAMESPACE, SOON, World, programs};
+use swimlet_protocol::Role;
+use swimlet_rig::{User, eventually, http_get, json_of};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Command;
+
+/// A node dies. kubectl finds the plugin on the PATH, and by the API server's pod proxy it tells
+/// who leads and why the node was written, and serves the status page: to the admin, to whoever has
+/// the shipped Role, and not to anybody else, who is told what he lacks.
+pub(crate) async fn a_person_asks(world: World) -> World {
+    let programs = programs(&world);
+    let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
+    let leader = world.leader().await;
+    let page = success(&ask(&programs, &admin, &["status"]).await);
+    let leader = world.pod(Role::Aggregator, &leader).await.unwrap();
+    let leads = format!("(pod {})", leader.name_any());
+    assert!(page.contains("enforce") && page.contains(&leads), "{page}");
+
+    let node = world.victim(0);
+    let name = node.name().to_owned();
+    world.kill(&node);
+    world.wait_unreachable(&name).await;
+    let page = success(&ask(&programs, &admin, &["explain", &name]).await);
+    for part in [
+        "set by swimlet:",
+        "NodeUnreachableFromPeers",
+        "Unreachable",
+        "NoPacket",
+        "Earlier decisions",
+        "[written]",
+    ] {
+        assert!(page.contains(part), "{part:?} is missing in:\n{page}");
+    }
+
+    let anna = User::service_account("default", "anna");
+    let anna = world.control_plane.kubeconfig(&anna).await.unwrap();
+    let output = ask(&programs, &anna, &["status"]).await;
+    let page = words(&output);
+    assert_eq!(output.status.code(), Some(1), "{page}");
+    for right in [
+        "get leases.coordination.k8s.io \"swimlet-aggregator\" in namespace swimlet-system",
+        "list pods in namespace swimlet-system",
+        "get pods/proxy in namespace swimlet-system",
+        "create serviceaccounts/token \"swimlet-viewer\" in namespace swimlet-system",
+    ] {
+        assert!(page.contains(right), "{right:?} is missing in:\n{page}");
+    }
+    bind(&world).await;
+    let page = success(&ask(&programs, &anna, &["explain", &name]).await);
+    assert!(
+        page.contains("Unreachable") && !page.contains("not allowed to"),
+        "{page}"
+    );
+
+    the_status_page_shows(&programs, &anna, &name).await;
+    let output = ask(&programs, &anna, &["doctor", "-o", "json"]).await;
+    let found: Value = serde_json::from_slice(&output.stdout).unwrap();
+    for check in found["checks"].as_array().unwrap() {
+        assert_ne!(check["health"], "broken", "{found:#}");
+        assert_ne!(check["health"], "unknown", "{found:#}");
+    }
+
+    world.revive(&node).await;
+    world
+}
+
+/// What the page shows comes through the API server's proxy, the answers that wait for news too.
+async fn the_status_page_shows(programs: &Path, kubeconfig: &Path, dead: &str) {
+    let flags = ["dashboard", "--no-open", "-o", "json"];
+    let mut dashboard = plugin(programs, kubeconfig, &flags)
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let mut line = String::new();
+    let mut told = BufReader::new(dashboard.stdout.take().unwrap());
+    told.read_line(&mut line).await.unwrap();
+    let told: Value = serde_json::from_str(&line).unwrap();
+    let url: Uri = told["url"].as_str().unwrap().parse().unwrap();
+    let address = url.authority().unwrap().as_str().parse().unwrap();
+    let read = async |path: &str| {
+        let page = http_get(address, &format!("{}{path}", url.path())).await?;
+        let status = page.lines().next().unwrap_or_default();
+        anyhow::ensure!(status.contains(" 200 "), "{page}");
+        json_of(&page)
+    };
+    let live = eventually(SOON, "the page's news", async || {
+        read("live").await.map(Some)
+    });
+    let live = live.await.unwrap();
+    assert_eq!(live["head"]["leads"], true, "{live:#}");
+    let episodes = live["episodes"].as_array().unwrap();
+    let tells = |episode: &Value| episode["names"].as_array().unwrap().contains(&json!(dead));
+    assert!(episodes.iter().any(tells), "{live:#}");
+    // What has changed since is asked for until something has.
+    let revision = live["revision"].as_str().unwrap();
+    let news = read(&format!("live?after={revision}")).await.unwrap();
+    assert_eq!(news["whole"], false, "{news:#}");
+    let node = read(&format!("nodes/{dead}")).await.unwrap();
+    assert!(node.to_string().contains("Unreachable"), "{node:#}");
+}
+
+/// Gives the shipped Roles to the account `anna`, as docs/operate says.
+async fn bind(world: &World) {
+    let binding = |kind: &str| {
+        json!({
+            "metadata": { "name": "swimlet-cli-anna" },
+            "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": kind, "name": "swimlet-cli" },
+            "subjects": [{ "kind": "ServiceAccount", "name": "anna", "namespace": "default" }],
+        })
+    };
+    for namespace in [NAMESPACE, "default"] {
+        let bindings: Api<RoleBinding> = Api::namespaced(world.client.clone(), namespace);
+        let binding = serde_json::from_value(binding("Role")).unwrap();
+        bindings
+            .create(&PostParams::default(), &binding)
+            .await
+            .unwrap();
+    }
+    let bindings: Api<ClusterRoleBinding> = Api::all(world.client.clone());
+    let binding = serde_json::from_value(binding("ClusterRole")).unwrap();
+    bindings
+        .create(&PostParams::default(), &binding)
+        .await
+        .unwrap();
+}
+
+async fn ask(programs: &Path, kubeconfig: &Path, args: &[&str]) -> Output {
+    plugin(programs, kubeconfig, args).output().await.unwrap()
+}
+
+/// `kubectl swimlet` with these arguments.
+fn plugin(programs: &Path, kubeconfig: &Path, args: &[&str]) -> Command {
+    let mut kubectl = Command::new(programs.join("kubectl"));
+    kubectl
+        .env_clear()
+        .env("PATH", programs)
+        .env("KUBECONFIG", kubeconfig)
+        .arg("swimlet")
+        .args(args)
+        .stdin(Stdio::null());
+    kubectl
+}
+
+fn success(output: &Output) -> String {
+    let page = words(output);
+    assert!(output.status.success(), "{page}");
+    page
+}
+
+/// What was printed, without its line breaks.
+fn words(output: &Output) -> String {
+    let text = [&output.stdout[..], &output.stderr].concat();
+    let text = String::from_utf8_lossy(&text).into_owned();
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}

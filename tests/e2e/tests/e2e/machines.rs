@@ -1,0 +1,153 @@
+//! What happens to machines: a zone without power, a suspended guest, a reused address, a scale-down.
+
+use std::time::Duration;
+
+use serde_json::json;
+use swimlet_e2e::{Ledger, SOON, World};
+use swimlet_rig::{NodeSpec, eventually};
+
+const SETTLED: Duration = Duration::from_secs(5);
+
+/// Scenario 19: one zone of three loses power, three nodes and an aggregator with it.
+pub(crate) async fn zone_lost(world: World) -> World {
+    const IN_THE_ZONE: usize = 2;
+    let ledger = Ledger::open(&world);
+    let zone = [
+        world.nodes[IN_THE_ZONE].clone(),
+        world.nodes[IN_THE_ZONE + 3].clone(),
+    ];
+    for node in &zone {
+        world.kill(node);
+    }
+    for node in &zone {
+        world.wait_unreachable(node.name()).await;
+    }
+    let once: Vec<_> = zone.iter().map(|node| (node.name(), 1)).collect();
+    ledger.holds(&world, SETTLED, &once).await;
+    for node in &zone {
+        node.power_on().unwrap();
+    }
+    for node in &zone {
+        world.wait_ready(node.name(), "True", None).await;
+    }
+    world.settled().await;
+    ledger.check(&world, &once);
+    world
+}
+
+/// Scenario 32: two guests are suspended, one as for a live migration, the other for as long as a
+/// reboot takes. Each is written once at most, and Ready again by its kubelet's word.
+pub(crate) async fn suspended(world: World) -> World {
+    const MIGRATION: Duration = Duration::from_secs(10);
+    const REBOOT: Duration = Duration::from_secs(35);
+    let ledger = Ledger::open(&world);
+    let (short, long) = (world.victim(1), world.victim(2));
+    short.suspend().unwrap();
+    long.suspend().unwrap();
+    tokio::time::sleep(MIGRATION).await;
+    short.resume().unwrap();
+    tokio::time::sleep(REBOOT - MIGRATION).await;
+    long.resume().unwrap();
+    for node in [&short, &long] {
+        world.wait_ready(node.name(), "True", None).await;
+    }
+    world.settled().await;
+    ledger.check(&world, &[(short.name(), 1), (long.name(), 1)]);
+    world
+}
+
+/// Scenario 34: the address of a dead node is a living one's, whose answers say nothing about the dead.
+pub(crate) async fn address_reused(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let (dead, alive) = (world.victim(4), world.victim(5));
+    world.kill(&dead);
+    let addresses = json!([{ "type": "InternalIP", "address": alive.address() }]);
+    let patch = json!({ "status": { "addresses": addresses } }).to_string();
+    let status = [
+        "patch",
+        "node",
+        dead.name(),
+        "--subresource=status",
+        "-p",
+        &patch,
+    ];
+    world.control_plane.kubectl(&status).await.unwrap();
+    world.wait_unreachable(dead.name()).await;
+    ledger.holds(&world, SETTLED, &[(dead.name(), 1)]).await;
+    world.revive(&dead).await;
+    ledger.check(&world, &[(dead.name(), 1)]);
+    world
+}
+
+/// Scenario 30: the autoscaler taints a node, ends its machine and deletes the Node. The cluster is
+/// one node smaller afterwards.
+pub(crate) async fn scaled_down(mut world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.victim(5);
+    let name = node.name();
+    let taint = "ToBeDeletedByClusterAutoscaler=1766000000:NoSchedule";
+    world
+        .control_plane
+        .kubectl(&["taint", "node", name, taint])
+        .await
+        .unwrap();
+    world.kill(&node);
+    world
+        .control_plane
+        .kubectl(&["delete", "node", name])
+        .await
+        .unwrap();
+    world.nodes.retain(|other| other.name() != name);
+    eventually(SOON, "the aggregators to forget it", async || {
+        let alive = world.sum("swimlet_nodes{verdict=\"Alive\"}").await as usize;
+        Ok((alive == 3 * world.nodes.len()).then_some(()))
+    })
+    .await
+    .unwrap();
+    ledger.holds(&world, SETTLED, &[]).await;
+    world
+}
+
+/// A node joins a running cluster and gets an agent. Then it loses its network while it runs on.
+pub(crate) async fn added_and_unplugged(mut world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let spec = NodeSpec::new("node-added").zone("zone-b");
+    let node = world.control_plane.add_node(&spec).await.unwrap();
+    world.nodes.push(node.clone());
+    world.settled().await;
+    node.link_down().unwrap();
+    world.wait_unreachable(node.name()).await;
+    assert!(node.kubelet().is_running());
+    node.link_up().unwrap();
+    world.settled().await;
+    ledger.check(&world, &[(node.name(), 1)]);
+    world
+}
+
+/// The agent leaves gracefully before the power goes, so swimlet waits for the heartbeats to stop.
+/// It is still ahead of the controller manager.
+pub(crate) async fn shut_down(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.nodes[3].clone();
+    let name = node.name();
+    let boot_id = async || {
+        let status = world.node(name).await.unwrap().status.unwrap();
+        status.node_info.unwrap().boot_id
+    };
+    let first_boot = boot_id().await;
+    world.serve(std::slice::from_ref(&node)).await;
+    node.shut_down().await.unwrap();
+    let left = "swimlet_mesh_members{state=\"left\"}";
+    let has_left = async || Ok(world.all_show(left).await?.then_some(()));
+    eventually(SOON, "the agent's graceful leave", has_left)
+        .await
+        .unwrap();
+    world.wait_ready(name, "Unknown", None).await;
+    world.wait_endpoint(&node, false).await;
+    world.revive(&node).await;
+    world.wait_endpoint(&node, true).await;
+    assert_ne!(boot_id().await, first_boot);
+    ledger.check(&world, &[(name, 1)]);
+    assert_eq!(world.writes_to(name), 1);
+    world
+}

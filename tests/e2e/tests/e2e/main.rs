@@ -1,0 +1,97 @@
+//! swimlet's job on a real cluster: the image from the Dockerfile, installed by the README's Helm
+//! command and run by real kubelets. `tests/run e2e [NAME]` runs these tests.
+
+#![expect(
+    clippy::expect_used,
+    clippy::unwrap_used,
+    clippy::print_stderr,
+    reason = "a test that cannot go on fails, and a long one shows its progress"
+)]
+
+mod ask;
+mod control_plane;
+mod deaths;
+mod faults;
+mod machines;
+mod observe;
+mod outages;
+mod partitions;
+mod quiet;
+mod regimes;
+mod revoked;
+mod stage;
+
+use std::process::ExitCode;
+
+use swimlet_e2e::{Mode, Setup, World};
+
+use stage::{Scenario, Stage};
+
+macro_rules! stages {
+    ($($start:expr => { $($name:literal: $run:path,)+ })+) => {
+        &[$(Stage {
+            start: || Box::pin($start),
+            scenarios: &[$(Scenario { name: $name, run: |world| Box::pin($run(world)) },)+],
+        },)+]
+    };
+}
+
+/// The longest stages come first. swimlet delays marking a node that fails for the third time, so
+/// the scenarios of a stage spread their failures over its workers.
+const STAGES: &[Stage] = stages! {
+    enforcing(9, 0) => {
+        "scenario_23_a_node_dies_while_the_api_server_is_away": outages::api_server_away,
+        "etcd_stands_still_and_nothing_is_written": outages::etcd_frozen,
+        "a_new_controller_manager_is_neither_fought_nor_doubled": outages::controller_manager_restarted,
+        "scenario_21_the_leader_is_frozen_before_its_write": outages::leader_frozen,
+        "scenario_19_a_zone_loses_power": machines::zone_lost,
+        "scenario_34_the_address_of_a_dead_node_is_reused": machines::address_reused,
+        "a_leader_without_the_api_server_makes_way": outages::leader_without_api_server,
+        "scenario_32_machines_are_suspended": machines::suspended,
+        "scenario_30_a_node_is_scaled_down": machines::scaled_down,
+    }
+    enforcing(6, 1) => {
+        "nothing_is_written_in_steady_state": quiet::steady_state,
+        "members_run_without_privileges": quiet::unprivileged,
+        "a_dead_node_is_written_and_its_pods_leave": deaths::death,
+        "the_kubelet_brings_it_back_and_a_second_death_is_written_again": deaths::recovery_and_second_death,
+        "kubectl_swimlet_tells_why_a_node_was_written": ask::a_person_asks,
+        "scenario_13_an_agent_restarts_or_dies_alone": quiet::agent_restart,
+        "scenario_31_agent_and_kubelet_restart_together": quiet::both_restart,
+        "scenario_21_the_leader_is_killed_and_a_death_is_still_written_once": deaths::leader_killed,
+        "a_node_dies_while_all_aggregators_restart": deaths::aggregators_restarted,
+    }
+    regimes::with_slow_leases() => {
+        "the_relaxed_regime_in_proportion": regimes::relaxed,
+    }
+    enforcing(9, 0) => {
+        "scenario_20_a_firewall_takes_most_agents_out_of_the_mesh": partitions::firewall,
+        "scenarios_7_and_36_one_port_of_a_living_node_is_closed": partitions::one_port_each,
+        "scenario_33_all_agents_leave": partitions::uninstalled,
+        "scenarios_17_and_18_the_small_side_of_a_split_writes_nothing": partitions::split,
+        "scenario_37_cut_off_from_peers_but_not_from_the_api_server": faults::cut_off_from_peers,
+        "an_agent_whose_node_was_deleted_is_cut_off_until_it_is_made_again": revoked::node_deleted_and_made_again,
+    }
+    control_plane::of_three_nodes() => {
+        "pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
+        "a_control_plane_node_fails_behind_a_load_balancer_that_keeps_its_connections": control_plane::node_fails,
+    }
+    enforcing(4, 1) => {
+        "a_node_that_is_added_later_is_marked_when_its_cable_is_pulled": machines::added_and_unplugged,
+        "a_node_that_shuts_down_is_marked_and_returns_after_its_boot": machines::shut_down,
+    }
+    World::start(Setup::new(4, 1), Mode::Observe) => {
+        "observe_changes_nothing_and_says_what_it_would_do": observe::death,
+    }
+    regimes::with_unsafe_leases() => {
+        "scenario_35_slow_leases_under_a_short_grace_period": regimes::unsafe_leases,
+    }
+};
+
+async fn enforcing(nodes: usize, control_plane_nodes: usize) -> World {
+    World::start(Setup::new(nodes, control_plane_nodes), Mode::Enforce).await
+}
+
+fn main() -> ExitCode {
+    stage::run(STAGES)
+}

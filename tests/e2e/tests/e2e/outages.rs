@@ -1,0 +1,128 @@
+//! The control plane fails, in part or whole, while nodes live and die.
+
+use std::time::Duration;
+
+use serde_json::json;
+use swimlet_e2e::{Ledger, SOON, World};
+use swimlet_protocol::Role;
+use swimlet_rig::{Signal, eventually};
+
+/// Longer than a death takes to be written. The in-tree controller has the rest of its 50 s to wait
+/// when the server is back.
+const OUTAGE: Duration = Duration::from_secs(12);
+/// Longer than the Lease of a leader lives, shorter than the in-tree controller's patience.
+const STANDSTILL: Duration = Duration::from_secs(25);
+/// Longer than any aggregator that saw a death would take to write it too.
+const SETTLED: Duration = Duration::from_secs(5);
+
+/// Scenario 23: a node dies while the API server is away. Afterwards it is written, and nothing else.
+pub(crate) async fn api_server_away(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.victim(1);
+    world.control_plane.api_server().unwrap().kill().unwrap();
+    world.kill(&node);
+    tokio::time::sleep(OUTAGE).await;
+    world.control_plane.restart_api_server().await.unwrap();
+    world.wait_unreachable(node.name()).await;
+    ledger.holds(&world, SETTLED, &[(node.name(), 1)]).await;
+    world.revive(&node).await;
+    ledger.check(&world, &[(node.name(), 1)]);
+    world
+}
+
+/// The API server answers nothing, because its etcd stands still: requests hang instead of failing.
+pub(crate) async fn etcd_frozen(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let etcd = world.control_plane.etcd().unwrap();
+    etcd.freeze().unwrap();
+    tokio::time::sleep(STANDSTILL).await;
+    etcd.thaw().unwrap();
+    world.settled().await;
+    ledger.check(&world, &[]);
+    let node = world.victim(2);
+    world.kill(&node);
+    world.wait_unreachable(node.name()).await;
+    ledger.check(&world, &[(node.name(), 1)]);
+    world.revive(&node).await;
+    world
+}
+
+/// A controller manager that starts anew takes the taints away and puts them on again. That, and a
+/// Lease that somebody else touches, is no news about the node.
+pub(crate) async fn controller_manager_restarted(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.victim(3);
+    let name = node.name();
+    world.kill(&node);
+    world.wait_unreachable(name).await;
+    tainted(&world, name).await;
+    world
+        .control_plane
+        .restart_controller_manager()
+        .await
+        .unwrap();
+    let note = json!({ "metadata": { "annotations": { "touched": "by somebody" } } }).to_string();
+    let lease = ["-n", "kube-node-lease", "patch", "lease", name, "-p", &note];
+    world.control_plane.kubectl(&lease).await.unwrap();
+    ledger.holds(&world, SETTLED, &[(name, 1)]).await;
+    tainted(&world, name).await;
+    let ready = world.ready(name).await.unwrap();
+    assert_eq!(ready.reason.as_deref(), Some("NodeUnreachableFromPeers"));
+    world.revive(&node).await;
+    ledger.check(&world, &[(name, 1)]);
+    world
+}
+
+/// The leader loses the API server, and its kubelet too, for less than anybody's patience: another
+/// leads, and nothing is written.
+pub(crate) async fn leader_without_api_server(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.leader().await;
+    let control_plane = world.control_plane.host().address();
+    node.cut_from(&[control_plane]).unwrap();
+    eventually(SOON, "another to lead", async || {
+        Ok((world.leader().await.name() != node.name()).then_some(()))
+    })
+    .await
+    .unwrap();
+    node.heal().unwrap();
+    world.settled().await;
+    ledger.check(&world, &[]);
+    world
+}
+
+/// Scenario 21: the leader is frozen as it is about to write, another takes over, and the first goes on.
+pub(crate) async fn leader_frozen(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let leader = world.leader().await;
+    let node = world.victim(4);
+    let looks = || {
+        world
+            .swimlet_requests(|it| it.resource == "leases" && it.name == node.name())
+            .len()
+    };
+    let before = looks();
+    world.kill(&node);
+    // It reads the Lease of whom it suspects; the write would follow within seconds.
+    eventually(SOON, "the leader to suspect it", async || {
+        Ok((looks() > before).then_some(()))
+    })
+    .await
+    .unwrap();
+    world.signal(Role::Aggregator, &leader, Signal::STOP);
+    world.wait_unreachable(node.name()).await;
+    world.signal(Role::Aggregator, &leader, Signal::CONT);
+    let once = [(node.name(), 1)];
+    ledger.holds(&world, SETTLED, &once).await;
+    world.revive(&node).await;
+    ledger.check(&world, &once);
+    world
+}
+
+async fn tainted(world: &World, name: &str) {
+    eventually(SOON, "both unreachable taints", async || {
+        Ok((world.unreachable_taints(name).await?.len() == 2).then_some(()))
+    })
+    .await
+    .unwrap();
+}

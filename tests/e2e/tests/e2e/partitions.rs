@@ -1,0 +1,111 @@
+//! Living nodes that do not reach each other. Each of their kubelets goes on with its work.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use swimlet_e2e::{Ledger, NAMESPACE, Release, SOON, World};
+use swimlet_rig::{Node, eventually};
+
+const MESH_PORT: u16 = 10_270;
+/// Well beyond any detection, shorter than what the in-tree controller waits.
+const CUT: Duration = Duration::from_secs(25);
+
+/// Scenarios 17 and 18: the leader and one more node of nine are cut off from the others,
+/// and all of them reach the API server.
+pub(crate) async fn split(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let leader = world.leader().await;
+    let small = [leader.clone(), world.victim(0)];
+    let is_small = |node: &&Node| small.iter().any(|other| other.name() == node.name());
+    let large: Vec<Ipv4Addr> = world
+        .nodes
+        .iter()
+        .filter(|node| !is_small(node))
+        .map(|node| node.address())
+        .collect();
+    for node in &small {
+        node.cut_from(&large).unwrap();
+    }
+    eventually(SOON, "the large side to lead", async || {
+        Ok((world.leader().await.name() != leader.name()).then_some(()))
+    })
+    .await
+    .unwrap();
+    // To the large side each of them is a node without peers (37): once at most.
+    let once = small.each_ref().map(|node| (node.name(), 1));
+    ledger.holds(&world, CUT, &once).await;
+    for node in &small {
+        node.heal().unwrap();
+    }
+    world.settled().await;
+    ledger.check(&world, &once);
+    world
+}
+
+/// Scenario 20: a bad firewall rule takes most agents out of the mesh at once.
+pub(crate) async fn firewall(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let shut = &world.nodes[3..];
+    for node in shut {
+        node.block_udp(MESH_PORT).unwrap();
+    }
+    let brake = "swimlet_brake_engaged{brake=\"minority\"}";
+    eventually(SOON, "the brake", async || {
+        Ok((world.sum(brake).await >= 1.0).then_some(()))
+    })
+    .await
+    .unwrap();
+    ledger.holds(&world, CUT, &[]).await;
+    for node in shut {
+        node.heal().unwrap();
+    }
+    world.settled().await;
+    ledger.check(&world, &[]);
+    world
+}
+
+/// Scenarios 7 and 36: the mesh port of one node is closed, and the kubelet's port of another.
+pub(crate) async fn one_port_each(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let (without_mesh, without_kubelet) = (world.victim(0), world.victim(1));
+    without_mesh.block_udp(MESH_PORT).unwrap();
+    without_kubelet.block_tcp(Node::KUBELET_PORT).unwrap();
+    let missing = "swimlet_nodes{verdict=\"AgentMissing\"}";
+    eventually(SOON, "the agent to be missed", async || {
+        Ok((world.sum(missing).await >= 1.0).then_some(()))
+    })
+    .await
+    .unwrap();
+    ledger.holds(&world, CUT, &[]).await;
+    without_mesh.heal().unwrap();
+    without_kubelet.heal().unwrap();
+    world.settled().await;
+    ledger.check(&world, &[]);
+    world
+}
+
+/// Scenario 33: all agents leave, as in an uninstall.
+pub(crate) async fn uninstalled(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let delete = ["-n", NAMESPACE, "delete", "daemonset", "swimlet-agent"];
+    world.control_plane.kubectl(&delete).await.unwrap();
+    let brake = "swimlet_brake_engaged{brake=\"covered-by-none\"}";
+    eventually(SOON, "the brake", async || {
+        Ok((world.sum(brake).await >= 1.0).then_some(()))
+    })
+    .await
+    .unwrap();
+    ledger.holds(&world, CUT, &[]).await;
+    let restore = [
+        "upgrade",
+        "swimlet",
+        "daemonset",
+        "-n",
+        NAMESPACE,
+        "--reuse-values",
+    ];
+    world.helm(Release::current(), &restore).await;
+    world.settled().await;
+    ledger.check(&world, &[]);
+    world
+}

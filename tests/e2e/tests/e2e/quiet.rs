@@ -1,0 +1,101 @@
+//! Nothing is written about nodes that live.
+
+use std::time::Duration;
+
+use swimlet_e2e::{World, is_write};
+use swimlet_protocol::Role;
+use swimlet_rig::Signal;
+
+/// Long enough for three heartbeats, six election renewals and thirty probes of each node.
+const WATCHED: Duration = Duration::from_secs(30);
+/// Longer than any death takes to be written, shorter than the in-tree 40 to 50 s.
+const WELL_BEYOND_A_DETECTION: Duration = Duration::from_secs(20);
+
+/// Steady state: no write to any Node or Pod, few writes in all, and no word of an agent.
+pub(crate) async fn steady_state(world: World) -> World {
+    let requests = world.swimlet_requests(is_write).len();
+    world.nothing_is_written(WATCHED).await;
+    let recent = world.swimlet_requests(is_write).len() - requests;
+    let rate = recent as f64 / WATCHED.as_secs_f64();
+    assert!(
+        rate <= 0.6,
+        "{recent} writes in {WATCHED:?}: {rate} a second"
+    );
+    // Agents have no credentials, so what they might send would be anonymous.
+    let audit = world.control_plane.audit().unwrap();
+    for event in &audit {
+        let by_swimlet = event.user_agent.starts_with("swimlet/");
+        let by_aggregator = event.user == "system:serviceaccount:swimlet-system:swimlet-aggregator";
+        assert_eq!(
+            by_swimlet, by_aggregator,
+            "{} {} by {}",
+            event.verb, event.uri, event.user
+        );
+        assert!(
+            event.user != "system:anonymous" || event.uri.starts_with("/readyz"),
+            "{event:?}"
+        );
+    }
+    // `/v1` wants to know who asks, also on the aggregator's own host.
+    let (here, elsewhere) = world.verdicts_page().await;
+    assert!(here.contains("401 Unauthorized"), "{here}");
+    assert!(elsewhere.contains("401 Unauthorized"), "{elsewhere}");
+    world
+}
+
+/// The image and the manifests together: not root, no capabilities, a read-only root file system,
+/// and no transparent huge pages, which would cost 13 MB on every node.
+pub(crate) async fn unprivileged(world: World) -> World {
+    for role in [Role::Agent, Role::Aggregator] {
+        let pid = world.pid(role, &world.nodes[0]).unwrap();
+        let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();
+        let status = read("status");
+        for line in [
+            "Uid:\t65532\t",
+            "CapEff:\t0000000000000000",
+            "NoNewPrivs:\t1",
+            "THP_enabled:\t0",
+        ] {
+            assert!(status.contains(line), "{line:?} is missing in:\n{status}");
+        }
+        let mounts = read("mounts");
+        let root = mounts.lines().find(|line| line.contains(" / ")).unwrap();
+        assert!(root.contains(" ro,"), "{root}");
+    }
+    world
+}
+
+/// Scenario 13: an agent restarts politely, then is killed and stays away. Its node lives.
+pub(crate) async fn agent_restart(world: World) -> World {
+    let node = world.victim(0);
+    let before = world.writes().len();
+    assert_eq!(world.stop_member(Role::Agent, &node).await, 0, "exit code");
+    world.start_member(Role::Agent, &node).await;
+    world.settled().await;
+
+    world.crash_member(Role::Agent, &node).await;
+    world.nothing_is_written(WELL_BEYOND_A_DETECTION).await;
+    assert_eq!(world.ready(node.name()).await.unwrap().status, "True");
+    assert!(
+        world.pid(Role::Agent, &node).is_err(),
+        "the agent came back"
+    );
+    world.start_member(Role::Agent, &node).await;
+    world.settled().await;
+    assert_eq!(world.writes().len(), before);
+    world
+}
+
+/// Scenario 31: a runtime upgrade takes agent and kubelet away together. The host's
+/// refusals are packets: it lives.
+pub(crate) async fn both_restart(world: World) -> World {
+    let node = world.victim(1);
+    let before = world.writes().len();
+    node.kubelet().kill().unwrap();
+    world.signal(Role::Agent, &node, Signal::KILL);
+    world.nothing_is_written(WELL_BEYOND_A_DETECTION).await;
+    node.restart_kubelet().unwrap();
+    world.settled().await;
+    assert_eq!(world.writes().len(), before);
+    world
+}

@@ -1,0 +1,151 @@
+//! The relaxed regime in proportion (grace period 90 s, Leases of 48 s), and the unsafe
+//! combination on the way to it.
+
+use std::time::Duration;
+
+use swimlet_e2e::{Ledger, Mode, Release, Setup, World};
+use swimlet_protocol::Role;
+use swimlet_rig::{AuditEvent, Node, NodeSpec, eventually};
+use tokio::time::Instant;
+
+/// `--node-monitor-grace-period`, and time for the controller to look.
+const GRACE: Duration = Duration::from_secs(90);
+const GIVEN_UP: Duration = Duration::from_secs(130);
+
+pub(crate) async fn with_slow_leases() -> World {
+    let setup = Setup::new(6, 0).leases(Duration::from_secs(48), GRACE);
+    World::start(setup, Mode::Enforce).await
+}
+
+/// Dead nodes are written by swimlet, with and without an agent; without swimlet the in-tree
+/// controller still catches them.
+pub(crate) async fn relaxed(world: World) -> World {
+    // A node that never had an agent, and keeps Kubernetes' default Lease.
+    let mut spec = NodeSpec::new("virtual");
+    spec.labels.insert("type".into(), "virtual-kubelet".into());
+    let alone = world.control_plane.add_nodes(&[spec]).await.unwrap();
+    let alone = alone[0].clone();
+    wait_metric(&world, "swimlet_regime{regime=\"relaxed\"}").await;
+    let [victim, without_kubelet, last] = [0, 1, 2].map(|from_last| world.victim(from_last));
+    // By itself: when more than one in twenty says so, it is the control plane.
+    cut_off_from_the_api_server(&world, &last).await;
+
+    let ledger = Ledger::open(&world);
+    world.kill(&victim);
+    world.wait_unreachable(victim.name()).await;
+    let began = Instant::now();
+    without_kubelet.kubelet().kill().unwrap();
+    // Its pace is known after three live looks, a renewal apart.
+    let looks = || {
+        let is_live = |it: &AuditEvent| !it.uri.contains("resourceVersion=0");
+        world
+            .swimlet_requests(|it| it.resource == "leases" && it.name == "virtual" && is_live(it))
+            .len()
+    };
+    eventually(GIVEN_UP, "its Lease to be looked at", async || {
+        Ok((looks() >= 4).then_some(()))
+    })
+    .await
+    .unwrap();
+    world.kill(&alone);
+    let ready = eventually(GIVEN_UP, "the silent node to be written", async || {
+        let ready = world.ready("virtual").await?;
+        Ok((ready.status == "Unknown").then_some(ready))
+    });
+    let ready = ready.await.unwrap();
+    assert_eq!(
+        ready.reason.as_deref(),
+        Some("HeartbeatExpired"),
+        "{ready:?}"
+    );
+    written_in_its_time(&world, &without_kubelet, began, "KubeletUnresponsive").await;
+    let once = [victim.name(), without_kubelet.name(), "virtual"];
+    ledger.check(&world, &once.map(|name| (name, 1)));
+    renewals_are_slower(&world, world.nodes[0].name(), "virtual");
+
+    for place in world.places() {
+        world.crash_member(Role::Aggregator, place).await;
+    }
+    world.kill(&last);
+    let ready = eventually(GIVEN_UP, "the in-tree controller to notice", async || {
+        let ready = world.ready(last.name()).await?;
+        Ok((ready.status == "Unknown").then_some(ready))
+    });
+    let reason = ready.await.unwrap().reason;
+    assert_eq!(reason.as_deref(), Some("NodeStatusUnknown"));
+    world
+}
+
+/// 14 and 15: the node lives, its heartbeats have ended since `began`. It is written with a reason of its
+/// own, and not before the in-tree controller with its defaults would have done it.
+async fn written_in_its_time(world: &World, node: &Node, began: Instant, reason: &str) {
+    const IN_TREE: Duration = Duration::from_secs(50);
+    let ready = eventually(GIVEN_UP, reason, async || {
+        let ready = world.ready(node.name()).await?;
+        Ok((ready.status == "Unknown").then_some(ready))
+    });
+    let found = ready.await.unwrap().reason;
+    assert_eq!(found.as_deref(), Some(reason), "{}", node.name());
+    let after = began.elapsed();
+    assert!(after >= IN_TREE, "{reason} after {after:?}");
+}
+
+/// 15: a kubelet loses the API server, and is there again afterwards.
+async fn cut_off_from_the_api_server(world: &World, node: &Node) {
+    let began = Instant::now();
+    let control_plane = world.control_plane.host().address();
+    node.cut_from(&[control_plane]).unwrap();
+    written_in_its_time(world, node, began, "NodeCutOffFromApiServer").await;
+    node.heal().unwrap();
+    world.wait_ready(node.name(), "True", None).await;
+}
+
+/// Three nodes that opt out of an agent, and whose Leases are slower than the grace period allows.
+pub(crate) async fn with_unsafe_leases() -> World {
+    let mut setup = Setup::new(3, 0).leases(Duration::from_secs(400), Duration::from_secs(25));
+    for node in &mut setup.nodes {
+        node.labels
+            .insert("swimlet.dev/agent".into(), "false".into());
+    }
+    let world = World::without_swimlet(setup).await;
+    world.install(Release::current(), Mode::Enforce).await;
+    world
+}
+
+/// 35: the aggregators need no agent to see it.
+pub(crate) async fn unsafe_leases(world: World) -> World {
+    wait_metric(&world, "swimlet_unsafe_leases").await;
+    let event = world.wait_event("Lease", "swimlet-aggregator", "UnsafeLeases");
+    let note = event.await.note.unwrap_or_default();
+    assert!(note.contains("--node-monitor-grace-period"), "{note}");
+    let writes = world.writes();
+    assert!(writes.is_empty(), "swimlet wrote: {writes:?}");
+    world
+}
+
+/// Waits until all three aggregators show 1.
+async fn wait_metric(world: &World, metric: &str) {
+    eventually(GIVEN_UP, metric, async || {
+        Ok(world.all_show(metric).await?.then_some(()))
+    })
+    .await
+    .unwrap();
+}
+
+/// What the regime is for: by the audit log, the shortest time between two renewals.
+fn renewals_are_slower(world: &World, slow: &str, usual: &str) {
+    let shortest = |node: &str| {
+        let audit = world.control_plane.audit().unwrap().into_iter();
+        let renewals = audit.filter(|event| {
+            event.resource == "leases"
+                && event.namespace == "kube-node-lease"
+                && event.name == node
+                && event.verb == "update"
+        });
+        let renewals: Vec<_> = renewals.map(|event| event.received).collect();
+        let gaps = renewals.windows(2).map(|two| two[1].duration_since(two[0]));
+        gaps.min().expect("two renewals").as_secs_f64()
+    };
+    let (slow, usual) = (shortest(slow), shortest(usual));
+    assert!(slow > 11.0 && usual < 11.0, "{slow} s and {usual} s");
+}

@@ -1,0 +1,49 @@
+//! Machines and their Nodes: what becomes of an agent whose Node is deleted.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node as ApiNode;
+use kube::api::{Api, DeleteParams};
+use swimlet_e2e::World;
+use swimlet_protocol::Role;
+use swimlet_rig::eventually;
+
+/// An agent looks for a refused certificate once a minute, and asks again within half a minute.
+const LATER: Duration = Duration::from_secs(180);
+const CLOSED: &str = "swimlet_transport_total{what=\"links_closed_revoked\"}";
+const SIGNED: &str = "swimlet_transport_total{what=\"enrolments_signed\"}";
+const REFUSED: &str = "swimlet_transport_total{what=\"enrolments_refused\"}";
+
+/// Somebody deletes the Node of a living machine, and its kubelet makes it again: the agent is cut
+/// off, gets no certificate meanwhile, and comes back by itself. Nobody is written.
+pub(crate) async fn node_deleted_and_made_again(world: World) -> World {
+    let node = world.victim(0);
+    let name = node.name();
+    let before = world.writes().len();
+    let (closed, refused) = (world.sum(CLOSED).await, world.sum(REFUSED).await);
+    let nodes: Api<ApiNode> = Api::all(world.client.clone());
+    let now = DeleteParams::default().grace_period(0);
+    // A running kubelet would stop the agent a minute later, when the pod is garbage-collected.
+    node.kubelet().kill().unwrap();
+    nodes.delete(name, &now).await.unwrap();
+    eventually(LATER, "the agent to be cut off, and refused", async || {
+        let is_cut_off = world.sum(CLOSED).await > closed;
+        let is_refused = world.sum(REFUSED).await > refused;
+        Ok((is_cut_off && is_refused).then_some(()))
+    })
+    .await
+    .unwrap();
+    world.pid(Role::Agent, &node).unwrap();
+
+    let signed = world.sum(SIGNED).await;
+    node.restart_kubelet().unwrap();
+    world.wait_ready(name, "True", None).await;
+    eventually(LATER, "the agent to have a new certificate", async || {
+        Ok((world.sum(SIGNED).await > signed).then_some(()))
+    })
+    .await
+    .unwrap();
+    world.settled().await;
+    assert_eq!(world.writes().len(), before);
+    world
+}

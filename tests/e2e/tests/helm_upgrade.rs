@@ -1,0 +1,124 @@
+//! `helm upgrade` from a released commit to the working tree, on a real cluster.
+
+#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+
+use anyhow::Result;
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
+use kube::ResourceExt;
+use kube::api::Api;
+use serde_json::{Value, json};
+use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World};
+use swimlet_protocol::Role;
+use swimlet_rig::eventually;
+
+/// The first release. `SWIMLET_FORMER_COMMIT` names another commit.
+const RELEASED: &str = "d1cc827";
+const SIGNED: &str = "swimlet_transport_total{what=\"enrolments_signed\"}";
+
+/// No living node is marked, the CA survives, the new agents enrol, and a node that fails while
+/// both versions run is marked.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_is_upgraded_to_the_working_tree() {
+    let commit = std::env::var("SWIMLET_FORMER_COMMIT");
+    let former = Release::at_commit(commit.as_deref().unwrap_or(RELEASED)).unwrap();
+    let current = Release::current();
+    let world = World::without_swimlet(Setup::new(6, 3)).await;
+    world.install(&former, Mode::Enforce).await;
+    world.settled().await;
+    let ca = certificate_authority(&world).await;
+    let ledger = Ledger::open(&world);
+
+    world.control_plane.load_image(&current.archive).unwrap();
+    world.cordon_workers(true).await;
+    let image = format!("image={}", current.image);
+    let upgrade = [
+        "upgrade",
+        "swimlet",
+        "daemonset",
+        "--namespace",
+        NAMESPACE,
+        "--reuse-values",
+        "--set",
+        &image,
+    ];
+    world.helm(current, &upgrade).await;
+    // Pausing the roll-out after its first agent keeps both versions in the mesh.
+    upgraded(&world, Role::Agent, 1).await;
+    set_update_strategy(&world, "OnDelete").await;
+    upgraded(&world, Role::Aggregator, 3).await;
+    world.settled().await;
+    ledger.check(&world, &[]);
+
+    let old = nodes_running(&world, Role::Agent, &former).await.unwrap();
+    let mut workers = (0..3).map(|index| world.victim(index));
+    let victim = workers
+        .find(|it| old.iter().any(|name| name == it.name()))
+        .unwrap();
+    world.kill(&victim);
+    world.wait_unreachable(victim.name()).await;
+    world.revive(&victim).await;
+
+    let signed = world.sum(SIGNED).await;
+    set_update_strategy(&world, "RollingUpdate").await;
+    upgraded(&world, Role::Agent, world.nodes.len()).await;
+    world.settled().await;
+    let enrolled = (world.sum(SIGNED).await - signed) as usize;
+    assert!(
+        enrolled >= old.len(),
+        "{enrolled} of {old:?} enrolled again"
+    );
+    assert_eq!(certificate_authority(&world).await, ca);
+    ledger.check(&world, &[(victim.name(), 1)]);
+}
+
+/// Waits until that many pods of a role have the working tree's image.
+async fn upgraded(world: &World, role: Role, count: usize) {
+    let what = format!("{count} upgraded {role:?} pods");
+    eventually(5 * SOON, &what, async || {
+        let nodes = nodes_running(world, role, Release::current()).await?;
+        Ok((nodes.len() >= count).then_some(()))
+    })
+    .await
+    .unwrap();
+}
+
+/// The nodes on which a role's pod has the image of `release`.
+async fn nodes_running(world: &World, role: Role, release: &Release) -> Result<Vec<String>> {
+    let node_of = |pod: Pod| {
+        let spec = pod.spec?;
+        (spec.containers.first()?.image.as_ref()? == &release.image).then_some(spec.node_name?)
+    };
+    Ok(world
+        .pods(role)
+        .await?
+        .into_iter()
+        .filter_map(node_of)
+        .collect())
+}
+
+async fn set_update_strategy(world: &World, strategy: &str) {
+    let patch = json!({ "spec": { "updateStrategy": { "type": strategy } } }).to_string();
+    let command = [
+        "-n",
+        NAMESPACE,
+        "patch",
+        "daemonset",
+        "swimlet-agent",
+        "-p",
+        &patch,
+    ];
+    world.control_plane.kubectl(&command).await.unwrap();
+}
+
+async fn certificate_authority(world: &World) -> Value {
+    let secrets = Api::<Secret>::namespaced(world.client.clone(), NAMESPACE);
+    let secret = secrets.get("swimlet-ca").await.unwrap();
+    let maps = Api::<ConfigMap>::namespaced(world.client.clone(), NAMESPACE);
+    let map = maps.get("swimlet-ca").await.unwrap();
+    json!([
+        secret.uid(),
+        secret.data.clone().unwrap(),
+        map.uid(),
+        map.data.clone().unwrap()
+    ])
+}
