@@ -2,22 +2,27 @@
 default:
     @just --list
 
-# Everything that must hold before a change lands.
+# What must pass before a change lands.
 ci:
     .ci/run
 
-# All tests, the real control plane included (builds it once, about 12 minutes).
+# The tests that need only Rust.
 test:
     cargo test --workspace
 
-# The fast tests: no control plane, no network namespaces.
+# The tests with real parts, a whole cluster included; needs root and Go. `just e2e e2e zone` runs one.
+e2e *arguments:
+    tests/run {{arguments}}
+
+# The unit tests alone.
 fast:
-    cargo test --workspace --exclude swimlet-rig --lib
+    cargo test --workspace --lib
 
 # Formatting and lints.
 lint:
     cargo fmt --all -- --check
     cargo clippy --workspace --all-targets -- -D warnings
+    cargo clippy --workspace --test '*' -- -D warnings
 
 # Measure, and leave a report under target/reports/: `just bench swarm --quick`; `just bench --help` lists the suites.
 bench *arguments:
@@ -31,13 +36,15 @@ micro *arguments:
 plots:
     cargo run --package swimlet-bench -- plot docs/benchmarks
 
-# Ten deaths on twelve real kubelets, swimlet beside the in-tree detection; JSON under target/reports/.
+# Failed requests after a power loss: Kubernetes' defaults, Kubernetes tuned, swimlet. JSON under target/reports/.
 e2e-report:
-    cargo bench -p swimlet --bench e2e_report
+    tests/run --prepare
+    cargo test --workspace --bench e2e_report
 
-# What liveness writes to the API server with default and with slow Leases, and what swimlet does; ten minutes.
+# API server writes with default Leases, with slow Leases and by swimlet; ten minutes.
 api-report:
-    cargo bench -p swimlet --bench api_report
+    tests/run --prepare
+    cargo test --workspace --bench api_report
 
 # What the status page costs a browser, how soon it shows a verdict, and pictures of it; three minutes.
 # What is measured is the browser, so the tests' build will do.
@@ -48,9 +55,9 @@ page-report:
 long-night:
     cargo test -p swimlet --bench long_night
 
-# A real cluster to try swimlet on, in this terminal: kubelets, the shipped manifests, kubectl. Or `observe`.
+# A real cluster with swimlet, to try it by hand; needs root and Go. `just playground observe` changes no Node.
 playground mode="enforce":
-    cargo test -p swimlet --bench playground -- {{mode}}
+    tests/run --playground {{mode}}
 
 # 1,667 of 5,000 Nodes fall at once on a real API server; JSON under target/reports/.
 mass-report:
@@ -64,12 +71,10 @@ hostile-report:
 fuzz seconds="60" *targets:
     fuzz/run {{seconds}} {{targets}}
 
-# Roll fifty members from another commit's build to this one; nobody may be written.
+# Upgrade from a commit to the working tree: by Helm on a real cluster, then fifty members on loopback.
 upgrade ref:
-    git worktree add --force --detach target/former {{ref}}
-    cargo build --manifest-path target/former/Cargo.toml --target-dir target/former-build --package swimlet
-    git worktree remove --force target/former
-    SWIMLET_FORMER="$PWD/target/former-build/debug/swimlet" cargo test --package swimlet --test upgrade
+    SWIMLET_FORMER_COMMIT={{quote(ref)}} tests/run helm_upgrade
+    SWIMLET_FORMER="$("${CARGO_TARGET_DIR:-target}/debug/examples/cluster" program {{quote(ref)}})" tests/run upgrade
 
 # One node dies in front of you; `just demo --scenario partition` rehearses an incident.
 demo *flags:

@@ -62,7 +62,7 @@ enum Suite {
         #[command(flatten)]
         api: suites::api::Options,
     },
-    /// Real kubelets die on a real control plane, with swimlet and without.
+    /// Failed requests after a power loss on a real cluster: Kubernetes with its defaults, tuned, and with swimlet.
     E2e {
         #[command(flatten)]
         how: How,

@@ -309,8 +309,9 @@ mod tests {
     /// Guards runs whose work is done by servers that they started: that is not others' work.
     #[test]
     fn children_are_our_own_while_they_run() {
-        let mut child = std::process::Command::new("sleep")
-            .arg("600")
+        let mut child = std::process::Command::new("/bin/sh")
+            .args(["-c", "read line"])
+            .stdin(std::process::Stdio::piped())
             .spawn()
             .unwrap();
         assert!(own_processes().contains_key(&child.id()));

@@ -26,7 +26,7 @@ const ROOMS: [(&str, &str); 12] = [
     ("admission", "crates/cluster/tests/admission.rs"),
     ("real", "crates/cluster/tests/real.rs"),
     ("swimlet", "crates/swimlet"),
-    ("e2e", "crates/swimlet/tests/e2e"),
+    ("e2e", "tests/e2e/tests/e2e"),
 ];
 
 /// Names of others, and what stands for any name.
@@ -225,9 +225,9 @@ fn is_name(code: &str) -> bool {
 #[test]
 fn names_on_the_pages_are_names_in_the_code() {
     let mut known: BTreeSet<String> = OTHERS.map(plain).into();
-    for path in files(Path::new("")) {
+    for path in [files(Path::new("")), files(Path::new(".ci"))].concat() {
         let is_text = |ending| path.extension().is_some_and(|it| it == ending);
-        if ["rs", "yaml", "toml", "tpl", "go"].into_iter().any(is_text) {
+        if ["rs", "yaml", "toml", "tpl", "go"].into_iter().any(is_text) || path.starts_with(".ci") {
             let text = read(&path);
             known.extend(text.split(|c| !is_part_of_a_name(c)).map(plain));
         }

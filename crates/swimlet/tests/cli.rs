@@ -38,9 +38,8 @@ impl Running {
 
     /// Stops it by SIGTERM, and returns what it said after its start. It must end with success.
     fn stop(mut self) -> Vec<String> {
-        let pid = self.process.id().to_string();
-        let killed = Command::new("kill").args(["-TERM", &pid]).status().unwrap();
-        assert!(killed.success());
+        let pid = rustix::process::Pid::from_child(&self.process);
+        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
         let rest: Vec<_> = self.log.map_while(Result::ok).collect();
         let status = self.process.wait().unwrap();
         assert!(status.success(), "{status}: {rest:#?}");

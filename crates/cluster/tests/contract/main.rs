@@ -4,8 +4,8 @@
 //! applied, so that the stand-in cannot drift from it. What no server does on demand (429, HTML,
 //! a connection that says nothing) is staged by the same door before both.
 //!
-//! `cargo test -p swimlet-cluster --test contract -- standin::` runs the quick half, and any part of
-//! a case's name picks it.
+//! `cargo test` runs them against the fake API server. `tests/run contract` sets
+//! `SWIMLET_TEST_TIER=real`, which runs them against the real one instead.
 
 #![allow(
     clippy::expect_used,
@@ -170,15 +170,20 @@ const CASES_FOR_THE_STANDIN_ALONE: &[Case] = cases! {
 };
 
 fn main() -> ExitCode {
-    let arguments = Arguments::from_args();
+    let mut arguments = Arguments::from_args();
+    // The cases mostly wait, so more of them run at once than a small machine has cores.
+    arguments.test_threads.get_or_insert(6);
     let mut trials = Vec::new();
-    for &case in CASES.iter().chain(CASES_FOR_THE_STANDIN_ALONE) {
-        let name = format!("standin::{}", case.name);
-        trials.push(Trial::test(name, move || on_the_standin(case)));
-    }
-    for &case in CASES {
-        let name = format!("real::{}", case.name);
-        trials.push(Trial::test(name, move || on_the_real_server(case)));
+    if std::env::var_os("SWIMLET_TEST_TIER").is_some_and(|tier| tier == "real") {
+        for &case in CASES {
+            let name = format!("real::{}", case.name);
+            trials.push(Trial::test(name, move || on_the_real_server(case)));
+        }
+    } else {
+        for &case in CASES.iter().chain(CASES_FOR_THE_STANDIN_ALONE) {
+            let name = format!("standin::{}", case.name);
+            trials.push(Trial::test(name, move || on_the_standin(case)));
+        }
     }
     let conclusion = libtest_mimic::run(&arguments, trials);
     drop(REAL.blocking_lock().take());
