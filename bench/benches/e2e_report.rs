@@ -1,10 +1,13 @@
 //! What a client of a Service sees when a worker loses power: with Kubernetes' defaults, with
-//! Kubernetes tuned, and with swimlet. All run side by side, each on a real cluster of its own.
+//! Kubernetes tuned, and with swimlet. Each has a real cluster of its own. The tuning is found
+//! first, with nothing else running; then the three are measured side by side.
 //!
 //! `just e2e-report` runs it and writes `target/reports/e2e.json`.
 
 #![expect(
     clippy::unwrap_used,
+    clippy::panic,
+    clippy::print_stderr,
     clippy::print_stdout,
     reason = "a benchmark that cannot go on fails"
 )]
@@ -17,7 +20,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use serde_json::{Value, json};
-use swimlet_e2e::{Mode, PowerLoss, Setup, World, is_write, median};
+use swimlet_e2e::{Mode, NAMESPACE, PowerLoss, Setup, World, is_write, median};
 use swimlet_rig::{AuditEvent, Node};
 use tokio::time::sleep;
 
@@ -25,13 +28,16 @@ const NODES: usize = 6;
 const CONTROL_PLANE_NODES: usize = 3;
 /// Each worker loses power twice.
 const DEATHS: usize = 6;
-/// `nodeLeaseDurationSeconds` and `--node-monitor-grace-period` at a tenth, a fifth and two fifths
-/// of their defaults. The controller manager then checks every second instead of every five.
-const TUNINGS: [(u64, u64); 3] = [(4, 5), (8, 10), (16, 20)];
+/// `nodeLeaseDurationSeconds` of tuned Kubernetes: one renewal a second.
+const TUNED_LEASE: Duration = Duration::from_secs(4);
+/// The values of `--node-monitor-grace-period` to try, in seconds. The first stable one is measured.
+const TUNED_GRACE_PERIODS: [u64; 7] = [5, 8, 10, 12, 15, 20, 30];
+/// A tuning is stable if no living node is marked in this many losses of an API server.
+const STABILITY_TRIALS: usize = 3;
 /// How long Lease writes are counted, with all nodes up.
 const STEADY: Duration = Duration::from_secs(40);
-/// How long a control-plane node stays off: longer than any grace period that is tried.
-const OUTAGE: Duration = Duration::from_secs(60);
+/// How much longer than the grace period a control-plane node stays off.
+const OUTAGE_MARGIN: Duration = Duration::from_secs(15);
 
 /// One cluster and its settings.
 struct Candidate {
@@ -42,37 +48,54 @@ struct Candidate {
 
 #[tokio::main]
 async fn main() {
+    let (tuned, tunings) = tune().await;
     let defaults = || Setup::new(NODES, CONTROL_PLANE_NODES);
-    let mut candidates = vec![
+    let candidates = [
         start(defaults(), true).await,
         start(defaults(), false).await,
+        tuned,
     ];
-    for (lease, grace) in TUNINGS {
-        let mut setup = defaults().leases(Duration::from_secs(lease), Duration::from_secs(grace));
-        setup.options.controller_manager_flags = vec!["--node-monitor-period=1s".into()];
-        candidates.push(start(setup, false).await);
-    }
     let version = candidates[0].world.client.apiserver_version().await;
     let runtime = tokio::runtime::Handle::current();
-    let threads = candidates.into_iter().map(|candidate| {
+    let threads = candidates.map(|candidate| {
         let runtime = runtime.clone();
         tokio::task::spawn_blocking(move || runtime.block_on(candidate.measure()))
     });
     let results = futures::future::try_join_all(threads).await.unwrap();
-    let [with_swimlet, in_tree, tunings @ ..] = &results[..] else {
-        unreachable!("five clusters were started")
-    };
-    let is_stable = |it: &&Value| it["living_nodes_marked"] == 0;
+    let [with_swimlet, in_tree, tuned] = results.try_into().unwrap();
     let figures = json!({
         "kubernetes": version.unwrap().git_version.trim_start_matches('v'),
         "kubelets": NODES,
         "in_tree": in_tree,
         "tunings": tunings,
-        "tuned": tunings.iter().find(is_stable),
+        "tuned": tuned,
         "with_swimlet": with_swimlet,
     });
     let path = swimlet_report::write("e2e", "just e2e-report", &figures);
     println!("{figures:#}\n{}", path.unwrap().display());
+}
+
+/// The fastest stable tuning, and how each tuning that was tried fared.
+async fn tune() -> (Candidate, Vec<Value>) {
+    let mut tried = Vec::new();
+    for seconds in TUNED_GRACE_PERIODS {
+        let setup = Setup::new(NODES, CONTROL_PLANE_NODES);
+        let mut setup = setup.leases(TUNED_LEASE, Duration::from_secs(seconds));
+        setup.options.controller_manager_flags = vec!["--node-monitor-period=1s".into()];
+        let mut candidate = start(setup, false).await;
+        let mut marked = 0;
+        for _ in 0..STABILITY_TRIALS {
+            if marked == 0 {
+                marked = candidate.false_positives().await;
+            }
+        }
+        eprintln!("grace period of {seconds} s: {marked} living nodes marked");
+        tried.push(json!({ "grace_period_s": seconds, "living_nodes_marked": marked }));
+        if marked == 0 {
+            return (candidate, tried);
+        }
+    }
+    panic!("no tuning was stable; is the machine busy? {tried:?}")
 }
 
 async fn start(setup: Setup, with_swimlet: bool) -> Candidate {
@@ -88,11 +111,16 @@ async fn start(setup: Setup, with_swimlet: bool) -> Candidate {
 }
 
 impl Candidate {
-    async fn measure(self) -> Value {
+    async fn measure(mut self) -> Value {
         let service = self.world.serve(&self.world.nodes).await;
         let began = Timestamp::now();
         sleep(STEADY).await;
-        let is_renewal = |it: &AuditEvent| it.namespace == "kube-node-lease" && is_write(it);
+        // The kubelets' Leases, and swimlet's own.
+        let is_renewal = |it: &AuditEvent| {
+            it.resource == "leases"
+                && ["kube-node-lease", NAMESPACE].contains(&&*it.namespace)
+                && is_write(it)
+        };
         let renewals = self.since(began, is_renewal).len() as f64;
         let lease_writes = renewals / Timestamp::now().duration_since(began).as_secs_f64();
 
@@ -115,13 +143,15 @@ impl Candidate {
     }
 
     /// The test of stability: how many living nodes become Unknown when one API server of three
-    /// loses power. The load balancer closes its connections, and the active controller manager
-    /// is on another node.
-    async fn false_positives(&self) -> usize {
+    /// loses power. The load balancer closes its connections after about 6 s, and the active
+    /// controller manager is on another node. Afterwards the cluster is whole again.
+    async fn false_positives(&mut self) -> usize {
         let node = self.standby_control_plane_node().await;
         let began = Timestamp::now();
         node.die().unwrap();
-        sleep(OUTAGE).await;
+        sleep(self.grace_period + OUTAGE_MARGIN).await;
+        // Until the dead node is marked, no living one was at risk either.
+        self.world.wait_ready(node.name(), "Unknown", None).await;
         let sets_unknown = |it: &AuditEvent| {
             let conditions = it
                 .response
@@ -133,8 +163,13 @@ impl Candidate {
         };
         let marked = self.since(began, sets_unknown).into_iter();
         let mut marked: BTreeSet<_> = marked.map(|it| it.name).collect();
-        // Otherwise no living node was at risk either.
-        assert!(marked.remove(node.name()), "the dead node was not marked");
+        assert!(marked.remove(node.name()), "the audit log misses markings");
+        node.power_on().unwrap();
+        self.world.reconnect().await;
+        self.world.control_plane.wait_api_servers().await.unwrap();
+        for node in &self.world.nodes {
+            self.world.wait_ready(node.name(), "True", None).await;
+        }
         marked.len()
     }
 

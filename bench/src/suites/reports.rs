@@ -27,6 +27,8 @@ const SIDES: [(&str, &str); 3] = [
     ("tuned", "Kubernetes tuned"),
 ];
 
+const FALSE_POSITIVES: &str = "living nodes marked when an API server fails";
+
 /// A bench that leaves a report.
 struct Bench {
     bench: &'static str,
@@ -44,7 +46,7 @@ const E2E: Bench = Bench {
     bench: "e2e_report",
     report: "e2e",
     what: "workers lose power: Kubernetes' defaults, Kubernetes tuned, swimlet",
-    takes: Duration::from_mins(14),
+    takes: Duration::from_mins(20),
     figures: of_e2e,
     series: failed_requests,
     profile: "test",
@@ -167,13 +169,15 @@ fn of_e2e(report: &Value) -> Vec<Figure> {
         }
     }
     for tuning in report["tunings"].as_array().into_iter().flatten() {
-        if *tuning != report["tuned"] {
-            let who = format!(
-                "Kubernetes with a grace period of {} s",
-                tuning["grace_period_s"]
-            );
-            figures.extend(costs(&who, tuning));
-        }
+        let name = format!(
+            "Kubernetes with a grace period of {} s: {FALSE_POSITIVES}",
+            tuning["grace_period_s"]
+        );
+        figures.push(Figure::new(
+            name,
+            Unit::Count,
+            tuning["living_nodes_marked"].as_f64(),
+        ));
     }
     let [ours, theirs] = ["with_swimlet", "in_tree"].map(|side| of(side, "endpoint_gone"));
     let name = "swimlet: endpoints of the dead that stayed";
@@ -187,26 +191,27 @@ fn of_e2e(report: &Value) -> Vec<Figure> {
 
 /// What one configuration costs: the user's requests, the API server's writes, false positives.
 fn costs(who: &str, side: &Value) -> [Figure; 3] {
+    let figure = |what: &str, unit, value: &Value| {
+        Figure::new(format!("{who}: {what}"), unit, value.as_f64())
+    };
+    let marked = figure(FALSE_POSITIVES, Unit::Count, &side["living_nodes_marked"]);
     [
-        (
+        figure(
             "failed requests, median",
             Unit::Count,
-            "/failed_requests/p50",
+            &side["failed_requests"]["p50"],
         ),
-        ("node Lease writes", Unit::Throughput, "/lease_writes_per_s"),
-        (
-            "living nodes marked when an API server fails",
-            Unit::Count,
-            "/living_nodes_marked",
+        figure(
+            "Lease writes",
+            Unit::Throughput,
+            &side["lease_writes_per_s"],
         ),
+        if who == "swimlet" {
+            marked.must(0.0)
+        } else {
+            marked
+        },
     ]
-    .map(|(what, unit, at)| {
-        Figure::new(
-            format!("{who}: {what}"),
-            unit,
-            side.pointer(at).and_then(Value::as_f64),
-        )
-    })
 }
 
 /// For each side, the mean number of requests that had failed by each second after a power loss.
@@ -308,7 +313,7 @@ mod tests {
             .iter()
             .filter(|it| it.name.contains("failed requests"));
         let failed: Vec<_> = failed.map(|it| it.value.unwrap()).collect();
-        assert_eq!(failed, [10.0, 100.0, 40.0, 10.0]);
+        assert_eq!(failed, [10.0, 100.0, 40.0]);
         assert_eq!(figures.last().unwrap().value, Some(0.1));
         let figures = of_e2e(&json!({}));
         assert!(figures.iter().all(|figure| figure.value.is_none()));

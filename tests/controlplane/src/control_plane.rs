@@ -143,6 +143,17 @@ impl ControlPlane {
         Ok(process)
     }
 
+    /// Waits until every API server is ready, for instance after its node has booted.
+    ///
+    /// # Errors
+    /// When one is not ready within two minutes.
+    pub async fn wait_api_servers(&self) -> Result<()> {
+        for server in &self.servers {
+            self.wait_ready(server).await?;
+        }
+        Ok(())
+    }
+
     /// Kills the first controller manager, if it runs, and starts it again: a failover.
     ///
     /// # Errors
@@ -257,9 +268,9 @@ impl ControlPlane {
             self.start_etcd(server)?;
             self.start_api_server(server)?;
         }
-        for server in &self.servers {
-            self.wait_ready(server).await?;
-            if !self.options.controllers.is_empty() {
+        self.wait_api_servers().await?;
+        if !self.options.controllers.is_empty() {
+            for server in &self.servers {
                 self.start_controller_manager(server, &[])?;
             }
         }
