@@ -72,9 +72,9 @@ fuzz seconds="60" *targets:
     fuzz/run {{seconds}} {{targets}}
 
 # Upgrade from a commit to the working tree: by Helm on a real cluster, then fifty members on loopback.
-upgrade ref:
-    SWIMLET_FORMER_COMMIT={{quote(ref)}} tests/run helm_upgrade
-    SWIMLET_FORMER="$("${CARGO_TARGET_DIR:-target}/debug/examples/cluster" program {{quote(ref)}})" tests/run upgrade
+upgrade $SWIMLET_FORMER_COMMIT:
+    tests/run helm_upgrade
+    SWIMLET_FORMER="$("${CARGO_TARGET_DIR:-target}/debug/examples/cluster" former)" tests/run upgrade
 
 # One node dies in front of you; `just demo --scenario partition` rehearses an incident.
 demo *flags:

@@ -1,7 +1,7 @@
 //! A rolling upgrade of fifty members, each a process of its own, over QUIC on loopback.
 //!
-//! `SWIMLET_FORMER` names the binary of the release before, with which it begins (`just upgrade REF`
-//! builds one); without it, this one is rolled over itself. Needs `setpriv` (util-linux).
+//! `SWIMLET_FORMER` names the binary that they begin with; `.ci/full` and `just upgrade REF` build
+//! one. Needs `setpriv` (util-linux).
 
 #![allow(
     clippy::expect_used,
@@ -14,7 +14,7 @@
 #[path = "monitoring/mesh.rs"]
 mod mesh;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use swimlet_rig::{eventually, http_get, metric};
@@ -33,8 +33,9 @@ const SOON: Duration = Duration::from_secs(180);
 #[tokio::test(flavor = "multi_thread")]
 async fn fifty_members_are_upgraded_and_nobody_is_written() {
     let new = Path::new(env!("CARGO_BIN_EXE_swimlet"));
-    let former = std::env::var_os("SWIMLET_FORMER").map(PathBuf::from);
-    let mut mesh = Mesh::start(NODES, former.as_deref().unwrap_or(new)).await;
+    let former = std::env::var_os("SWIMLET_FORMER");
+    let former = former.expect("SWIMLET_FORMER must name a binary: run `just upgrade REF`");
+    let mut mesh = Mesh::start(NODES, Path::new(&former)).await;
     formed(&mesh).await;
     mesh.upgrade_to(new);
     for first in (0..NODES).step_by(AT_ONCE) {

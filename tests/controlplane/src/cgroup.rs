@@ -17,6 +17,16 @@ const REMOVE_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) fn directories(name: &str) -> Result<Vec<PathBuf>> {
     let read = |path: &str| fs::read_to_string(path).with_context(|| format!("cannot read {path}"));
     let parents = parents(&read("/proc/self/mounts")?, &read("/proc/self/cgroup")?);
+    if parents == [Path::new(V2_ROOT)] {
+        let file = format!("{V2_ROOT}/cgroup.subtree_control");
+        let enabled = read(&file)?;
+        for needed in ["cpu", "cpuset", "memory", "pids"] {
+            ensure!(
+                enabled.split_whitespace().any(|it| it == needed),
+                "a kubelet needs the {needed} controller: echo +{needed} >{file}"
+            );
+        }
+    }
     Ok(parents.iter().map(|parent| parent.join(name)).collect())
 }
 

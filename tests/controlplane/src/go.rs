@@ -14,6 +14,7 @@ use crate::workdir::target_dir;
 /// How many builds of a program are kept (150 MB at most): the current one, and those of the
 /// branches one switches between.
 const BUILDS_KEPT: usize = 3;
+const BUILD_FLAGS: [&str; 3] = ["-trimpath", "-buildvcs=false", "-gcflags=all=-dwarf=false"];
 
 /// A program that tests run and that is written in Go.
 #[derive(Clone, Copy, Debug)]
@@ -70,12 +71,8 @@ impl GoProgram<'_> {
         fs::create_dir_all(folder)?;
         let unfinished = folder.join(format!("{name}.new"));
         let status = Command::new("go")
-            .args([
-                "build",
-                "-trimpath",
-                "-buildvcs=false",
-                "-gcflags=all=-dwarf=false",
-            ])
+            .arg("build")
+            .args(BUILD_FLAGS)
             .args([&format!("-ldflags=-s -w {link_flags}"), "-o"])
             .arg(&unfinished)
             .arg(self.package)
@@ -117,6 +114,7 @@ fn hash_of(module: &Path, package: &str, link_flags: &str) -> Result<String> {
     });
     names.sort();
     let mut hasher = SipHasher13::new();
+    hasher.write(BUILD_FLAGS.concat().as_bytes());
     hasher.write(link_flags.as_bytes());
     for path in names {
         let name = path.file_name().unwrap_or_default();

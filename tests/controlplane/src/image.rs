@@ -11,9 +11,11 @@ use crate::process::run;
 /// The image that every node has: `/bin/busybox` alone. It sleeps unless a pod names a command.
 pub const BUSYBOX_IMAGE: &str = "example.test/busybox:1";
 
-/// buildah keeps caches under `/var/lib` and `/run` whatever its flags say, so it gets empty ones.
+/// buildah writes to `/var/lib`, `/run` and `/etc` whatever its flags say, so it gets its own.
 const BUILD: &str = r#"
     mount -t tmpfs tmpfs /var/lib && mount -t tmpfs tmpfs /run || exit
+    mkdir /run/upper /run/work
+    mount -t overlay -o lowerdir=/etc,upperdir=/run/upper,workdir=/run/work overlay /etc || exit
     archive=$1 name=$2
     shift 2
     export STORAGE_DRIVER=vfs

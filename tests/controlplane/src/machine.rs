@@ -6,13 +6,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::cgroup;
 use crate::process::{Process, append};
 use crate::workdir::Workdir;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/node/machine");
+/// What `node/machine` mounts over.
+const HIDDEN: [&str; 3] = ["/run/", "/var/lib/", "/var/log/"];
 /// A boot takes 0.1 s; these allow a minute.
 const BOOT_TRIES: usize = 3_000;
 const BOOT_INTERVAL: Duration = Duration::from_millis(20);
@@ -32,6 +34,15 @@ impl Machine {
         namespace: &str,
         workdir: &Workdir,
     ) -> Result<Self> {
+        let program = std::env::current_exe()?;
+        for hidden in HIDDEN {
+            ensure!(
+                !folder.starts_with(hidden)
+                    && !program.starts_with(hidden)
+                    && !SCRIPT.starts_with(hidden),
+                "a test node has its own {hidden}: move the checkout and its target folder elsewhere"
+            );
+        }
         let cgroups = cgroup::directories(namespace)?;
         workdir.note_cgroups(&cgroups)?;
         cgroups.iter().try_for_each(|it| cgroup::create(it))?;
@@ -74,10 +85,9 @@ impl Machine {
     }
 
     /// Kills every process of the machine. Those of [`Machine::spawn`] must have been reaped.
+    /// The next boot, or the end of the cluster, removes its cgroups.
     pub(crate) fn power_off(self) -> Result<()> {
-        self.power.kill()?;
-        self.cgroups.iter().for_each(|it| cgroup::remove(it));
-        Ok(())
+        self.power.kill()
     }
 
     fn enter(&self, command: &Command, more: &[String]) -> Command {

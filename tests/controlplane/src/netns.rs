@@ -14,6 +14,8 @@ use rustix::process::Signal;
 use crate::process::{append, run, send};
 use crate::workdir::{Workdir, machine_lock};
 
+/// Where `ip netns exec` looks for a namespace's own `hosts` and `resolv.conf`.
+pub(crate) const FILES: &str = "/etc/netns";
 /// The bridge in the control plane's namespace.
 const BRIDGE: &str = "br0";
 /// The host number of the control plane.
@@ -259,7 +261,7 @@ fn add(namespace: &str, name: &str, address: Option<Ipv4Addr>) -> Result<()> {
 }
 
 fn files_of(namespace: &str) -> PathBuf {
-    Path::new("/etc/netns").join(namespace)
+    Path::new(FILES).join(namespace)
 }
 
 fn ensure_root() -> Result<()> {

@@ -223,6 +223,8 @@ fn failed_dir(path: &Path) -> PathBuf {
 pub fn remove_abandoned() {
     if let Ok(_lock) = machine_lock() {
         sweep(&rigs_dir());
+        // It goes only if it is empty.
+        let _ = fs::remove_dir(netns::FILES);
     }
 }
 

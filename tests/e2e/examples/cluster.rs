@@ -16,7 +16,7 @@ use swimlet_rig::User;
 const USAGE: &str = "usage: cluster COMMAND
   playground enforce|observe   start a cluster with swimlet, and read faults from the input
   prepare                      build Kubernetes, Helm, CoreDNS and swimlet's image
-  program COMMIT               build that commit of swimlet and print the binary's path
+  former                       build the last release, or SWIMLET_FORMER_COMMIT, and print the binary's path
   clean                        remove what killed tests left on the machine";
 
 const HELP: &str = "Commands, each followed by a node's name:
@@ -37,7 +37,7 @@ async fn main() -> Result<ExitCode> {
             swimlet_rig::helm_binary()?;
             Release::current();
         }
-        ["program", commit] => println!("{}", Release::at_commit(commit)?.program.display()),
+        ["former"] => println!("{}", Release::former()?.program.display()),
         ["clean"] => swimlet_rig::remove_abandoned(),
         _ => {
             eprintln!("{USAGE}");

@@ -8,6 +8,8 @@ use std::sync::OnceLock;
 use anyhow::{Context, Result, ensure};
 use swimlet_rig::{build_image, target_dir};
 
+/// The commit of the last release.
+const RELEASED: &str = "d1cc827";
 /// What `cargo test` and `cargo run` tell a program about its package. Build scripts that watch
 /// these variables would run again in a nested build.
 const PACKAGE_VARIABLES: [&str; 3] = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"];
@@ -34,11 +36,13 @@ impl Release {
         CURRENT.get_or_init(|| Self::build("current", repository(), &target_dir()).unwrap())
     }
 
-    /// A commit of this repository. Its tree and its build are kept under the commit's hash.
+    /// The last release, or the commit that `SWIMLET_FORMER_COMMIT` names. Its tree and its build
+    /// are kept under the commit's hash.
     ///
     /// # Errors
-    /// When git does not know `reference`, or the build fails.
-    pub fn at_commit(reference: &str) -> Result<Self> {
+    /// When git does not know the commit, or the build fails.
+    pub fn former() -> Result<Self> {
+        let reference = std::env::var("SWIMLET_FORMER_COMMIT").unwrap_or_else(|_| RELEASED.into());
         let git = |arguments: &[&str]| {
             run(Command::new("git")
                 .current_dir(repository())

@@ -11,16 +11,13 @@ use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World};
 use swimlet_protocol::Role;
 use swimlet_rig::eventually;
 
-/// The first release. `SWIMLET_FORMER_COMMIT` names another commit.
-const RELEASED: &str = "d1cc827";
 const SIGNED: &str = "swimlet_transport_total{what=\"enrolments_signed\"}";
 
 /// No living node is marked, the CA survives, the new agents enrol, and a node that fails while
 /// both versions run is marked.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_is_upgraded_to_the_working_tree() {
-    let commit = std::env::var("SWIMLET_FORMER_COMMIT");
-    let former = Release::at_commit(commit.as_deref().unwrap_or(RELEASED)).unwrap();
+    let former = Release::former().unwrap();
     let current = Release::current();
     let world = World::without_swimlet(Setup::new(6, 3)).await;
     world.install(&former, Mode::Enforce).await;
@@ -68,6 +65,7 @@ async fn a_release_is_upgraded_to_the_working_tree() {
         "{enrolled} of {old:?} enrolled again"
     );
     assert_eq!(certificate_authority(&world).await, ca);
+    world.assert_no_member_crashed().await;
     ledger.check(&world, &[(victim.name(), 1)]);
 }
 

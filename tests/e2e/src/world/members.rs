@@ -1,7 +1,9 @@
 //! The pods of agents and aggregators, and their faults.
 
+use std::process::Command;
+
 use anyhow::{Context, Result};
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams, LogParams, Patch, PatchParams};
 use serde_json::{Value, json};
@@ -14,8 +16,38 @@ use crate::Release;
 /// A kubelet restarts a container at once. To keep a member away, its pod is given this image,
 /// which cannot be pulled.
 const MISSING_IMAGE: &str = "localhost:1/missing:1";
+const KILLED: i32 = 128 + 9;
+/// What containerd reports for a container that ran when its node lost power.
+const POWER_LOST: i32 = 255;
 
 impl World {
+    /// Fails if a member panicked or exited by itself. Its kubelet would hide that by restarting it.
+    pub async fn assert_no_member_crashed(&self) {
+        for pod in self.own_pods().list(&ListParams::default()).await.unwrap() {
+            let name = pod.name_any();
+            for exit in exits(pod) {
+                let is_staged = [0, KILLED, POWER_LOST].contains(&exit.exit_code);
+                assert!(
+                    is_staged && exit.reason.as_deref() != Some("OOMKilled"),
+                    "{name}: {exit:?}"
+                );
+            }
+        }
+        // The status has only the last exit; logs go back further.
+        let nodes = self.control_plane.nodes();
+        let mut grep = Command::new("grep");
+        grep.args([
+            "--recursive",
+            "--no-messages",
+            "--after-context=1",
+            "panicked at",
+        ]);
+        let found = grep
+            .args(nodes.iter().map(|it| it.folder().join("disk/log/pods")))
+            .output();
+        assert_eq!(String::from_utf8_lossy(&found.unwrap().stdout), "");
+    }
+
     /// The pods of a role that are not being deleted.
     pub async fn pods(&self, role: Role) -> Result<Vec<Pod>> {
         let of_role = format!("app.kubernetes.io/component={}", component(role));
@@ -59,17 +91,19 @@ impl World {
     /// Has the kubelet stop a member with SIGTERM, and returns its exit code. It stays away until
     /// [`World::start_member`].
     pub async fn stop_member(&self, role: Role, node: &Node) -> i32 {
-        let container = self.set_image(role, node, MISSING_IMAGE).await;
+        let container = self.running_container(role, node).await;
+        self.set_image(role, node, MISSING_IMAGE).await;
         self.exit_code(role, node, container).await
     }
 
     /// Kills a member with SIGKILL. It stays away until [`World::start_member`].
     pub async fn crash_member(&self, role: Role, node: &Node) {
+        let container = self.running_container(role, node).await;
         // Frozen, it cannot act on the kubelet's SIGTERM and leave gracefully.
         self.signal(role, node, Signal::STOP);
-        let container = self.set_image(role, node, MISSING_IMAGE).await;
+        self.set_image(role, node, MISSING_IMAGE).await;
         self.signal(role, node, Signal::KILL);
-        assert_eq!(self.exit_code(role, node, container).await, 128 + 9);
+        assert_eq!(self.exit_code(role, node, container).await, KILLED);
     }
 
     /// Lets the kubelet start a member again that was stopped or crashed.
@@ -85,23 +119,29 @@ impl World {
             .await?)
     }
 
-    /// Returns the ID of the container that ran until now.
-    async fn set_image(&self, role: Role, node: &Node, image: &str) -> Option<String> {
+    async fn set_image(&self, role: Role, node: &Node, image: &str) {
         let pod = self.pod(role, node).await.unwrap();
         let patch = json!({ "spec": { "containers": [{ "name": "swimlet", "image": image }] } });
-        let pod = self.patch_pod(&pod, patch).await.unwrap();
-        pod.status?.container_statuses?.pop()?.container_id
+        self.patch_pod(&pod, patch).await.unwrap();
     }
 
-    async fn exit_code(&self, role: Role, node: &Node, container: Option<String>) -> i32 {
+    /// The ID of a member's container, once its kubelet reports it as running.
+    async fn running_container(&self, role: Role, node: &Node) -> String {
+        eventually(SOON, "the container to run", async || {
+            let mut containers = containers(self.pod(role, node).await?);
+            let running =
+                containers.find(|it| it.state.as_ref().is_some_and(|it| it.running.is_some()));
+            Ok(running.and_then(|it| it.container_id))
+        })
+        .await
+        .unwrap()
+    }
+
+    async fn exit_code(&self, role: Role, node: &Node, container: String) -> i32 {
         eventually(SOON, "the container to end", async || {
-            let status = self.pod(role, node).await?.status.unwrap_or_default();
-            let statuses = status.container_statuses.into_iter().flatten();
-            let states = statuses.flat_map(|it| [it.state, it.last_state]).flatten();
-            let mut ended = states.filter_map(|state| state.terminated);
-            Ok(ended
-                .find(|it| it.container_id == container)
-                .map(|it| it.exit_code))
+            let ended = exits(self.pod(role, node).await?)
+                .find(|it| it.container_id.as_ref() == Some(&container));
+            Ok(ended.map(|it| it.exit_code))
         })
         .await
         .unwrap()
@@ -110,6 +150,18 @@ impl World {
     fn own_pods(&self) -> Api<Pod> {
         Api::namespaced(self.client.clone(), NAMESPACE)
     }
+}
+
+fn containers(pod: Pod) -> impl Iterator<Item = ContainerStatus> {
+    pod.status
+        .and_then(|it| it.container_statuses)
+        .into_iter()
+        .flatten()
+}
+
+fn exits(pod: Pod) -> impl Iterator<Item = ContainerStateTerminated> {
+    let states = containers(pod).flat_map(|it| [it.state, it.last_state]);
+    states.filter_map(|state| state?.terminated)
 }
 
 /// The image's entry point and the manifests' argument.

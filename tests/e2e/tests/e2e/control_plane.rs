@@ -33,6 +33,9 @@ pub(crate) async fn node_fails(mut world: World) -> World {
                 .unwrap(),
         );
     }
+    // Once a later connection has carried a request, each of those has a server.
+    world.reconnect().await;
+    world.node(node.name()).await.unwrap();
     let (balancer, down) = (
         load_balancer_log(&world),
         format!("api/{} is DOWN", node.name()),

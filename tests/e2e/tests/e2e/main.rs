@@ -39,7 +39,7 @@ macro_rules! stages {
 /// The longest stages come first. swimlet delays marking a node that fails for the third time, so
 /// the scenarios of a stage spread their failures over its workers.
 const STAGES: &[Stage] = stages! {
-    enforcing(9, 0) => {
+    outages::cluster() => {
         "scenario_23_a_node_dies_while_the_api_server_is_away": outages::api_server_away,
         "etcd_stands_still_and_nothing_is_written": outages::etcd_frozen,
         "a_new_controller_manager_is_neither_fought_nor_doubled": outages::controller_manager_restarted,
@@ -72,10 +72,6 @@ const STAGES: &[Stage] = stages! {
         "scenario_37_cut_off_from_peers_but_not_from_the_api_server": faults::cut_off_from_peers,
         "an_agent_whose_node_was_deleted_is_cut_off_until_it_is_made_again": revoked::node_deleted_and_made_again,
     }
-    control_plane::of_three_nodes() => {
-        "pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
-        "a_control_plane_node_fails_behind_a_load_balancer_that_keeps_its_connections": control_plane::node_fails,
-    }
     enforcing(4, 1) => {
         "a_node_that_is_added_later_is_marked_when_its_cable_is_pulled": machines::added_and_unplugged,
         "a_node_that_shuts_down_is_marked_and_returns_after_its_boot": machines::shut_down,
@@ -85,6 +81,11 @@ const STAGES: &[Stage] = stages! {
     }
     regimes::with_unsafe_leases() => {
         "scenario_35_slow_leases_under_a_short_grace_period": regimes::unsafe_leases,
+    }
+    // Last, so that no other cluster starts while it measures.
+    control_plane::of_three_nodes() => {
+        "pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
+        "a_control_plane_node_fails_behind_a_load_balancer_that_keeps_its_connections": control_plane::node_fails,
     }
 };
 

@@ -3,17 +3,24 @@
 use std::time::Duration;
 
 use serde_json::json;
-use swimlet_e2e::{Ledger, SOON, World};
+use swimlet_e2e::{Ledger, Mode, SOON, Setup, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Signal, eventually};
 
-/// Longer than a death takes to be written. The in-tree controller has the rest of its 50 s to wait
-/// when the server is back.
+/// Longer than swimlet takes to mark a node.
 const OUTAGE: Duration = Duration::from_secs(12);
 /// Longer than the Lease of a leader lives, shorter than the in-tree controller's patience.
 const STANDSTILL: Duration = Duration::from_secs(25);
 /// Longer than any aggregator that saw a death would take to write it too.
 const SETTLED: Duration = Duration::from_secs(5);
+
+/// A managed control plane. Its controller manager waits 90 s, so that it is not first to mark a
+/// node when a busy machine makes the API server slow to restart.
+pub(crate) async fn cluster() -> World {
+    let mut setup = Setup::new(9, 0);
+    setup.options.node_monitor_grace_period = Duration::from_secs(90);
+    World::start(setup, Mode::Enforce).await
+}
 
 /// Scenario 23: a node dies while the API server is away. Afterwards it is written, and nothing else.
 pub(crate) async fn api_server_away(world: World) -> World {

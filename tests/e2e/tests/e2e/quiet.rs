@@ -1,8 +1,9 @@
 //! Nothing is written about nodes that live.
 
+use std::process::Command;
 use std::time::Duration;
 
-use swimlet_e2e::{World, is_write};
+use swimlet_e2e::{Release, World, is_write};
 use swimlet_protocol::Role;
 use swimlet_rig::Signal;
 
@@ -46,6 +47,22 @@ pub(crate) async fn steady_state(world: World) -> World {
 /// The image and the manifests together: not root, no capabilities, a read-only root file system,
 /// and no transparent huge pages, which would cost 13 MB on every node.
 pub(crate) async fn unprivileged(world: World) -> World {
+    // The manifests name a user too, which would hide an image that runs as root.
+    let mut tar = Command::new("tar");
+    tar.args([
+        "--extract",
+        "--to-stdout",
+        "--wildcards",
+        "*.json",
+        "--file",
+    ]);
+    let config = tar
+        .arg(&Release::current().archive)
+        .output()
+        .unwrap()
+        .stdout;
+    let config = String::from_utf8_lossy(&config);
+    assert!(config.contains(r#""User":"65532:65532""#), "{config}");
     for role in [Role::Agent, Role::Aggregator] {
         let pid = world.pid(role, &world.nodes[0]).unwrap();
         let read = |file: &str| std::fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap();

@@ -12,6 +12,8 @@ use tokio::time::Instant;
 
 /// Clusters at once. A cluster mostly waits, and then takes about a quarter of a core.
 const CLUSTERS_PER_CORE: usize = 2;
+/// With room to spare for nine nodes.
+const INOTIFY_PER_CLUSTER: usize = 100;
 /// A failed scenario takes its cluster down, so that the next has a clean one. This bounds the
 /// time of a run in which everything fails.
 const STARTS_PER_STAGE: usize = 2;
@@ -51,8 +53,7 @@ pub(crate) fn run(stages: &'static [Stage]) -> ExitCode {
     if !queue.is_empty() {
         Release::current();
     }
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let clusters = arguments.test_threads.unwrap_or(cores * CLUSTERS_PER_CORE);
+    let clusters = arguments.test_threads.unwrap_or_else(clusters_at_once);
     // A trial only waits for its result.
     arguments.test_threads = Some(trials.len());
     let queue = Mutex::new(queue.into_iter());
@@ -67,6 +68,14 @@ pub(crate) fn run(stages: &'static [Stage]) -> ExitCode {
         }
         libtest_mimic::run(&arguments, trials).exit_code()
     })
+}
+
+/// As many as the machine's cores and its limit of inotify instances allow.
+fn clusters_at_once() -> usize {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let limit = std::fs::read_to_string("/proc/sys/fs/inotify/max_user_instances").unwrap();
+    let limit: usize = limit.trim().parse().unwrap();
+    (limit / INOTIFY_PER_CLUSTER).clamp(1, cores * CLUSTERS_PER_CORE)
 }
 
 impl Stage {
@@ -89,7 +98,11 @@ impl Stage {
                     })
                 });
                 cluster = Some(timed(scenario.name, || {
-                    runtime.block_on((scenario.run)(world))
+                    runtime.block_on(async {
+                        let world = (scenario.run)(world).await;
+                        world.assert_no_member_crashed().await;
+                        world
+                    })
                 }));
             }));
             let _ = result.send(outcome.map_err(|panic| {
