@@ -23,7 +23,8 @@ pub(crate) enum Window {
 ///
 /// The first one goes to the widest gap.
 /// A later one is the neighbour's too, who chose it to suit its own others. So it goes only half of the way to the middle
-/// of its gap, as in DESYNC (Degesys et al., IPSN 2007), and to another gap only if that is far wider (ADR 38).
+/// of its gap, as in DESYNC (Degesys et al., IPSN 2007), and to another gap only if that is far wider
+/// (docs/concepts/probe-scheduling.md).
 pub(crate) fn next(
     now: Moment,
     period: Duration,
