@@ -310,8 +310,6 @@ impl Drop for ControlPlane {
         for host in locked(&self.hosts).iter().rev() {
             let _ = host.kill_all();
         }
-        // The leg of the test process goes before the namespaces do.
-        self.network = None;
         self.workdir.clean();
     }
 }

@@ -31,7 +31,6 @@ pub(crate) const POD_NETWORK: &str = "10.244.0.0/16";
 #[derive(Debug)]
 pub(crate) struct Network {
     bridge_namespace: String,
-    test_leg: String,
     subnet: [u8; 2],
     /// The last host number given out.
     last: AtomicU8,
@@ -61,7 +60,8 @@ impl Network {
         workdir.note_namespace(&namespace)?;
         add(&namespace, "control-plane", None)?;
         // An interface's name has at most 15 bytes, a pid at most 7 digits.
-        let test_leg = format!("sw{}", workdir.id());
+        let leg = format!("sw{}", workdir.id());
+        workdir.note_link(&leg)?;
         // Left to itself, a bridge changes its MAC address as ports come and go.
         ip(&format!(
             "-n {namespace} link add {BRIDGE} address 02:00:00:00:00:01 type bridge"
@@ -73,10 +73,8 @@ impl Network {
             let network = Self {
                 bridge_namespace: namespace.clone(),
                 subnet: free_subnet()?,
-                test_leg,
                 last: AtomicU8::new(CONTROL_PLANE),
             };
-            let leg = &network.test_leg;
             ip(&format!(
                 "link add {leg} type veth peer name test netns {namespace}"
             ))?;
@@ -171,13 +169,6 @@ fn add_pod_routes(namespace: &str, own: Ipv4Addr) -> Result<()> {
     feed(namespace, &batch, &routes.collect::<String>())
 }
 
-impl Drop for Network {
-    fn drop(&mut self) {
-        // Deleting the namespace would delete it too, but only some time later.
-        let _ = ip(&format!("link del {}", self.test_leg));
-    }
-}
-
 impl Cable {
     /// Pulls the cable out, or puts it in again. Pulled at the bridge's end: the
     /// host keeps its address and routes, as a machine does whose switch died.
@@ -227,6 +218,11 @@ fn feed(namespace: &str, command: &[&str], script: &str) -> Result<()> {
         );
     }
     Ok(())
+}
+
+/// Removes an interface. Removing its peer's namespace would do that too, but only some time later.
+pub(crate) fn remove_link(name: &str) {
+    let _ = ip(&format!("link del {name}"));
 }
 
 /// Kills what runs in the namespace and removes it. Best effort: it may be gone.

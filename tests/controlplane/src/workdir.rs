@@ -37,6 +37,8 @@ struct Traces {
     owner: Option<ProcessId>,
     namespaces: BTreeSet<String>,
     #[serde(default)]
+    links: BTreeSet<String>,
+    #[serde(default)]
     cgroups: BTreeSet<PathBuf>,
     processes: Vec<ProcessId>,
 }
@@ -106,6 +108,11 @@ impl Workdir {
         self.change(|traces| traces.namespaces.extend([name.to_owned()]))
     }
 
+    /// Notes an interface that is about to be made in the machine's own namespace.
+    pub(crate) fn note_link(&self, name: &str) -> Result<()> {
+        self.change(|traces| traces.links.extend([name.to_owned()]))
+    }
+
     /// Notes cgroups that are about to be made.
     pub(crate) fn note_cgroups(&self, directories: &[PathBuf]) -> Result<()> {
         self.change(|traces| traces.cgroups.extend(directories.iter().cloned()))
@@ -163,6 +170,9 @@ impl Drop for Workdir {
 
 impl Traces {
     fn remove_namespaces(&self) {
+        for name in &self.links {
+            netns::remove_link(name);
+        }
         for name in &self.namespaces {
             netns::remove(name);
         }
