@@ -46,7 +46,7 @@ const E2E: Bench = Bench {
     bench: "e2e_report",
     report: "e2e",
     what: "workers lose power: Kubernetes' defaults, Kubernetes tuned, swimlet",
-    takes: Duration::from_mins(20),
+    takes: Duration::from_mins(13),
     figures: of_e2e,
     series: failed_requests,
     profile: "test",

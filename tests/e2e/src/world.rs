@@ -56,7 +56,7 @@ impl World {
     }
 
     /// Waits until every Node is Ready, every member knows every other and the paths to
-    /// all kubelets, and somebody leads.
+    /// all kubelets, and one aggregator leads.
     pub async fn settled(&self) {
         eventually(
             2 * SOON,
