@@ -10,7 +10,7 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
@@ -190,15 +190,17 @@ pub(crate) struct ProcessId {
 }
 
 impl ProcessId {
-    /// The process that has `pid` now.
+    /// The process that has `pid` now. One that has ended and awaits its parent is none.
     pub(crate) fn of(pid: u32) -> Result<Self> {
         let path = format!("/proc/{pid}/stat");
         let stat = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
         // The command in parentheses may itself hold spaces and parentheses;
         // the start time is the 20th field after it (proc(5), field 22).
-        let start_ticks = stat
-            .rsplit_once(')')
-            .and_then(|(_, fields)| fields.split_whitespace().nth(19))
+        let fields = stat.rsplit_once(") ").map_or("", |(_, fields)| fields);
+        ensure!(!fields.starts_with('Z'), "{pid} has ended");
+        let start_ticks = fields
+            .split_whitespace()
+            .nth(19)
             .and_then(|ticks| ticks.parse().ok())
             .ok_or_else(|| anyhow!("{path} has no start time: {stat}"))?;
         Ok(Self { pid, start_ticks })

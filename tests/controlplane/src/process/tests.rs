@@ -12,6 +12,20 @@ fn a_reused_pid_is_another_process() {
     assert!(!earlier.is_alive());
 }
 
+/// Guards the sweep after Ctrl-C: the killed test is a zombie until init gets to it.
+#[test]
+fn a_zombie_is_not_alive() {
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", "read line"]).stdin(Stdio::piped());
+    let mut child = command.spawn().unwrap();
+    let id = ProcessId::of(child.id()).unwrap();
+    child.kill().unwrap();
+    let ended = rustix::process::WaitIdOptions::EXITED | rustix::process::WaitIdOptions::NOWAIT;
+    rustix::process::waitid(rustix::process::WaitId::Pid(Pid::from_child(&child)), ended).unwrap();
+    assert!(!id.is_alive());
+    child.wait().unwrap();
+}
+
 /// Guards the way from a start error to its cause.
 #[test]
 fn a_missing_tool_names_its_package() {
