@@ -10,7 +10,7 @@ use std::time::Duration;
 use swimlet_protocol::frame::{Verify, View};
 use swimlet_protocol::{Bounded, Frame, MemberKey, MemberRecord, Moment, NodeName};
 use swimlet_verdict::{
-    Ask, Decision, Input as News, Judge, NodeRef, NodeSeen, Notice, Output as Wish, SeenShare,
+    Ask, Decision, HeartbeatRequest, Input as News, Judge, NodeRef, NodeSeen, Notice, Output as Wish, SeenShare,
     StepDownReason, Switches, Verdict, WriteOutcome,
 };
 
@@ -87,6 +87,8 @@ pub enum Output {
     Decide(Box<Decision>),
     /// Read this node's Lease live: [`News::Lease`].
     ReadLease(NodeRef),
+    /// Patch this agent pod. Report a failure with [`News::RequestFailed`].
+    RequestHeartbeat(HeartbeatRequest),
     /// Release the election's Lease.
     StepDown(StepDownReason),
     /// Whether to run for leader. Emitted every [`VIEW_EVERY`], which is also the time to refresh
@@ -297,6 +299,7 @@ impl Aggregator {
                 }
             }
             Wish::ReadLease(node) => self.put(Output::ReadLease(node)),
+            Wish::RequestHeartbeat(request) => self.put(Output::RequestHeartbeat(request)),
             Wish::StepDown { reason } => self.put(Output::StepDown(reason)),
             Wish::Notice(notice) => self.put(Output::Notice(notice)),
         }

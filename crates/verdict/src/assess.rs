@@ -10,6 +10,7 @@ use crate::constants::{
     AGENT_MISSING_AFTER, BEGAN_CONFIRMED_BY, CAME_BACK_WITHIN, CO_OBSERVERS_COUNT_ABOVE,
     IN_TREE_GRACE, LEFT_GRACE, ROUNDS_MIN, UNVERIFIABLE_AFTER, WITNESSES_MIN,
 };
+use crate::echo::EchoHealth;
 use crate::evidence::{Evidence, Weakness, Witness};
 use crate::regime::Regime;
 use crate::state::Node;
@@ -39,6 +40,7 @@ pub(crate) struct View<'a> {
     pub(crate) switches: Switches,
     pub(crate) world: &'a World,
     pub(crate) census: &'a Census,
+    pub(crate) echoes: &'a EchoHealth,
     /// Two of our Unknowns were taken back lately.
     pub(crate) taken_back_lately: bool,
     /// The API server failed for many until then.
@@ -90,7 +92,7 @@ impl View<'_> {
         let word = &node.word;
         // Without a word nothing fails.
         let said = word.at.unwrap_or(Moment::ORIGIN);
-        let silent = node.heartbeats.silent_long(self.now);
+        let silent = node.heartbeats.silent_long(self.now) || self.no_echo_for_long(node);
         if let Some(since) = word.kubelet_failing(self.now, silent) {
             let rule = Rule::AgentSaysKubeletFails;
             return Some(self.own_word(node, Verdict::KubeletDown, rule, since, said));
@@ -151,7 +153,8 @@ impl View<'_> {
     /// unless there is no Lease that could show one.
     fn with_silence(&self, node: &Node, mut found: Assessment) -> Assessment {
         found.needs_silence = found.evidence.heartbeats != Heartbeats::None;
-        found.ripe &= !found.needs_silence || node.is_silent_enough(self.now);
+        found.ripe &=
+            !found.needs_silence || node.is_silent_enough(self.now) || self.no_echo_for_long(node);
         found
     }
 
@@ -234,14 +237,17 @@ impl View<'_> {
             }
             (Persistence::None, _) => found.ripe = true,
             (Persistence::Profile, _) => {
+                let no_echo = self.no_echo_confirms(node);
                 let left_long = node.agent.left.is_none_or(|left| {
-                    self.now.since(left.max(self.resumed)) >= LEFT_GRACE + interval
+                    no_echo || self.now.since(left.max(self.resumed)) >= LEFT_GRACE + interval
                 });
                 if node.cut_off.is_some() {
                     self.keep_cut_off(node, found);
                 } else if began_known && full && stood >= interval && left_long {
-                    found.ripe = !found.needs_silence || silent_long;
-                    if found.needs_silence {
+                    found.ripe = !found.needs_silence || silent_long || no_echo;
+                    if found.needs_silence && no_echo {
+                        found.rule = Rule::NoPacketAndNoEcho;
+                    } else if found.needs_silence {
                         found.rule = Rule::NoPacketAndHeartbeatsSilent;
                     }
                 } else if self.now.since(case.fast_since) >= interval + UNVERIFIABLE_AFTER
@@ -256,7 +262,7 @@ impl View<'_> {
             (Persistence::InTreeGrace, _) => {
                 found.ripe = began_known
                     && full
-                    && silent_long
+                    && (silent_long || self.no_echo_for_long(node))
                     && stood >= IN_TREE_GRACE * node.damping(self.now);
             }
         }
@@ -534,11 +540,12 @@ impl View<'_> {
         }
     }
 
-    /// Whether heartbeats moved after the evidence began and have been silent for
-    /// two periods since: then the evidence may begin anew, after the last of them.
+    /// Whether heartbeats moved after the evidence began and have stopped since, for two periods
+    /// or by a missing echo. The evidence may then begin anew, after the last of them.
     pub(crate) fn moved_then_silent(&self, node: &Node) -> Option<Moment> {
         let moved = node.heartbeats.moved()?;
         // A kubelet that took our Unknown back did both at once, and may have died right after.
-        (moved >= node.floor && node.heartbeats.silent_long(self.now)).then_some(moved)
+        let silent = node.heartbeats.silent_long(self.now) || self.no_echo_confirms(node);
+        (moved >= node.floor && silent).then_some(moved)
     }
 }

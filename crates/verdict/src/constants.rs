@@ -34,14 +34,17 @@ pub const WITNESSES_MIN: usize = 2;
 pub const BEGAN_CONFIRMED_BY: usize = 2;
 /// The interval between direct checks of a node whose kubelet answers but whose agent does not.
 pub const DIRECT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval between direct checks after an agent left although its pod still runs, as in a
+/// shutdown. In a rollout or an uninstall the pod is deleted first.
+pub const LEFT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a case is verified at the full rate. A case that is still open after that is waiting
 /// for something slower than verification rounds.
 pub const FAST_ROUNDS_FOR: Duration = Duration::from_secs(70);
 /// How long an agent may be silent while its kubelet answers before it is reported missing. A
 /// container restart takes seconds, and its first back-off is 10 s.
 pub const AGENT_MISSING_AFTER: Duration = Duration::from_secs(30);
-/// The minimum time after an agent's graceful leave before its node can be judged unreachable. An
-/// agent in a rolling update is back within this time.
+/// The minimum time after an agent's graceful leave before its node can be judged unreachable,
+/// unless a heartbeat request is unanswered. An agent in a rolling update is back within this time.
 pub const LEFT_GRACE: Duration = Duration::from_secs(30);
 /// How long after the failure threshold a silent node with too few witnesses is reported as
 /// unverifiable: five rounds.
@@ -133,6 +136,49 @@ pub const HEARTBEAT_LOOKS_PER_SECOND: u32 = 10;
 /// The number of Lease reads in flight at which heartbeat-only reads stop. The rest of
 /// [`LEASE_READS_MAX`] is reserved for nodes that fail probes.
 pub const HEARTBEAT_READS_MAX: usize = LEASE_READS_MAX / 4;
+
+// ---- heartbeat requests ---------------------------------------------------------
+
+/// How long a case must stay open before its kubelet is asked. Verifiers close a false case within
+/// a round trip, so packet loss causes no API writes.
+pub const ASK_AFTER: Duration = Duration::from_millis(250);
+/// The minimum time between two requests to one kubelet.
+pub const ASK_GAP_MIN: Duration = Duration::from_secs(1);
+/// The interval between requests to a kubelet that answers while peers cannot vouch for it. It
+/// equals the default Lease renewal interval.
+pub const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+/// How long an agent that has never been heard may take before its kubelet is asked: one
+/// [`REPORT_INTERVAL`] and a margin.
+pub const ASK_UNHEARD_AFTER: Duration = Duration::from_secs(12);
+/// The minimum time that a kubelet gets to echo before its node is marked as unreachable. Echoes
+/// take 50 ms, or up to 1.2 s with a crash-looping container. It delays only the `fast` profile.
+pub const ECHO_FLOOR: Duration = Duration::from_millis(1_500);
+/// The time within which a control request must be echoed.
+pub const ECHO_WITHIN: Duration = Duration::from_secs(2);
+/// The interval between control requests while a missing echo is being measured.
+pub const CONTROL_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of unanswered control requests that is tolerated, since one kubelet may just be hung.
+pub const CONTROLS_UNANSWERED_MAX: usize = 1;
+/// How long an echo must be missing to complete weak evidence: twice [`ECHO_WITHIN`].
+pub const NO_ECHO_WEAK: Duration = Duration::from_secs(4);
+/// How long an echo must be missing to lift a circuit breaker. If a third of the kubelets have a
+/// deaf watch, twenty control requests miss them all once in 3,000 times.
+pub const NO_ECHO_BREAKER: Duration = Duration::from_secs(20);
+/// How long an echo must be missing to mark a node without witnesses, while control requests show
+/// no deaf watch. With [`ASK_AGAIN_AFTER`] it stays within [`IN_TREE_GRACE`].
+pub const NO_ECHO_ALONE: Duration = Duration::from_secs(35);
+/// A silence that a deaf watch cannot explain: client-go pings an idle HTTP/2 connection after 30 s
+/// and closes it 15 s later.
+pub const NO_ECHO_LONG: Duration = Duration::from_secs(47);
+/// How long missing echoes lift no circuit breaker after an API server was lost.
+pub const API_SERVER_LOST_FOR: Duration = Duration::from_secs(50);
+/// The rate limit of all requests together: 50 a second. With their echoes that is a fifth of the
+/// Lease writes of 5,000 nodes.
+pub const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
+/// The number of requests that may be sent at once.
+pub const REQUEST_BURST: u32 = 100;
+/// The minimum number of silent nodes that stand in for a node of their zone that was not asked.
+pub const SAMPLE_MIN: usize = 20;
 
 // ---- an agent's own word -------------------------------------------------------
 

@@ -4,11 +4,15 @@
 //! slow backstop (relaxed regime) or off (external), somebody has to do what it did, and with
 //! its caution: a silence counts by our own clock, only while our own calls succeed, and starts
 //! anew after an outage or a relist; the Lease is read live before a write.
+//!
+//! In every regime, an unanswered heartbeat request marks such a node if it has an agent pod.
+
+use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
 use crate::assess::{Assessment, View};
-use crate::constants::IN_TREE_GRACE;
+use crate::constants::{IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS};
 use crate::evidence::Evidence;
 use crate::regime::Regime;
 use crate::state::{Node, WriteState};
@@ -22,6 +26,11 @@ impl View<'_> {
     }
 
     fn fall_back(&self, node: &Node, found: Assessment) -> Assessment {
+        if is_unjudged(found.verdict)
+            && let Some(since) = self.unanswered_alone(node)
+        {
+            return self.expired(found, Rule::NoEcho, self.now.since(since));
+        }
         if !self.is_left_to_heartbeats(found.verdict) {
             return found;
         }
@@ -33,9 +42,22 @@ impl View<'_> {
         if !expired && !keeps(node) {
             return found;
         }
+        self.expired(found, Rule::HeartbeatExpired, silent)
+    }
+
+    /// Since when a heartbeat request has been unanswered, if that alone marks the node. A kubelet
+    /// that is not Ready may have stopped syncing pods, and one that renews its Lease runs.
+    fn unanswered_alone(&self, node: &Node) -> Option<Moment> {
+        let since = node.unanswered_since()?;
+        let watched = node.heartbeats.silent_for(self.now) >= LEASE_WATCHED_CAUTIOUS;
+        let expired = node.is_ready() && watched && self.no_echo_suffices(node);
+        (expired || keeps(node)).then_some(since)
+    }
+
+    fn expired(&self, found: Assessment, rule: Rule, silent: Duration) -> Assessment {
         Assessment {
             verdict: Verdict::HeartbeatSilent,
-            rule: Rule::HeartbeatExpired,
+            rule,
             ripe: true,
             needs_silence: true,
             evidence: Evidence {
@@ -49,17 +71,20 @@ impl View<'_> {
 
     /// Whether nobody but us watches this node's heartbeats, and the mesh cannot judge it.
     pub(crate) fn is_left_to_heartbeats(&self, verdict: Verdict) -> bool {
-        let unjudged = matches!(
-            verdict,
-            Verdict::Unmonitored | Verdict::Unverifiable | Verdict::MeshCutOff
-        );
-        self.watches_heartbeats() && unjudged
+        self.watches_heartbeats() && is_unjudged(verdict)
     }
 
     /// Whether nobody but us acts on heartbeats within a minute.
     pub(crate) fn watches_heartbeats(&self) -> bool {
         matches!(self.regime, Some(Regime::Relaxed | Regime::External))
     }
+}
+
+const fn is_unjudged(verdict: Verdict) -> bool {
+    matches!(
+        verdict,
+        Verdict::Unmonitored | Verdict::Unverifiable | Verdict::MeshCutOff
+    )
 }
 
 /// Whether what was written of it for its silence stands, and no heartbeat was seen since: its

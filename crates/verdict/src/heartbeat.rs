@@ -113,6 +113,14 @@ impl HeartbeatTrack {
         }
     }
 
+    /// The kubelet echoed a request that was made at `asked`.
+    pub(crate) fn echoed(&mut self, asked: Moment) {
+        self.moved = self.moved.max(Some(asked));
+        self.earlier = None;
+        self.status_still_since = self.status_still_since.max(asked);
+        self.lease_still_since = self.lease_still_since.map(|since| since.max(asked));
+    }
+
     pub(crate) fn ask(&mut self, now: Moment) {
         self.asked = Some(now);
         self.outdated = false;

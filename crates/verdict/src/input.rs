@@ -7,6 +7,7 @@ use swimlet_protocol::{MemberKey, NodeName};
 
 use crate::node::{NodeRef, NodeSeen};
 use crate::regime::RegimeSeen;
+use crate::request::AgentPod;
 
 /// An input to the judge. Inputs carry ages instead of timestamps; the judge converts them to its
 /// own clock.
@@ -99,6 +100,22 @@ pub enum Input {
         /// The result of the read.
         read: LeaseRead,
     },
+    /// The pod watch saw a change in a node's agent pod. Every aggregator watches, so that the age
+    /// of an unanswered request survives a change of leader.
+    AgentPod {
+        /// The node that the pod is bound to, whose Node need not have been listed yet.
+        node: NodeName,
+        /// The pod; `None` if the node no longer has one that can carry a request.
+        pod: Option<AgentPod>,
+    },
+    /// A [`crate::Output::RequestHeartbeat`] was denied, timed out or did not raise the pod's
+    /// generation. Success needs no input: the pod watch shows it.
+    RequestFailed(NodeName),
+    /// This Node is labelled as a control plane node, so an API server may fail with it. Sent after
+    /// its [`Input::Node`].
+    ControlPlaneNode(NodeRef),
+    /// An established watch broke or went silent, so kubelets may have lost their API server too.
+    ApiServerLost,
     /// Whether this aggregator's API server calls succeed. Sent on each change.
     ///
     /// Failing means an outage, not one lost call: the judge makes no decision during it, and

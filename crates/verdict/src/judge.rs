@@ -5,6 +5,7 @@
 //! the API server. [`rounds`] runs verification, [`settle`] decides, and [`withdraw`] withdraws
 //! decisions. [`pulse`] runs the tick, the circuit breakers and the sweep. [`pause`] handles
 //! process pauses, [`fallback`] the regime, and [`orphans`] hosts that outlive their Node.
+//! [`requests`] asks kubelets for heartbeats.
 
 mod explain;
 mod fallback;
@@ -13,6 +14,7 @@ mod news;
 mod orphans;
 mod pause;
 mod pulse;
+mod requests;
 mod rounds;
 mod settle;
 mod withdraw;
@@ -27,6 +29,7 @@ use crate::config::Config;
 use crate::constants::{
     FEW_CASES_MAX, OUTPUTS_MAX, TICK_AWAITED, TICK_GAP_FACTOR, TICK_MIN, UNREPORTED_AFTER,
 };
+use crate::echo::EchoHealth;
 use crate::input::{ApiHealth, Input, SeenShare, WatchHealth};
 use crate::output::{Brake, Brakes, Notice, Output};
 use crate::regime::RegimeSeen;
@@ -65,6 +68,8 @@ pub struct Judge {
     regime: RegimeSeen,
     unsafe_leases_told: bool,
     watched: fallback::Watched,
+    requests: requests::Requests,
+    echoes: EchoHealth,
     /// No write before this: a new leader, or an API server just back, is watched
     /// for one full detection first.
     write_from: Moment,
@@ -162,6 +167,8 @@ impl Judge {
             regime: RegimeSeen::default(),
             unsafe_leases_told: false,
             watched: fallback::Watched::default(),
+            requests: requests::Requests::default(),
+            echoes: EchoHealth::default(),
             write_from: now,
             api_floor: now,
             resumed: now,
@@ -345,6 +352,10 @@ impl Judge {
                 outcome,
             } => self.written(&node, episode, outcome),
             Input::PeerView { aggregator, seen } => self.peer_view(aggregator, seen),
+            Input::AgentPod { node, pod } => self.agent_pod(node, pod),
+            Input::RequestFailed(node) => self.request_failed(&node),
+            Input::ControlPlaneNode(node) => self.control_plane_node(&node),
+            Input::ApiServerLost => self.api_server_lost(self.now),
             // Taken before everything else.
             Input::Suspended { .. } | Input::Wake => {}
         }
@@ -387,6 +398,7 @@ impl Judge {
             switches: self.switches,
             world: &self.world,
             census: &self.census,
+            echoes: &self.echoes,
             taken_back_lately: self.taken_back_lately(),
             api_floor: self.api_floor,
             resumed: self.resumed,

@@ -10,7 +10,7 @@
 //!    to local time: the time since which that accuser has been waiting for an answer.
 //! 2. While the case is open, the leader asks verifiers in rounds to check the node's agent
 //!    and its kubelet port on every address ([`Output::Verify`]), and requests a read of
-//!    the node's Lease ([`Output::ReadLease`]).
+//!    the node's Lease ([`Output::ReadLease`]) and a heartbeat ([`Output::RequestHeartbeat`]).
 //! 3. The answers select one entry of the decision table ([`table::row`]): agent × port ×
 //!    heartbeats. Any answer from the agent closes the case; any packet from the host ends
 //!    the silence.
@@ -18,7 +18,7 @@
 //!    witnesses, one per host, each over a path that had worked; two full rounds; the
 //!    failure threshold, measured from the earliest unanswered probe that a second host
 //!    confirms; and no heartbeat since. Weak evidence ([`Weakness`]) also requires that
-//!    heartbeats have stopped for two periods.
+//!    heartbeats have stopped for two periods, or that the heartbeat request is unanswered.
 //! 5. Circuit breakers, holds, a pause, a stale watch or Lease read, and a new leader's
 //!    initial wait can still suppress or delay the mark.
 //!
@@ -32,6 +32,7 @@
 mod assess;
 pub mod config;
 pub mod constants;
+mod echo;
 pub mod evidence;
 pub mod explain;
 mod fallback;
@@ -42,6 +43,7 @@ pub mod node;
 mod nodes;
 pub mod output;
 pub mod regime;
+pub mod request;
 pub mod silences;
 pub mod standing;
 mod state;
@@ -62,6 +64,7 @@ pub use judge::Judge;
 pub use node::{Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus};
 pub use output::{Ask, Brake, Brakes, Decision, Notice, Output, StepDownReason};
 pub use regime::{Regime, RegimeSeen};
+pub use request::{AgentPod, HeartbeatRequest, RequestStats, RequestStatus};
 pub use silences::Silences;
 pub use standing::{Standing, Stats};
 #[doc(hidden)]

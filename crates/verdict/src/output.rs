@@ -6,6 +6,7 @@ use swimlet_protocol::{MemberKey, NodeName};
 use crate::evidence::Evidence;
 use crate::input::SeenShare;
 use crate::node::NodeRef;
+use crate::request::HeartbeatRequest;
 use crate::verdict::{Rule, Verdict};
 
 /// An output of the judge. Only [`Output::Decide`] is a conclusion; the others request evidence or
@@ -28,6 +29,8 @@ pub enum Output {
     },
     /// Read this node's Lease live: [`crate::Input::Lease`].
     ReadLease(NodeRef),
+    /// Patch this agent pod. Report a failure with [`crate::Input::RequestFailed`].
+    RequestHeartbeat(HeartbeatRequest),
     /// Release the leader Lease, and stay out of the election while [`crate::Judge::may_stand`]
     /// returns false.
     StepDown {
@@ -57,6 +60,18 @@ pub struct Decision {
     pub evidence: Evidence,
     /// The rule that produced the verdict.
     pub rule: Rule,
+}
+
+impl Decision {
+    /// Returns the message for the Node's condition and Event.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let mut text = self.evidence.summary();
+        if matches!(self.rule, Rule::NoPacketAndNoEcho | Rule::NoEcho) {
+            text.push_str(" The kubelet did not answer a heartbeat request, although others did.");
+        }
+        text
+    }
 }
 
 /// A verification request to one verifier in one round.
@@ -156,7 +171,8 @@ pub enum Notice {
 }
 
 /// A circuit breaker: it restricts which nodes are marked. Under `Minority` and `Share`, a node
-/// with an agent is still marked once its heartbeats have stopped for two intervals.
+/// with an agent is still marked once its heartbeats have stopped for two intervals. An unanswered
+/// heartbeat request lifts every circuit breaker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Brake {
     /// The quorum breaker (brake 1): half or fewer of the nodes with an agent are seen alive.

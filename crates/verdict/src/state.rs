@@ -9,6 +9,7 @@ use swimlet_protocol::{MemberKey, Moment};
 use crate::constants::{
     AGENT_MEMORY, DAMPING_FROM, DAMPING_POWER_MAX, DAMPING_WINDOW, HEARD_WITHIN, UNDER_WAY_MAX,
 };
+use crate::echo::EchoTrack;
 use crate::heartbeat::HeartbeatTrack;
 use crate::node::{NodeSeen, ReadyStatus};
 use crate::suspicion::Suspicion;
@@ -24,6 +25,9 @@ pub(crate) struct Node {
     /// The last packet of any kind from the host.
     pub(crate) packet: Option<Moment>,
     pub(crate) heartbeats: HeartbeatTrack,
+    pub(crate) requests: EchoTrack,
+    /// Whether an API server may run on it.
+    pub(crate) control_plane: bool,
     /// Evidence before this moment does not count: a heartbeat, a voided write.
     pub(crate) floor: Moment,
     pub(crate) suspicion: Option<Suspicion>,
@@ -134,6 +138,8 @@ impl Node {
             agent,
             packet: None,
             heartbeats: HeartbeatTrack::new(now),
+            requests: EchoTrack::default(),
+            control_plane: false,
             floor: now,
             suspicion: None,
             fell: None,
@@ -236,6 +242,11 @@ impl Node {
         ready.is_some_and(|ready| ready.status != ReadyStatus::Unknown)
     }
 
+    pub(crate) fn is_ready(&self) -> bool {
+        let ready = self.seen.ready.as_ref();
+        ready.is_some_and(|ready| ready.status == ReadyStatus::True)
+    }
+
     /// Whether its heartbeats have been silent for two periods, or no write could follow that would need
     /// it: of a node that is Unknown no Lease is read.
     pub(crate) fn is_silent_enough(&self, now: Moment) -> bool {
@@ -271,11 +282,13 @@ impl Node {
         self.fell.is_some_and(young) || (self.is_missed() && opened.is_some_and(young))
     }
 
-    /// Whether it fell within that time and its Lease was renewed since.
+    /// Whether it fell within that time and its kubelet has renewed its Lease or echoed since.
     pub(crate) fn fell_and_lives(&self, now: Moment, within: Duration) -> bool {
         self.suspicion.as_ref().is_some_and(|case| {
             let renewed = self.heartbeats.renewed().is_some_and(|at| at > case.opened);
-            renewed && self.fell.is_some() && now.since(case.opened) <= within
+            (renewed || self.requests.echoed_since(case.opened))
+                && self.fell.is_some()
+                && now.since(case.opened) <= within
         })
     }
 

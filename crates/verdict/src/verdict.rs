@@ -79,6 +79,12 @@ pub enum Rule {
     /// The decision was superseded before it was written: by a heartbeat, by newer evidence, or
     /// because this process may no longer write.
     Overtaken,
+    /// No packet came from the host, the evidence was weak, and the kubelet did not echo a
+    /// heartbeat request.
+    NoPacketAndNoEcho,
+    /// Too few peers can check the node, and its kubelet has long failed to echo a heartbeat
+    /// request.
+    NoEcho,
 }
 
 impl Verdict {
@@ -180,6 +186,8 @@ impl Rule {
             Self::Paused => "Paused",
             Self::BeingRemoved => "BeingRemoved",
             Self::Overtaken => "Overtaken",
+            Self::NoPacketAndNoEcho => "NoPacketAndNoEcho",
+            Self::NoEcho => "NoEcho",
         }
     }
 }

@@ -73,7 +73,10 @@ impl Net {
                 Output::Decide(decision) => self.decided(member, *decision),
                 Output::ReadLease(node) => self.read_lease(member, node),
                 Output::StepDown(_) => self.step_downs += 1,
-                Output::Stand(_) | Output::Round { .. } | Output::Notice(_) => {}
+                Output::Stand(_)
+                | Output::Round { .. }
+                | Output::Notice(_)
+                | Output::RequestHeartbeat(_) => {}
             }
         }
     }

@@ -35,7 +35,7 @@ impl World {
                     edge.election.stand(now, stands);
                 }
             }
-            Output::Round { .. } => {}
+            Output::Round { .. } | Output::RequestHeartbeat(_) => {}
             Output::Notice(notice) => self.tell(What::Noticed { by: member, notice }),
         }
     }

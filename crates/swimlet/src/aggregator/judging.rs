@@ -204,6 +204,7 @@ impl Judging {
                         self.feed(Input::Edge(*failed));
                     }
                 }
+                Output::RequestHeartbeat(_) => {}
                 Output::StepDown(reason) => {
                     log::step_down(reason);
                     self.edge.step_down();

@@ -45,7 +45,9 @@ impl Judge {
     /// Whether this node's heartbeats are to be looked at between two sweeps: the read that a
     /// decision rests on is fresh for a second only.
     pub(super) fn may_expire(&self, node: &Node) -> bool {
-        self.view().watches_heartbeats() && node.heartbeats.silent_long(self.now)
+        let view = self.view();
+        (view.watches_heartbeats() && node.heartbeats.silent_long(self.now))
+            || (node.requests.open.is_some() && view.no_echo_suffices(node))
     }
 
     /// Another second's worth of reads.
@@ -89,9 +91,8 @@ impl Judge {
 
     /// Why the Unknown of a node whose heartbeats expired is withheld.
     ///
-    /// The brakes are not lifted for it, as they are for nodes that the mesh found silent: there
-    /// the silence of heartbeats is a second witness, here it is the only one. Shares are counted
-    /// on all Nodes, because these have no agent.
+    /// Silent Leases do not lift the circuit breakers here, because they are the only evidence. A
+    /// missing echo does, because control requests back it. Shares are counted on all Nodes.
     pub(super) fn withheld_from_silent(&self, node: &Node, began: Moment) -> Option<Rule> {
         let [minority, beyond_share, _] = self.switches.brakes;
         let there = began.max(self.listed.unwrap_or(self.now));
@@ -104,6 +105,8 @@ impl Judge {
             Some(Rule::Hold)
         } else if self.paused {
             Some(Rule::Paused)
+        } else if self.view().no_echo_lifts_breakers(node) {
+            None
         } else if minority && seen.of > 0 && !seen.is_majority() {
             Some(Rule::BrakeMinority)
         } else if beyond_share && self.config.brake_share_max.exceeded_by(unknown, all) {

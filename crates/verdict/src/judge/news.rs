@@ -64,6 +64,7 @@ impl Judge {
             open(&mut node, self.now);
         }
         self.world.nodes.insert(name.clone(), node);
+        self.place_pod(&name);
         if left {
             self.opened(&name);
         }
@@ -192,6 +193,7 @@ impl Judge {
             }
             self.taken_back.retain(|taken| taken.node != gone.name);
             self.orphaned(&node);
+            self.agent_pod(gone.name.clone(), node.requests.into_pod());
         }
     }
 
@@ -219,6 +221,9 @@ impl Judge {
         if self.api == ApiHealth::Failing && health == ApiHealth::Working {
             self.heartbeats_interrupted(Duration::ZERO);
             self.api_floor = self.now;
+            if self.listed.is_some() {
+                self.api_server_lost(self.now);
+            }
             self.write_from = self
                 .write_from
                 .max(self.now + self.config.profile.detection());

@@ -43,6 +43,7 @@ impl Judge {
             self.ask_rounds();
             self.call_the_roll();
         }
+        self.request_heartbeats();
         let mut due: Vec<NodeName> = self
             .world
             .nodes
@@ -166,7 +167,11 @@ impl Judge {
         for (name, moved) in anew {
             if let Some(node) = self.world.nodes.get_mut(&name) {
                 node.floor = moved;
-                node.cut_off = None;
+                if let (Some(_), Some(case)) = (node.cut_off.take(), &mut node.suspicion) {
+                    // It was verified at the slow rate while its kubelet answered.
+                    case.fast_since = now;
+                    case.next_round = now;
+                }
             }
         }
     }

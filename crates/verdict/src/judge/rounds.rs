@@ -9,8 +9,9 @@ use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 
 use super::Judge;
 use crate::constants::{
-    ANSWER_WITHIN, ASKS_MAX, CASES_PER_ROUND_MAX, DIRECT_CHECK_INTERVAL, FAST_ROUNDS_FOR,
-    HEALTH_COUNTED_MAX, OBSERVERS_ASKED_MAX, OBSERVERS_INSIDE, ROLL_CALL_EVERY, ROUND_SLACK,
+    ALL_LEFT_WITHIN, ANSWER_WITHIN, ASKS_MAX, CASES_PER_ROUND_MAX, DIRECT_CHECK_INTERVAL,
+    FAST_ROUNDS_FOR, HEALTH_COUNTED_MAX, LEFT_CHECK_INTERVAL, OBSERVERS_ASKED_MAX,
+    OBSERVERS_INSIDE, ROLL_CALL_EVERY, ROUND_SLACK,
 };
 use crate::input::AnswerSeen;
 use crate::output::{Ask, Output};
@@ -100,7 +101,7 @@ impl Judge {
     pub(super) fn call_the_roll(&mut self) {
         let now = self.now;
         let is_verified = |node: &Node| {
-            node.suspicion.is_some() && self.round_interval(node) < DIRECT_CHECK_INTERVAL
+            node.suspicion.is_some() && self.round_interval(node) < LEFT_CHECK_INTERVAL
         };
         if now < self.next_roll_call || !self.world.nodes.values().any(is_verified) {
             return;
@@ -199,10 +200,14 @@ impl Judge {
         let long = self.now.since(case.fast_since) >= FAST_ROUNDS_FOR;
         let unheard_of = node.agent.left.is_some() && case.accusers_len() == 0;
         let waits = case.awaits_majority(self.now);
-        if lives || settled || ((long || unheard_of) && !waits) {
-            DIRECT_CHECK_INTERVAL
-        } else {
+        let left_lately = |left| self.now.since(left) <= ALL_LEFT_WITHIN;
+        let may_shut_down = node.agent.left.is_some_and(left_lately) && node.requests.is_askable();
+        if !(lives || settled || ((long || unheard_of) && !waits)) {
             self.config.profile.round_interval()
+        } else if may_shut_down && !settled {
+            LEFT_CHECK_INTERVAL
+        } else {
+            DIRECT_CHECK_INTERVAL
         }
     }
 

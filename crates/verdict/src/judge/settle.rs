@@ -62,6 +62,9 @@ impl Judge {
             };
             self.read_lease(name, interval);
         }
+        if self.world.nodes.get(name).is_some_and(awaits_echo_alone) {
+            self.read_lease(name, LEASE_READ_INTERVAL);
+        }
         if left_to_heartbeats {
             self.watch_heartbeats(name);
         }
@@ -155,12 +158,20 @@ impl Judge {
         if !self.majority_confirms(node, found) {
             return Gate::AwaitMajority;
         }
+        if self.awaits_echo(node, found) {
+            return Gate::Wait;
+        }
         let watched = self.config.profile.lease_watched();
         if node.heartbeats.fresh(self.now, watched) {
             Gate::Go
         } else {
             Gate::ReadLease
         }
+    }
+
+    /// Whether the kubelet of a node that peers cannot reach may still answer a request.
+    pub(super) fn awaits_echo(&self, node: &Node, found: &Assessment) -> bool {
+        found.verdict == Verdict::Unreachable && self.view().awaits_echo(node, found.evidence.began)
     }
 
     /// Whether anything may be written now, whatever the node.
@@ -185,7 +196,7 @@ impl Judge {
 
     /// Why a write is withheld. Brakes 1 and 2 are lifted for a node whose own
     /// heartbeats have been silent for two observed periods: then it is not our view
-    /// that is broken.
+    /// that is broken. A missing echo lifts every circuit breaker.
     pub(super) fn withheld(&self, node: &Node, found: &Assessment) -> Option<Rule> {
         if found.verdict == Verdict::HeartbeatSilent {
             return self.withheld_from_silent(node, found.evidence.began);
@@ -209,6 +220,8 @@ impl Judge {
             Some(Rule::Hold)
         } else if self.paused {
             Some(Rule::Paused)
+        } else if self.view().no_echo_lifts_breakers(node) {
+            None
         } else if self.covered_by_none && node.agent.left.is_some() {
             Some(Rule::BrakeCoveredByNone)
         } else if minority && !lifted && !seen().is_majority() {
@@ -232,6 +245,7 @@ impl Judge {
         !(minority && self.switches.verification)
             || found.verdict != Verdict::Unreachable
             || node.heartbeats.silent_long(self.now)
+            || self.view().no_echo_lifts_breakers(node)
             || node.suspicion.as_ref().is_some_and(confirms)
     }
 
@@ -355,6 +369,15 @@ impl Judge {
             self.stats.lease_reads += 1;
         }
     }
+}
+
+/// Whether a missing echo may become the only evidence, so that a Lease renewal must not be missed.
+fn awaits_echo_alone(node: &Node) -> bool {
+    let unverified = matches!(
+        node.said.verdict,
+        Verdict::Unmonitored | Verdict::Unverifiable
+    );
+    unverified && node.can_become_unknown() && node.unanswered_since().is_some()
 }
 
 /// Whether a node's heartbeats matter to its case: not to one whose kubelet

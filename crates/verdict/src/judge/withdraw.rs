@@ -73,7 +73,8 @@ impl Judge {
         let Some(found) = stands else {
             return Some(Rule::Overtaken);
         };
-        let overtaken = !node.can_become_unknown() || !self.may_write();
+        let overtaken =
+            !node.can_become_unknown() || !self.may_write() || self.awaits_echo(node, found);
         self.withheld(node, found)
             .or_else(|| overtaken.then_some(Rule::Overtaken))
     }

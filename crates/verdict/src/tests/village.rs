@@ -527,6 +527,7 @@ impl Village {
                     self.verify(round, &ask);
                 }
             }
+            Output::RequestHeartbeat(_) => {}
             Output::ReadLease(node) => self.read_lease(node),
             Output::Notice(notice) => self.notices.push((self.now, notice)),
             other @ Output::StepDown { .. } => self.outputs.push(other),
