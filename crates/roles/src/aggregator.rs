@@ -10,8 +10,8 @@ use std::time::Duration;
 use swimlet_protocol::frame::{Verify, View};
 use swimlet_protocol::{Bounded, Frame, MemberKey, MemberRecord, Moment, NodeName};
 use swimlet_verdict::{
-    Ask, Decision, HeartbeatRequest, Input as News, Judge, NodeRef, NodeSeen, Notice, Output as Wish, SeenShare,
-    StepDownReason, Switches, Verdict, WriteOutcome,
+    Ask, Decision, HeartbeatRequest, Input as News, Judge, NodeRef, NodeSeen, Notice,
+    Output as Wish, SeenShare, StepDownReason, Switches, Verdict, WriteOutcome,
 };
 
 use crate::baseline::KubeletPort;

@@ -36,6 +36,8 @@ pub(crate) struct Api {
     pub(crate) watch_lag: Duration,
     /// Faults that put our pause annotation on the Lease.
     pub(crate) paused: u32,
+    /// Faults that deny heartbeat requests.
+    pub(crate) requests_denied: u32,
 }
 
 /// A Node object, and the Lease beside it.

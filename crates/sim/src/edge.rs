@@ -5,6 +5,7 @@
 //! `swimlet-cluster`; what is modelled is the asking and answering around them.
 
 mod regime;
+mod requests;
 mod watch;
 mod writer;
 
@@ -17,11 +18,11 @@ use swimlet_cluster::health::CallHealth;
 use swimlet_cluster::nodes::STALE_AFTER;
 use swimlet_cluster::regime::{Look, Observer};
 use swimlet_cluster::writer::schedule::{Begun, LOOK_EVERY, Schedule};
-use swimlet_protocol::{MemberKey, Moment};
+use swimlet_protocol::{MemberKey, Moment, NodeName};
 use swimlet_roles::aggregator::Input;
 use swimlet_verdict::{
-    ApiHealth, Decision, Input as News, LeaseRead, NodeRef, NodeSeen, RegimeSeen, WatchHealth,
-    WriteOutcome,
+    AgentPod, ApiHealth, Decision, HeartbeatRequest, Input as News, LeaseRead, NodeRef, NodeSeen,
+    RegimeSeen, WatchHealth, WriteOutcome,
 };
 
 use crate::host::Stalled;
@@ -98,12 +99,14 @@ enum Watch {
 pub(crate) enum Shown {
     Node(NodeId, Box<NodeSeen>),
     Gone(NodeId, NodeRef),
+    Pod(NodeId, Option<AgentPod>),
 }
 
 /// A call under way.
 #[derive(Clone, Debug)]
 enum Call {
     Elect(Action),
+    Heartbeat(NodeName),
     List,
     Lease(NodeRef),
     Look(NodeRef),
@@ -135,6 +138,7 @@ pub(crate) struct Request {
 #[derive(Clone, Debug)]
 enum Ask {
     Elect(Action, u64),
+    Heartbeat(HeartbeatRequest),
     List,
     Lease(NodeRef),
     Look(NodeRef),
@@ -148,7 +152,11 @@ enum Ask {
 #[derive(Clone, Debug)]
 pub(crate) enum Reply {
     Elect(Seen, u64, bool),
-    List(Vec<(NodeId, NodeSeen)>),
+    Heartbeat {
+        made: bool,
+    },
+    /// The Nodes, and the agent pods by node id.
+    List(Vec<(NodeId, NodeSeen)>, Vec<Option<AgentPod>>),
     Lease(LeaseRead),
     Look(Look),
     Get(Option<(Box<NodeSeen>, u64)>),
@@ -285,8 +293,12 @@ impl World {
                 {
                     edge.watch = Watch::Listed;
                 }
-                Reply::List(self.all_nodes())
+                let pods = (0..self.nodes()).map(|node| self.agent_pod(NodeId(node)));
+                Reply::List(self.all_nodes(), pods.collect())
             }
+            Ask::Heartbeat(heartbeat) => Reply::Heartbeat {
+                made: self.serve_request(&heartbeat),
+            },
             Ask::Lease(of) => {
                 self.counters.api_reads += 1;
                 let node = self.node_named(&of.name);
@@ -385,7 +397,10 @@ impl World {
         };
         match (call, reply.map(|reply| *reply)) {
             (Call::Elect(action), reply) => self.elected(member, action, reply),
-            (Call::List, Some(Reply::List(nodes))) => self.listed(member, nodes),
+            (Call::List, Some(Reply::List(nodes, pods))) => self.listed(member, nodes, pods),
+            (Call::Heartbeat(node), reply) => {
+                self.heartbeat_requested(member, node, reply.as_ref())
+            }
             (Call::List, _) => self.list_again(member),
             (Call::Lease(node), reply) => self.lease_read(member, node, reply),
             (Call::Look(node), reply) => self.lease_looked(member, &node, reply),

@@ -297,6 +297,13 @@ pub enum Fault {
         /// The nodes that get the annotation.
         target: Target,
     },
+    /// Heartbeat requests are denied, as by an admission webhook that is down.
+    RequestsDenied,
+    /// Kubelets miss changes of their pods, as with a dead connection or a throttled status client.
+    DeafWatch {
+        /// The nodes whose kubelets do not echo.
+        target: Target,
+    },
 }
 
 impl Fault {
@@ -318,6 +325,7 @@ impl Fault {
             | Self::Mtu { target, .. }
             | Self::Remove { target, .. }
             | Self::Liar { target }
+            | Self::DeafWatch { target }
             | Self::Hold { target } => Some(target),
             Self::Cut { from, .. } | Self::Loss { from, .. } => Some(from),
             Self::Roll { .. }
@@ -326,6 +334,7 @@ impl Fault {
             | Self::ApiSlow { .. }
             | Self::WatchLag { .. }
             | Self::Join { .. }
+            | Self::RequestsDenied
             | Self::Pause => None,
         }
     }

@@ -8,6 +8,7 @@ use crate::edge::Request;
 use crate::fault::KubeletState;
 use crate::kubelet::Beat;
 use crate::link::Packet;
+use crate::pods::Pod;
 use crate::port::Check;
 use crate::process::Local;
 use crate::record::{MemberId, NodeId, Truth};
@@ -43,6 +44,7 @@ pub(crate) struct Host {
     /// Connections to its kubelet's port and its own requests that wait for that.
     pub(crate) stalled: Vec<Stalled>,
     pub(crate) kubelet: Kubelet,
+    pub(crate) pod: Pod,
     /// Whether its kubelet serves `:10248` as well.
     pub(crate) healthz: bool,
     /// Whether its kubelet makes a Node object when it reports.

@@ -206,6 +206,8 @@ impl World {
             }
             Fault::ApiDown => self.api.down += 1,
             Fault::Pause => self.api.paused += 1,
+            Fault::RequestsDenied => self.api.requests_denied += 1,
+            Fault::DeafWatch { .. } => self.deafen(nodes, true),
             Fault::Remove { grace, .. } => {
                 for node in nodes {
                     self.api
@@ -266,6 +268,8 @@ impl World {
             }
             Fault::ApiDown => self.api.down -= 1,
             Fault::Pause => self.api.paused -= 1,
+            Fault::RequestsDenied => self.api.requests_denied -= 1,
+            Fault::DeafWatch { .. } => self.deafen(nodes, false),
             Fault::Liar { .. } => {
                 self.each_member(nodes, Part::Agent, |process| process.lies -= 1);
             }

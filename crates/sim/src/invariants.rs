@@ -15,8 +15,10 @@
 //! | [`Name::Healed`] | every live member of a quiet network is seen by all |
 //! | [`Name::Recovered`] | in a quiet network somebody leads, and holds whoever is well alive |
 //! | [`Name::Bounded`] | nobody knows more members than there are names |
-//! | [`Name::Complete`] | a real crash is written, or a reason is given why not |
+//! | [`Name::Complete`] | a real crash is written, or a reason is given why not; with an agent pod, within 50 s |
+//! | [`Name::Living`] | a node whose kubelet is healthy and has a live watch is not marked |
 
+mod echoes;
 mod mesh;
 mod recovered;
 mod writes;
@@ -68,8 +70,12 @@ pub enum Name {
     /// Memory is bounded by names.
     Bounded,
     /// A real crash is written in time, unless a brake, a hold or too few verifiers say
-    /// why not, for as long as they do.
+    /// why not, for as long as they do. A node with an agent pod is marked within
+    /// [`MARKED_WITHIN`]; docs/simulator.md lists the exemptions.
     Complete,
+    /// A node is not marked if its kubelet was healthy and had a live watch for [`INNOCENT_FOR`],
+    /// whatever its peers can reach.
+    Living,
 }
 
 /// What a checker may ask about a run. A [`World`] knows it all; tests forge it.
@@ -110,6 +116,14 @@ pub trait Facts {
     fn agent_of(&self, node: NodeId) -> Option<MemberId>;
     /// Whether a member is an aggregator: where others join.
     fn is_aggregator(&self, member: MemberId) -> bool;
+    /// Returns since when the node has had a running agent pod and a kubelet with a live watch.
+    fn echoes_since(&self, _node: NodeId) -> Option<Moment> {
+        None
+    }
+    /// Returns whether the leader's rate limit has postponed any heartbeat request.
+    fn is_rate_limited(&self) -> bool {
+        false
+    }
 }
 
 /// A member with which nothing was wrong for so long is innocent. The anomaly grid's
@@ -138,6 +152,8 @@ pub const ANSWER_ARRIVES_WITHIN: Duration = Duration::from_secs(2);
 /// heartbeats: takeover of the Lease 14 s, a new leader's own interval, 15 s of silence in
 /// `cautious`, rounds; the rest is room.
 pub const WRITTEN_WITHIN: Duration = Duration::from_secs(60);
+/// The time within which a node with an agent pod is marked after it lost power.
+pub const MARKED_WITHIN: Duration = Duration::from_secs(50);
 /// The time within which a pause takes effect; it is read at the next renewal of the leader Lease.
 pub const PAUSE_SEEN_WITHIN: Duration = Duration::from_secs(10);
 /// The time within which a hold takes effect; it arrives through the Node watch.
@@ -218,6 +234,8 @@ impl Invariants {
                 Box::new(writes::Once::default()),
                 Box::new(writes::Obedient::default()),
                 Box::new(writes::Complete::default()),
+                Box::new(echoes::Prompt::default()),
+                Box::new(echoes::Living::default()),
                 Box::new(mesh::Newest::default()),
                 Box::new(mesh::Healed::default()),
                 Box::new(recovered::Recovered::default()),
@@ -274,6 +292,7 @@ impl Name {
             Self::Recovered => "recovered",
             Self::Bounded => "bounded",
             Self::Complete => "complete",
+            Self::Living => "living",
         }
     }
 }
@@ -430,5 +449,14 @@ impl Facts for World {
 
     fn is_aggregator(&self, member: MemberId) -> bool {
         self.aggregators().contains(&member)
+    }
+
+    fn echoes_since(&self, node: NodeId) -> Option<Moment> {
+        self.echoes_since(node)
+    }
+
+    fn is_rate_limited(&self) -> bool {
+        let judge = self.leader().and_then(|leader| self.judge(leader));
+        judge.is_some_and(|judge| judge.request_stats().postponed > 0)
     }
 }

@@ -28,6 +28,10 @@ pub(crate) enum Beat {
     Lease,
     /// It computes its status, and writes it if it differs or is due.
     Status,
+    /// It looks whether the status of its agent pod is behind.
+    Sync,
+    /// It reports this generation of that life of the pod.
+    Echo(u32, u64),
 }
 
 impl World {
@@ -54,10 +58,11 @@ impl World {
             let wait = self.net.random(lease / RENEWALS);
             self.beat_later(node, start, Beat::Lease, wait);
         }
+        self.sync_pod_soon(node);
         self.note_truth(node);
     }
 
-    fn beat_later(&mut self, node: NodeId, start: u32, beat: Beat, wait: Duration) {
+    pub(crate) fn beat_later(&mut self, node: NodeId, start: u32, beat: Beat, wait: Duration) {
         let at = self.now() + wait;
         self.queue.push(at, Event::Beat { node, start, beat });
     }
@@ -76,6 +81,7 @@ impl World {
         let usual = match beat {
             Beat::Lease => self.topology().lease.duration() / RENEWALS,
             Beat::Status => STATUS,
+            Beat::Sync | Beat::Echo(..) => return self.sync_pod(node, start),
         };
         let jitter = self.net.random(usual / 25);
         let reachable = self.api.down == 0 && self.net.api_open(node);
@@ -125,6 +131,8 @@ impl World {
         let (ahead_ms, address) = (host.clock_ahead_ms, host.address);
         match beat {
             Beat::Lease => self.api.renew(node.0 as usize, now, clock(now, ahead_ms)),
+            Beat::Sync => {}
+            Beat::Echo(life, generation) => self.serve_echo(node, life, generation),
             Beat::Status => {
                 let due = host.kubelet.report_due <= now;
                 if host.registers {

@@ -35,6 +35,7 @@ mod liar;
 mod link;
 pub mod measure;
 mod net;
+mod pods;
 mod port;
 mod process;
 mod queue;

@@ -367,13 +367,18 @@ impl World {
 
     /// Closes the link to a peer, and says so if the packet gets there.
     pub(crate) fn close(&mut self, member: MemberId, peer: MemberId) {
+        self.close_after(member, peer, Duration::ZERO);
+    }
+
+    /// The same, with the packet sent after a delay.
+    pub(crate) fn close_after(&mut self, member: MemberId, peer: MemberId, delay: Duration) {
         let Some(life) = self.life_mut(member) else {
             return;
         };
         if let Some(link) = life.wire.links.remove(&peer) {
             let connections = link.connections;
             self.count_sent(member, 1, ACK_BYTES as u64);
-            self.send(member, peer, Packet::Close { connections });
+            self.send_later(member, peer, Packet::Close { connections }, delay);
         }
     }
 

@@ -258,6 +258,10 @@ pub struct Counters {
     pub api_reads: u64,
     /// Patches of Nodes by aggregators that were taken.
     pub api_patches: u64,
+    /// Heartbeat requests that the API server accepted.
+    pub heartbeat_requests: u64,
+    /// Pod status updates that echoed a heartbeat request.
+    pub heartbeat_echoes: u64,
     /// Writes of the election's Lease.
     pub api_elections: u64,
     /// Times a member's table changed to Down about another.

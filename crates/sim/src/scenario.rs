@@ -91,6 +91,16 @@ fn is_zero(span: &Span) -> bool {
 }
 
 impl Scenario {
+    /// Returns the scenario with another Lease duration, 0 for no Leases, and the grace period that
+    /// goes with it: 50 s up to the default duration, and 10 minutes otherwise.
+    #[must_use]
+    pub fn with_lease(mut self, lease: Span) -> Self {
+        let standard = lease != Span::ZERO && lease <= Topology::default().lease;
+        self.topology.lease = lease;
+        self.topology.in_tree_grace = Span::from_secs(if standard { 50 } else { 600 });
+        self
+    }
+
     /// Creates a scenario without expectations, checked only by the invariants. Exploration reports
     /// its findings in this form.
     #[must_use]

@@ -32,6 +32,11 @@ pub struct Topology {
     pub agentless: u32,
     /// Whether kubelets serve `127.0.0.1:10248/healthz`; `healthzPort: 0` turns it off.
     pub healthz: bool,
+    /// Whether kubelets report `status.observedGeneration`, as they do from Kubernetes 1.34.
+    pub kubelets_echo: bool,
+    /// The number of API servers that run on the first nodes; 0 for a managed control plane. With
+    /// `n` of them, the kubelet of node `i` watches through server `i % n`.
+    pub api_servers: u16,
     /// Guards that are switched off, to show that tests go red without them.
     pub without: Vec<Guard>,
 }
@@ -185,6 +190,8 @@ impl Default for Topology {
             start: Start::Formed,
             agentless: 0,
             healthz: true,
+            kubelets_echo: true,
+            api_servers: 0,
             without: Vec::new(),
         }
     }

@@ -15,16 +15,20 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Failed, Trial};
+use swimlet_sim::Span;
 use swimlet_sim::scenario::{Scenario, parse, run};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
 
 /// The rows of docs/scenarios.md that a simulator can show.
-const ROWS: [u8; 30] = [
+const ROWS: [u8; 31] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 23, 30, 31, 32, 33,
-    34, 35, 36, 37,
+    34, 35, 36, 37, ANY_LEASE,
 ];
+/// The row whose scenarios run under each of [`LEASES`].
+const ANY_LEASE: u8 = 38;
+const LEASES: [Span; 3] = [Span::from_secs(40), Span::from_secs(480), Span::ZERO];
 
 fn main() -> ExitCode {
     let arguments = Arguments::from_args();
@@ -47,10 +51,21 @@ fn main() -> ExitCode {
         };
         // None: it is too long for every day.
         let seeds = if scenario.seeds == 0 { None } else { seeds };
+        let mut variants = vec![(name.clone(), scenario.clone())];
+        if scenario.numbers.contains(&ANY_LEASE) {
+            let with = |lease| {
+                (
+                    format!("{name}::lease_{lease}"),
+                    scenario.clone().with_lease(lease),
+                )
+            };
+            variants = LEASES.map(with).into();
+        }
         for seed in 1..=seeds.unwrap_or(scenario.seeds.into()) {
-            let scenario = scenario.clone();
-            let name = format!("{name}::seed_{seed}");
-            trials.push(Trial::test(name, move || holds(&scenario, seed)));
+            for (name, scenario) in variants.iter().cloned() {
+                let name = format!("{name}::seed_{seed}");
+                trials.push(Trial::test(name, move || holds(&scenario, seed)));
+            }
         }
     }
     libtest_mimic::run(&arguments, trials).exit_code()
@@ -177,6 +192,9 @@ fn holds(scenario: &Scenario, seed: u64) -> Result<(), Failed> {
         "cargo run --release -p swimlet-sim -- run {} --seed {seed}",
         scenario.name
     );
+    if scenario.numbers.contains(&ANY_LEASE) {
+        text.push_str(&format!(" --lease {}", scenario.topology.lease));
+    }
     for failure in &outcome.failures {
         text.push_str(&format!("\n  {failure}"));
     }

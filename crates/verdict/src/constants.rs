@@ -156,20 +156,20 @@ pub const ECHO_FLOOR: Duration = Duration::from_millis(1_500);
 /// The time within which a control request must be echoed.
 pub const ECHO_WITHIN: Duration = Duration::from_secs(2);
 /// The interval between control requests while a missing echo is being measured.
-pub const CONTROL_INTERVAL: Duration = Duration::from_secs(1);
+pub const CONTROL_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of unanswered control requests that is tolerated, since one kubelet may just be hung.
 pub const CONTROLS_UNANSWERED_MAX: usize = 1;
 /// How long an echo must be missing to complete weak evidence: twice [`ECHO_WITHIN`].
 pub const NO_ECHO_WEAK: Duration = Duration::from_secs(4);
 /// How long an echo must be missing to lift a circuit breaker. If a third of the kubelets have a
-/// deaf watch, twenty control requests miss them all once in 3,000 times.
-pub const NO_ECHO_BREAKER: Duration = Duration::from_secs(20);
+/// deaf watch, the 28 control requests of this time miss them all once in 85,000 times.
+pub const NO_ECHO_BREAKER: Duration = Duration::from_secs(15);
 /// How long an echo must be missing to mark a node without witnesses, while control requests show
 /// no deaf watch. With [`ASK_AGAIN_AFTER`] it stays within [`IN_TREE_GRACE`].
 pub const NO_ECHO_ALONE: Duration = Duration::from_secs(35);
 /// A silence that a deaf watch cannot explain: client-go pings an idle HTTP/2 connection after 30 s
 /// and closes it 15 s later.
-pub const NO_ECHO_LONG: Duration = Duration::from_secs(47);
+pub const NO_ECHO_LONG: Duration = Duration::from_secs(46);
 /// How long missing echoes lift no circuit breaker after an API server was lost.
 pub const API_SERVER_LOST_FOR: Duration = Duration::from_secs(50);
 /// The rate limit of all requests together: 50 a second. With their echoes that is a fifth of the

@@ -153,8 +153,11 @@ impl Node {
         // A renewal may be older than the read that shows it, by up to the interval between reads.
         let polled = self.heartbeats.renewed() == Some(moved);
         let lag = ECHO_WITHIN + LEASE_READ_INTERVAL * u32::from(polled);
-        let opened = self.suspicion.as_ref().map_or(made, |case| case.opened);
-        (moved <= made + lag).then(|| made.max(moved).max(opened))
+        // A request from before peers lost the node is no evidence for that loss. The case's own age
+        // would not do: a new leader may open it later than its predecessor did.
+        let case = self.suspicion.as_ref();
+        let reached = case.and_then(|case| self.agent.heard.max(case.tls));
+        (moved <= made + lag).then(|| made.max(moved).max(reached.unwrap_or(made)))
     }
 }
 

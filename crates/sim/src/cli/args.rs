@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use swimlet_sim::Guard;
+use serde::de::DeserializeOwned;
+use swimlet_sim::{Guard, Span};
 
 /// A deterministic simulator of swimlet in a cluster.
 #[derive(Debug, Parser)]
@@ -40,6 +41,9 @@ pub(super) struct Run {
     /// Run so many seeds, from the first one on.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) seeds: u64,
+    /// Replace the Lease duration (40s, 480s, or 0s for none) and set a matching grace period.
+    #[arg(long, value_name = "DURATION", value_parser = from_text::<Span>)]
+    pub(super) lease: Option<Span>,
     /// Say what came of each run as a line of JSON.
     #[arg(long)]
     pub(super) json: bool,
@@ -72,7 +76,7 @@ pub(super) struct Explore {
     #[arg(long)]
     pub(super) go_on: bool,
     /// Do without a guard, as scenario files name it, to see that it is missed.
-    #[arg(long, value_name = "GUARD", value_parser = guard)]
+    #[arg(long, value_name = "GUARD", value_parser = from_text::<Guard>)]
     pub(super) without: Vec<Guard>,
 }
 
@@ -108,6 +112,7 @@ pub(super) enum What {
     Rolling,
 }
 
-fn guard(text: &str) -> Result<Guard, String> {
+/// Parses a value as scenario files spell it.
+fn from_text<T: DeserializeOwned>(text: &str) -> Result<T, String> {
     serde_json::from_value(text.into()).map_err(|error| error.to_string())
 }

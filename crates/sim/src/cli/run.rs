@@ -13,7 +13,10 @@ pub(super) const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios"
 
 pub(super) fn run(args: &args::Run) -> Result<Verdict, CliError> {
     let path = find(&args.file);
-    let scenario = read(&path)?;
+    let mut scenario = read(&path)?;
+    if let Some(lease) = args.lease {
+        scenario = scenario.with_lease(lease);
+    }
     let mut verdict = Verdict::Holds;
     for seed in args.seed..args.seed.saturating_add(args.seeds) {
         let show = |record: &Record| {
@@ -35,7 +38,8 @@ pub(super) fn run(args: &args::Run) -> Result<Verdict, CliError> {
             say(&told(&outcome))?;
         }
         if !outcome.holds() {
-            complain(&repeat(&args.file, &outcome));
+            let lease = args.lease.map(|lease| format!(" --lease {lease}"));
+            complain(&(repeat(&args.file, &outcome) + &lease.unwrap_or_default()));
         }
     }
     Ok(verdict)

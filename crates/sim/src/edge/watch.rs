@@ -1,11 +1,11 @@
-//! The watch of Nodes: a list, and what comes after it.
+//! The watch of Nodes and agent pods: a list, and what comes after it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_cluster::nodes::STALE_AFTER;
 use swimlet_roles::aggregator::Input;
-use swimlet_verdict::{Input as News, NodeRef, NodeSeen};
+use swimlet_verdict::{AgentPod, Input as News, NodeRef, NodeSeen};
 
 use super::{Ask, BOOKMARK, Call, Edge, LIST_AGAIN, Shown, Watch};
 use crate::process::Local;
@@ -30,6 +30,7 @@ impl World {
                     // A black-holed connection says nothing, not even that it is broken.
                     edge.watch = Watch::Again(now);
                     edge.withheld.clear();
+                    self.inform(member, Input::Edge(News::ApiServerLost));
                 } else if open {
                     let bookmark = silent >= BOOKMARK;
                     if bookmark {
@@ -50,7 +51,12 @@ impl World {
         self.api.down == 0 && self.net.api_open(host) && self.condition(host).sick == 0
     }
 
-    pub(super) fn listed(&mut self, member: MemberId, nodes: Vec<(NodeId, NodeSeen)>) {
+    pub(super) fn listed(
+        &mut self,
+        member: MemberId,
+        nodes: Vec<(NodeId, NodeSeen)>,
+        pods: Vec<Option<AgentPod>>,
+    ) {
         let Some((_, edge)) = self.edge(member) else {
             return;
         };
@@ -68,6 +74,9 @@ impl World {
         }
         for (id, node) in nodes {
             self.show(member, Shown::Node(id, Box::new(node)));
+        }
+        for (id, pod) in (0..).zip(pods) {
+            self.show(member, Shown::Pod(NodeId(id), pod));
         }
         self.inform(member, Input::Edge(News::NodesListed));
         if let Some((now, edge)) = self.edge(member) {
@@ -153,7 +162,15 @@ impl World {
                 if let Some(gone) = gone {
                     self.inform(member, Input::Edge(News::NodeGone(gone)));
                 }
+                let control_plane = self.is_control_plane(id).then(|| node.node.clone());
                 self.inform(member, Input::Edge(News::Node(*node)));
+                if let Some(node) = control_plane {
+                    self.inform(member, Input::Edge(News::ControlPlaneNode(node)));
+                }
+            }
+            Shown::Pod(id, pod) => {
+                let node = self.host(id).name.clone();
+                self.inform(member, Input::Edge(News::AgentPod { node, pod }));
             }
             Shown::Gone(id, node) => {
                 edge.regime.forget(&node);

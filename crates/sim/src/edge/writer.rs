@@ -35,7 +35,8 @@ impl World {
                     edge.election.stand(now, stands);
                 }
             }
-            Output::Round { .. } | Output::RequestHeartbeat(_) => {}
+            Output::RequestHeartbeat(request) => self.request_heartbeat(member, request),
+            Output::Round { .. } => {}
             Output::Notice(notice) => self.tell(What::Noticed { by: member, notice }),
         }
     }

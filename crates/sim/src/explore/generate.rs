@@ -220,7 +220,7 @@ fn topology(dice: &mut Dice) -> Topology {
     };
     let nodes = u32::try_from(nodes).unwrap_or(NODES_MAX);
     let small = u16::try_from(nodes).unwrap_or(u16::MAX);
-    let lease = dice.pick(&[40, 40, 40, 40, 480, 0]);
+    let lease = dice.pick(&[40, 480, 0]);
     let aggregators = dice.pick(&[1, 2, 3, 3, 3, 3, 5]).min(small);
     let free = nodes - u32::from(aggregators);
     Topology {
@@ -249,6 +249,8 @@ fn topology(dice: &mut Dice) -> Topology {
             0
         },
         healthz: !dice.one_in(8),
+        kubelets_echo: !dice.one_in(6),
+        api_servers: dice.pick(&[0, 0, 3]).min(small),
         ..Topology::default()
     }
 }
@@ -452,7 +454,11 @@ fn of_the_network(dice: &mut Dice, topology: &Topology) -> Fault {
 }
 
 fn of_the_cluster(dice: &mut Dice, topology: &Topology) -> Fault {
-    match dice.up_to(7) {
+    match dice.up_to(9) {
+        8 => Fault::RequestsDenied,
+        9 => Fault::DeafWatch {
+            target: target(dice, topology),
+        },
         0 | 1 => Fault::ApiDown,
         2 => Fault::ApiSlow {
             by: Span::from_millis(dice.pick(&[100, 1_000, 4_000])),

@@ -22,6 +22,7 @@ impl World {
         host.stalled.clear();
         self.powered.remove(node);
         self.tell(What::Crashed { node });
+        self.lose_api_server(node);
         self.stop_on(&[node], Part::Host, false);
         self.note_truth(node);
     }
@@ -217,6 +218,7 @@ impl World {
             self.start_on(&before, Part::Agent);
         }
         let next: Vec<_> = all.iter().skip(step * size).take(size).copied().collect();
+        next.iter().for_each(|node| self.delete_pod(*node));
         self.stop_on(&next, Part::Agent, true);
         step == 0 || (step - 1) * size < all.len()
     }

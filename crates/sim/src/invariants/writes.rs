@@ -345,6 +345,8 @@ fn hinders(fault: &Fault) -> bool {
         | Fault::ClockStep { .. }
         | Fault::Join { .. }
         | Fault::Remove { .. }
+        | Fault::RequestsDenied
+        | Fault::DeafWatch { .. }
         | Fault::Hold { .. } => false,
     }
 }

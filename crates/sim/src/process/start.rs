@@ -1,6 +1,7 @@
 //! A process starts, and ends.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use swimlet_mesh::Input as MeshInput;
 use swimlet_protocol::{Bounded, Generation, MemberKey, MemberRecord, Role};
@@ -15,6 +16,9 @@ use crate::record::{MemberId, What};
 use crate::topology::{Guard, Profile};
 use crate::world::World;
 
+/// How long the binary waits between its leave message and closing its links.
+const CLOSE_AFTER_LEAVE: Duration = Duration::from_millis(250);
+
 impl World {
     /// Starts a member's process, with nothing but its name and a later generation.
     pub(crate) fn start(&mut self, member: MemberId) {
@@ -28,6 +32,9 @@ impl World {
         process.life = Some(Box::new(life));
         process.drop_inbox();
         process.busy_until = now;
+        if process.role == Role::Agent {
+            self.replace_pod(self.host_of(member));
+        }
         self.tell(What::Started { member });
         self.note_truth(self.host_of(member));
         let phase = self.net.random(link::IDLE_CHECK);
@@ -173,7 +180,7 @@ impl World {
             .map(|life| life.wire.links.keys().copied().collect())
             .unwrap_or_default();
         for peer in peers {
-            self.close(member, peer);
+            self.close_after(member, peer, CLOSE_AFTER_LEAVE);
         }
         self.end_life(member, true);
     }

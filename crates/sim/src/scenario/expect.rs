@@ -134,6 +134,11 @@ pub enum Expect {
         /// The maximum number of packets queued at one process.
         packets: u64,
     },
+    /// The API server accepts at most a given number of heartbeat requests over the run.
+    RequestsAtMost {
+        /// The maximum number of requests, control requests included.
+        requests: u64,
+    },
     /// A member detects that its process was paused.
     Suspended {
         /// The nodes, on at least one of which a member must detect the pause.

@@ -153,6 +153,7 @@ impl Expect {
             | Self::TakenBackAtMost { .. }
             | Self::MembersAtMost { .. }
             | Self::InboxAtMost { .. }
+            | Self::RequestsAtMost { .. }
             | Self::TrafficAtMost { .. } => None,
         }
     }

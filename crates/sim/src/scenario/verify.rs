@@ -93,6 +93,10 @@ impl Case<'_> {
                 let inbox = self.world.counters().inbox_max;
                 self.at_most("packets waited at one process", inbox, *packets);
             }
+            Expect::RequestsAtMost { requests } => {
+                let made = self.world.counters().heartbeat_requests;
+                self.at_most("heartbeat requests were made", made, *requests);
+            }
             Expect::TrafficAtMost {
                 datagrams_per_s,
                 bytes_per_s,

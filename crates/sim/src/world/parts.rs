@@ -7,13 +7,15 @@ use swimlet_protocol::{Identity, MemberKey, Role};
 use swimlet_verdict::NodeSeen;
 
 use super::{Event, Seat, World};
-use crate::api::New;
+use crate::api::{New, clock};
 use crate::edge::Shown;
 use crate::fault::KubeletState;
 use crate::host::{self, Condition, Host, Kubelet};
 use crate::kubelet::{self};
+use crate::pods::Pod;
 use crate::process::{AGENT_PORT, AGGREGATOR_PORT, Process};
 use crate::record::{MemberId, NodeId, What};
+use crate::topology::Start;
 use crate::units::Span;
 
 impl World {
@@ -169,6 +171,7 @@ impl World {
                 report_due: self.now,
                 start: 0,
             },
+            pod: Pod::default(),
             healthz: self.topology().healthz,
             registers: true,
             life: 1,
@@ -204,6 +207,11 @@ impl World {
         }
     }
 
+    /// Whether a formed cluster is still being set up.
+    fn is_forming(&self) -> bool {
+        self.topology.start == Start::Formed && self.began == super::BEGIN
+    }
+
     /// A kubelet makes its Node object.
     pub(crate) fn register(&mut self, node: NodeId) {
         let lease = self.topology.lease.duration();
@@ -221,6 +229,10 @@ impl World {
             lease: (!lease.is_zero()).then_some(lease),
         };
         self.api.create(node.0 as usize, now, new);
+        if self.is_forming() && !lease.is_zero() {
+            // The kubelets of a cluster that has run for long have all created their Lease.
+            self.api.renew(node.0 as usize, now, clock(now, 0));
+        }
         self.note_truth(node);
     }
 

@@ -170,7 +170,7 @@ impl Judge {
         let view = self.view();
         let is_measured = |node: &Node| {
             let waits = node.unanswered_since();
-            waits.is_some_and(|since| now.since(since) >= CONTROL_INTERVAL)
+            waits.is_some_and(|since| now.since(since) >= ASK_GAP_MIN)
                 && self.is_in_doubt(node)
                 && !view.no_echo_for_long(node)
         };
