@@ -5,12 +5,13 @@
 //! written, and the judge decides again with current evidence. That includes decisions that were
 //! queued while the server asked for a back-off.
 //!
-//! The rules do no I/O: [`schedule`] decides what to write and when, and [`overtaken()`] checks a
-//! decision against a live read of its Node.
+//! The rules do no I/O: [`schedule`] decides what to write and when, [`machine`] runs one attempt,
+//! and [`overtaken()`] checks a decision against a live read of its Node.
 
 mod attempt;
 #[cfg(test)]
 mod fixtures;
+pub mod machine;
 mod overtaken;
 mod queue;
 pub mod schedule;

@@ -17,7 +17,7 @@ use swimlet_cluster::election::state::{Action, Election, Seen, Timing};
 use swimlet_cluster::health::CallHealth;
 use swimlet_cluster::nodes::STALE_AFTER;
 use swimlet_cluster::regime::{Look, Observer};
-use swimlet_cluster::writer::schedule::{Begun, LOOK_EVERY, Schedule};
+use swimlet_cluster::writer::schedule::{LOOK_EVERY, Schedule};
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 use swimlet_roles::aggregator::Input;
 use swimlet_verdict::{
@@ -110,20 +110,7 @@ enum Call {
     List,
     Lease(NodeRef),
     Look(NodeRef),
-    Write(Box<Begun>, Step),
-}
-
-/// How far an attempt to write has come: which answer it waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
-    /// The Node, read afresh.
-    Node,
-    /// The kubelet's Lease; the Node had that version.
-    Lease { version: u64 },
-    /// The patch.
-    Patch,
-    /// The Node once more: the patch had no answer.
-    Stands,
+    Write(Box<writer::Attempt>),
 }
 
 /// A request on its way to the API server.
@@ -404,7 +391,7 @@ impl World {
             (Call::List, _) => self.list_again(member),
             (Call::Lease(node), reply) => self.lease_read(member, node, reply),
             (Call::Look(node), reply) => self.lease_looked(member, &node, reply),
-            (Call::Write(begun, step), reply) => self.write_on(member, begun, step, reply),
+            (Call::Write(attempt), reply) => self.write_answered(member, *attempt, reply),
         }
         self.step_edge(member);
     }

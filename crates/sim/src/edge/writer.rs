@@ -2,19 +2,27 @@
 
 use std::time::Duration;
 
+use swimlet_cluster::Mode;
 use swimlet_cluster::fault::Fault;
 use swimlet_cluster::leases::{LEASE_READS_MAX, READS_AT_ONCE};
+use swimlet_cluster::writer::machine::{End, Now, Step, Stored, Unknown};
 use swimlet_cluster::writer::schedule::{Begun, Ended};
-use swimlet_cluster::writer::{overtaken, renewed};
 use swimlet_roles::aggregator::{Input, Output};
 use swimlet_verdict::{
-    Decision, Input as News, LeaseRead, NodeRef, NodeSeen, ReadyCondition, WriteOutcome,
+    Decision, Input as News, LeaseRead, NodeRef, NodeSeen, ReadyStatus, WriteOutcome,
 };
 
-use super::{Ask, CALL_TIMEOUT, Call, Reply, Step};
+use super::{Ask, CALL_TIMEOUT, Call, Reply};
 use crate::process::Life;
 use crate::record::{MemberId, What};
 use crate::world::World;
+
+/// A write attempt that waits for the response to a call.
+#[derive(Clone, Debug)]
+pub(super) struct Attempt {
+    begun: Begun,
+    step: Step<u64>,
+}
 
 // What the role wants.
 impl World {
@@ -82,7 +90,7 @@ impl World {
     }
 }
 
-// The writer: the product's schedule and rules, with the calls between them modelled.
+// The writer: the product's schedule and write attempt, with simulated API calls.
 impl World {
     fn decide(&mut self, member: MemberId, decision: Decision) {
         if let Some(node) = self.node_named(&decision.node.name) {
@@ -106,15 +114,12 @@ impl World {
         let Some((now, edge)) = self.edge(member) else {
             return;
         };
-        let due = edge.writer.due(now, edge.may_act(now));
+        let may_act = edge.may_act(now);
+        let due = edge.writer.due(now, may_act);
         let rests = edge.writer.rests_until();
         for begun in due.begin {
-            let node = begun.decision.node.clone();
-            self.call(
-                member,
-                Call::Write(Box::new(begun), Step::Node),
-                Ask::Get(node),
-            );
+            let step = Step::start(&begun.decision, may_act);
+            self.write_step(member, Attempt { begun, step });
         }
         for (decision, outcome) in due.back {
             self.report(member, &decision, outcome);
@@ -124,72 +129,80 @@ impl World {
         }
     }
 
-    /// An attempt goes on with the answer that it waited for, or without one: the order of the
-    /// product's.
-    pub(super) fn write_on(
+    /// Passes the result of a call to the attempt. A missing reply is a timeout.
+    pub(super) fn write_answered(
         &mut self,
         member: MemberId,
-        begun: Box<Begun>,
-        step: Step,
+        attempt: Attempt,
         reply: Option<Reply>,
     ) {
-        let decision = &begun.decision;
-        let node = decision.node.clone();
-        let result = match (step, reply) {
-            (Step::Node, Some(Reply::Get(None))) => Ok(WriteOutcome::Gone),
-            (Step::Node, Some(Reply::Get(Some((fresh, version))))) => {
-                match overtaken(&fresh, decision) {
-                    Some(outcome) => Ok(outcome),
-                    None if decision.evidence.lease.is_some() => {
-                        let next = Call::Write(begun, Step::Lease { version });
-                        return self.call(member, next, Ask::Lease(node));
-                    }
-                    None => return self.patch(member, begun, version),
-                }
-            }
-            (Step::Lease { .. }, Some(Reply::Lease(lease))) if renewed(&lease, decision) => {
-                Ok(WriteOutcome::Superseded)
-            }
-            (Step::Lease { version }, Some(Reply::Lease(_))) => {
-                return self.patch(member, begun, version);
-            }
-            (Step::Patch, Some(Reply::Patch(outcome))) => Ok(outcome),
-            (Step::Patch, _) => {
-                return self.call(member, Call::Write(begun, Step::Stands), Ask::Get(node));
-            }
-            (Step::Stands, Some(Reply::Get(Some((seen, _))))) if stands(&seen, decision) => {
-                Ok(WriteOutcome::Written)
-            }
-            _ => Err(Fault::Timeout(CALL_TIMEOUT)),
-        };
-        self.write_ended(member, *begun, result);
-    }
-
-    /// Everything speaks for the write, as far as it was read.
-    fn patch(&mut self, member: MemberId, begun: Box<Begun>, version: u64) {
-        let evidence_began = |life: &mut Life| life.global(begun.decision.evidence.began);
-        let Some(began) = self.life_mut(member).map(evidence_began) else {
+        let Some((moment, edge)) = self.edge(member) else {
             return;
         };
+        let now = Now {
+            moment,
+            // The simulated API server sets the transition time itself.
+            wall_us: 0,
+            may_act: edge.may_act(moment),
+            mode: Mode::Enforce,
+        };
+        let Attempt { begun, step } = attempt;
+        let timeout = Fault::Timeout(CALL_TIMEOUT);
+        let step = match step {
+            Step::ReadNode(step) => {
+                let read = match reply {
+                    Some(Reply::Get(Some((seen, version)))) => Ok((*seen, Some(version))),
+                    Some(Reply::Get(None)) => Err(Fault::NotFound),
+                    _ => Err(timeout),
+                };
+                step.answer(&begun, now, read)
+            }
+            Step::ReadLease(step) => match reply {
+                Some(Reply::Lease(read)) => step.answer(&begun, now, Ok(read)),
+                _ => step.answer(&begun, now, Err(timeout)),
+            },
+            Step::Patch(step) => step.answer(match reply {
+                Some(Reply::Patch(WriteOutcome::Written)) => Ok(()),
+                Some(Reply::Patch(WriteOutcome::Gone)) => Err(Fault::NotFound),
+                Some(Reply::Patch(_)) => Err(Fault::Conflict),
+                _ => Err(timeout),
+            }),
+            Step::ReadBack(step) => {
+                let sent = step.condition.clone();
+                let found = match &reply {
+                    Some(Reply::Get(Some((seen, _)))) => stored(seen, &sent),
+                    _ => None,
+                };
+                step.answer(&begun, found)
+            }
+            done @ Step::Done(_) => done,
+        };
+        self.write_step(member, Attempt { begun, step });
+    }
+
+    /// Makes the call that the attempt asks for, or reports its end.
+    fn write_step(&mut self, member: MemberId, attempt: Attempt) {
+        let decision = &attempt.begun.decision;
+        let ask = match &attempt.step {
+            Step::ReadNode(_) | Step::ReadBack(_) => Ask::Get(decision.node.clone()),
+            Step::ReadLease(_) => Ask::Lease(decision.node.clone()),
+            Step::Patch(patch) => {
+                let evidence_began = |life: &mut Life| life.global(decision.evidence.began);
+                let Some(began) = self.life_mut(member).map(evidence_began) else {
+                    return;
+                };
+                Ask::Patch(Box::new(decision.clone()), patch.version, began)
+            }
+            Step::Done(end) => return self.write_ended(member, attempt.begun.decision, end),
+        };
+        self.call(member, Call::Write(Box::new(attempt)), ask);
+    }
+
+    fn write_ended(&mut self, member: MemberId, decision: Decision, end: &End) {
         let Some((now, edge)) = self.edge(member) else {
             return;
         };
-        if begun.is_void(now) {
-            self.write_ended(member, *begun, Ok(WriteOutcome::Superseded));
-        } else if edge.may_act(now) {
-            let ask = Ask::Patch(Box::new(begun.decision.clone()), version, began);
-            self.call(member, Call::Write(begun, Step::Patch), ask);
-        } else {
-            self.write_ended(member, *begun, Ok(WriteOutcome::Failed));
-        }
-    }
-
-    fn write_ended(&mut self, member: MemberId, begun: Begun, result: Result<WriteOutcome, Fault>) {
-        let Some((now, edge)) = self.edge(member) else {
-            return;
-        };
-        let result = result.as_ref().copied();
-        if let Ended::Tell(decision, outcome) = edge.writer.ended(now, begun.decision, result) {
+        if let Ended::Tell(decision, outcome) = edge.writer.ended(now, decision, end.outcome()) {
             self.report(member, &decision, outcome);
         }
     }
@@ -213,10 +226,15 @@ impl World {
     }
 }
 
-/// Whether what was to be written is there.
-fn stands(seen: &NodeSeen, decision: &Decision) -> bool {
-    let ours = |ready: &ReadyCondition| {
-        ready.ours && Some(ready.reason.as_str()) == decision.verdict.reason()
-    };
-    seen.node == decision.node && seen.ready.as_ref().is_some_and(ours)
+/// Returns the Node's Ready condition. The simulated API server stores neither the message nor the
+/// transition time of a patch, so both are taken from the patch that was `sent`.
+fn stored<'a>(seen: &'a NodeSeen, sent: &'a Unknown) -> Option<Stored<'a>> {
+    let ready = seen.ready.as_ref()?;
+    Some(Stored {
+        uid: seen.node.uid.as_str(),
+        is_unknown: ready.status == ReadyStatus::Unknown,
+        reason: &ready.reason,
+        message: if ready.ours { &sent.message } else { "" },
+        transition_us: Some(sent.transition_us),
+    })
 }
