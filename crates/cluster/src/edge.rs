@@ -153,7 +153,7 @@ impl Edge {
             candidate: parts.candidate(wish.subscribe(), notices),
             watch: parts.watch(out.clone()),
             writer: parts.writer(sink.clone(), out.clone()),
-            marker: parts.marker(sink.clone(), report.subscribe()),
+            marker: parts.marker(sink.clone()),
             leases,
             regime: parts.regime(report, out.clone()),
             holds: Arc::clone(&parts.holds),
@@ -300,7 +300,7 @@ impl Parts<'_> {
         Writer::new(context, decisions, out, self.backlog.clone())
     }
 
-    fn marker(&self, events: EventSink, regime: watch::Receiver<Arc<RegimeReport>>) -> PodMarker {
+    fn marker(&self, events: EventSink) -> PodMarker {
         let context = PodContext {
             client: self.clients.main.clone(),
             nodes: kube::Api::all(self.clients.main.clone()),
@@ -311,7 +311,7 @@ impl Parts<'_> {
         };
         let seed = self.config.seed.wrapping_add(3);
         let backlog = self.backlog.subscribe();
-        PodMarker::new(context, self.config.mode, backlog, regime, seed)
+        PodMarker::new(context, self.config.mode, backlog, seed)
     }
 
     fn events(&self) -> (EventSink, EventSender) {

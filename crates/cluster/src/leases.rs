@@ -167,7 +167,7 @@ impl LeaseReader {
                 self.stats.read.fetch_add(1, Ordering::Relaxed);
                 let heartbeat = self.roster.heartbeat(node);
                 if is_in_use(&lease, heartbeat) {
-                    let may_end = self.regime.borrow().is_external();
+                    let may_end = self.regime.borrow().renewals_may_end();
                     renewed(&lease, heartbeat.filter(|_| may_end))
                 } else {
                     self.stats.leftover.fetch_add(1, Ordering::Relaxed);

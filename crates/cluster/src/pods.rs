@@ -7,9 +7,8 @@
 //! False to False with a transition time, keeps the reason and message, and records a Warning
 //! `NodeNotReady`. Only the kubelet sets it back.
 //!
-//! In the external regime that controller marks the pods of every Node that stops being ready,
-//! whichever client changed it. There this module is a backstop for pods that are still unmarked
-//! after [`BACKSTOP_AFTER`].
+//! In the external regime that controller also marks these pods. This module does not wait for it:
+//! both writes have the same effect, and a conflict only causes another read.
 //!
 //! Nodes take priority: no pod is started while conditions wait to be written.
 
@@ -35,7 +34,6 @@ use crate::fallen::{Fallen, FallenNode};
 use crate::fault::Fault;
 use crate::mode::Mode;
 use crate::node::NodeView;
-use crate::regime::RegimeReport;
 
 /// Nodes whose pods are marked at a time: as many as the in-tree controller takes.
 pub const NODES_AT_ONCE: usize = 8;
@@ -43,8 +41,8 @@ pub const NODES_AT_ONCE: usize = 8;
 /// beyond which the rate of a real API server does not grow.
 pub const PODS_AT_ONCE: usize = 2;
 
-/// How long the pods are left to the in-tree controller in the external regime: it looks every 5 s, and
-/// a pass over thousands of Nodes takes some more.
+/// The former delay before pods were marked in the external regime.
+#[deprecated(note = "pods are marked at once in every regime")]
 pub const BACKSTOP_AFTER: Duration = Duration::from_secs(10);
 
 /// Counters of the pod marker.
@@ -81,7 +79,6 @@ pub(crate) struct PodMarker {
     context: Arc<PodContext>,
     mode: Mode,
     backlog: watch::Receiver<usize>,
-    regime: watch::Receiver<Arc<RegimeReport>>,
     /// How far we are with each fallen Node; at most as many as have fallen.
     progress: BTreeMap<NodeUid, Progress>,
     passes: JoinSet<(FallenNode, Result<Marked, Fault>)>,
@@ -109,14 +106,12 @@ impl PodMarker {
         context: PodContext,
         mode: Mode,
         backlog: watch::Receiver<usize>,
-        regime: watch::Receiver<Arc<RegimeReport>>,
         seed: u64,
     ) -> Self {
         Self {
             context: Arc::new(context),
             mode,
             backlog,
-            regime,
             progress: BTreeMap::new(),
             passes: JoinSet::new(),
             rests_until: None,
@@ -168,11 +163,6 @@ impl PodMarker {
 
     /// Learns which Nodes have fallen, and forgets those that stand again.
     fn take_in(&mut self, all: &BTreeMap<NodeUid, FallenNode>) {
-        let wait = if self.regime.borrow().is_external() {
-            BACKSTOP_AFTER
-        } else {
-            Duration::ZERO
-        };
         for fallen in all.values() {
             let known = self.progress.get(&fallen.node.uid);
             if known.is_none_or(|progress| progress.fallen != *fallen) {
@@ -180,7 +170,7 @@ impl PodMarker {
                 let (first, most) = (Duration::from_secs(1), Duration::from_secs(30));
                 let progress = Progress {
                     fallen: fallen.clone(),
-                    stage: Stage::Waiting(Instant::now() + wait),
+                    stage: Stage::Waiting(Instant::now()),
                     backoff: Backoff::new(first, most, self.seed),
                 };
                 self.progress.insert(fallen.node.uid.clone(), progress);

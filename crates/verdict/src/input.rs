@@ -230,9 +230,9 @@ pub enum LeaseRead {
         /// `spec.leaseDurationSeconds`: a kubelet renews every quarter of it. `None`
         /// if unset: the kubelet's default of 40 s is assumed.
         duration: Option<Duration>,
-        /// Whether the kubelet may have been configured to stop renewing. That is possible in the
-        /// external regime if it has reported its status since the last renewal. Only its next
-        /// status report can then show that it is alive.
+        /// Whether the kubelet may have been configured to stop renewing. That is possible where
+        /// Leases are being turned off, if it has reported its status since the last renewal. Only
+        /// its next status report can then show that it is alive.
         may_have_ended: bool,
     },
     /// There is none (404), or one that is not in use: a kubelet with

@@ -9,10 +9,10 @@ pub enum Regime {
     /// Kubernetes' defaults: Leases every 10 s, and the in-tree controller acts on them
     /// within a minute.
     Standard,
-    /// Slow Leases under a long grace period: the in-tree controller is a backstop that
+    /// Slow Leases or none under a long grace period: the in-tree controller is a backstop that
     /// takes minutes.
     Relaxed,
-    /// The in-tree controller watches no heartbeats (KEP-6371), or kubelets write no Leases.
+    /// The in-tree controller watches no heartbeats (KEP-6371), as its metrics or flags prove.
     External,
 }
 

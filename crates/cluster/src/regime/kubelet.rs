@@ -153,7 +153,9 @@ impl Kubelet {
         let every = passed.and_then(|passed| single(passed, period));
         // Looks come in pairs, a renewal apart: what lies between two of them is one pause.
         let second = self.again.is_some() && before.is_some();
-        self.again = (!second).then(|| now + period * LEASE_JITTERED_PERCENT / 100);
+        // Waiting hours for a renewal would let the sample expire, and with it the regime.
+        let soon = period <= LOOK_KEPT / 2;
+        self.again = (!second && soon).then(|| now + period * LEASE_JITTERED_PERCENT / 100);
         self.lease = Some(Lease {
             renewed,
             duration,

@@ -17,6 +17,8 @@ use super::{FLAPS_MIN, GRACE_DEFAULT_MOST, GRACE_LEAST, GRACE_SHARE, LOOKS_MIN, 
 
 /// `nodeLeaseDurationSeconds` that the documentation of the relaxed regime recommends.
 const LEASE_RELAXED: Duration = Duration::from_secs(480);
+/// A longer Lease is renewed less often than a kubelet reports its status (at most 460 s apart).
+const LEASE_OFF_ABOVE: Duration = Duration::from_secs(4 * 460);
 
 /// The detected regime and the evidence for it. Durations are in seconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -154,6 +156,24 @@ impl RegimeReport {
         self.regime == Some(Regime::External)
     }
 
+    /// Returns the number of sampled kubelets whose Leases are off: they have none, or renew it so
+    /// rarely that only their status reports serve as heartbeats.
+    #[must_use]
+    pub fn kubelets_with_leases_off(&self) -> usize {
+        let is_off = |seconds: u64| seconds > LEASE_OFF_ABOVE.as_secs();
+        self.leases
+            .iter()
+            .filter(|share| share.lease_duration_s.is_none_or(is_off))
+            .map(|share| share.kubelets)
+            .sum()
+    }
+
+    /// Whether a kubelet may have been reconfigured to stop renewing the Lease that it left behind.
+    pub(crate) fn renewals_may_end(&self) -> bool {
+        let relaxed = self.regime == Some(Regime::Relaxed);
+        self.is_external() || (relaxed && self.kubelets_with_leases_off() > 0)
+    }
+
     /// Returns the part of the report that the judge needs.
     #[must_use]
     pub fn seen(&self) -> RegimeSeen {
@@ -225,12 +245,16 @@ impl Observer {
         if fast * 2 >= all {
             let because = format!("{fast} of {all} kubelets renew a Lease of 40 s or less.");
             (Some(Regime::Standard), because)
-        } else if slow >= none {
+        } else if none == 0 {
             let because = format!("{slow} of {all} kubelets renew a Lease of more than 40 s.");
             (Some(Regime::Relaxed), because)
         } else {
-            let because = format!("{none} of {all} kubelets do not renew a Lease.");
-            (Some(Regime::External), because)
+            // A kubelet creates its first Lease up to a quarter of the duration after its start, so
+            // a missing Lease says nothing about the controller manager.
+            let rare = slow + none;
+            let because =
+                format!("{rare} of {all} kubelets have no Lease or one of more than 40 s.");
+            (Some(Regime::Relaxed), because)
         }
     }
 

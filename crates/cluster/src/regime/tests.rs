@@ -298,7 +298,7 @@ fn the_grace_period_is_seen_when_a_node_is_given_up() {
 
 /// A kubelet with `enableNodeLease: false` leaves its Lease behind.
 #[test]
-fn kubelets_without_leases_are_the_external_regime() {
+fn kubelets_without_leases_are_the_external_regime_only_on_proof() {
     let mut town = Town::of([Some(40); 9], 100_000);
     town.run(30);
     for kubelet in &mut town.kubelets {
@@ -306,10 +306,46 @@ fn kubelets_without_leases_are_the_external_regime() {
     }
     town.run(4000);
     let report = town.report();
-    assert_eq!(report.regime, Some(Regime::External), "{report:?}");
+    assert_eq!(report.regime, Some(Regime::Relaxed), "{report:?}");
+    assert!(report.renewals_may_end());
     assert_eq!(report.leases.len(), 1);
     assert!(report.writes.leases_per_s < 0.001);
     assert!(report.in_tree.pause_passed_s > 200.0, "{report:?}");
+    town.observer.controller(Controller {
+        grace: None,
+        source: Some(Source::External),
+    });
+    assert_eq!(town.report().regime, Some(Regime::External));
+}
+
+/// Guards the heartbeat fallback, which needs the relaxed regime: before kubelets have created
+/// their first Lease, and during the hours between two renewals.
+#[test]
+fn slow_leases_are_the_relaxed_regime_before_and_between_renewals() {
+    for (lease, grace) in [(480, None), (86_400, None), (86_400, Some(secs(600)))] {
+        let mut town = Town::of([Some(lease); 20], 600);
+        let source = None;
+        town.observer.controller(Controller { grace, source });
+        for kubelet in &mut town.kubelets {
+            (kubelet.lease, kubelet.renewed) = (None, None);
+        }
+        town.run(70);
+        for minute in 0..180 {
+            let report = town.report();
+            assert_eq!(report.regime, Some(Regime::Relaxed), "{minute}: {report:?}");
+            assert_eq!(report.unsafe_leases, None, "{minute}: {report:?}");
+            if minute == 1 {
+                for kubelet in &mut town.kubelets {
+                    kubelet.lease = Some(lease);
+                }
+            }
+            town.run(60);
+        }
+        let report = town.report();
+        let off = if lease == 480 { 0 } else { 20 };
+        assert_eq!(report.kubelets_with_leases_off(), off);
+        assert_eq!(report.renewals_may_end(), off > 0);
+    }
 }
 
 /// `nodeStatusUpdateFrequency` set: a patch of the whole Node each 10 s.

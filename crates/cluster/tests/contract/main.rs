@@ -119,7 +119,7 @@ const CASES: &[Case] = cases! {
         pods_that_hang_keep_no_other_from_being_marked,
         pods_are_listed_from_the_api_servers_cache,
         a_hold_stops_the_marking_of_pods,
-        in_the_external_regime_pods_are_marked_as_a_backstop,
+        in_the_external_regime_pods_are_marked_at_once,
     }
     regime {
         the_regime_follows_the_kubelets_leases,

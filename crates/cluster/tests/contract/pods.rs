@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
-use swimlet_cluster::Mode;
-use swimlet_cluster::pods::BACKSTOP_AFTER;
+use swimlet_cluster::{Clients, Mode};
 use swimlet_standin::{Answer, Verb};
 use swimlet_verdict::{Decision, Input, ReadyStatus, Regime, Verdict};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::common::{condition, decision, until};
+use crate::common::{Running, condition, config, decision, until};
+use crate::regime::serve_gauge;
 use crate::server::Server;
 use crate::support::{
     Scene, annotate, dead, objects, ours, read, ready_status, set_ready, start, to, unknown, value,
@@ -260,9 +262,8 @@ pub(crate) async fn a_hold_stops_the_marking_of_pods(server: Server) {
     assert_eq!(ready_status(&client, "Pod", "web").await, "True");
 }
 
-/// Guards the external regime, in which the in-tree controller marks pods itself: they are left to it
-/// for a while, and not for ever.
-pub(crate) async fn in_the_external_regime_pods_are_marked_as_a_backstop(server: Server) {
+/// Guards Services in the external regime: the pod marker does not wait for the in-tree controller.
+pub(crate) async fn in_the_external_regime_pods_are_marked_at_once(server: Server) {
     let client = server.client().unwrap();
     let nodes = objects(&client, "Node", "nodes", false);
     for name in ["a", "b", "c"] {
@@ -285,7 +286,13 @@ pub(crate) async fn in_the_external_regime_pods_are_marked_as_a_backstop(server:
     pods.patch_status("web", &params, &Patch::Strategic(ready))
         .await
         .unwrap();
-    let mut edge = start(&server, Mode::Enforce);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = format!("http://{}", listener.local_addr().unwrap());
+    let mut gauge = JoinSet::new();
+    gauge.spawn(serve_gauge(listener, "external"));
+    let clients = Clients::from_config(server.config()).unwrap();
+    let clients = clients.with_controllers(&[address.parse().unwrap()]);
+    let mut edge = Running::with_clients(clients.unwrap(), config("agg-0", Mode::Enforce));
     edge.next("the regime", |input| match input {
         Input::Regime(seen) => (seen.regime == Some(Regime::External)).then_some(()),
         _ => None,
@@ -299,5 +306,6 @@ pub(crate) async fn in_the_external_regime_pods_are_marked_as_a_backstop(server:
         ready_status(&client, "Pod", "web").await == "False"
     })
     .await;
-    assert!(began.elapsed() >= BACKSTOP_AFTER);
+    // A generous deadline for a few calls on loopback, and less than two controller passes.
+    assert!(began.elapsed() < Duration::from_secs(10));
 }

@@ -74,7 +74,7 @@ pub(crate) async fn the_controller_managers_metrics_tell_who_watches(server: Ser
 }
 
 /// A page of metrics as a controller manager would serve it.
-async fn serve_gauge(listener: TcpListener, source: &str) {
+pub(crate) async fn serve_gauge(listener: TcpListener, source: &str) {
     let page = format!(
         "# TYPE node_collector_zone_size gauge\nnode_collector_zone_size{{zone=\"a\"}} 3\n\
          # TYPE node_collector_liveness_source gauge\n\
