@@ -53,7 +53,7 @@ tests:
               brake: "minority"
             exp_annotations:
               summary: "Circuit breaker minority has tripped: swimlet marks only nodes whose heartbeats have also stopped"
-              description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While this applies to the leader, it marks an unreachable node only after two heartbeat periods without a heartbeat."
+              description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 20 s, or has sent no heartbeat for two heartbeat periods."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
   - name: "SwimletBrakeOn: tripped for one scrape, and other circuit breakers"
     interval: 30s
@@ -80,7 +80,7 @@ tests:
               cluster: "east"
             exp_annotations:
               summary: "More than 10% of the nodes became unreachable within a minute"
-              description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. In a single-zone cluster it waits for their heartbeats to stop."
+              description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. It also marks nodes whose kubelets do not answer a heartbeat request. Otherwise, in a single-zone cluster, it waits for their heartbeats to stop."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
   - name: "SwimletManyNodesFell: a rack failed more than 5 minutes ago"
     interval: 30s
@@ -105,7 +105,7 @@ tests:
               cluster: "east"
             exp_annotations:
               summary: "More than half of the agents shut down within 5 minutes"
-              description: "The DaemonSet was deleted or a rollout is failing. swimlet no longer marks the nodes of these agents based on peer probes. Nodes that still have an agent can be marked, and Kubernetes' own detection is unaffected."
+              description: "The DaemonSet was deleted or a rollout is failing. swimlet no longer marks the nodes of these agents based on peer probes alone. Nodes that still have an agent can be marked, and Kubernetes' own detection is unaffected."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcoveredbynone"
   - name: "SwimletCoveredByNone: a rolling update of the agents"
     interval: 30s
@@ -444,6 +444,95 @@ tests:
       - eval_time: 10m
         alertname: SwimletNodesUnreported
         exp_alerts: []
+  - name: "SwimletHeartbeatRequestsUnavailable: two kubelets are too old"
+    interval: 30s
+    input_series:
+      - series: "swimlet_heartbeat_request_nodes{cluster=\"east\",instance=\"a\",state=\"unsupported\"}"
+        values: "2x40"
+      - series: "swimlet_regime{cluster=\"east\",instance=\"a\",regime=\"relaxed\"}"
+        values: "1x40"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+        values: "1x240"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+        values: "0x240"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SwimletHeartbeatRequestsUnavailable
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat"
+              description: "Heartbeat requests fail, are off, or are not possible on some nodes. Some failures of these nodes take minutes to detect, and a healthy node that loses its peers can be marked. Fix the requests, or restore the default Leases."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatrequestsunavailable"
+  - name: "SwimletHeartbeatRequestsUnavailable: a webhook denied ten requests"
+    interval: 30s
+    input_series:
+      - series: "swimlet_heartbeat_requests_failed_total{cluster=\"east\",instance=\"a\"}"
+        values: "0x4 10x35"
+      - series: "swimlet_regime{cluster=\"east\",instance=\"a\",regime=\"relaxed\"}"
+        values: "1x40"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+        values: "1x240"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+        values: "0x240"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SwimletHeartbeatRequestsUnavailable
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat"
+              description: "Heartbeat requests fail, are off, or are not possible on some nodes. Some failures of these nodes take minutes to detect, and a healthy node that loses its peers can be marked. Fix the requests, or restore the default Leases."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatrequestsunavailable"
+  - name: "SwimletHeartbeatRequestsUnavailable: one request failed"
+    interval: 30s
+    input_series:
+      - series: "swimlet_heartbeat_requests_failed_total{cluster=\"east\",instance=\"a\"}"
+        values: "0x4 1x35"
+      - series: "swimlet_regime{cluster=\"east\",instance=\"a\",regime=\"relaxed\"}"
+        values: "1x40"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+        values: "1x240"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+        values: "0x240"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SwimletHeartbeatRequestsUnavailable
+        exp_alerts: []
+  - name: "SwimletHeartbeatRequestsUnavailable: the kubelets are too old, but have default Leases"
+    interval: 30s
+    input_series:
+      - series: "swimlet_heartbeat_request_nodes{cluster=\"east\",instance=\"a\",state=\"unsupported\"}"
+        values: "2x40"
+      - series: "swimlet_regime{cluster=\"east\",instance=\"a\",regime=\"standard\"}"
+        values: "1x40"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+        values: "1x240"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+        values: "0x240"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SwimletHeartbeatRequestsUnavailable
+        exp_alerts: []
+  - name: "SwimletHeartbeatRequestsUnavailable: an agent pod is being replaced"
+    interval: 30s
+    input_series:
+      - series: "swimlet_heartbeat_request_nodes{cluster=\"east\",instance=\"a\",state=\"no_pod\"}"
+        values: "0x26 1x13"
+      - series: "swimlet_regime{cluster=\"east\",instance=\"a\",regime=\"relaxed\"}"
+        values: "1x40"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+        values: "1x240"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+        values: "0x240"
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SwimletHeartbeatRequestsUnavailable
+        exp_alerts: []
   - name: "SwimletMembersMissing: 80 members, 100 nodes"
     interval: 30s
     input_series:
@@ -584,7 +673,7 @@ tests:
               cluster: "east"
             exp_annotations:
               summary: "swimlet cannot verify the failure of 1 unresponsive node(s)"
-              description: "Too few peers had a working path to these nodes to confirm a failure. Detection falls back to node heartbeats, which is slower."
+              description: "Too few peers had a working path to these nodes to confirm a failure. Detection falls back to heartbeat requests and node heartbeats, which is slower."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunverifiable"
   - name: "SwimletUnverifiable: an unreachable node that is marked"
     interval: 30s

@@ -31,7 +31,7 @@ spec:
             severity: critical
           annotations:
             summary: "Circuit breaker {{ $labels.brake }} has tripped: swimlet marks only nodes whose heartbeats have also stopped"
-            description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While this applies to the leader, it marks an unreachable node only after two heartbeat periods without a heartbeat."
+            description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 20 s, or has sent no heartbeat for two heartbeat periods."
             runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
         - alert: SwimletManyNodesFell
           expr: |-
@@ -40,7 +40,7 @@ spec:
             severity: critical
           annotations:
             summary: "More than 10% of the nodes became unreachable within a minute"
-            description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. In a single-zone cluster it waits for their heartbeats to stop."
+            description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. It also marks nodes whose kubelets do not answer a heartbeat request. Otherwise, in a single-zone cluster, it waits for their heartbeats to stop."
             runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
         - alert: SwimletCoveredByNone
           expr: |-
@@ -49,7 +49,7 @@ spec:
             severity: critical
           annotations:
             summary: "More than half of the agents shut down within 5 minutes"
-            description: "The DaemonSet was deleted or a rollout is failing. swimlet no longer marks the nodes of these agents based on peer probes. Nodes that still have an agent can be marked, and Kubernetes' own detection is unaffected."
+            description: "The DaemonSet was deleted or a rollout is failing. swimlet no longer marks the nodes of these agents based on peer probes alone. Nodes that still have an agent can be marked, and Kubernetes' own detection is unaffected."
             runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcoveredbynone"
         - alert: SwimletUnsafeLeases
           expr: |-
@@ -171,6 +171,23 @@ spec:
             summary: "The Ready condition of {{ $value }} node(s) has not been updated for over 20 minutes"
             description: "By default a healthy kubelet updates it at least every 7.5 minutes, and a failed node is marked Ready=Unknown. Neither happened. The nodes may be down while their pods are still in Services."
             runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnodesunreported"
+        - alert: SwimletHeartbeatRequestsUnavailable
+          expr: |-
+            max by (cluster) (
+              (
+                swimlet_heartbeat_request_nodes{state=~"unsupported|no_pod"} > 0
+                or increase(swimlet_heartbeat_requests_failed_total[30m]) > 3
+              )
+              and on (cluster, instance) swimlet_regime{regime=~"relaxed|external"} == 1
+              and on (cluster, instance) swimlet_aggregator_leader == 1
+            )
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat"
+            description: "Heartbeat requests fail, are off, or are not possible on some nodes. Some failures of these nodes take minutes to detect, and a healthy node that loses its peers can be marked. Fix the requests, or restore the default Leases."
+            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatrequestsunavailable"
         - alert: SwimletMembersMissing
           expr: |-
             max by (cluster) (
@@ -238,7 +255,7 @@ spec:
             severity: warning
           annotations:
             summary: "swimlet cannot verify the failure of {{ $value }} unresponsive node(s)"
-            description: "Too few peers had a working path to these nodes to confirm a failure. Detection falls back to node heartbeats, which is slower."
+            description: "Too few peers had a working path to these nodes to confirm a failure. Detection falls back to heartbeat requests and node heartbeats, which is slower."
             runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunverifiable"
         - alert: SwimletKubeletsOutOfReach
           expr: |-

@@ -33,6 +33,7 @@ pub const ALL: &[Alert] = &[
     writes::WRITES_FAILING,
     writes::WRITES_WITHHELD,
     regime::NODES_UNREPORTED,
+    regime::REQUESTS_UNAVAILABLE,
     cover::MEMBERS_MISSING,
     cover::AGENT_MISSING,
     cover::AGENT_LEFT,

@@ -17,7 +17,7 @@ use swimlet_monitoring::alerts;
 use swimlet_monitoring::dashboard::{self, SWIMLET};
 use swimlet_monitoring::query::{Selector, selectors};
 use swimlet_monitoring::{REFERENCE_PAGE, artifacts, grafana, reference};
-use swimlet_telemetry::catalogue::{ALL, IN_MAINTENANCE, Kind, Metric};
+use swimlet_telemetry::catalogue::{ALL, IN_MAINTENANCE, Kind, Metric, SUSPECT};
 use swimlet_verdict::{Brake, Rule, Verdict};
 
 #[test]
@@ -116,7 +116,10 @@ fn the_catalogue_has_the_judges_words() {
         .map(|verdict| verdict.as_str())
         .collect();
     assert_eq!(values("swimlet_decisions_total"), verdicts);
-    let standings: Vec<_> = verdicts.into_iter().chain([IN_MAINTENANCE]).collect();
+    let standings: Vec<_> = verdicts
+        .into_iter()
+        .chain([IN_MAINTENANCE, SUSPECT])
+        .collect();
     assert_eq!(values("swimlet_nodes"), standings);
     let written = Verdict::ALL.iter().filter(|v| v.reason().is_some());
     let written: Vec<_> = written.map(|verdict| verdict.as_str()).collect();

@@ -52,6 +52,8 @@ pub(crate) struct Status {
     pub(crate) writes: Writes,
     pub(crate) silences: SilencesSeen,
     pub(crate) regime: RegimeStatus,
+    /// Null if the aggregator's version has no heartbeat requests.
+    pub(crate) heartbeat_requests: Option<HeartbeatRequests>,
     /// When its certificate expires, as Unix time in seconds.
     pub(crate) certificate_expires: u64,
     /// Total lifetime of its certificate, in seconds.
@@ -107,6 +109,8 @@ pub(crate) struct ZoneStatus {
     pub(crate) nodes: u32,
     /// Nodes with the verdict Alive.
     pub(crate) alive: u32,
+    /// Those of the `alive` nodes that are shown as Suspect.
+    pub(crate) suspected: u32,
 }
 
 /// The other members of the mesh.
@@ -173,6 +177,50 @@ pub(crate) struct RegimeStatus {
     pub(crate) mend: Vec<String>,
     /// The next safe step towards fewer writes.
     pub(crate) next: String,
+    /// Sampled kubelets that still renew a Lease more often than they report their status.
+    pub(crate) renewing_kubelets: u64,
+}
+
+/// Heartbeat requests in the whole cluster. The node counts cover unmarked nodes with an agent.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HeartbeatRequests {
+    /// Whether the mode and the setting `heartbeat-requests` allow requests.
+    pub(crate) enabled: bool,
+    /// Nodes whose kubelet can be asked.
+    pub(crate) askable: u64,
+    /// Nodes whose kubelet cannot answer, as before Kubernetes 1.34.
+    pub(crate) unsupported: u64,
+    /// Nodes without an agent pod that can carry a request.
+    pub(crate) no_pod: u64,
+    /// The first 20 nodes that cannot be asked.
+    pub(crate) unaskable_names: Vec<String>,
+    /// Nodes that peers reach, but whose kubelet has not answered its latest request.
+    pub(crate) unanswered: u64,
+    /// Whether the most recent request could not be made.
+    pub(crate) failing: bool,
+    /// Requests sent since this process started, including control requests.
+    pub(crate) sent: u64,
+    /// Requests that could not be made since this process started.
+    pub(crate) failed: u64,
+    /// Answers seen since this process started.
+    pub(crate) echoes: u64,
+}
+
+/// The latest heartbeat request to one node's kubelet.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HeartbeatRequest {
+    /// no-pod, unsupported, not-requested, sent, failed, unanswered or answered.
+    pub(crate) state: String,
+    /// When the request was made; null if none was.
+    pub(crate) asked_ms_ago: Option<u64>,
+    /// How long the kubelet took to answer; null unless it did.
+    pub(crate) answered_in_ms: Option<u64>,
+    /// Whether the missing answer counts as evidence of a failure.
+    pub(crate) counts: bool,
+    /// The state in words.
+    pub(crate) summary: String,
 }
 
 /// `/v1/verdicts`: the verdict for every Node.
@@ -194,10 +242,13 @@ pub(crate) struct Standing {
     pub(crate) verdict: String,
     pub(crate) rule: String,
     pub(crate) since_ms: u64,
+    /// Whether the node has an open case. If its verdict is Alive, it is shown as Suspect.
     pub(crate) suspected: bool,
     pub(crate) accusers: usize,
     pub(crate) heard_ms_ago: Option<u64>,
     pub(crate) summary: String,
+    /// Null if the aggregator's version has no heartbeat requests.
+    pub(crate) heartbeat_request: Option<HeartbeatRequest>,
 }
 
 /// `/v1/nodes/NAME`: everything an aggregator knows about one Node.

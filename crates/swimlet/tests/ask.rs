@@ -213,6 +213,7 @@ async fn a_person_sees_through_the_api_server_what_the_leader_holds() {
         "node-1 (pod aggregator-1)",
         "observe",
         "1 Unmonitored",
+        "heartbeat requests are off",
     ] {
         assert!(page.contains(part), "{part:?} is missing in:\n{page}");
     }
@@ -238,6 +239,13 @@ async fn a_person_sees_through_the_api_server_what_the_leader_holds() {
     assert_eq!(of("leader")["health"], "fine", "{found:#}");
     assert_eq!(of("same nodes")["health"], "fine", "{found:#}");
     assert_eq!(of("agents")["health"], "odd", "{found:#}");
+    let requests = of("heartbeat requests");
+    assert_eq!(requests["health"], "unknown", "{found:#}");
+    assert!(
+        requests["reason"]
+            .to_string()
+            .contains("no node has an agent")
+    );
     assert_eq!(place.ask(&["doctor"]).status.code(), Some(1));
 
     place.kill_aggregator();

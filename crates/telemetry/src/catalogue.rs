@@ -51,7 +51,9 @@ pub struct Metric {
 
 /// The `verdict` of a node that has a hold or a lifecycle condition and must not trigger alerts.
 pub const IN_MAINTENANCE: &str = "InMaintenance";
-/// The judge's verdicts, and [`IN_MAINTENANCE`].
+/// The `verdict` of a node that is not marked or otherwise judged, but has an open case.
+pub const SUSPECT: &str = "Suspect";
+/// The judge's verdicts, [`IN_MAINTENANCE`] and [`SUSPECT`].
 const STANDINGS: &[&str] = &[
     "Alive",
     "Unreachable",
@@ -65,12 +67,10 @@ const STANDINGS: &[&str] = &[
     "Unmonitored",
     "Withheld",
     IN_MAINTENANCE,
+    SUSPECT,
 ];
 /// The judge's verdicts alone.
-const VERDICTS: &[&str] = match STANDINGS.split_last() {
-    Some((_, verdicts)) => verdicts,
-    None => &[],
-};
+const VERDICTS: &[&str] = STANDINGS.split_at(STANDINGS.len() - 2).0;
 /// The verdicts that lead to `Ready=Unknown`.
 const WRITTEN: &[&str] = &["Unreachable", "KubeletDown", "ApiCutOff", "HeartbeatSilent"];
 const NOTICES_OF_THE_JUDGE: &[&str] = &[
@@ -102,6 +102,7 @@ const QUEUES: &[&str] = &[
     "nodes",
     "lease_reads",
     "revocations",
+    "unplaced_pods",
 ];
 /// Those of `cluster::client::CODES`.
 const API_CODES: &[&str] = &[
@@ -157,6 +158,11 @@ catalogue! {
     UNSAFE_LEASES = Aggregators Gauge "swimlet_unsafe_leases" {} "1 while kubelets renew their Leases too slowly for the controller manager's grace period.";
     LEASE_RENEWALS = Aggregators Gauge "swimlet_lease_renewals_per_second" {} "Node Lease renewals per second in the cluster, estimated from a sample of Leases.";
     RENEWALS_AVOIDED = Aggregators Gauge "swimlet_lease_renewals_avoided_per_second" {} "Node Lease renewals per second saved compared with Kubernetes' defaults.";
+    HEARTBEAT_REQUESTS = Aggregators Counter "swimlet_heartbeat_requests_total" { "kind": &["suspect", "control"] } "Heartbeat requests sent to the kubelets of suspect nodes, and of reachable nodes as a control.";
+    REQUESTS_FAILED = Aggregators Counter "swimlet_heartbeat_requests_failed_total" {} "Heartbeat requests that were denied, timed out or did not change the agent pod.";
+    REQUESTS_POSTPONED = Aggregators Counter "swimlet_heartbeat_requests_postponed_total" {} "Times that the rate limit postponed heartbeat requests.";
+    ECHOES = Aggregators Counter "swimlet_heartbeat_echoes_total" {} "Kubelet answers to heartbeat requests, including requests of another aggregator.";
+    REQUEST_NODES = Aggregators Gauge "swimlet_heartbeat_request_nodes" { "state": &["askable", "unsupported", "no_pod"] } "Unmarked nodes with an agent, by whether their kubelet can be asked for a heartbeat. `unsupported`: the kubelet is older than 1.34. `no_pod`: no agent pod can carry a request, or requests are off.";
     API_REQUESTS = Aggregators Counter "swimlet_api_requests_total" { "code": API_CODES } "Kubernetes API requests by HTTP status code; `none` means no response.";
     V1_REQUESTS = Aggregators Counter "swimlet_v1_requests_total" { "outcome": &["granted", "no_token", "unknown", "forbidden", "busy", "unreviewed"] } "Requests to /v1, by authentication and authorization outcome.";
 }

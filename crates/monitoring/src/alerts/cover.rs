@@ -207,7 +207,7 @@ pub(super) const UNVERIFIABLE: Alert = Alert {
         ") > 0",
     ],
     summary: "swimlet cannot verify the failure of {{ $value }} unresponsive node(s)",
-    description: "Too few peers had a working path to these nodes to confirm a failure. Detection falls back to node heartbeats, which is slower.",
+    description: "Too few peers had a working path to these nodes to confirm a failure. Detection falls back to heartbeat requests and node heartbeats, which is slower.",
     cases: &[
         Case {
             about: "a silent node with no path to it",

@@ -100,3 +100,75 @@ pub(super) const NODES_UNREPORTED: Alert = Alert {
         },
     ],
 };
+
+const REQUESTS_SUMMARY: &str =
+    "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat";
+const RELAXED: (&str, &str) = (
+    r#"swimlet_regime{cluster="east",instance="a",regime="relaxed"}"#,
+    "1x40",
+);
+const STANDARD: (&str, &str) = (
+    r#"swimlet_regime{cluster="east",instance="a",regime="standard"}"#,
+    "1x40",
+);
+const UNSUPPORTED: &str =
+    r#"swimlet_heartbeat_request_nodes{cluster="east",instance="a",state="unsupported"}"#;
+const NO_POD: &str =
+    r#"swimlet_heartbeat_request_nodes{cluster="east",instance="a",state="no_pod"}"#;
+const FAILED: &str = r#"swimlet_heartbeat_requests_failed_total{cluster="east",instance="a"}"#;
+
+pub(super) const REQUESTS_UNAVAILABLE: Alert = Alert {
+    name: "SwimletHeartbeatRequestsUnavailable",
+    severity: Severity::Warning,
+    holds: "10m",
+    expr: &[
+        "max by (cluster) (",
+        "  (",
+        r#"    swimlet_heartbeat_request_nodes{state=~"unsupported|no_pod"} > 0"#,
+        "    or increase(swimlet_heartbeat_requests_failed_total[30m]) > 3",
+        "  )",
+        r#"  and on (cluster, instance) swimlet_regime{regime=~"relaxed|external"} == 1"#,
+        "  and on (cluster, instance) swimlet_aggregator_leader == 1",
+        ")",
+    ],
+    summary: REQUESTS_SUMMARY,
+    description: "Heartbeat requests fail, are off, or are not possible on some nodes. Some failures of these nodes take minutes to detect, and a healthy node that loses its peers can be marked. Fix the requests, or restore the default Leases.",
+    cases: &[
+        Case {
+            about: "two kubelets are too old",
+            series: &[(UNSUPPORTED, "2x40"), RELAXED, LEADER, FOLLOWER],
+            at: "15m",
+            fires: Some(Firing {
+                labels: EAST,
+                summary: REQUESTS_SUMMARY,
+            }),
+        },
+        Case {
+            about: "a webhook denied ten requests",
+            series: &[(FAILED, "0x4 10x35"), RELAXED, LEADER, FOLLOWER],
+            at: "15m",
+            fires: Some(Firing {
+                labels: EAST,
+                summary: REQUESTS_SUMMARY,
+            }),
+        },
+        Case {
+            about: "one request failed",
+            series: &[(FAILED, "0x4 1x35"), RELAXED, LEADER, FOLLOWER],
+            at: "15m",
+            fires: None,
+        },
+        Case {
+            about: "the kubelets are too old, but have default Leases",
+            series: &[(UNSUPPORTED, "2x40"), STANDARD, LEADER, FOLLOWER],
+            at: "15m",
+            fires: None,
+        },
+        Case {
+            about: "an agent pod is being replaced",
+            series: &[(NO_POD, "0x26 1x13"), RELAXED, LEADER, FOLLOWER],
+            at: "15m",
+            fires: None,
+        },
+    ],
+};

@@ -119,7 +119,7 @@ pub(super) const GLANCE: Row = Row {
         },
         Panel {
             title: "Nodes that need attention",
-            about: "Nodes by the leader's verdict, except Alive. Only Unreachable, KubeletDown, ApiCutOff and HeartbeatSilent lead to Ready=Unknown. Unmonitored nodes have no agent.",
+            about: "Nodes by the leader's verdict, except Alive. Only Unreachable, KubeletDown, ApiCutOff and HeartbeatSilent lead to Ready=Unknown. Suspect nodes are being verified. Unmonitored nodes have no agent.",
             kind: Kind::Stacked,
             unit: Unit::Count,
             width: 12,

@@ -150,6 +150,44 @@ pub(super) const API: Row = Row {
             )],
         },
         Panel {
+            title: "Heartbeat requests",
+            about: "Requests to the kubelets of suspect nodes, control requests to reachable nodes, and their results. All are 0 in steady state.",
+            kind: Kind::Lines,
+            unit: Unit::PerSecond,
+            width: 12,
+            empty: "not scraped",
+            queries: &[
+                by(
+                    r#"sum by (kind) (rate(swimlet_heartbeat_requests_total{cluster=~"$cluster"}[$__rate_interval]))"#,
+                    "{{kind}}",
+                ),
+                by(
+                    r#"max(rate(swimlet_heartbeat_echoes_total{cluster=~"$cluster"}[$__rate_interval]))"#,
+                    "answered",
+                ),
+                by(
+                    r#"sum(rate(swimlet_heartbeat_requests_failed_total{cluster=~"$cluster"}[$__rate_interval]))"#,
+                    "failed",
+                ),
+                by(
+                    r#"sum(rate(swimlet_heartbeat_requests_postponed_total{cluster=~"$cluster"}[$__rate_interval]))"#,
+                    "postponed",
+                ),
+            ],
+        },
+        Panel {
+            title: "Kubelets that can be asked for a heartbeat",
+            about: "Unmarked nodes with an agent. unsupported: the kubelet is older than 1.34. no_pod: no agent pod can carry a request, or requests are off. With Leases off, all must be askable.",
+            kind: Kind::Stacked,
+            unit: Unit::Count,
+            width: 12,
+            empty: "no leader",
+            queries: &[by(
+                r#"sum by (state) (swimlet_heartbeat_request_nodes{cluster=~"$cluster"} and on (cluster, instance) swimlet_aggregator_leader{cluster=~"$cluster"} == 1)"#,
+                "{{state}}",
+            )],
+        },
+        Panel {
             title: "Node Lease renewals",
             about: "Estimated node Lease renewals, and renewals saved by longer Leases. Their sum is the rate with Kubernetes' defaults.",
             kind: Kind::Stacked,

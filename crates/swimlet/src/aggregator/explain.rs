@@ -8,7 +8,7 @@ use swimlet_verdict::constants::{IN_TREE_GRACE, ROUNDS_MIN};
 use swimlet_verdict::explain::{Accusation, Found, OwnWord, Word};
 use swimlet_verdict::table::{self, Agent, Heartbeats, Port};
 use swimlet_verdict::{
-    Explanation, Judge, ReadyStatus, Rule, Verdict, Weakness, Witness, WriteOutcome,
+    Explanation, Judge, ReadyStatus, RequestStatus, Rule, Verdict, Weakness, Witness, WriteOutcome,
 };
 
 use super::history::{Entry, History};
@@ -31,7 +31,7 @@ pub(super) fn report(
     };
     v1::NodeReport {
         because: because(&held),
-        changed_by: changed_by(&held),
+        changed_by: changed_by(&held, judge.request_status(name)),
         zone: held.seen.zone.to_string(),
         ready: held.seen.ready.as_ref().map(|ready| v1::Ready {
             status: status(ready.status).to_owned(),
@@ -44,7 +44,7 @@ pub(super) fn report(
         own_word: held.own.map(|own| own_word(own, now)),
         marks: marks(&held),
         past,
-        standing: Some(standing(held.standing, now)),
+        standing: Some(standing(judge, held.standing, now)),
         ..v1::NodeReport::default()
     }
 }
@@ -57,6 +57,15 @@ fn because(held: &Explanation) -> String {
     let rule = held.standing.rule;
     let cell = held.found.as_ref().filter(|found| found.rule == rule);
     match (cell, rule) {
+        _ if held.standing.verdict == Verdict::Alive && held.standing.suspected => {
+            "Peers reported a failure, which is not confirmed yet.".to_owned()
+        }
+        (_, Rule::NoPacketAndNoEcho) => "Peers get no packet from the host, and its kubelet did \
+            not answer a heartbeat request."
+            .to_owned(),
+        (_, Rule::NoEcho) => "Too few peers can check the node, and its kubelet has not answered \
+            a heartbeat request for at least 35 s."
+            .to_owned(),
         (_, Rule::AgentAnswers) => "Its agent responds to its peers.".to_owned(),
         (_, Rule::NoAgentEver) => {
             "No agent has been seen on this node, or its labels say that it runs none.".to_owned()
@@ -83,7 +92,7 @@ fn because(held: &Explanation) -> String {
 }
 
 /// What would change the verdict.
-fn changed_by(held: &Explanation) -> Vec<String> {
+fn changed_by(held: &Explanation, request: RequestStatus) -> Vec<String> {
     let standing = &held.standing;
     let is_written = standing.verdict.reason().is_some();
     let change = match standing.verdict {
@@ -107,7 +116,7 @@ fn changed_by(held: &Explanation) -> Vec<String> {
         verdict => Some(change_of(verdict)),
     };
     let name = held.seen.node.name.as_str();
-    let change = change.map(|text| text.replace("NODE", name));
+    let change = change.map(|text| fill(text, request).replace("NODE", name));
     let mut changes: Vec<String> = change.into_iter().collect();
     if is_written || held.seen.ready.is_none() {
         return changes;
@@ -120,7 +129,7 @@ fn changed_by(held: &Explanation) -> Vec<String> {
         changes.push(format!(
             "The verdict becomes {} after {}.",
             found.verdict,
-            missing(found, held.persistence).join(", ")
+            fill(&missing(found, held.persistence).join(", "), request)
         ));
     }
     if !held.may_write {
@@ -131,6 +140,27 @@ fn changed_by(held: &Explanation) -> Vec<String> {
         );
     }
     changes
+}
+
+/// Replaces `SILENCE` and `LONG_SILENCE` with what shows that this node's kubelet has stopped.
+fn fill(text: &str, request: RequestStatus) -> String {
+    let intervals = "two heartbeat intervals without a heartbeat";
+    let cannot_ask = matches!(
+        request,
+        RequestStatus::NoPod | RequestStatus::Unsupported | RequestStatus::Failed { .. }
+    );
+    let silence = |time: &str| {
+        if cannot_ask {
+            intervals.to_owned()
+        } else {
+            format!(
+                "{time} without an answer to a heartbeat request that other kubelets answer (or \
+                 {intervals})"
+            )
+        }
+    };
+    text.replace("LONG_SILENCE", &silence("at least 20 s"))
+        .replace("SILENCE", &silence("at least 4 s"))
 }
 
 /// What ends a verdict, whatever it rests on.
@@ -145,9 +175,7 @@ const fn change_of(verdict: Verdict) -> &'static str {
         Verdict::AgentMissing | Verdict::Left => {
             "Its agent responds again, or its kubelet port and heartbeats stop too."
         }
-        Verdict::MeshCutOff => {
-            "A peer reaches it again, or its heartbeats stop for two heartbeat intervals."
-        }
+        Verdict::MeshCutOff => "A peer reaches it again. It is marked after SILENCE.",
         Verdict::Unverifiable => {
             "More hosts can reach its UDP port 10270 or TCP port 10250; check the firewalls \
              between the nodes."
@@ -188,7 +216,8 @@ fn missing(found: &Found, persistence: Duration) -> Vec<String> {
         ));
     }
     if found.needs_silence {
-        missing.push("two heartbeat intervals without a heartbeat".to_owned());
+        let is_long = found.verdict != Verdict::Unreachable;
+        missing.push(if is_long { "LONG_SILENCE" } else { "SILENCE" }.to_owned());
     }
     if missing.is_empty() {
         missing.push("a live read of its Lease".to_owned());
@@ -240,11 +269,16 @@ const fn hindrance(rule: Rule) -> &'static str {
 const fn way_out(rule: Rule) -> Option<&'static str> {
     Some(match rule {
         Rule::BrakeMinority | Rule::BrakeShare => {
-            "The circuit breaker resets, or the node's heartbeats stop for two heartbeat \
-             intervals, which exempts a node that runs an agent."
+            "The circuit breaker resets. A node that runs an agent is exempt after LONG_SILENCE."
         }
-        Rule::BrakeGraded => "A host in every other reachable zone confirms the failure.",
-        Rule::BrakeCoveredByNone => "The agents return.",
+        Rule::BrakeGraded => {
+            "A host in every other reachable zone confirms the failure. An unanswered heartbeat \
+             request exempts the node after at least 20 s."
+        }
+        Rule::BrakeCoveredByNone => {
+            "The agents return. An unanswered heartbeat request exempts the node after at least \
+             20 s."
+        }
         Rule::Hold => {
             "The hold expires, or you remove it with `kubectl annotate node NODE \
              swimlet.dev/hold-`."
@@ -415,4 +449,23 @@ fn sentence(clause: &str) -> String {
         .flat_map(char::to_uppercase)
         .collect();
     format!("{first}{}.", chars.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Guards operators against waiting for a request that swimlet cannot make.
+    #[test]
+    fn the_way_out_of_a_breaker_names_a_request_only_if_the_kubelet_can_be_asked() {
+        let text = |request| fill(way_out(Rule::BrakeMinority).unwrap(), request);
+        let asked = text(RequestStatus::NotRequested);
+        assert!(asked.contains("20 s without an answer"), "{asked}");
+        let old = text(RequestStatus::Unsupported);
+        assert!(old.contains("after two heartbeat intervals"), "{old}");
+        assert!(
+            !old.contains("request") && !old.contains("SILENCE"),
+            "{old}"
+        );
+    }
 }

@@ -75,7 +75,7 @@ impl History {
             rule: decision.rule,
             summary: match decision.verdict {
                 Verdict::Alive => "The agent responds.".to_owned(),
-                _ => decision.evidence.summary(),
+                _ => decision.summary(),
             },
             outcome: None,
         };

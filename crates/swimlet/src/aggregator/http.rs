@@ -25,6 +25,7 @@ use swimlet_verdict::{ApiHealth, Profile, WatchHealth};
 use tokio::sync::{mpsc, watch};
 
 use super::live::{Board, NoAnswer};
+use super::request_view;
 use super::reviews::{Refusal, Reviews};
 use super::view::{self, Question};
 use crate::member::handle::Handle;
@@ -131,6 +132,10 @@ async fn status(State(sources): State<Sources>) -> Response {
         brakes: picture.brakes,
         silences: picture.silences,
         regime: regime(&sources.edge.regime().borrow()),
+        heartbeat_requests: Some(v1::HeartbeatRequests {
+            enabled: request_view::are_enabled(sources.mode, &sources.settings),
+            ..picture.requests
+        }),
         certificate_expires: expires.unwrap_or_default().as_secs(),
         certificate_lifetime_s: certificate.lifetime().as_secs(),
         ca_rotation: sources.ca_rotation.borrow().clone(),
@@ -142,7 +147,11 @@ async fn status(State(sources): State<Sources>) -> Response {
 fn regime(report: &RegimeReport) -> v1::RegimeStatus {
     let hazard = report.unsafe_leases.as_ref();
     let next = serde_json::to_value(report.next).unwrap_or_default();
+    let renewing = report
+        .looked_at
+        .saturating_sub(report.kubelets_with_leases_off());
     v1::RegimeStatus {
+        renewing_kubelets: u64::try_from(renewing).unwrap_or(u64::MAX),
         regime: report.regime.map(|regime| regime.as_str().to_owned()),
         because: report.because.clone(),
         leases_per_s: report.writes.leases_per_s,

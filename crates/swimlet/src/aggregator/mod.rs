@@ -7,6 +7,7 @@ mod http;
 mod judging;
 mod live;
 mod log;
+mod request_view;
 mod reviews;
 mod view;
 

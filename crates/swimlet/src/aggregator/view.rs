@@ -16,6 +16,7 @@ use swimlet_verdict::{
 use tokio::sync::{mpsc, oneshot};
 
 use super::live::Sample;
+use super::request_view::{self, Census};
 use crate::v1;
 
 /// Names in a list for people; a count tells of the rest.
@@ -40,6 +41,7 @@ pub(crate) struct Picture {
     pub(crate) zones: Vec<v1::ZoneStatus>,
     pub(crate) brakes: Vec<String>,
     pub(crate) silences: v1::SilencesSeen,
+    pub(crate) requests: v1::HeartbeatRequests,
     /// Kubelet ports that there are, an entry per address.
     pub(crate) ports: u64,
     /// Every Node's name.
@@ -63,7 +65,7 @@ pub(super) fn verdicts(judge: &Judge, now: Moment) -> v1::Verdicts {
         seen_alive: brakes.seen.alive,
         seen_of: brakes.seen.of,
         brakes: brakes_on(&brakes),
-        nodes: judge.standings().map(|s| standing(s, now)).collect(),
+        nodes: judge.standings().map(|s| standing(judge, s, now)).collect(),
     }
 }
 
@@ -85,26 +87,32 @@ pub(super) fn picture(aggregator: &Aggregator, now: Moment) -> Picture {
         silences: silences(judge.silences(), now),
         ..Picture::default()
     };
-    let mut alive = BTreeSet::new();
+    // Each node with the verdict Alive, and whether it has an open case.
+    let mut alive = BTreeMap::new();
     let mut without_agent = BTreeSet::new();
+    let mut requests = Census::default();
     for standing in judge.standings() {
+        requests.add(&standing, judge.request_status(&standing.node.name));
         let verdict = standing.verdict.as_str().to_owned();
         *picture.nodes.by_verdict.entry(verdict).or_default() += 1;
-        picture.nodes.suspected +=
-            u64::from(standing.suspected && standing.verdict == Verdict::Alive);
         match standing.verdict {
-            Verdict::Alive => alive.insert(standing.node.name),
-            Verdict::Unmonitored | Verdict::AgentMissing | Verdict::Left => {
-                without_agent.insert(standing.node.name)
+            Verdict::Alive => {
+                picture.nodes.suspected += u64::from(standing.suspected);
+                alive.insert(standing.node.name, standing.suspected);
             }
-            _ => false,
-        };
+            Verdict::Unmonitored | Verdict::AgentMissing | Verdict::Left => {
+                without_agent.insert(standing.node.name);
+            }
+            _ => {}
+        }
     }
+    picture.requests = requests.finish(&judge.request_stats());
     let mut zones: BTreeMap<String, v1::ZoneStatus> = BTreeMap::new();
     for node in aggregator.nodes() {
         let zone = zones.entry(node.zone.to_string()).or_default();
         zone.nodes += 1;
-        zone.alive += u32::from(alive.contains(&node.node.name));
+        zone.alive += u32::from(alive.contains_key(&node.node.name));
+        zone.suspected += u32::from(alive.get(&node.node.name) == Some(&true));
         if node.agentless {
             picture.nodes.agentless += 1;
         } else {
@@ -132,8 +140,10 @@ fn is_ready(node: &NodeSeen) -> bool {
 }
 
 /// Where one Node stands.
-pub(super) fn standing(standing: Standing, now: Moment) -> v1::Standing {
+pub(super) fn standing(judge: &Judge, standing: Standing, now: Moment) -> v1::Standing {
+    let request = judge.request_status(&standing.node.name);
     v1::Standing {
+        heartbeat_request: Some(request_view::request(request, now)),
         name: standing.node.name.to_string(),
         uid: standing.node.uid.to_string(),
         verdict: standing.verdict.to_string(),
@@ -195,19 +205,27 @@ fn counted_as(standing: &Standing) -> &'static str {
     };
     if is_remark && standing.in_maintenance {
         catalogue::IN_MAINTENANCE
+    } else if standing.verdict == Verdict::Alive && standing.suspected {
+        catalogue::SUSPECT
     } else {
         standing.verdict.as_str()
     }
 }
 
-/// Shows the nodes by verdict, and the brakes.
+/// Shows the nodes by verdict, the heartbeat requests and the circuit breakers.
 pub(crate) fn show_gauges(judge: &Judge) {
     let mut by_verdict: BTreeMap<&'static str, u32> = BTreeMap::new();
+    let mut requests = Census::default();
     for standing in judge.standings() {
         *by_verdict.entry(counted_as(&standing)).or_default() += 1;
+        requests.add(&standing, judge.request_status(&standing.node.name));
     }
+    requests.show(&judge.request_stats());
     let names = Verdict::ALL.map(Verdict::as_str);
-    for name in names.into_iter().chain([catalogue::IN_MAINTENANCE]) {
+    for name in names
+        .into_iter()
+        .chain([catalogue::IN_MAINTENANCE, catalogue::SUSPECT])
+    {
         let count = by_verdict.get(name).copied().unwrap_or(0);
         metrics::gauge!(catalogue::NODES, "verdict" => name).set(f64::from(count));
     }
@@ -328,7 +346,18 @@ mod tests {
                 heard: None,
                 summary: String::new(),
             };
-            counted_as(&standing)
+            let suspected = Standing {
+                suspected: true,
+                ..standing.clone()
+            };
+            let counted = counted_as(&standing);
+            let with_a_case = if counted == "Alive" {
+                "Suspect"
+            } else {
+                counted
+            };
+            assert_eq!(counted_as(&suspected), with_a_case);
+            counted
         };
         let missing = (Verdict::AgentMissing, Rule::PortAnswers);
         assert_eq!(counted(missing.0, missing.1, false), "AgentMissing");

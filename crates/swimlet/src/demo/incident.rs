@@ -260,7 +260,7 @@ impl<'a> Incident<'a> {
             && first.verdict != Verdict::Alive
         {
             tone = Tone::Bad;
-            text = format!("{text}. {}", first.evidence.summary());
+            text = format!("{text}. {}", first.summary());
         }
         let fields = json!({
             "nodes": names, "verdict": verdict, "rule": rule, "by": self.story.name(by),

@@ -329,7 +329,7 @@ impl Story {
                         let text = format!(
                             "verdict: {node} is {}. {}",
                             decision.verdict,
-                            decision.evidence.summary()
+                            decision.summary()
                         );
                         let fields = json!({ "node": node, "verdict": decision.verdict.as_str(), "rule": decision.rule.as_str(), "since_kill_ms": millis(self.since_kill()) });
                         self.say(Tone::Bad, "verdict", &text, fields);

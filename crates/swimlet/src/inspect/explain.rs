@@ -14,6 +14,7 @@ use swimlet_verdict::Verdict;
 
 use super::aggregators::Sight;
 use super::cluster::Cluster;
+use super::requests::{self, is_suspect};
 use super::status::troubles;
 use super::text::{Page, Tone, age, as_u64, clean, count};
 use crate::config::Output;
@@ -268,9 +269,13 @@ fn verdict(page: &mut Page, report: &v1::NodeReport) {
         "Alive" | "Unmonitored" | "Left" => Tone::Odd,
         _ => Tone::Bad,
     };
-    let text = format!("{} for {}", standing.verdict, age(standing.since_ms));
-    page.row("Verdict", &text, tone);
-    page.row("Rule", &standing.rule, Tone::Plain);
+    if is_suspect(standing) {
+        page.row("Verdict", "Suspect", tone);
+    } else {
+        let text = format!("{} for {}", standing.verdict, age(standing.since_ms));
+        page.row("Verdict", &text, tone);
+        page.row("Rule", &standing.rule, Tone::Plain);
+    }
     page.row("Because", &report.because, Tone::Plain);
     let observes = report.mode == "observe";
     if observes {
@@ -326,6 +331,10 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
         text.push_str("; swimlet does not read its Lease while peers can reach it");
     }
     page.row("Heartbeat", &text, Tone::Plain);
+    if let Some(request) = &standing.heartbeat_request {
+        let text = format!("heartbeat request: {}", requests::of_node(request));
+        page.row("Kubelet", &text, Tone::Plain);
+    }
     if let Some(found) = report.found.as_ref().filter(|_| standing.suspected) {
         let text = format!(
             "agent: {}; kubelet port: {}; heartbeats: {}",
@@ -411,5 +420,33 @@ fn past(page: &mut Page, story: &Story) {
             let text = format!("{}: {}", event.reason, event.note);
             page.row(&ago.unwrap_or_default(), &text, Tone::Plain);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn words(standing: &Value) -> String {
+        let report = serde_json::from_value(json!({"standing": standing})).unwrap();
+        let page = page_of(report).plain();
+        page.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Guards the page for an open case, also with an aggregator that has no heartbeat requests.
+    #[test]
+    fn a_node_with_an_open_case_is_suspect_and_shows_its_request() {
+        let mut standing = json!({"verdict": "Alive", "suspected": true});
+        let old = words(&standing);
+        assert!(old.contains("Verdict Suspect"), "{old}");
+        assert!(!old.contains("Alive") && !old.contains("request"), "{old}");
+        standing["heartbeat_request"] = json!({
+            "asked_ms_ago": 3_000, "answered_in_ms": 50, "summary": "the kubelet answered",
+        });
+        let new = words(&standing);
+        let request = "heartbeat request: sent 3.0 s ago; the kubelet answered in 50 ms";
+        assert!(new.contains(request), "{new}");
     }
 }

@@ -18,6 +18,7 @@ mod cluster;
 mod dashboard;
 mod doctor;
 mod explain;
+mod requests;
 mod status;
 mod text;
 

@@ -7,6 +7,7 @@ use swimlet_verdict::Verdict;
 
 use super::aggregators::{LeaseSeen, Seen, Sight};
 use super::cluster::Cluster;
+use super::requests::{self, is_suspect};
 use super::text::{Page, Tone, age, as_u64, count};
 use crate::config::Output;
 use crate::v1;
@@ -227,6 +228,24 @@ fn judging(page: &mut Page, status: &v1::Status) {
     }
     page.row("Writes", &text, Tone::Plain);
     regime(page, &status.regime);
+    if let Some(seen) = &status.heartbeat_requests {
+        heartbeat_requests(page, seen);
+    }
+}
+
+fn heartbeat_requests(page: &mut Page, seen: &v1::HeartbeatRequests) {
+    if !seen.enabled {
+        return page.row("Kubelets", "heartbeat requests are off", Tone::Plain);
+    }
+    let text = format!(
+        "{} for a heartbeat; {} sent, {} answered, {} failed",
+        requests::coverage(seen),
+        count(seen.sent, "request"),
+        seen.echoes,
+        seen.failed
+    );
+    let tone = if seen.failing { Tone::Bad } else { Tone::Plain };
+    page.row("Kubelets", &text, tone);
 }
 
 fn regime(page: &mut Page, seen: &v1::RegimeStatus) {
@@ -258,17 +277,20 @@ pub(super) fn saved(seen: &v1::RegimeStatus) -> f64 {
 
 fn cluster_seen(page: &mut Page, status: &v1::Status) {
     let nodes = &status.nodes;
-    let mut verdicts: Vec<_> = nodes.by_verdict.iter().collect();
+    let mut shown = nodes.by_verdict.clone();
+    let suspect = u32::try_from(nodes.suspected).unwrap_or(u32::MAX);
+    if let Some(alive) = shown.get_mut("Alive") {
+        *alive = alive.saturating_sub(suspect);
+    }
+    shown.insert("Suspect".to_owned(), suspect);
+    let mut verdicts: Vec<_> = shown.iter().filter(|(_, count)| **count > 0).collect();
     verdicts.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
     let all: u32 = nodes.by_verdict.values().sum();
     let verdicts: Vec<_> = verdicts
         .iter()
         .map(|(verdict, count)| format!("{count} {verdict}"))
         .collect();
-    let mut text = format!("{all}: {}", verdicts.join(", "));
-    if nodes.suspected > 0 {
-        text.push_str(&format!("; {} suspected", nodes.suspected));
-    }
+    let text = format!("{all}: {}", verdicts.join(", "));
     page.row("Nodes", &text, Tone::Plain);
     let states = |states: &std::collections::BTreeMap<String, u32>| {
         let states: Vec<_> = states.iter().map(|(s, n)| format!("{n} {s}")).collect();
@@ -296,7 +318,7 @@ fn cluster_seen(page: &mut Page, status: &v1::Status) {
             [
                 name.to_owned(),
                 zone.nodes.to_string(),
-                zone.alive.to_string(),
+                zone.alive.saturating_sub(zone.suspected).to_string(),
             ]
         }));
         page.table(&rows);
@@ -310,14 +332,21 @@ fn not_alive(page: &mut Page, nodes: &[v1::Standing]) {
     page.head("Nodes that need attention");
     let mut rows = vec![["NODE", "FOR", "VERDICT"].map(str::to_owned)];
     rows.extend(nodes.iter().take(NODES_MAX).map(|node| {
-        let verdict = match (node.verdict.as_str(), node.suspected) {
-            ("Alive", _) => format!(
-                "Alive, suspected by {}",
-                count(as_u64(node.accusers), "member")
-            ),
-            (verdict, _) => format!("{verdict} ({})", node.rule),
+        // `since_ms` is the age of the verdict, not of the suspicion.
+        let (since, mut verdict) = if is_suspect(node) {
+            let accusers = count(as_u64(node.accusers), "member");
+            ("-".to_owned(), format!("Suspect (reported by {accusers})"))
+        } else {
+            (
+                age(node.since_ms),
+                format!("{} ({})", node.verdict, node.rule),
+            )
         };
-        [node.name.clone(), age(node.since_ms), verdict]
+        let request = node.heartbeat_request.as_ref();
+        if let Some(request) = request.filter(|request| request.asked_ms_ago.is_some()) {
+            verdict = format!("{verdict}; heartbeat request {}", request.state);
+        }
+        [node.name.clone(), since, verdict]
     }));
     page.table(&rows);
     if nodes.len() > NODES_MAX {
@@ -377,6 +406,31 @@ pub(super) const GRANT: &str = "To grant access, an admin binds the ClusterRole 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Guards the counts and the list: a node with an open case is in neither as Alive.
+    #[test]
+    fn a_node_with_an_open_case_is_suspect_and_shows_its_request() {
+        let status = serde_json::json!({
+            "nodes": {"by_verdict": {"Alive": 3}, "suspected": 1},
+            "zones": [{"name": "a", "nodes": 2, "alive": 2, "suspected": 1}, {"name": "b"}],
+            "heartbeat_requests": {"enabled": true, "askable": 2, "unsupported": 1},
+        });
+        let verdicts = serde_json::json!({"nodes": [{
+            "name": "n1", "verdict": "Alive", "suspected": true, "accusers": 2,
+            "heartbeat_request": {"state": "unanswered", "asked_ms_ago": 900},
+        }]});
+        let status = serde_json::from_value(status).unwrap();
+        let page = page_of(status, serde_json::from_value(verdicts).unwrap()).plain();
+        let words = page.split_whitespace().collect::<Vec<_>>().join(" ");
+        for part in [
+            "3: 2 Alive, 1 Suspect",
+            "ALIVE a 2 1",
+            "2 of 3 nodes with an agent can be asked",
+            "n1 - Suspect (reported by 2 members); heartbeat request unanswered",
+        ] {
+            assert!(words.contains(part), "{part:?} is missing in:\n{page}");
+        }
+    }
 
     /// The first line answers the first question, as the status page does.
     #[test]

@@ -230,7 +230,8 @@ async fn node(UrlPath(name): UrlPath<String>) -> Json<Value> {
     let evil = super::EVIL;
     Json(json!({
         "told_by": "cp-1", "leads": true, "mode": "enforce", "zone": evil,
-        "standing": { "name": name, "verdict": "Unreachable", "rule": "NoPacketFromHost", "since_ms": 4_000, "summary": evil },
+        "standing": { "name": name, "verdict": "Unreachable", "rule": "NoPacketFromHost", "since_ms": 4_000, "summary": evil,
+            "heartbeat_request": { "state": "unanswered", "asked_ms_ago": 4_000, "summary": evil } },
         "ready": { "status": "Unknown", "reason": evil },
         "found": { "agent": "answers nobody", "port": evil, "heartbeats": "none", "heartbeats_silent_ms": 4_000,
             "witnesses": 3, "need": 3, "rounds": 4, "weakness": null },

@@ -70,6 +70,7 @@ pub(crate) async fn pass(mesh: Mesh, prometheus: Prometheus) {
         fired: BTreeSet::new(),
     };
     night.a_pool_joins_that_is_set_up_wrongly().await;
+    night.kubernetes_stops_watching_heartbeats().await;
     night.single_nodes_fail().await;
     night.most_nodes_die().await;
     night.a_roll_out_goes_wrong().await;
@@ -91,7 +92,8 @@ pub(crate) async fn pass(mesh: Mesh, prometheus: Prometheus) {
 impl Night {
     /// Their kubelets' ports are closed, and their Leases too slow for the controller manager.
     async fn a_pool_joins_that_is_set_up_wrongly(&mut self) {
-        self.controller_manager("50s").await;
+        self.controller_manager("--node-monitor-grace-period=50s")
+            .await;
         for index in 0..AGGREGATORS {
             self.mesh.roll_aggregator(index);
         }
@@ -112,7 +114,25 @@ impl Night {
         firewall([]);
         self.mesh.start_agent(FIRST);
         self.mesh.revive(FIRST).await;
-        self.controller_manager("10m").await;
+        self.controller_manager("--node-monitor-grace-period=10m")
+            .await;
+        for index in 0..AGGREGATORS {
+            self.mesh.roll_aggregator(index);
+        }
+        self.is_quiet().await;
+    }
+
+    /// The agents here run without pods, so no kubelet can be asked for a heartbeat.
+    async fn kubernetes_stops_watching_heartbeats(&mut self) {
+        self.controller_manager("--node-liveness-source=external")
+            .await;
+        for index in 0..AGGREGATORS {
+            self.mesh.roll_aggregator(index);
+        }
+        self.fire(&["SwimletHeartbeatRequestsUnavailable"]).await;
+
+        self.controller_manager("--node-monitor-grace-period=10m")
+            .await;
         for index in 0..AGGREGATORS {
             self.mesh.roll_aggregator(index);
         }
@@ -308,16 +328,15 @@ impl Night {
     }
 
     /// A pod as kubeadm's, with this grace period; its flags are read when an aggregator starts.
-    async fn controller_manager(&self, grace: &str) {
+    async fn controller_manager(&self, flag: &str) {
         let client = self.mesh.standin().client().unwrap();
         let pods = Api::<Pod>::namespaced(client, "kube-system");
         let name = "kube-controller-manager-node-1";
         // There is none at first.
         let _ = pods.delete(name, &DeleteParams::default()).await;
-        let grace = format!("--node-monitor-grace-period={grace}");
         let pod = json!({
             "metadata": {"name": name, "labels": {"component": "kube-controller-manager"}},
-            "spec": {"containers": [{"name": "c", "command": ["kube-controller-manager", grace]}]},
+            "spec": {"containers": [{"name": "c", "command": ["kube-controller-manager", flag]}]},
         });
         let pod = serde_json::from_value(pod).unwrap();
         pods.create(&PostParams::default(), &pod).await.unwrap();

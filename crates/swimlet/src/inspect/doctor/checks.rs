@@ -1,6 +1,7 @@
 //! The checks, in the order in which one mends things: what a later one needs, an earlier one
 //! looks at.
 
+mod leases;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,9 +62,11 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         brakes(facts, status),
         holds(facts),
         profile(facts),
-        regime(&status.regime),
+        regime(status),
     ]);
     let calm = checks.iter().all(|check| check.health == Health::Fine);
+    // Enforce mode works without heartbeat requests, so this check does not delay it.
+    checks.push(leases::heartbeat_requests(status));
     checks.push(mode(status, calm));
     checks
 }

@@ -52,6 +52,11 @@ fn aggregator(index: usize) -> Seen {
             watched_ms: 3 * DAY_MS,
             ..v1::SilencesSeen::default()
         },
+        heartbeat_requests: Some(v1::HeartbeatRequests {
+            enabled: true,
+            askable: 6,
+            ..v1::HeartbeatRequests::default()
+        }),
         certificate_expires: u64::try_from(now().as_second()).unwrap() + 90 * 24 * 3_600,
         certificate_lifetime_s: 100 * 24 * 3_600,
         ..v1::Status::default()
@@ -383,6 +388,106 @@ fn leases_that_the_controller_does_not_bear_are_found_with_the_order_that_mends_
     });
 }
 
+fn requests(status: &mut v1::Status) -> &mut v1::HeartbeatRequests {
+    status.heartbeat_requests.as_mut().unwrap()
+}
+
+/// A change to the leader's status.
+type Change = fn(&mut v1::Status);
+
+/// Each way in which requests do not work, its words, and its health with slow Leases.
+const REQUEST_FAULTS: [(Change, &str, Health); 5] = [
+    (|it| requests(it).enabled = false, "off, so", Health::Broken),
+    (|it| requests(it).failing = true, "failed", Health::Broken),
+    (
+        |it| requests(it).unsupported = 2,
+        "2 nodes with a kubelet before 1.34",
+        Health::Odd,
+    ),
+    (|it| requests(it).no_pod = 1, "6 of 7 nodes", Health::Odd),
+    (
+        |it| requests(it).unanswered = 2,
+        "did not answer",
+        Health::Odd,
+    ),
+];
+
+/// Returns one check's result for a regime, its next step and its grace period.
+fn check_in(name: &str, (regime, next, grace): (&str, &str, f64), change: Change) -> Check {
+    let mut facts = healthy();
+    let leader = status(&mut facts, 0);
+    leader.regime.regime = Some(regime.to_owned());
+    leader.regime.next = next.to_owned();
+    leader.regime.grace_s = Some(grace);
+    leader.regime.renewing_kubelets = 6;
+    change(leader);
+    let mut checks = checks::all(&facts).into_iter();
+    checks.find(|check| check.name == name).unwrap()
+}
+
+#[test]
+fn heartbeat_requests_that_do_not_work_are_found_and_an_empty_set_does_not_pass() {
+    let name = "heartbeat requests";
+    for (change, words, _) in REQUEST_FAULTS {
+        finds(name, Health::Odd, &[words], |facts| {
+            change(status(facts, 0))
+        });
+    }
+    finds(name, Health::Unknown, &["no node has an agent"], |facts| {
+        requests(status(facts, 0)).askable = 0;
+    });
+    finds(name, Health::Unknown, &["does not report"], |facts| {
+        status(facts, 0).heartbeat_requests = None;
+    });
+}
+
+/// Guards the order of the steps, and clusters in which swimlet cannot replace Leases.
+#[test]
+fn leases_off_is_advised_step_by_step_and_only_if_every_kubelet_can_be_asked() {
+    let unready: [Change; 3] = [
+        |it| it.mode = "observe".to_owned(),
+        |it| it.heartbeat_requests = None,
+        |it| requests(it).askable = 0,
+    ];
+    for (regime, step) in [
+        (("standard", "raise-grace", 50.0), "grace-period=10m"),
+        (("standard", "lengthen-leases", 600.0), "86400"),
+        (("relaxed", "done", 90.0), "grace-period=10m"),
+        (("relaxed", "done", 600.0), "86400"),
+    ] {
+        let next = |change| check_in("regime", regime, change).next.unwrap();
+        assert!(next(|_| ()).contains(step), "{regime:?}");
+        for change in REQUEST_FAULTS
+            .map(|fault| fault.0)
+            .into_iter()
+            .chain(unready)
+        {
+            assert!(next(change).starts_with("do not reduce"), "{regime:?}");
+        }
+    }
+    let off: Change = |it| it.regime.renewing_kubelets = 0;
+    assert_eq!(
+        check_in("regime", ("relaxed", "done", 600.0), off).next,
+        None
+    );
+}
+
+/// Guards the way back: kubelets first, then controller managers.
+#[test]
+fn slow_leases_without_working_requests_lead_back_in_reverse_order() {
+    let check = |change| check_in("heartbeat requests", ("relaxed", "done", 600.0), change);
+    assert_eq!(check(|_| ()).health, Health::Fine);
+    let observes: Change = |it| it.mode = "observe".to_owned();
+    let observes = (observes, "observe", Health::Broken);
+    for (change, words, health) in REQUEST_FAULTS.into_iter().chain([observes]) {
+        let found = check(change);
+        assert_eq!(found.health, health, "{found:?}");
+        assert!(found.reason.contains(words), "{found:?}");
+        let place = |setting| found.reason.find(setting).unwrap();
+        assert!(place("nodeLeaseDurationSeconds: 40") < place("--node-monitor-grace-period"));
+    }
+}
+
 #[test]
 fn the_worst_finding_is_the_verdict() {
     let fine = Check::fine("a", "");
@@ -402,6 +507,7 @@ fn the_guide_shows_what_doctor_prints() {
     for seen in &mut facts.sight.aggregators {
         let status = seen.status.as_mut().unwrap();
         status.mode = "observe".to_owned();
+        requests(status).enabled = false;
         status.silences.watched_ms = 5 * 60 * 1_000;
         status.certificate_expires = u64::try_from(now().as_second()).unwrap() + 71 * 3_600;
         status.regime = v1::RegimeStatus {

@@ -167,7 +167,7 @@ class Zone {
 }
 
 function describe(node) {
-  return `${node.verdict}${node.kind === "suspected" ? ", suspected by peers" : ""}, for ${age(node.since)}`;
+  return node.kind === "suspected" ? "Suspect" : `${node.verdict}, for ${age(node.since)}`;
 }
 
 export class Grid {

@@ -65,10 +65,12 @@ export class NodeList {
   }
 
   #row(node) {
-    const verdict = element("td", { textContent: node.kind === "suspected" ? "Alive, suspected by peers" : `${node.verdict} (${node.rule})` });
+    // `since` is the age of the verdict, not of the suspicion.
+    const isSuspect = node.kind === "suspected";
+    const verdict = element("td", { textContent: isSuspect ? "Suspect" : `${node.verdict} (${node.rule})` });
     verdict.dataset.kind = node.kind;
     const cell = (content) => element("td", {}, content);
-    return element("tr", {}, cell(link(node.name, this.open)), cell(node.zone), verdict, cell(ageOf(node.since)), cell(node.ready || "never reported"));
+    return element("tr", {}, cell(link(node.name, this.open)), cell(node.zone), verdict, cell(isSuspect ? "" : ageOf(node.since)), cell(node.ready || "never reported"));
   }
 }
 

@@ -1,5 +1,6 @@
 // Everything that the aggregator holds about one node.
 
+import { kindOf } from "./cluster.js";
 import { count, element, plain, span } from "./say.js";
 
 /** How often an open node is asked for anew. */
@@ -65,7 +66,9 @@ function tell(report, name) {
   if (!standing) {
     parts.push(element("p", { textContent: "No Node has this name, or the cluster has more Nodes than swimlet monitors." }));
   } else {
-    parts.push(element("p", {}, element("strong", { textContent: standing.verdict }), ` for ${span(standing.since_ms)} (${standing.rule}). ${report.because}`));
+    const isSuspect = kindOf(standing.verdict, standing.suspected) === "suspected";
+    const since = isSuspect ? "" : ` for ${span(standing.since_ms)} (${standing.rule})`;
+    parts.push(element("p", {}, element("strong", { textContent: isSuspect ? "Suspect" : standing.verdict }), `${since}. ${report.because}`));
     if (standing.summary) parts.push(element("p", { textContent: standing.summary }));
     parts.push(list("Changes if", report.changed_by));
   }
@@ -75,6 +78,7 @@ function tell(report, name) {
     ["Agent", found?.agent],
     ["Kubelet port", found?.port],
     ["Heartbeats", found && `${found.heartbeats}${found.heartbeats_silent_ms > 0 ? `; none seen for ${span(found.heartbeats_silent_ms)}` : ""}`],
+    ["Heartbeat request", standing?.heartbeat_request && request(standing.heartbeat_request)],
     ["Confirmed by", found && `${count(found.witnesses, "host")} (${found.need} required) in ${count(found.rounds, "verification round")}`],
     ["Weak evidence", found?.weakness],
     ["Flags", report.marks.join(", ")],
@@ -90,6 +94,11 @@ function tell(report, name) {
     element("p", { className: "quiet" }, "For its Events and the other aggregators' decisions, run ", element("code", { textContent: `kubectl swimlet explain ${name}` })),
   );
   return parts.filter(Boolean);
+}
+
+/** The latest heartbeat request and its answer. */
+function request({ asked_ms_ago: asked, answered_in_ms: took, summary }) {
+  return `${asked == null ? "" : `sent ${span(asked)} ago; `}${summary}${took == null ? "" : ` in ${took} ms`}`;
 }
 
 function list(title, texts) {

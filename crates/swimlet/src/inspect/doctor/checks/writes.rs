@@ -6,7 +6,7 @@ use super::super::super::status::saved;
 use super::super::super::text::{age, as_u64, count};
 use super::super::Check;
 use super::super::facts::Facts;
-use super::some;
+use super::{leases, some};
 use crate::v1;
 
 /// Silences say something about a cluster once they were counted this long: a working day and a
@@ -140,8 +140,9 @@ fn set_profile(facts: &Facts, profile: &str) -> String {
 }
 
 /// Whether Leases and the in-tree controller's patience go together, and the next safe step.
-pub(super) fn regime(seen: &v1::RegimeStatus) -> Check {
+pub(super) fn regime(status: &v1::Status) -> Check {
     let name = "regime";
+    let seen = &status.regime;
     if let Some(flaps) = seen.unsafe_flaps {
         let reason = format!(
             "kubelets renew their Leases less often than kube-controller-manager expects, so \
@@ -179,11 +180,9 @@ pub(super) fn regime(seen: &v1::RegimeStatus) -> Check {
         seen.because,
         saved(seen)
     );
-    let check = Check::fine(name, reason);
-    match seen.next.as_str() {
-        "raise-grace" => check.next("for fewer writes: docs/operate/relaxed.md, step 2"),
-        "lengthen-leases" => check.next("for fewer writes: docs/operate/relaxed.md, step 4"),
-        _ => check,
+    Check {
+        next: leases::next_step(status),
+        ..Check::fine(name, reason)
     }
 }
 
