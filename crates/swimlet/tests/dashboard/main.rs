@@ -123,6 +123,24 @@ async fn a_hostile_name_stays_text() {
     leader.end().await;
 }
 
+/// Guards an open case: the node is not shown as Alive, and its panel has the heartbeat request.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_an_open_case_is_suspect() {
+    let mut live = cluster(3, |_| false);
+    live["nodes"][0][5] = json!(true);
+    let leader = Leader::start("suspect", live).await;
+    let dashboard = leader.dashboard();
+    let mut browser = Browser::start(&leader.folder.0);
+    browser.open(&dashboard.url, WINDOW);
+    browser.until("#list", "Suspect");
+    assert!(!browser.text("#list").contains("Alive"));
+    browser.eval("document.querySelector('#list button').click()");
+    browser.until("#node dl", "Heartbeat request");
+    browser.until("#node dl", "sent 4");
+    assert_eq!(browser.faults(), [&Value::Null; 0]);
+    leader.end().await;
+}
+
 /// Guards those who use no mouse, or see no picture: every node is reached by keys and read out.
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_reach_every_node_and_a_screen_reader_tells_of_it() {
