@@ -48,6 +48,7 @@ struct Forged {
     led: bool,
     stands: (Verdict, Rule),
     seeded: bool,
+    echoes: Option<Moment>,
 }
 
 impl Default for Forged {
@@ -68,6 +69,7 @@ impl Default for Forged {
             led: true,
             stands: (Verdict::Alive, Rule::AgentAnswers),
             seeded: true,
+            echoes: None,
         }
     }
 }
@@ -131,6 +133,10 @@ impl Facts for Forged {
 
     fn agent_of(&self, node: NodeId) -> Option<MemberId> {
         Some(MemberId(node.0))
+    }
+
+    fn echoes_since(&self, _: NodeId) -> Option<Moment> {
+        self.echoes
     }
 
     fn is_aggregator(&self, member: MemberId) -> bool {
@@ -395,6 +401,42 @@ fn a_crash_is_explained_as_long_as_the_reason_stands() {
     facts.stands = (Verdict::Alive, Rule::AgentAnswers);
     assert_eq!(look(&mut facts, 370), 0, "there is time to write it");
     assert_eq!(look(&mut facts, 390), 1);
+}
+
+#[test]
+fn a_node_whose_kubelet_can_echo_may_not_be_marked() {
+    let mut facts = Forged::default();
+    let isolated = Truth {
+        mesh: Reach::Nobody,
+        kubelet_port: Reach::Nobody,
+        ..WELL
+    };
+    facts.histories[0].push((at(100), isolated));
+    facts.now = at(110);
+    let write = [record(105, written(Verdict::Unreachable, 101))];
+    assert_eq!(violated(&facts, &write), []);
+    facts.echoes = Some(at(0));
+    assert_eq!(violated(&facts, &write), [Name::Living]);
+}
+
+#[test]
+fn a_crashed_node_with_an_agent_pod_is_marked_within_50_s_whatever_the_verdict() {
+    let mut facts = dead();
+    facts.echoes = Some(at(0));
+    facts.stands = (Verdict::Unverifiable, Rule::TooFewVerifiers);
+    let leads = record(
+        0,
+        What::Leads {
+            member: MemberId(1),
+        },
+    );
+    let records = [leads, record(100, What::Crashed { node: NODE })];
+    facts.now = at(150);
+    assert_eq!(violated(&facts, &records), []);
+    facts.now = at(151);
+    assert_eq!(violated(&facts, &records), [Name::Complete]);
+    facts.stands = (Verdict::Withheld, Rule::Hold);
+    assert_eq!(violated(&facts, &records), []);
 }
 
 /// Guards that nobody is asked to learn anything while his host is frozen.

@@ -107,6 +107,7 @@ pub(super) struct Village {
     pub(super) decisions: Vec<(Moment, Decision)>,
     pub(super) notices: Vec<(Moment, Notice)>,
     pub(super) outputs: Vec<Output>,
+    pub(super) requests: Vec<crate::HeartbeatRequest>,
     /// What was written to which node, and when.
     pub(super) writes: Vec<(Moment, String, Verdict, Rule)>,
     pub(super) enforce: bool,
@@ -219,6 +220,7 @@ impl Village {
             decisions: Vec::new(),
             notices: Vec::new(),
             outputs: Vec::new(),
+            requests: Vec::new(),
             writes: Vec::new(),
             enforce: true,
             api_works: true,
@@ -527,7 +529,7 @@ impl Village {
                     self.verify(round, &ask);
                 }
             }
-            Output::RequestHeartbeat(_) => {}
+            Output::RequestHeartbeat(request) => self.requests.push(request),
             Output::ReadLease(node) => self.read_lease(node),
             Output::Notice(notice) => self.notices.push((self.now, notice)),
             other @ Output::StepDown { .. } => self.outputs.push(other),
