@@ -9,7 +9,7 @@ pub(super) const BRAKE_ON: Alert = Alert {
     holds: "1m",
     expr: &[r#"max by (cluster, brake) (swimlet_brake_engaged{brake=~"minority|share"}) == 1"#],
     summary: "Circuit breaker {{ $labels.brake }} has tripped: swimlet marks only nodes whose heartbeats have also stopped",
-    description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 20 s, or has sent no heartbeat for two heartbeat periods.",
+    description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 15 s, or has sent no heartbeat for two heartbeat periods.",
     cases: &[
         Case {
             about: "one aggregator sees a minority",

@@ -159,7 +159,7 @@ fn fill(text: &str, request: RequestStatus) -> String {
             )
         }
     };
-    text.replace("LONG_SILENCE", &silence("at least 20 s"))
+    text.replace("LONG_SILENCE", &silence("at least 15 s"))
         .replace("SILENCE", &silence("at least 4 s"))
 }
 
@@ -273,11 +273,11 @@ const fn way_out(rule: Rule) -> Option<&'static str> {
         }
         Rule::BrakeGraded => {
             "A host in every other reachable zone confirms the failure. An unanswered heartbeat \
-             request exempts the node after at least 20 s."
+             request exempts the node after at least 15 s."
         }
         Rule::BrakeCoveredByNone => {
             "The agents return. An unanswered heartbeat request exempts the node after at least \
-             20 s."
+             15 s."
         }
         Rule::Hold => {
             "The hold expires, or you remove it with `kubectl annotate node NODE \
@@ -460,7 +460,7 @@ mod tests {
     fn the_way_out_of_a_breaker_names_a_request_only_if_the_kubelet_can_be_asked() {
         let text = |request| fill(way_out(Rule::BrakeMinority).unwrap(), request);
         let asked = text(RequestStatus::NotRequested);
-        assert!(asked.contains("20 s without an answer"), "{asked}");
+        assert!(asked.contains("15 s without an answer"), "{asked}");
         let old = text(RequestStatus::Unsupported);
         assert!(old.contains("after two heartbeat intervals"), "{old}");
         assert!(
