@@ -120,9 +120,9 @@ pub trait Facts {
     fn echoes_since(&self, _node: NodeId) -> Option<Moment> {
         None
     }
-    /// Returns whether the leader's rate limit has postponed any heartbeat request.
-    fn is_rate_limited(&self) -> bool {
-        false
+    /// Returns how often the leader's rate limit has postponed heartbeat requests.
+    fn requests_postponed(&self) -> u64 {
+        0
     }
 }
 
@@ -455,8 +455,8 @@ impl Facts for World {
         self.echoes_since(node)
     }
 
-    fn is_rate_limited(&self) -> bool {
+    fn requests_postponed(&self) -> u64 {
         let judge = self.leader().and_then(|leader| self.judge(leader));
-        judge.is_some_and(|judge| judge.request_stats().postponed > 0)
+        judge.map_or(0, |judge| judge.request_stats().postponed)
     }
 }

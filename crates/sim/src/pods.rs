@@ -165,7 +165,7 @@ impl World {
             return;
         }
         let servers = usize::from(self.topology().api_servers);
-        for node in (lost.0..self.nodes()).step_by(servers).map(NodeId) {
+        for node in (lost.0..self.nodes()).step_by(servers).skip(1).map(NodeId) {
             let until = self.now() + DEAF_MIN + self.net.random(DEAF_SPREAD);
             self.host_mut(node).pod.deaf_until = until;
         }

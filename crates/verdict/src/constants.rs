@@ -155,6 +155,10 @@ pub const ASK_UNHEARD_AFTER: Duration = Duration::from_secs(12);
 pub const ECHO_FLOOR: Duration = Duration::from_millis(1_500);
 /// The time within which a control request must be echoed.
 pub const ECHO_WITHIN: Duration = Duration::from_secs(2);
+/// The longest stretch without any prompt echo that does not restart a node's silence.
+pub const ECHO_GAP_MAX: Duration = Duration::from_secs(5);
+/// The same across a change of leader, during which nobody sends control requests.
+pub const ECHO_GAP_ELECTION: Duration = Duration::from_secs(20);
 /// The interval between control requests while a missing echo is being measured.
 pub const CONTROL_INTERVAL: Duration = Duration::from_millis(500);
 /// The number of unanswered control requests that is tolerated, since one kubelet may just be hung.

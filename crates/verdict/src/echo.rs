@@ -4,14 +4,16 @@
 //! only up to the latest request that another kubelet echoed promptly.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use swimlet_protocol::{Moment, Zone};
 
 use crate::assess::View;
 use crate::constants::{
-    API_SERVER_LOST_FOR, ECHO_FLOOR, ECHO_WITHIN, GRADED_WITHIN, LEASE_READ_INTERVAL,
-    NO_ECHO_ALONE, NO_ECHO_BREAKER, NO_ECHO_LONG, NO_ECHO_WEAK, SAMPLE_MIN,
+    API_SERVER_LOST_FOR, ECHO_FLOOR, ECHO_GAP_ELECTION, ECHO_GAP_MAX, ECHO_WITHIN, GRADED_WITHIN,
+    LEASE_READ_INTERVAL, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE, NO_ECHO_BREAKER, NO_ECHO_LONG,
+    NO_ECHO_WEAK, SAMPLE_MIN,
 };
 use crate::request::{AgentPod, HeartbeatRequest, RequestStatus};
 use crate::state::Node;
@@ -43,15 +45,17 @@ pub(crate) struct Echo {
     /// When the request was sent, or first seen if another leader sent it.
     pub(crate) asked: Moment,
     pub(crate) seen: Moment,
-    /// Whether this aggregator sent the request.
-    pub(crate) own: bool,
 }
 
 /// Whether missing echoes can be trusted, across the cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EchoHealth {
-    /// When the latest request was sent that a kubelet echoed promptly.
-    pub(crate) confirmed: Moment,
+    /// When the latest request was made that a kubelet echoed promptly.
+    confirmed: Moment,
+    /// The latest long stretch without a prompt echo, and the latest that an election explains.
+    gaps: [Range<Moment>; 2],
+    /// When this aggregator last became the leader.
+    pub(crate) elected: Moment,
     /// Whether several reachable nodes leave their control requests unanswered.
     pub(crate) blocked: bool,
     /// When that was last certain. Every silence restarts there.
@@ -97,7 +101,6 @@ impl EchoTrack {
         self.echo = Some(Echo {
             asked: sent.unwrap_or(opened),
             seen: now,
-            own: sent.is_some(),
         });
         self.echo
     }
@@ -162,6 +165,27 @@ impl Node {
 }
 
 impl EchoHealth {
+    /// Notes an echo. A prompt one shows that requests worked when it was asked for.
+    pub(crate) fn confirm(&mut self, echo: Echo) {
+        if echo.seen.since(echo.asked) > ECHO_WITHIN {
+            return;
+        }
+        if echo.asked.since(self.confirmed) > ECHO_GAP_MAX {
+            let election = echo.asked.since(self.elected) <= ECHO_GAP_MAX;
+            self.gaps[usize::from(election)] = self.confirmed..echo.asked;
+        }
+        self.confirmed = self.confirmed.max(echo.asked);
+    }
+
+    /// For how long requests are known to have worked since `since`. After a gap the count
+    /// restarts, because the first kubelet to recover says nothing about the others.
+    fn worked_for(&self, since: Moment) -> Duration {
+        let gaps = self.gaps.iter().zip([ECHO_GAP_MAX, ECHO_GAP_ELECTION]);
+        let breaks = gaps.filter(|(gap, most)| gap.end.since(gap.start.max(since)) > *most);
+        let restart = breaks.map(|(gap, _)| gap.end).max();
+        self.confirmed.since(restart.unwrap_or(since))
+    }
+
     /// Collects each zone's sample from the open cases.
     pub(crate) fn take_samples(&mut self, world: &World) {
         self.samples.clear();
@@ -211,7 +235,7 @@ impl View<'_> {
     fn measured(&self, since: Option<Moment>) -> Duration {
         let floor = self.echoes.doubted.max(self.resumed).max(self.api_floor);
         match since {
-            Some(since) if !self.echoes.blocked => self.echoes.confirmed.since(since.max(floor)),
+            Some(since) if !self.echoes.blocked => self.echoes.worked_for(since.max(floor)),
             _ => Duration::ZERO,
         }
     }
@@ -220,6 +244,16 @@ impl View<'_> {
     pub(crate) fn no_echo_confirms(&self, node: &Node) -> bool {
         let sampled = || self.echoes.sampled(node, |sample| &sample.unanswered);
         self.measured(node.unanswered_since().or_else(sampled)) >= NO_ECHO_WEAK
+            && !self.awaits_renewal(node)
+    }
+
+    /// Whether the kubelet may have a deaf watch, and would soon show itself by renewing its Lease.
+    fn awaits_renewal(&self, node: &Node) -> bool {
+        let made = node.requests.open;
+        let renewed = made.is_some() && node.heartbeats.renewed() > made;
+        (renewed || (self.api_server_was_lost() && !node.control_plane))
+            && node.heartbeats.renews_within(LEASE_WATCHED_CAUTIOUS)
+            && node.heartbeats.silent_for(self.now) < LEASE_WATCHED_CAUTIOUS
     }
 
     /// Whether the echo has been missing for longer than a kubelet's watch can be deaf.

@@ -242,6 +242,11 @@ impl HeartbeatTrack {
         !silent.is_zero() && silent >= self.two_periods()
     }
 
+    /// Whether the node has a Lease that a live kubelet renews within `time`.
+    pub(crate) fn renews_within(&self, time: Duration) -> bool {
+        self.two_periods() <= time * SILENT_PERIODS
+    }
+
     /// Whether two renewals were seen, so that its pace is known.
     pub(crate) fn pace_is_known(&self) -> bool {
         !self.renewed_after[0].is_zero() || self.lease == Lease::Absent

@@ -49,6 +49,23 @@ impl Active {
     }
 }
 
+/// When the leader's rate limit last postponed a request.
+#[derive(Default)]
+struct RateLimit {
+    postponed: u64,
+    at: Option<Moment>,
+}
+
+impl RateLimit {
+    fn last(&mut self, facts: &dyn Facts) -> Option<Moment> {
+        let before = std::mem::replace(&mut self.postponed, facts.requests_postponed());
+        if self.postponed > before {
+            self.at = Some(facts.now());
+        }
+        self.at
+    }
+}
+
 /// Whether the fault keeps requests or echoes from passing through the API server in time.
 const fn impairs_api(fault: &Fault) -> bool {
     matches!(
@@ -65,9 +82,14 @@ fn works(truth: &Truth) -> bool {
 #[derive(Default)]
 pub(super) struct Living {
     api: Active,
+    limit: RateLimit,
 }
 
 impl Checker for Living {
+    fn look(&mut self, facts: &dyn Facts, _: &mut Found<'_>) {
+        self.limit.last(facts);
+    }
+
     fn record(&mut self, facts: &dyn Facts, record: &Record, found: &mut Found<'_>) {
         // A retransmission to the API server takes as long as an echo may.
         self.api.record(record, |fault| {
@@ -84,7 +106,7 @@ impl Checker for Living {
         let could_echo = facts.echoes_since(node).is_some_and(|since| since <= from)
             && self.api.last(record.at).is_none_or(|at| at <= from)
             && facts.runs_on(by).is_some_and(worked);
-        if could_echo && worked(node) && !facts.is_rate_limited() {
+        if could_echo && worked(node) && self.limit.last(facts) <= Some(from) {
             let text = format!(
                 "node {} was marked as {verdict}, although its kubelet was healthy and had a live \
                  watch for {INNOCENT_FOR:?}",
@@ -106,6 +128,7 @@ pub(super) struct Prompt {
     outage: Active,
     stopped: Active,
     rejecting: Active,
+    limit: RateLimit,
     api_server_lost: Option<Moment>,
     leader: Option<MemberId>,
 }
@@ -128,7 +151,14 @@ impl Checker for Prompt {
                 if node.0 < u32::from(facts.topology().api_servers) {
                     self.api_server_lost = Some(record.at);
                 }
-                self.dead.insert(node, record.at);
+                // A kubelet that ignored requests while it sent other heartbeats is not trusted.
+                let lately = record.at.before(INNOCENT_FOR);
+                if facts
+                    .echoes_since(node)
+                    .is_some_and(|since| since <= lately)
+                {
+                    self.dead.insert(node, record.at);
+                }
                 let before = facts.history(node).iter().rfind(|(_, truth)| truth.power);
                 if before.is_none_or(|(_, truth)| !truth.agent || truth.mesh < Reach::All) {
                     self.unwitnessed.insert(node);
@@ -219,7 +249,7 @@ impl Prompt {
         let outage = self.outage.last(now).max(self.api_server_lost);
         // Circuit breakers hold for that long after it.
         let outage = outage.map(|at| at + API_SERVER_LOST_FOR);
-        let limited = facts.is_rate_limited().then_some(now);
+        let limited = self.limit.last(facts);
         let until = outage.max(self.stopped.last(now)).max(limited);
         until.unwrap_or(Moment::ORIGIN)
     }

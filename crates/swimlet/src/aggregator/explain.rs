@@ -142,7 +142,7 @@ fn changed_by(held: &Explanation, request: RequestStatus) -> Vec<String> {
     changes
 }
 
-/// Replaces `SILENCE` and `LONG_SILENCE` with what shows that this node's kubelet has stopped.
+/// Replaces each `SILENCE` placeholder with what shows that this node's kubelet has stopped.
 fn fill(text: &str, request: RequestStatus) -> String {
     let intervals = "two heartbeat intervals without a heartbeat";
     let cannot_ask = matches!(
@@ -159,7 +159,8 @@ fn fill(text: &str, request: RequestStatus) -> String {
             )
         }
     };
-    text.replace("LONG_SILENCE", &silence("at least 15 s"))
+    text.replace("LONG_SILENCE", &silence("at least 46 s"))
+        .replace("BREAKER_SILENCE", &silence("at least 15 s"))
         .replace("SILENCE", &silence("at least 4 s"))
 }
 
@@ -269,7 +270,7 @@ const fn hindrance(rule: Rule) -> &'static str {
 const fn way_out(rule: Rule) -> Option<&'static str> {
     Some(match rule {
         Rule::BrakeMinority | Rule::BrakeShare => {
-            "The circuit breaker resets. A node that runs an agent is exempt after LONG_SILENCE."
+            "The circuit breaker resets. A node that runs an agent is exempt after BREAKER_SILENCE."
         }
         Rule::BrakeGraded => {
             "A host in every other reachable zone confirms the failure. An unanswered heartbeat \

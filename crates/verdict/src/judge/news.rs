@@ -270,6 +270,7 @@ impl Judge {
             // What it found as a follower it told nobody: which brakes are on is news.
             self.brakes_on.clear();
             self.unsafe_leases_told = false;
+            self.echoes.elected = self.now;
             self.write_from = self.now + self.config.profile.detection();
             let now = self.now;
             for node in self.world.nodes.values_mut() {

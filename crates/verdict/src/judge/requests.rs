@@ -71,9 +71,7 @@ impl Judge {
         if let Some(echo) = node.requests.see(self.now, pod) {
             node.heartbeats.echoed(echo.asked);
             self.requests.stats.echoes += 1;
-            if echo.own && echo.seen.since(echo.asked) <= ECHO_WITHIN {
-                self.echoes.confirmed = self.echoes.confirmed.max(echo.asked);
-            }
+            self.echoes.confirm(echo);
             self.hurry();
         }
         self.settle_if_waiting(&name);
@@ -255,7 +253,8 @@ impl Judge {
         let case = node.suspicion.as_ref();
         let reached = node.agent.heard.max(case.and_then(|case| case.tls));
         let listening = self.started.max(self.resumed).max(node.first_seen);
-        let patience = reached.map_or(ASK_UNHEARD_AFTER, |_| HEARD_WITHIN);
+        // The sweep opens a case at `HEARD_WITHIN`; its verifiers come first.
+        let patience = reached.map_or(ASK_UNHEARD_AFTER, |_| HEARD_WITHIN + ECHO_WITHIN);
         self.now.since(reached.unwrap_or(listening).max(listening)) > patience
             || node.said.verdict == Verdict::Unverifiable
             || (node.word.says_failing() && !self.api_fails_for_many)
