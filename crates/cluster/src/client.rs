@@ -29,6 +29,8 @@ pub const IN_FLIGHT_MAX: usize = crate::writer::schedule::WRITES_AT_ONCE
     + 4;
 /// Requests under way of the election: it makes one at a time.
 const ELECTION_IN_FLIGHT_MAX: usize = 2;
+/// The concurrent heartbeat requests, plus one for the agent pod watch.
+const HEARTBEATS_IN_FLIGHT_MAX: usize = crate::heartbeats::REQUESTS_AT_ONCE + 1;
 /// Time to a connection, TLS handshake included.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest silence on a connection. A watch of 30 s may be silent all the time.
@@ -49,10 +51,10 @@ pub enum Source {
     },
 }
 
-/// The clients for one cluster: two for its API server, and optionally one per controller manager.
+/// The clients for one cluster: three for its API server, and optionally one per controller manager.
 ///
 /// The election has its own connections and request limit, so a backlog of patches never delays a
-/// renewal.
+/// renewal. So do heartbeat requests, which an admission webhook may stall.
 #[derive(Clone)]
 pub struct Clients {
     /// The client for all requests except leader election.
@@ -61,8 +63,10 @@ pub struct Clients {
     pub election: Client,
     /// The controller managers' `/metrics`, if their addresses were given.
     pub controllers: Vec<Client>,
-    /// The request counters of `main` and `election`.
+    /// The request counters of the API server clients.
     pub stats: Arc<ClientStats>,
+    /// The client reserved for heartbeat requests and the agent pod watch.
+    pub(crate) heartbeats: Client,
     config: Config,
 }
 
@@ -151,6 +155,7 @@ impl Clients {
         Ok(Self {
             main: build(&config, IN_FLIGHT_MAX, &stats)?,
             election: build(&config, ELECTION_IN_FLIGHT_MAX, &stats)?,
+            heartbeats: build(&config, HEARTBEATS_IN_FLIGHT_MAX, &stats)?,
             controllers: Vec::new(),
             stats,
             config,

@@ -20,6 +20,7 @@ use crate::client::Clients;
 use crate::election::{Candidate, ElectionConfig, Leadership, Notices, Wish};
 use crate::events::{Announcer, EventSender, EventSink};
 use crate::fallen::Fallen;
+use crate::heartbeats::{HeartbeatRequests, Heartbeats, RequestQueue};
 use crate::hold::{self, Holds};
 use crate::leases::{LeaseQuestions, LeaseReader, NODE_LEASE_NAMESPACE};
 use crate::mode::Mode;
@@ -63,6 +64,8 @@ pub struct Edge {
     events: EventSender,
     leases: LeaseReader,
     regime: RegimeTask,
+    heartbeats: Heartbeats,
+    heartbeat_requests: HeartbeatRequests,
     holds: Arc<Holds>,
     sink: EventSink,
     out: mpsc::Sender<Input>,
@@ -119,22 +122,14 @@ impl Edge {
             pause: notices.pause.subscribe(),
             stats: stats.clone(),
         };
-        let parts = Parts {
-            clients: &clients,
-            config: &config,
-            stats: &stats,
-            authority: Authority::new(board.leadership.clone(), board.pause.clone()),
-            fallen: Arc::default(),
-            roster: Arc::default(),
-            regime: Arc::new(RegimeBoard::new()),
-            holds: Arc::default(),
-            decisions: Arc::new(Queue::new(&stats.writer, config.seed.wrapping_add(2))),
-            backlog: watch::Sender::new(0),
-        };
+        let authority = Authority::new(board.leadership.clone(), board.pause.clone());
+        let parts = Parts::new(&clients, &config, &stats, authority);
         let (sink, events) = parts.events();
         let report = watch::Sender::new(Arc::new(RegimeReport::default()));
         let (lease_reads, leases) = parts.leases(out.clone(), report.subscribe());
+        let (requests, heartbeats) = parts.heartbeats(out.clone());
         let handle = EdgeHandle {
+            requests,
             decisions: Arc::clone(&parts.decisions),
             fallen: Arc::clone(&parts.fallen),
             lease_reads,
@@ -156,6 +151,8 @@ impl Edge {
             marker: parts.marker(sink.clone()),
             leases,
             regime: parts.regime(report, out.clone()),
+            heartbeats,
+            heartbeat_requests: HeartbeatRequests::Never,
             holds: Arc::clone(&parts.holds),
             sink,
             events,
@@ -170,6 +167,13 @@ impl Edge {
     /// Registers a callback that learns, by UID, which Nodes exist and which were deleted.
     pub fn telling(mut self, teller: FateTeller) -> Self {
         self.watch.tell_fates(teller);
+        self
+    }
+
+    /// Sets when to watch agent pods and send heartbeat requests; without this call, never. The
+    /// pods are those in the namespace of the leader election's Lease.
+    pub fn with_heartbeat_requests(mut self, setting: HeartbeatRequests) -> Self {
+        self.heartbeat_requests = setting;
         self
     }
 
@@ -206,6 +210,11 @@ impl Edge {
         tasks.spawn(named("events", self.events.run(stop.clone())));
         tasks.spawn(named("lease reads", self.leases.run(stop.clone())));
         tasks.spawn(named("regime", self.regime.run(stop.clone())));
+        if self.heartbeat_requests.is_on(self.config.mode) {
+            tasks.spawn(named("heartbeats", self.heartbeats.run(stop.clone())));
+        } else {
+            drop(self.heartbeats);
+        }
         let unreadable =
             hold::tell_unreadable(self.holds, self.sink, leadership.clone(), stop.clone());
         tasks.spawn(named("holds", unreadable));
@@ -257,7 +266,37 @@ struct Parts<'a> {
     backlog: watch::Sender<usize>,
 }
 
-impl Parts<'_> {
+impl<'a> Parts<'a> {
+    fn new(
+        clients: &'a Clients,
+        config: &'a EdgeConfig,
+        stats: &'a EdgeStats,
+        authority: Authority,
+    ) -> Self {
+        Self {
+            clients,
+            config,
+            stats,
+            authority,
+            fallen: Arc::default(),
+            roster: Arc::default(),
+            regime: Arc::new(RegimeBoard::new()),
+            holds: Arc::default(),
+            decisions: Arc::new(Queue::new(&stats.writer, config.seed.wrapping_add(2))),
+            backlog: watch::Sender::new(0),
+        }
+    }
+
+    fn heartbeats(&self, out: mpsc::Sender<Input>) -> (RequestQueue, Heartbeats) {
+        Heartbeats::new(
+            self.clients.heartbeats.clone(),
+            &self.config.election.namespace,
+            self.authority.clone(),
+            out,
+            self.config.seed.wrapping_add(5),
+        )
+    }
+
     fn candidate(&self, wish: watch::Receiver<Wish>, notices: Notices) -> Candidate {
         Candidate::new(
             self.clients.election.clone(),

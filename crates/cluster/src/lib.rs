@@ -13,6 +13,7 @@
 //! | [`pods`] | setting `Ready=False` on a marked Node's pods, as the in-tree controller would |
 //! | [`events`] | Kubernetes Events for operators |
 //! | [`leases`] | live reads of the kubelets' Leases |
+//! | [`heartbeats`] | watching agent pods, and requesting a heartbeat from their kubelets |
 //! | [`regime`] | detecting the cluster's heartbeat configuration |
 //! | [`trust`] | the mesh CA in a Secret, and its public certificates for the agents |
 //! | [`tokens`] | authenticating ServiceAccount tokens |
@@ -39,6 +40,7 @@ pub mod fault;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod health;
+pub mod heartbeats;
 mod hold;
 pub mod kubeconfig;
 pub mod leases;
@@ -57,6 +59,7 @@ pub use client::{ClientError, Clients, Source, client_of};
 pub use edge::{Edge, EdgeConfig, EdgeError, EdgeHandle, Readiness};
 pub use election::{ElectionConfig, Leadership, PAUSE_ANNOTATION};
 pub use fault::Fault;
+pub use heartbeats::HeartbeatRequests;
 pub use hold::Hold;
 pub use mode::Mode;
 pub use node::{AGENT_LABEL, HOLD_ANNOTATION, readable_time};

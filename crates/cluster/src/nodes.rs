@@ -27,7 +27,7 @@ use crate::roster::{Full, Roster};
 
 /// How long the server is asked to keep a watch open. Its cache sends a bookmark once a minute
 /// and 2 s before this timeout (`cacher.go`), so within it something always arrives.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The silence after which the Node cache is stale: the watch timeout plus 5 s to reopen it.
 pub const STALE_AFTER: Duration = Duration::from_secs(35);
 /// Nodes a page of the list: about 5 MB of JSON in a cluster with many images.
@@ -36,7 +36,7 @@ const PAGE_NODES: u32 = 500;
 /// not monitored.
 pub const NODES_MAX: usize = swimlet_verdict::constants::NODES_MAX;
 /// Longest wait for a page of the list.
-const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest pause that a server may ask for between two tries, before jitter: with that the
 /// picture is old for seconds and not for as long as a proxy likes, and one request in 20 s
 /// overloads nobody. Errors inside a watch reach us past the client's own limit.
@@ -44,7 +44,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(20);
 /// Pause before the Nodes are listed anew because of an event that cannot be read. The picture is fresh for longer.
 const UNREADABLE_PAUSE: Duration = Duration::from_secs(10);
 /// Longest wait for a watch's head.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Counters of the watch.
 #[derive(Debug, Default)]
@@ -350,7 +350,13 @@ impl NodeWatch {
         self.fallen.see(&seen);
         self.regime.see(&seen, view.is_control_plane());
         self.holds.see(&seen.node.name, view);
-        self.out.send(Input::Node(seen)).await.map_err(|_| Closed)
+        let control_plane = view.is_control_plane().then(|| seen.node.clone());
+        self.out.send(Input::Node(seen)).await.map_err(|_| Closed)?;
+        if let Some(node) = control_plane {
+            let input = Input::ControlPlaneNode(node);
+            self.out.send(input).await.map_err(|_| Closed)?;
+        }
+        Ok(())
     }
 
     async fn gone(&mut self, node: &NodeRef) -> Result<(), Closed> {
@@ -427,7 +433,7 @@ fn broken(error: kube::Error) -> Fault {
 }
 
 /// How long the server is to be left alone: as it asks, as far as we heed it.
-fn asked_pause(fault: &Fault) -> Option<Duration> {
+pub(crate) fn asked_pause(fault: &Fault) -> Option<Duration> {
     match fault {
         Fault::Unusable(_) => Some(UNREADABLE_PAUSE),
         fault => fault.retry_after().map(|asked| asked.min(RETRY_AFTER_MAX)),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kube::Config;
 use swimlet_cluster::election::Timing;
-use swimlet_cluster::{Clients, EdgeConfig, ElectionConfig, Mode};
+use swimlet_cluster::{Clients, EdgeConfig, ElectionConfig, HeartbeatRequests, Mode};
 use swimlet_protocol::{ClusterId, Identity, NodeName, Role, Zone};
 use swimlet_telemetry::admin::Readiness;
 use swimlet_transport::Credentials;
@@ -119,6 +119,8 @@ impl Loopback {
                 ca: None,
                 seed: ambient_seed(),
             },
+            // These agents do not run in pods.
+            heartbeat_requests: HeartbeatRequests::Never,
             member: self.member(Role::Aggregator, place, 0)?,
             clients: Clients::from_config(api)?,
             follower: self.follower.clone(),

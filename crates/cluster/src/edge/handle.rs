@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use swimlet_verdict::{
-    ApiHealth, Decision, Input, LeaseRead, NodeRef, Notice, Verdict, WatchHealth, WriteOutcome,
+    ApiHealth, Decision, HeartbeatRequest, Input, LeaseRead, NodeRef, Notice, Verdict, WatchHealth,
+    WriteOutcome,
 };
 use tokio::sync::watch;
 
@@ -13,6 +14,7 @@ use crate::client::ClientStats;
 use crate::election::{ElectionStats, Leadership, Wish};
 use crate::events::{Announcer, EventStats};
 use crate::fallen::Fallen;
+use crate::heartbeats::{HeartbeatStats, RequestQueue};
 use crate::leases::{LeaseQuestions, LeaseStats};
 use crate::nodes::WatchStats;
 use crate::pods::PodStats;
@@ -25,6 +27,7 @@ pub struct EdgeHandle {
     pub(super) decisions: Arc<Queue>,
     pub(super) fallen: Arc<Fallen>,
     pub(super) lease_reads: LeaseQuestions,
+    pub(super) requests: RequestQueue,
     pub(super) announcer: Announcer,
     pub(super) wish: watch::Sender<Wish>,
     pub(super) leadership: watch::Receiver<Leadership>,
@@ -101,6 +104,23 @@ impl EdgeHandle {
                 read: LeaseRead::Failed,
             })
         })
+    }
+
+    /// Queues a heartbeat request. Success shows as an [`Input::AgentPod`]; a failure arrives as an
+    /// [`Input::RequestFailed`] within 3 s.
+    ///
+    /// # Errors
+    /// If requests are off or [too many](crate::heartbeats::QUEUED_MAX) are queued; the error is
+    /// the input to pass to the judge.
+    pub fn request_heartbeat(&self, request: HeartbeatRequest) -> Result<(), Box<Input>> {
+        let queued = self.requests.push(request);
+        queued.map_err(|node| Box::new(Input::RequestFailed(node)))
+    }
+
+    /// Returns the counters of the agent pod watch and the heartbeat request queue.
+    #[must_use]
+    pub fn heartbeat_stats(&self) -> &HeartbeatStats {
+        &self.requests.stats
     }
 
     /// Records a notice as an Event on its Node, or on the leader Lease if it concerns the whole

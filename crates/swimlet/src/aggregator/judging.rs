@@ -204,7 +204,11 @@ impl Judging {
                         self.feed(Input::Edge(*failed));
                     }
                 }
-                Output::RequestHeartbeat(_) => {}
+                Output::RequestHeartbeat(request) => {
+                    if let Err(failed) = self.edge.request_heartbeat(request) {
+                        self.feed(Input::Edge(*failed));
+                    }
+                }
                 Output::StepDown(reason) => {
                     log::step_down(reason);
                     self.edge.step_down();

@@ -18,7 +18,8 @@ use anyhow::{Context, bail};
 use serde_json::Value;
 use swimlet_cluster::election::Timing;
 use swimlet_cluster::{
-    Clients, Edge, EdgeConfig, EdgeHandle, ElectionConfig, Fate, FateTeller, Source, TrustStore,
+    Clients, Edge, EdgeConfig, EdgeHandle, ElectionConfig, Fate, FateTeller, HeartbeatRequests,
+    Source, TrustStore,
 };
 use swimlet_protocol::{NodeName, Role};
 use swimlet_roles::aggregator::Config as RoleConfig;
@@ -59,6 +60,7 @@ pub(crate) struct Spec {
     pub(crate) host: Option<NodeName>,
     pub(crate) profile: Profile,
     pub(crate) edge: EdgeConfig,
+    pub(crate) heartbeat_requests: HeartbeatRequests,
     pub(crate) clients: Clients,
     pub(crate) follower: Follower,
 }
@@ -113,6 +115,7 @@ pub(crate) async fn run(
         host: config.host.clone(),
         profile: config.profile,
         edge: edge_config(&config),
+        heartbeat_requests: config.heartbeat_requests,
         clients,
         follower: Follower::default(),
     };
@@ -180,7 +183,9 @@ pub(crate) async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Ag
     let started = start::start(spec.member, tasks).await?;
     let member = started.handle;
     let (edge, handle, edge_events) = Edge::new(spec.clients, spec.edge);
-    let edge = edge.telling(revoke_deleted(started.transport.revocations().clone()));
+    let edge = edge
+        .with_heartbeat_requests(spec.heartbeat_requests)
+        .telling(revoke_deleted(started.transport.revocations().clone()));
     let edge_stop = CancellationToken::new();
     let edge_done = CancellationToken::new();
     let run_edge = run_edge(edge, edge_stop.clone(), edge_done.clone());

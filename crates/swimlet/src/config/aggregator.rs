@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use axum::http::Uri;
-use swimlet_cluster::Mode;
+use swimlet_cluster::{HeartbeatRequests, Mode};
 use swimlet_protocol::NodeName;
 use swimlet_verdict::Profile;
 
@@ -20,6 +20,7 @@ pub(crate) struct AggregatorConfig {
     pub(crate) host: Option<NodeName>,
     pub(crate) mode: Mode,
     pub(crate) profile: Profile,
+    pub(crate) heartbeat_requests: HeartbeatRequests,
     /// `None` for the pod's own ServiceAccount.
     pub(crate) kubeconfig: Option<PathBuf>,
     pub(crate) controllers: Vec<Uri>,
@@ -35,6 +36,7 @@ impl AggregatorConfig {
         let host = layers.optional("node-name", &mut faults);
         let mode = layers.required("mode", &mut faults);
         let profile = layers.required("profile", &mut faults);
+        let heartbeat_requests = layers.required("heartbeat-requests", &mut faults);
         let kubeconfig = layers.optional("kubeconfig", &mut faults);
         let controllers = controllers(layers, &mut faults);
         let lease_namespace = layers.required::<NodeName>("lease-namespace", &mut faults);
@@ -44,6 +46,7 @@ impl AggregatorConfig {
             certificate,
             mode,
             profile,
+            heartbeat_requests,
             lease_namespace,
             lease_name,
         ) {
@@ -52,6 +55,7 @@ impl AggregatorConfig {
                 Some(certificate),
                 Some(mode),
                 Some(profile),
+                Some(heartbeat_requests),
                 Some(namespace),
                 Some(name),
             ) if faults.is_empty() => Ok(Self {
@@ -60,6 +64,7 @@ impl AggregatorConfig {
                 host,
                 mode,
                 profile,
+                heartbeat_requests,
                 kubeconfig,
                 controllers,
                 lease_namespace: namespace.to_string(),

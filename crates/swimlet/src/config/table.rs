@@ -180,6 +180,13 @@ pub(crate) const SETTINGS: &[Setting] = &[
         help: "How long a node must be unreachable before it is marked: default (4 s), fast (1 s), cautious (15 s)",
     },
     Setting {
+        key: "heartbeat-requests",
+        role: For::Aggregator,
+        value: "WHEN",
+        default: Some("auto"),
+        help: "When to ask a suspected node's kubelet for a heartbeat, by patching its agent pod: auto (in enforce mode), always, never",
+    },
+    Setting {
         key: "kubeconfig",
         role: For::Aggregator,
         value: "FILE",

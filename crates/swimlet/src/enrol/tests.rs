@@ -10,7 +10,9 @@ use kube::Client;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::json;
 use swimlet_cluster::election::Timing;
-use swimlet_cluster::{Clients, EdgeConfig, ElectionConfig, Mode, TrustStore, trust};
+use swimlet_cluster::{
+    Clients, EdgeConfig, ElectionConfig, HeartbeatRequests, Mode, TrustStore, trust,
+};
 use swimlet_mesh::Event as MeshEvent;
 use swimlet_protocol::name::NODE_NAME_BYTES_MAX;
 use swimlet_protocol::{Identity, Role};
@@ -166,6 +168,7 @@ impl Village {
                 ca: None,
                 seed: index.into(),
             },
+            heartbeat_requests: HeartbeatRequests::Auto,
             clients: Clients::from_config(self.standin.config(US)).unwrap(),
             follower: self.follower.clone(),
         };

@@ -1,0 +1,209 @@
+//! The fields of an agent pod that heartbeat requests use, and the cache of those pods.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use swimlet_protocol::NodeName;
+use swimlet_verdict::AgentPod;
+
+use super::HEARTBEAT_TOLERATION;
+use crate::nodes::NODES_MAX;
+
+/// The maximum number of cached pods. A node has two only briefly, during a replacement.
+const PODS_MAX: usize = 2 * NODES_MAX;
+
+/// A pod, decoded only as far as needed.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct PodView {
+    pub(super) metadata: Metadata,
+    spec: Spec,
+    status: Status,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Metadata {
+    pub(super) name: String,
+    pub(super) resource_version: String,
+    uid: String,
+    generation: i64,
+    creation_timestamp: Option<String>,
+    deletion_timestamp: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Spec {
+    node_name: String,
+    tolerations: Vec<Toleration>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Toleration {
+    key: String,
+    toleration_seconds: Option<i64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Status {
+    phase: String,
+    observed_generation: i64,
+}
+
+/// A pod that can carry a request.
+#[derive(Clone, Debug)]
+pub(super) struct Target {
+    pub(super) name: String,
+    /// The index of the heartbeat toleration in `spec.tolerations`.
+    pub(super) toleration: usize,
+    pub(super) pod: AgentPod,
+    /// `creationTimestamp`. The API server writes it in UTC, so the text sorts by time.
+    created: Option<String>,
+}
+
+impl PodView {
+    /// Returns the node that the pod is bound to.
+    pub(super) fn node(&self) -> Option<NodeName> {
+        self.spec.node_name.parse().ok()
+    }
+
+    /// Returns the pod's node and its state, or `None` if the pod cannot carry a request.
+    pub(super) fn target(&self) -> Option<(NodeName, Target)> {
+        let Self {
+            metadata,
+            spec,
+            status,
+        } = self;
+        if status.phase != "Running" || metadata.deletion_timestamp.is_some() {
+            return None;
+        }
+        let mut tolerations = spec.tolerations.iter().enumerate();
+        let (index, toleration) = tolerations.find(|(_, it)| it.key == HEARTBEAT_TOLERATION)?;
+        let unsigned = |number: i64| u64::try_from(number).unwrap_or_default();
+        let target = Target {
+            name: metadata.name.clone(),
+            toleration: index,
+            pod: AgentPod {
+                uid: metadata.uid.as_str().into(),
+                generation: unsigned(metadata.generation),
+                requested: toleration.toleration_seconds.map_or(0, unsigned),
+                observed: Some(unsigned(status.observed_generation)).filter(|it| *it > 0),
+            },
+            created: metadata.creation_timestamp.clone(),
+        };
+        Some((self.node()?, target))
+    }
+}
+
+/// The agent pods that can carry a request.
+#[derive(Debug, Default)]
+pub(super) struct PodCache {
+    by_node: BTreeMap<NodeName, Vec<Target>>,
+    len: usize,
+}
+
+/// The cache already holds [`PODS_MAX`] pods.
+pub(super) struct Full;
+
+impl PodCache {
+    /// Returns the node's newest pod.
+    pub(super) fn newest(&self, node: &NodeName) -> Option<&Target> {
+        let pods = self.by_node.get(node)?.iter();
+        pods.max_by_key(|it| (&it.created, &it.name))
+    }
+
+    /// Returns the nodes that have a pod.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &NodeName> {
+        self.by_node.keys()
+    }
+
+    /// Stores the pod if it can carry a request, and otherwise removes it.
+    pub(super) fn update(&mut self, view: &PodView) -> Result<(), Full> {
+        self.remove(view);
+        if let Some((node, target)) = view.target() {
+            if self.len >= PODS_MAX {
+                return Err(Full);
+            }
+            self.by_node.entry(node).or_default().push(target);
+            self.len += 1;
+        }
+        Ok(())
+    }
+
+    /// Removes the pod. A bound pod never moves, so only its own node is searched.
+    pub(super) fn remove(&mut self, view: &PodView) {
+        let Some(node) = view.node() else { return };
+        let Some(pods) = self.by_node.get_mut(&node) else {
+            return;
+        };
+        let before = pods.len();
+        pods.retain(|it| it.name != view.metadata.name);
+        self.len -= before - pods.len();
+        if pods.is_empty() {
+            self.by_node.remove(&node);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn pod(name: &str, created: &str, change: impl FnOnce(&mut Value)) -> PodView {
+        let mut pod = json!({
+            "metadata": {"name": name, "uid": name, "generation": 3, "creationTimestamp": created},
+            "spec": {"nodeName": "a", "tolerations": [
+                {"operator": "Exists"},
+                {"key": HEARTBEAT_TOLERATION, "tolerationSeconds": 3},
+            ]},
+            "status": {"phase": "Running", "observedGeneration": 2},
+        });
+        change(&mut pod);
+        serde_json::from_value(pod).unwrap()
+    }
+
+    /// Guards against a false echo: PodGC also writes `observedGeneration`, on pods that it fails.
+    #[test]
+    fn only_a_running_pod_with_the_toleration_can_carry_a_request() {
+        let (_, target) = pod("p", "", |_| {}).target().unwrap();
+        assert_eq!((target.toleration, target.pod.requested), (1, 3));
+        assert_eq!(target.pod.observed, Some(2));
+        let changes: [fn(&mut Value); 5] = [
+            |pod| pod["status"]["phase"] = json!("Failed"),
+            |pod| pod["status"]["phase"] = json!("Pending"),
+            |pod| pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z"),
+            |pod| pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]),
+            |pod| pod["spec"]["nodeName"] = json!(""),
+        ];
+        for change in changes {
+            assert!(pod("p", "", change).target().is_none());
+        }
+    }
+
+    #[test]
+    fn a_generation_observed_only_by_a_condition_is_no_echo() {
+        let status = json!({"phase": "Running", "conditions": [{"observedGeneration": 3}]});
+        let (_, target) = pod("p", "", |pod| pod["status"] = status).target().unwrap();
+        assert_eq!(target.pod.observed, None);
+    }
+
+    #[test]
+    fn the_newest_usable_pod_of_a_node_is_chosen() {
+        let node = "a".parse().unwrap();
+        let mut cache = PodCache::default();
+        let old = pod("z", "2026-01-01T00:00:00Z", |_| {});
+        let new = pod("b", "2026-01-02T00:00:00Z", |_| {});
+        assert!(cache.update(&new).is_ok() && cache.update(&old).is_ok());
+        assert_eq!(cache.newest(&node).unwrap().name, "b");
+        let failed = pod("b", "", |pod| pod["status"]["phase"] = json!("Failed"));
+        assert!(cache.update(&failed).is_ok());
+        assert_eq!(cache.newest(&node).unwrap().name, "z");
+        cache.remove(&old);
+        assert_eq!((cache.len, cache.nodes().count()), (0, 0));
+    }
+}

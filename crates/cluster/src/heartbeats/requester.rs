@@ -1,0 +1,193 @@
+//! Sends heartbeat requests as JSON patches. A request is tried once; the judge decides on retries.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use http::HeaderValue;
+use http::header::CONTENT_TYPE;
+use kube::api::{Patch, PatchParams};
+use serde_json::{Value, json};
+use swimlet_protocol::NodeName;
+use swimlet_verdict::{HeartbeatRequest, Input};
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use super::pod::{PodCache, PodView};
+use super::{HEARTBEAT_TOLERATION, HeartbeatStats, PodApi, QUEUED_MAX, REQUESTS_AT_ONCE};
+use crate::FIELD_MANAGER;
+use crate::authority::Authority;
+use crate::fault::{self, Fault};
+
+/// The time limit of a request, including its wait in the queue.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The minimum interval between warnings about failed requests.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+/// A request and its deadline.
+type Queued = (HeartbeatRequest, Instant);
+
+/// The sending side of the request queue.
+#[derive(Clone)]
+pub(crate) struct RequestQueue {
+    sender: mpsc::Sender<Queued>,
+    pub(crate) stats: Arc<HeartbeatStats>,
+}
+
+impl RequestQueue {
+    /// Queues a request. Returns its node if the queue is full or requests are off.
+    pub(crate) fn push(&self, request: HeartbeatRequest) -> Result<(), NodeName> {
+        let queued = self.sender.try_send((request, Instant::now() + TIMEOUT));
+        queued.map_err(|error| {
+            if matches!(error, TrySendError::Full(_)) {
+                self.stats.queue_overflow.fetch_add(1, Ordering::Relaxed);
+            }
+            error.into_inner().0.node
+        })
+    }
+}
+
+/// The task that empties the queue.
+pub(super) struct Requester {
+    queue: mpsc::Receiver<Queued>,
+    patcher: Patcher,
+    out: mpsc::Sender<Input>,
+}
+
+struct Patcher {
+    api: PodApi,
+    cache: watch::Receiver<PodCache>,
+    authority: Authority,
+}
+
+/// The reason that a request could not be made.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("this aggregator is not the leader, or marking is paused")]
+    NoAuthority,
+    #[error("the agent pod was replaced or is no longer running")]
+    PodGone,
+    #[error("the request expired in the queue; check the API server's latency")]
+    Expired,
+    #[error("the patch had no effect; exempt agent pods from admission that changes tolerations")]
+    Undone,
+    #[error("{0}; check the aggregator's Role, and admission webhooks and policies for pods")]
+    Api(#[from] Fault),
+}
+
+impl Requester {
+    pub(super) fn new(
+        api: PodApi,
+        cache: watch::Receiver<PodCache>,
+        authority: Authority,
+        out: mpsc::Sender<Input>,
+        stats: Arc<HeartbeatStats>,
+    ) -> (RequestQueue, Self) {
+        let (sender, queue) = mpsc::channel(QUEUED_MAX);
+        let patcher = Patcher {
+            api,
+            cache,
+            authority,
+        };
+        let requester = Self {
+            queue,
+            patcher,
+            out,
+        };
+        (RequestQueue { sender, stats }, requester)
+    }
+
+    /// Runs until the judge's input channel closes.
+    pub(super) async fn run(mut self) {
+        let patcher = &self.patcher;
+        let mut results = stream::poll_fn(|context| self.queue.poll_recv(context))
+            .map(|(request, deadline)| async move {
+                let result = patcher.send(&request, deadline).await;
+                (request.node, result)
+            })
+            .buffer_unordered(REQUESTS_AT_ONCE);
+        let mut log = FailureLog::default();
+        while let Some((node, result)) = results.next().await {
+            if let Err(failure) = result {
+                log.record(&node, &failure);
+                if self.out.send(Input::RequestFailed(node)).await.is_err() {
+                    return;
+                }
+            }
+        }
+        // Dropping every handle does not stop the other tasks either.
+        self.out.closed().await;
+    }
+}
+
+impl Patcher {
+    async fn send(&self, request: &HeartbeatRequest, deadline: Instant) -> Result<(), Failure> {
+        let target = self.cache.borrow().newest(&request.node).cloned();
+        let target = target.filter(|target| target.pod.uid == request.pod);
+        let target = target.ok_or(Failure::PodGone)?;
+        let params = PatchParams {
+            field_manager: Some(FIELD_MANAGER.to_owned()),
+            ..PatchParams::default()
+        };
+        // kube's own JSON patch type needs another dependency; only the media type differs.
+        let body = Patch::Merge(operations(request, target.toleration));
+        let patch = self.api.requests.patch(&target.name, &params, &body);
+        let mut patch = patch.map_err(|error| Fault::from(kube::Error::BuildRequest(error)))?;
+        let media_type = HeaderValue::from_static("application/json-patch+json");
+        patch.headers_mut().insert(CONTENT_TYPE, media_type);
+
+        let left = deadline.saturating_duration_since(Instant::now());
+        if left.is_zero() {
+            return Err(Failure::Expired);
+        }
+        if !self.authority.may_act() {
+            return Err(Failure::NoAuthority);
+        }
+        let patched: PodView = fault::timed(left, self.api.client.request(patch)).await?;
+        let (_, patched) = patched.target().ok_or(Failure::PodGone)?;
+        let raised = request.generation.saturating_add(1);
+        if patched.pod.generation == raised && patched.pod.requested == raised {
+            Ok(())
+        } else {
+            Err(Failure::Undone)
+        }
+    }
+}
+
+/// Returns the JSON patch (RFC 6902) for the toleration at `index`.
+fn operations(request: &HeartbeatRequest, index: usize) -> Value {
+    let toleration = format!("/spec/tolerations/{index}");
+    json!([
+        {"op": "test", "path": "/metadata/uid", "value": &*request.pod},
+        {"op": "test", "path": "/metadata/generation", "value": request.generation},
+        {"op": "test", "path": format!("{toleration}/key"), "value": HEARTBEAT_TOLERATION},
+        {
+            "op": "add",
+            "path": format!("{toleration}/tolerationSeconds"),
+            "value": request.generation.saturating_add(1),
+        },
+    ])
+}
+
+/// Limits warnings to one per [`WARN_EVERY`].
+#[derive(Default)]
+struct FailureLog {
+    warned: Option<Instant>,
+    suppressed: u64,
+}
+
+impl FailureLog {
+    fn record(&mut self, node: &NodeName, failure: &Failure) {
+        if matches!(failure, Failure::NoAuthority | Failure::PodGone) {
+            tracing::debug!(%node, "heartbeat request dropped: {failure}");
+        } else if self.warned.is_some_and(|at| at.elapsed() < WARN_EVERY) {
+            self.suppressed += 1;
+        } else {
+            self.warned = Some(Instant::now());
+            let suppressed = std::mem::take(&mut self.suppressed);
+            tracing::warn!(%node, suppressed, "heartbeat request failed: {failure}");
+        }
+    }
+}
