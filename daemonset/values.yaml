@@ -11,6 +11,9 @@ clusterId: cluster.local
 mode: observe
 # How long a node must be unreachable before it is marked: default (4 s), fast (1 s) or cautious (15 s).
 profile: default
+# When to ask a suspected node's kubelet for a heartbeat, by patching its agent pod: auto (in enforce mode), always or
+# never. With always, observe mode reports what enforce mode would do.
+heartbeatRequests: auto
 
 # Resource requests and limits: small (3 to 10 nodes), medium, or large (more than 1,000 nodes).
 size: medium

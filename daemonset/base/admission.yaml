@@ -1,6 +1,6 @@
 # RBAC cannot restrict fields: `patch` on nodes/status and pods/status also covers labels, annotations, addresses,
-# capacity and every condition. These policies allow only the changes that swimlet makes, which limits what a
-# compromised aggregator can do.
+# capacity and every condition, and `patch` on pods covers images. These policies allow only the changes that swimlet
+# makes, which limits what a compromised aggregator can do.
 #
 # They apply only to ServiceAccounts named swimlet-aggregator, in any namespace. They compare objects as plain maps, so
 # fields added by later Kubernetes versions are protected too.
@@ -160,4 +160,84 @@ metadata:
   name: swimlet-pods
 spec:
   policyName: swimlet-pods
+  validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: swimlet-heartbeats
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [UPDATE]
+        resources: [pods]
+  matchConditions:
+    - name: by-an-aggregator
+      expression: |-
+        has(request.userInfo.username) &&
+        request.userInfo.username.matches('^system:serviceaccount:[^:]+:swimlet-aggregator$')
+  variables:
+    - name: metadata
+      expression: dyn(object.metadata)
+    - name: metadataBefore
+      expression: dyn(oldObject.metadata)
+    - name: labelsBefore
+      expression: "'labels' in variables.metadataBefore ? variables.metadataBefore.labels : dyn({})"
+    - name: spec
+      expression: dyn(object.spec)
+    - name: specBefore
+      expression: dyn(oldObject.spec)
+    - name: tolerations
+      expression: "'tolerations' in variables.spec ? variables.spec.tolerations : dyn([])"
+    - name: tolerationsBefore
+      expression: "'tolerations' in variables.specBefore ? variables.specBefore.tolerations : dyn([])"
+    - name: heartbeat
+      expression: variables.tolerations.filter(t, 'key' in t && t.key == 'swimlet.dev/heartbeat')
+    - name: heartbeatBefore
+      expression: variables.tolerationsBefore.filter(t, 'key' in t && t.key == 'swimlet.dev/heartbeat')
+  validations:
+    - message: swimlet may update only its own agent pods
+      reason: Forbidden
+      expression: |-
+        request.userInfo.username == 'system:serviceaccount:' + request.namespace + ':swimlet-aggregator' &&
+        'app.kubernetes.io/name' in variables.labelsBefore &&
+        variables.labelsBefore['app.kubernetes.io/name'] == 'swimlet' &&
+        'app.kubernetes.io/component' in variables.labelsBefore &&
+        variables.labelsBefore['app.kubernetes.io/component'] == 'agent'
+    - message: swimlet may not change the metadata of an agent pod
+      reason: Forbidden
+      expression: |-
+        variables.metadata.all(k, k in ['generation', 'managedFields', 'resourceVersion'] ||
+          (k in variables.metadataBefore && variables.metadata[k] == variables.metadataBefore[k])) &&
+        variables.metadataBefore.all(k, k in ['generation', 'managedFields', 'resourceVersion'] ||
+          k in variables.metadata)
+    - message: swimlet may change only the tolerations in an agent pod's spec
+      reason: Forbidden
+      expression: |-
+        variables.spec.all(k, k == 'tolerations' ||
+          (k in variables.specBefore && variables.spec[k] == variables.specBefore[k])) &&
+        variables.specBefore.all(k, k in variables.spec)
+    - message: swimlet may not add, move or change tolerations other than swimlet.dev/heartbeat
+      reason: Forbidden
+      # The order matters: the first toleration that matches a taint decides when the pod is evicted.
+      expression: |-
+        variables.tolerations.map(t, 'key' in t && t.key == 'swimlet.dev/heartbeat' ? dyn({}) : t) ==
+        variables.tolerationsBefore.map(t, 'key' in t && t.key == 'swimlet.dev/heartbeat' ? dyn({}) : t)
+    - message: swimlet may change only tolerationSeconds of the toleration swimlet.dev/heartbeat
+      reason: Forbidden
+      expression: |-
+        size(variables.heartbeat) == 1 && size(variables.heartbeatBefore) == 1 &&
+        variables.heartbeat[0].all(k, k == 'tolerationSeconds' ||
+          (k in variables.heartbeatBefore[0] && variables.heartbeat[0][k] == variables.heartbeatBefore[0][k])) &&
+        variables.heartbeatBefore[0].all(k, k in variables.heartbeat[0])
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: swimlet-heartbeats
+spec:
+  policyName: swimlet-heartbeats
   validationActions: [Deny]

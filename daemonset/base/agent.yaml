@@ -31,6 +31,11 @@ spec:
       tolerations:
         # Monitor every node, whatever its taints.
         - operator: Exists
+        # No node has this taint. The leader changes tolerationSeconds to request a heartbeat from the kubelet.
+        - key: swimlet.dev/heartbeat
+          operator: Exists
+          effect: NoExecute
+          tolerationSeconds: 0
       affinity:
         nodeAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:

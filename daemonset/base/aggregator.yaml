@@ -87,6 +87,12 @@ spec:
                 configMapKeyRef:
                   name: swimlet
                   key: profile
+            - name: SWIMLET_HEARTBEAT_REQUESTS
+              valueFrom:
+                configMapKeyRef:
+                  name: swimlet
+                  key: heartbeat-requests
+                  optional: true
             - name: SWIMLET_NODE_NAME
               valueFrom:
                 fieldRef:

@@ -10,3 +10,5 @@ data:
   mode: observe
   # How long a node must be unreachable before it is marked: default (4 s), fast (1 s) or cautious (15 s).
   profile: default
+  # When to ask a suspected node's kubelet for a heartbeat: auto (in enforce mode), always or never.
+  heartbeat-requests: auto

@@ -86,7 +86,7 @@ subjects:
     name: swimlet-aggregator
     namespace: swimlet-system
 ---
-# The leader election Lease and the CA. RBAC cannot restrict `create` by name, so it has its own rule.
+# The leader election Lease, the CA and the agent pods. RBAC cannot restrict `create` by name, so it has its own rule.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -105,6 +105,10 @@ rules:
     resources: [secrets, configmaps]
     resourceNames: [swimlet-ca]
     verbs: [get, update]
+  # Heartbeat requests. The admission policy swimlet-heartbeats restricts `patch` to one field of agent pods.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [list, watch, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

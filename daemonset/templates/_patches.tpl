@@ -1,17 +1,20 @@
 {{- /* What the values say, as patches of the files in base/. */ -}}
 {{- define "swimlet.values" -}}
+{{- /* `helm upgrade --reuse-values` from an older chart leaves this value unset. */ -}}
+{{- $heartbeatRequests := .Values.heartbeatRequests | default "auto" -}}
 config.yaml:
   data:
     cluster-id: {{ .Values.clusterId | quote }}
     mode: {{ .Values.mode }}
     profile: {{ .Values.profile }}
+    heartbeat-requests: {{ $heartbeatRequests }}
 agent.yaml:
   spec:
     template: {{- include "swimlet.pod" (list . .Values.clusterId) | nindent 6 }}
 aggregator.yaml:
   spec:
     replicas: {{ .Values.aggregators }}
-    template: {{- include "swimlet.pod" (list . .Values.clusterId .Values.mode .Values.profile) | nindent 6 }}
+    template: {{- include "swimlet.pod" (list . .Values.clusterId .Values.mode .Values.profile $heartbeatRequests) | nindent 6 }}
 {{- end }}
 
 {{- /* Of the values, and the settings that these pods read at their start: with others they are replaced. */ -}}
