@@ -35,7 +35,8 @@
 //!   for the existence of a namespace), TLS, discovery or OpenAPI. So every ServiceAccount is taken for there, `subjectaccessreviews` allow everything, and `selfsubjectaccessreviews` are
 //!   not served (404).
 //! - The pod proxy takes a port number, not a name, goes to loopback addresses too, and speaks plain HTTP.
-//! - No server-side apply and no JSON patch (415), hence no `managedFields`; no `dryRun`; a `labelSelector` may only
+//! - A JSON patch may only `test`, and `add` to an object (else 422).
+//! - No server-side apply (415), hence no `managedFields`; no `dryRun`; a `labelSelector` may only
 //!   ask for equality (else 400).
 //! - Lists are always whole: `limit` is ignored, `continue` refused (400), `resourceVersionMatch=Exact` too.
 //! - Resource version 0 reads the newest state, never an older cache; a list that must be newer than the newest version
@@ -44,7 +45,7 @@
 //!   cannot be deleted, nor can collections.
 //! - Objects are decoded as the types of `k8s-openapi` (1.33): fields that are newer are dropped, and the validation is
 //!   that of Leases, Events, names and metadata only. There is no defaulting beyond a new Pod's status (always
-//!   `BestEffort`), and no `generation`.
+//!   `BestEffort`), and only Pods have a `generation`.
 //! - The syntax of labels and annotations is not checked, nor which fields of a Node or a Pod may change.
 //! - A request is cancelled when its client hangs up while it is held by a [`Hold`]; the real server would carry on.
 //! - No controllers: no taints, no endpoint slices, no evictions.
@@ -53,6 +54,7 @@ mod access;
 mod error;
 mod faults;
 mod ids;
+mod json_patch;
 mod kubelet;
 mod listen;
 mod patch;

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use crate::error::ApiError;
 use crate::ids::SplitMix64;
-use crate::patch;
 use crate::resource::{Endpoint, Resource};
 use crate::store::{ObjectKey, Store};
+use crate::{json_patch, patch};
 
 const NO_SUBDOMAIN: &str = "Invalid value: a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.'";
 
@@ -19,16 +19,19 @@ const NO_SUBDOMAIN: &str = "Invalid value: a lowercase RFC 1123 subdomain must c
 pub(crate) enum PatchType {
     Strategic,
     JsonMerge,
+    Json,
 }
 
 impl PatchType {
-    pub(crate) const ACCEPTED: [&str; 2] = [
+    pub(crate) const ACCEPTED: [&str; 3] = [
+        "application/json-patch+json",
         "application/merge-patch+json",
         "application/strategic-merge-patch+json",
     ];
 
     pub(crate) fn of(media_type: &str) -> Option<Self> {
         match media_type {
+            "application/json-patch+json" => Some(Self::Json),
             "application/merge-patch+json" => Some(Self::JsonMerge),
             "application/strategic-merge-patch+json" => Some(Self::Strategic),
             _ => None,
@@ -163,7 +166,12 @@ pub(crate) fn patch(
     patch_type: PatchType,
     patch: Value,
 ) -> Result<Arc<Value>, ApiError> {
-    if !patch.is_object() {
+    if patch_type == PatchType::Json && !patch.is_array() {
+        return Err(ApiError::bad_request(
+            "the JSON patch is not an array: send a list of operations",
+        ));
+    }
+    if patch_type != PatchType::Json && !patch.is_object() {
         return Err(ApiError::bad_request(
             "the patch is no JSON object: send an object with the fields to change",
         ));
@@ -171,6 +179,8 @@ pub(crate) fn patch(
     let updated = store.update(&place.endpoint, &place.key(), |current| {
         let shown = place.endpoint.outward(current);
         let mut patched = match patch_type {
+            PatchType::Json => json_patch::apply(shown, &patch)
+                .ok_or_else(|| place.invalid("patch", "Invalid value: an operation failed"))?,
             PatchType::JsonMerge => patch::json_merge(shown, patch),
             PatchType::Strategic => patch::strategic(place.endpoint.resource, shown, patch)
                 .map_err(|error| place.invalid("patch", &format!("Invalid value: {error}")))?,
@@ -253,7 +263,13 @@ fn succeed(place: &Place, current: &Value, mut next: Value) -> Result<Value, Api
         _ => {}
     }
     // Copied parts may be absent on both sides; the canonical form makes that one.
-    let next = decode(&place.endpoint.storage(), next)?;
+    let mut next = decode(&place.endpoint.storage(), next)?;
+    if resource == Resource::Pods {
+        // `updatePodGeneration` in `pkg/registry/core/pod/strategy.go`.
+        let generation = current["metadata"]["generation"].as_u64().unwrap_or(0);
+        let is_changed = next["spec"] != current["spec"];
+        next["metadata"]["generation"] = (generation + u64::from(is_changed)).into();
+    }
     validate(place, &next)?;
     Ok(next)
 }
@@ -268,7 +284,10 @@ fn born(place: &Place, mut object: Value, ids: &mut SplitMix64) -> Value {
         .to_string()
         .into();
     match place.endpoint.resource {
-        Resource::Pods => object["status"] = json!({"phase": "Pending", "qosClass": "BestEffort"}),
+        Resource::Pods => {
+            object["metadata"]["generation"] = 1.into();
+            object["status"] = json!({"phase": "Pending", "qosClass": "BestEffort"});
+        }
         Resource::Namespaces => object["status"] = json!({"phase": "Active"}),
         Resource::Nodes
         | Resource::Events

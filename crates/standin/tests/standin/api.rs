@@ -67,7 +67,7 @@ async fn media_types_and_bodies_are_checked() {
     let bad = || refused(400, "BadRequest");
     let cases = [
         ("PATCH", "application/apply-patch+yaml", "{}", media_type()),
-        ("PATCH", "application/json-patch+json", "[]", media_type()),
+        ("PATCH", "application/json-patch+json", "{}", bad()),
         ("PATCH", JSON, "{}", media_type()),
         ("PATCH", STRATEGIC, "{", bad()),
         ("PATCH", STRATEGIC, "[]", bad()),
