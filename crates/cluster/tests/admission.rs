@@ -10,6 +10,8 @@
     reason = "helpers of tests are tests; clippy tells them apart by the attribute alone"
 )]
 
+#[path = "admission/agent_pods.rs"]
+mod agent_pods;
 #[path = "common/cluster.rs"]
 mod cluster;
 mod common;

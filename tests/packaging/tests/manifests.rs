@@ -123,6 +123,23 @@ fn another_mode_replaces_the_aggregators_alone() {
     assert!(!same(agent, cluster) && !same(aggregator, cluster));
 }
 
+/// A null removes the chart's default, as `--reuse-values` from an older chart does.
+#[test]
+fn heartbeat_requests_default_to_auto_and_a_change_replaces_only_the_aggregators() {
+    let render = |value: Value| {
+        let values = json!({"heartbeatRequests": value}).to_string();
+        by_name(template(&values).unwrap())
+    };
+    let (default, never) = (by_name(template("{}").unwrap()), render(json!("never")));
+    assert_same("without the value", &default, &render(Value::Null));
+    let config = "ConfigMap/swimlet-system/swimlet";
+    assert_eq!(default[config]["data"]["heartbeat-requests"], "auto");
+    assert_eq!(never[config]["data"]["heartbeat-requests"], "never");
+    let changed = default.keys().filter(|name| default[*name] != never[*name]);
+    let aggregator = "Deployment/swimlet-system/swimlet-aggregator";
+    assert_eq!(changed.collect::<Vec<_>>(), [config, aggregator]);
+}
+
 /// The same with what watches swimlet.
 #[test]
 fn the_chart_brings_the_monitoring_too() {

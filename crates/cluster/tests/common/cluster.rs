@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Client;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
-use serde_json::json;
+use serde_json::{Value, json};
 use swimlet_cluster::{Clients, Source};
 use swimlet_rig::{ControlPlane, Options, User};
 
@@ -123,4 +123,34 @@ pub(crate) async fn make_pod(admin: &Client, node: &str, name: &str, ready: Opti
     pods.patch_status(name, &params, &Patch::Strategic(status))
         .await
         .unwrap();
+}
+
+/// An agent pod on `node`, with the labels and tolerations of the shipped DaemonSet.
+pub(crate) fn agent_pod(name: &str, node: &str) -> Value {
+    json!({
+        "metadata": {"name": name, "labels": {
+            "app.kubernetes.io/name": "swimlet",
+            "app.kubernetes.io/component": "agent",
+        }},
+        "spec": {
+            "nodeName": node,
+            "serviceAccountName": "swimlet-agent",
+            "automountServiceAccountToken": false,
+            "containers": [{"name": "swimlet", "image": "registry.example/a:1"}],
+            "tolerations": [
+                {"operator": "Exists"},
+                {"key": "swimlet.dev/heartbeat", "operator": "Exists", "effect": "NoExecute",
+                 "tolerationSeconds": 0},
+            ],
+        },
+    })
+}
+
+/// Creates a pod and sets its phase to Running.
+pub(crate) async fn make_running(pods: &Api<Pod>, pod: Value) {
+    let pod: Pod = serde_json::from_value(pod).unwrap();
+    pods.create(&PostParams::default(), &pod).await.unwrap();
+    let running = Patch::Strategic(json!({"status": {"phase": "Running"}}));
+    let (name, params) = (pod.metadata.name.unwrap(), PatchParams::default());
+    pods.patch_status(&name, &params, &running).await.unwrap();
 }

@@ -8,7 +8,9 @@ use std::time::Duration;
 use kube::Config;
 use serde_json::Value;
 use swimlet_cluster::election::state::Timing;
-use swimlet_cluster::{Clients, Edge, EdgeConfig, EdgeError, EdgeHandle, ElectionConfig, Mode};
+use swimlet_cluster::{
+    Clients, Edge, EdgeConfig, EdgeError, EdgeHandle, ElectionConfig, HeartbeatRequests, Mode,
+};
 use swimlet_protocol::{MemberKey, Moment};
 use swimlet_verdict::table::{Agent, Heartbeats, Port};
 use swimlet_verdict::{
@@ -69,7 +71,16 @@ impl Running {
     }
 
     pub(crate) fn with_clients(clients: Clients, config: EdgeConfig) -> Self {
+        Self::with_heartbeats(clients, config, HeartbeatRequests::Never)
+    }
+
+    pub(crate) fn with_heartbeats(
+        clients: Clients,
+        config: EdgeConfig,
+        setting: HeartbeatRequests,
+    ) -> Self {
         let (edge, handle, inputs) = Edge::new(clients, config);
+        let edge = edge.with_heartbeat_requests(setting);
         let stop = CancellationToken::new();
         let mut tasks = JoinSet::new();
         tasks.spawn(edge.run(stop.clone()));

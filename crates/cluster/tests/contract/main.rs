@@ -20,6 +20,7 @@ mod cluster;
 #[path = "../common/mod.rs"]
 mod common;
 mod election;
+mod heartbeats;
 mod leases;
 mod notices;
 mod odd;
@@ -93,6 +94,19 @@ const CASES: &[Case] = cases! {
         a_stopped_leader_is_followed,
         a_leader_without_the_api_server_steps_back,
         one_failed_call_is_no_outage_and_two_are,
+    }
+    heartbeats {
+        a_request_raises_the_generation_and_its_echo_is_reported,
+        a_request_for_an_outdated_pod_changes_nothing,
+        a_request_that_is_denied_or_undone_fails,
+        a_pause_stops_requests,
+        a_follower_watches_and_sends_no_request,
+        observe_mode_does_not_watch_pods_by_default,
+        stalled_requests_are_bounded_and_do_not_delay_marking,
+        a_terminal_or_foreign_pod_is_no_agent_pod,
+        a_broken_watch_is_reported_and_a_relist_drops_deleted_pods,
+        a_forbidden_watch_reports_no_pods_and_keeps_readiness,
+        a_control_plane_node_is_reported_after_its_node,
     }
     leases {
         leases_are_read_live,

@@ -1,0 +1,110 @@
+//! The policy `swimlet-heartbeats`, which restricts the aggregator's `patch` on pods.
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::{Value, json};
+use swimlet_rig::User;
+
+use crate::cluster::{agent_pod, aggregator, control_plane, make_running};
+use crate::common::until;
+use crate::{and, refusal};
+
+/// The heartbeat toleration after a request, and one that a node's taint can match.
+fn tolerations() -> [Value; 3] {
+    [
+        json!({"operator": "Exists"}),
+        json!({"key": "swimlet.dev/heartbeat", "operator": "Exists", "effect": "NoExecute",
+               "tolerationSeconds": 2}),
+        json!({"key": "node.kubernetes.io/unreachable", "operator": "Exists",
+               "effect": "NoExecute", "tolerationSeconds": 300}),
+    ]
+}
+
+fn with_tolerations(tolerations: &[&Value]) -> Value {
+    json!({"spec": {"tolerations": tolerations}})
+}
+
+/// Changes that the API server alone would accept, each together with a heartbeat request.
+fn attempts() -> Vec<(&'static str, Value)> {
+    let [all, heartbeat, other] = &tolerations();
+    let besides = |more: Value| and(with_tolerations(&[all, heartbeat, other]), &more);
+    let metadata = |fields: Value| besides(json!({"metadata": fields}));
+    let spec = |fields: Value| besides(json!({"spec": fields}));
+    let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "b", "uid": "u"});
+    let image = json!({"name": "swimlet", "image": "registry.example/other:1"});
+    let evicting = and(other.clone(), &json!({"tolerationSeconds": 0}));
+    let added = json!({"key": "more", "operator": "Exists"});
+    let twin = and(heartbeat.clone(), &json!({"operator": "Equal"}));
+    let endless = and(heartbeat.clone(), &json!({"tolerationSeconds": null}));
+    let lists: [(_, &[&Value]); 5] = [
+        ("another toleration", &[all, heartbeat, &evicting]),
+        ("a new toleration", &[all, heartbeat, other, &added]),
+        ("a second heartbeat", &[all, heartbeat, other, &twin]),
+        ("the order", &[heartbeat, all, other]),
+        ("no tolerationSeconds", &[all, &endless, other]),
+    ];
+    let mut attempts = vec![
+        ("the image", spec(json!({"containers": [image]}))),
+        ("the deadline", spec(json!({"activeDeadlineSeconds": 1}))),
+        ("a label", metadata(json!({"labels": {"more": "y"}}))),
+        ("no labels", metadata(json!({"labels": null}))),
+        ("annotations", metadata(json!({"annotations": {"a": "y"}}))),
+        ("finalizers", metadata(json!({"finalizers": ["a.org/b"]}))),
+        ("an owner", metadata(json!({"ownerReferences": [owner]}))),
+    ];
+    attempts.extend(lists.map(|(what, list)| (what, with_tolerations(list))));
+    attempts
+}
+
+/// Guards agent pods, which run on every node, against a compromised aggregator.
+#[tokio::test]
+async fn an_aggregator_may_change_only_the_heartbeat_toleration_of_agent_pods() {
+    let cluster = control_plane().await;
+    let admin = cluster.client(&User::Admin).await.unwrap();
+    let admin: Api<Pod> = Api::namespaced(admin, "swimlet-system");
+    let [all, heartbeat, other] = &tolerations();
+    let unused = and(heartbeat.clone(), &json!({"tolerationSeconds": 0}));
+    let pod = |name| {
+        and(
+            agent_pod(name, "a"),
+            &with_tolerations(&[all, &unused, other]),
+        )
+    };
+    make_running(&admin, pod("agent")).await;
+    let labels = json!({"metadata": {"labels": {"app.kubernetes.io/component": "aggregator"}}});
+    make_running(&admin, and(pod("other"), &labels)).await;
+
+    let ours = cluster.client(&aggregator()).await.unwrap();
+    let pods: Api<Pod> = Api::namespaced(ours.clone(), "swimlet-system");
+    let request = Patch::Strategic(with_tolerations(&[all, heartbeat, other]));
+    let (params, dry_run) = (PatchParams::default(), PatchParams::default().dry_run());
+    until("the policy is in force", async || {
+        pods.patch("other", &dry_run, &request).await.is_err()
+    })
+    .await;
+
+    let before = admin.get("agent").await.unwrap();
+    let mut refusals = vec![refusal(
+        "a pod that is no agent",
+        pods.patch("other", &params, &request).await,
+    )];
+    for (what, patch) in attempts() {
+        let patch = Patch::Strategic(patch);
+        refusals.push(refusal(what, pods.patch("agent", &params, &patch).await));
+    }
+    for refused in refusals {
+        assert_eq!(refused.code, 403, "{refused:?}");
+        let expected = ["swimlet-heartbeats", "swimlet may"];
+        let is_by_policy = expected.iter().all(|it| refused.message.contains(it));
+        assert!(is_by_policy, "{refused:?}");
+    }
+    assert_eq!(admin.get("agent").await.unwrap(), before);
+    let elsewhere: Api<Pod> = Api::default_namespaced(ours);
+    let refused = elsewhere.patch("agent", &params, &request).await;
+    assert_eq!(refusal("another namespace", refused).code, 403);
+
+    let patched = pods.patch("agent", &params, &request).await.unwrap();
+    assert_eq!(patched.metadata.generation, Some(2));
+    let label = Patch::Merge(json!({"metadata": {"labels": {"more": "y"}}}));
+    admin.patch("agent", &params, &label).await.unwrap();
+}

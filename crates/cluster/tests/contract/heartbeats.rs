@@ -1,0 +1,255 @@
+//! The agent pod watch and heartbeat requests.
+
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
+use serde_json::{Value, json};
+use swimlet_cluster::heartbeats::{QUEUED_MAX, REQUESTS_AT_ONCE};
+use swimlet_cluster::{Clients, HeartbeatRequests, Mode, PAUSE_ANNOTATION};
+use swimlet_standin::{Answer, StatusCode, Verb};
+use swimlet_verdict::{AgentPod, HeartbeatRequest, Input};
+
+use crate::cluster::{agent_pod, make_running};
+use crate::common::{Running, config, decision, until};
+use crate::server::Server;
+use crate::support::{dead, ours, to, value};
+
+fn start(server: &Server, mode: Mode) -> Running {
+    let clients = Clients::from_config(server.config()).unwrap();
+    Running::with_heartbeats(clients, config("agg-0", mode), HeartbeatRequests::Auto)
+}
+
+fn pods(server: &Server) -> Api<Pod> {
+    Api::namespaced(server.client().unwrap(), "swimlet-system")
+}
+
+/// Creates the agent pod of node "a", and starts a leader that has seen it.
+async fn leader(server: &Server) -> (Running, AgentPod) {
+    make_running(&pods(server), agent_pod("agent-a", "a")).await;
+    let mut edge = start(server, Mode::Enforce);
+    let pod = next_pod(&mut edge, "a").await.unwrap();
+    edge.leads().await;
+    (edge, pod)
+}
+
+/// Returns the next pod change, which must be on `expected`. No request may fail before it.
+async fn next_pod(edge: &mut Running, expected: &str) -> Option<AgentPod> {
+    let change = edge.next("an agent pod", |input| match input {
+        Input::AgentPod { node, pod } => Some((node, pod)),
+        Input::RequestFailed(node) => panic!("the request to {node} failed"),
+        _ => None,
+    });
+    let (node, pod) = change.await;
+    assert_eq!(node.as_str(), expected, "{pod:?}");
+    pod
+}
+
+fn request(pod: &AgentPod) -> HeartbeatRequest {
+    HeartbeatRequest {
+        node: "a".parse().unwrap(),
+        pod: pod.uid.clone(),
+        generation: pod.generation,
+    }
+}
+
+async fn fails(edge: &mut Running, request: HeartbeatRequest) {
+    let failed = Input::RequestFailed(request.node.clone());
+    edge.handle.request_heartbeat(request).unwrap();
+    edge.next("the failure", |input| (input == failed).then_some(()))
+        .await;
+}
+
+async fn set_status(server: &Server, name: &str, status: Value) {
+    let (params, patch) = (PatchParams::default(), json!({"status": status}));
+    let (pods, patch) = (pods(server), Patch::Strategic(patch));
+    pods.patch_status(name, &params, &patch).await.unwrap();
+}
+
+async fn delete(server: &Server, name: &str) {
+    let now = DeleteParams::default().grace_period(0);
+    pods(server).delete(name, &now).await.unwrap();
+}
+
+async fn generation(server: &Server) -> Option<i64> {
+    let pod = pods(server).get("agent-a").await.unwrap();
+    pod.metadata.generation
+}
+
+pub(crate) async fn a_request_raises_the_generation_and_its_echo_is_reported(server: Server) {
+    let (mut edge, mut pod) = leader(&server).await;
+    assert_eq!((pod.generation, pod.requested, pod.observed), (1, 0, None));
+    for raised in [2, 3] {
+        edge.handle.request_heartbeat(request(&pod)).unwrap();
+        (pod.generation, pod.requested) = (raised, raised);
+        assert_eq!(next_pod(&mut edge, "a").await.as_ref(), Some(&pod));
+        set_status(&server, "agent-a", json!({"message": raised.to_string()})).await;
+        set_status(&server, "agent-a", json!({"observedGeneration": raised})).await;
+        pod.observed = Some(raised);
+        assert_eq!(next_pod(&mut edge, "a").await.as_ref(), Some(&pod));
+    }
+}
+
+pub(crate) async fn a_request_for_an_outdated_pod_changes_nothing(server: Server) {
+    let (mut edge, pod) = leader(&server).await;
+    let mut stale = request(&pod);
+    stale.generation += 1;
+    fails(&mut edge, stale).await;
+    assert_eq!(generation(&server).await, Some(1));
+
+    // The pod is replaced while the patch is in flight.
+    let mut patch = server.hold(to(Verb::Patch, "pods"));
+    edge.handle.request_heartbeat(request(&pod)).unwrap();
+    patch.reached().await.unwrap();
+    delete(&server, "agent-a").await;
+    make_running(&pods(&server), agent_pod("agent-a", "a")).await;
+    patch.release();
+    edge.next("the failure", |input| {
+        matches!(input, Input::RequestFailed(_)).then_some(())
+    })
+    .await;
+    assert_eq!(generation(&server).await, Some(1));
+}
+
+pub(crate) async fn a_request_that_is_denied_or_undone_fails(server: Server) {
+    let (mut edge, pod) = leader(&server).await;
+    let unchanged = serde_json::to_value(pods(&server).get("agent-a").await.unwrap()).unwrap();
+    let mut undone = unchanged.clone();
+    undone["metadata"]["generation"] = json!(2);
+    for answer in [
+        Answer::forbidden("denied by a webhook"),
+        Answer::too_many_requests(1),
+        Answer::json(StatusCode::OK, &unchanged),
+        Answer::json(StatusCode::OK, &undone),
+    ] {
+        server.answer_next(1, to(Verb::Patch, "pods"), answer);
+        fails(&mut edge, request(&pod)).await;
+    }
+    assert_eq!(generation(&server).await, Some(1), "a request was retried");
+}
+
+pub(crate) async fn a_pause_stops_requests(server: Server) {
+    let (mut edge, pod) = leader(&server).await;
+    let leases: Api<Lease> = Api::namespaced(server.client().unwrap(), "swimlet-system");
+    let pause = Patch::Merge(json!({"metadata": {"annotations": {PAUSE_ANNOTATION: "test"}}}));
+    let params = PatchParams::default();
+    let paused = leases.patch("swimlet-aggregator", &params, &pause).await;
+    paused.unwrap();
+    until("it is paused", async || edge.handle.pause().is_some()).await;
+    fails(&mut edge, request(&pod)).await;
+    assert!(ours(&server, "pods", "", Verb::Patch).is_empty());
+}
+
+pub(crate) async fn a_follower_watches_and_sends_no_request(server: Server) {
+    let (_leader, pod) = leader(&server).await;
+    let clients = Clients::from_config(server.config()).unwrap();
+    let config = config("agg-1", Mode::Observe);
+    let mut follower = Running::with_heartbeats(clients, config, HeartbeatRequests::Always);
+    assert_eq!(next_pod(&mut follower, "a").await.as_ref(), Some(&pod));
+    fails(&mut follower, request(&pod)).await;
+    assert!(ours(&server, "pods", "", Verb::Patch).is_empty());
+}
+
+pub(crate) async fn observe_mode_does_not_watch_pods_by_default(server: Server) {
+    let edge = start(&server, Mode::Observe);
+    edge.leads().await;
+    let request = HeartbeatRequest {
+        node: "a".parse().unwrap(),
+        pod: "uid".into(),
+        generation: 1,
+    };
+    assert!(edge.handle.request_heartbeat(request).is_err());
+    let list = to(Verb::List, "pods").namespace("swimlet-system");
+    assert!(!server.requests().iter().any(|it| list.matches(it)));
+}
+
+pub(crate) async fn stalled_requests_are_bounded_and_do_not_delay_marking(server: Server) {
+    let (mut edge, pod) = leader(&server).await;
+    dead(&server, "b", &[]).await;
+    let seen = edge.node("b").await;
+    let stall = to(Verb::Patch, "pods").no_subresource();
+    server.delay_all(stall, crate::common::PATIENCE);
+    let sent = (0..=QUEUED_MAX + REQUESTS_AT_ONCE)
+        .filter(|_| edge.handle.request_heartbeat(request(&pod)).is_ok())
+        .count();
+    assert!(sent <= QUEUED_MAX + REQUESTS_AT_ONCE);
+    assert!(value(&edge.handle.heartbeat_stats().queue_overflow) > 0);
+    edge.handle.decide(decision(&seen)).unwrap();
+    let (mut failed, mut has_outcome) = (0, false);
+    edge.next("every failure and the mark", |input| {
+        failed += usize::from(matches!(input, Input::RequestFailed(_)));
+        has_outcome |= matches!(input, Input::Written { .. });
+        (failed == sent && has_outcome).then_some(())
+    })
+    .await;
+    assert_eq!(value(&edge.handle.stats().client.waited), 0);
+}
+
+/// Guards against a false echo: PodGC sets `observedGeneration` when it fails a pod.
+pub(crate) async fn a_terminal_or_foreign_pod_is_no_agent_pod(server: Server) {
+    let (mut edge, pod) = leader(&server).await;
+    let mut foreign = agent_pod("aggregator", "b");
+    foreign["metadata"]["labels"]["app.kubernetes.io/component"] = json!("aggregator");
+    make_running(&pods(&server), foreign).await;
+    let failed = json!({"phase": "Failed", "observedGeneration": 1});
+    set_status(&server, "agent-a", failed).await;
+    assert_eq!(next_pod(&mut edge, "a").await, None);
+    fails(&mut edge, request(&pod)).await;
+    assert!(ours(&server, "pods", "", Verb::Patch).is_empty());
+}
+
+pub(crate) async fn a_broken_watch_is_reported_and_a_relist_drops_deleted_pods(server: Server) {
+    let (mut edge, _) = leader(&server).await;
+    make_running(&pods(&server), agent_pod("agent-b", "b")).await;
+    assert!(next_pod(&mut edge, "b").await.is_some());
+    let mut watch = server.hold(to(Verb::Watch, "pods"));
+    server.away().await.unwrap();
+    edge.next("the loss of the API server", |input| {
+        (input == Input::ApiServerLost).then_some(())
+    })
+    .await;
+    server.back().await.unwrap();
+    watch.reached().await.unwrap();
+    delete(&server, "agent-b").await;
+    watch.answer(Answer::watch_expired());
+    let change = edge.next("the deletion", |input| match input {
+        Input::AgentPod { node, pod } => Some((node.to_string(), pod)),
+        Input::ApiServerLost => panic!("a 410 is no loss of the API server"),
+        _ => None,
+    });
+    assert_eq!(change.await, ("b".to_owned(), None));
+}
+
+/// The previous release's permissions allow listing pods, but not watching them.
+pub(crate) async fn a_forbidden_watch_reports_no_pods_and_keeps_readiness(server: Server) {
+    make_running(&pods(&server), agent_pod("agent-a", "a")).await;
+    server.answer_all(to(Verb::Watch, "pods"), Answer::forbidden("an old Role"));
+    let mut edge = start(&server, Mode::Enforce);
+    until("the watch is refused and the edge is ready", async || {
+        let refused = value(&edge.handle.heartbeat_stats().watch_failures) > 0;
+        refused && edge.handle.readiness().is_ready()
+    })
+    .await;
+    while let Ok(input) = edge.inputs.try_recv() {
+        let is_of_pods = matches!(input, Input::AgentPod { .. } | Input::ApiServerLost);
+        assert!(!is_of_pods, "{input:?}");
+    }
+    server.clear_answers();
+    assert!(next_pod(&mut edge, "a").await.is_some());
+}
+
+pub(crate) async fn a_control_plane_node_is_reported_after_its_node(server: Server) {
+    let nodes: Api<Node> = Api::all(server.client().unwrap());
+    let control_plane = json!({"node-role.kubernetes.io/control-plane": ""});
+    for (name, labels) in [("a", json!({})), ("b", control_plane)] {
+        let node = json!({"metadata": {"name": name, "labels": labels}});
+        let node = serde_json::from_value(node).unwrap();
+        nodes.create(&PostParams::default(), &node).await.unwrap();
+    }
+    let mut edge = start(&server, Mode::Observe);
+    let node = edge.next("a control plane node", |input| match input {
+        Input::ControlPlaneNode(node) => Some(node),
+        _ => None,
+    });
+    let node = node.await;
+    assert_eq!(node, edge.last_seen("b").node);
+}
