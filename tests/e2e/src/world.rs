@@ -227,11 +227,27 @@ impl World {
         .unwrap();
     }
 
-    /// Every write of swimlet to Nodes and Pods, by the audit log.
+    /// Every write of swimlet to Nodes and Pods in the audit log, except heartbeat requests.
     pub fn writes(&self) -> Vec<AuditEvent> {
         self.swimlet_requests(|it| {
-            ["nodes", "pods"].contains(&it.resource.as_str()) && is_write(it)
+            ["nodes", "pods"].contains(&it.resource.as_str())
+                && is_write(it)
+                && !is_heartbeat_request(it)
         })
+    }
+
+    /// Every heartbeat request in the audit log, including failed ones.
+    pub fn heartbeat_requests(&self) -> Vec<AuditEvent> {
+        self.swimlet_requests(is_heartbeat_request)
+    }
+
+    /// The number of successful heartbeat requests to the node's current agent pod.
+    pub async fn heartbeat_requests_to(&self, node: &Node) -> usize {
+        let pod = self.pod(Role::Agent, node).await.unwrap().name_any();
+        let requests = self.heartbeat_requests().into_iter();
+        requests
+            .filter(|it| it.name == pod && it.code == 200)
+            .count()
     }
 
     /// Successful writes of swimlet to one Node's status.
@@ -323,6 +339,15 @@ pub fn untouched(node: &ApiNode) -> serde_json::Value {
     }
     let name = node.name_any();
     serde_json::to_value(node).unwrap_or_else(|error| panic!("{name}: {error}"))
+}
+
+/// Whether a request of swimlet patches an agent pod itself, and not its status.
+fn is_heartbeat_request(event: &AuditEvent) -> bool {
+    event.verb == "patch"
+        && event.resource == "pods"
+        && event.subresource.is_empty()
+        && event.namespace == NAMESPACE
+        && event.name.starts_with("swimlet-agent-")
 }
 
 /// Whether a request changes an object.

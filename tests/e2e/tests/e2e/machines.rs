@@ -124,8 +124,8 @@ pub(crate) async fn added_and_unplugged(mut world: World) -> World {
     world
 }
 
-/// The agent leaves gracefully before the power goes, so swimlet waits for the heartbeats to stop.
-/// It is still ahead of the controller manager.
+/// The agent leaves gracefully before the power goes, so swimlet waits for a heartbeat request to
+/// go unanswered.
 pub(crate) async fn shut_down(world: World) -> World {
     let ledger = Ledger::open(&world);
     let node = world.nodes[3].clone();

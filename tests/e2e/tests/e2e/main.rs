@@ -12,6 +12,7 @@ mod ask;
 mod control_plane;
 mod deaths;
 mod faults;
+mod leases_off;
 mod machines;
 mod observe;
 mod outages;
@@ -71,6 +72,16 @@ const STAGES: &[Stage] = stages! {
         "scenarios_17_and_18_the_small_side_of_a_split_writes_nothing": partitions::split,
         "scenario_37_cut_off_from_peers_but_not_from_the_api_server": faults::cut_off_from_peers,
         "an_agent_whose_node_was_deleted_is_cut_off_until_it_is_made_again": revoked::node_deleted_and_made_again,
+    }
+    leases_off::cluster() => {
+        "leases_off_no_pod_is_patched_in_steady_state": leases_off::steady_state,
+        "leases_off_a_node_that_loses_its_peers_is_not_marked": leases_off::node_loses_its_peers,
+        "leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
+        "leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
+        "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
+    }
+    leases_off::cluster() => {
+        "soak_without_leases_no_node_is_marked": leases_off::soak,
     }
     enforcing(4, 1) => {
         "a_node_that_is_added_later_is_marked_when_its_cable_is_pulled": machines::added_and_unplugged,

@@ -38,6 +38,7 @@ pub(crate) async fn death(world: World) -> World {
     assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));
     let writes = world.writes();
     assert!(writes.is_empty(), "observe mode wrote: {writes:?}");
+    assert_eq!(world.heartbeat_requests().len(), 0);
     world.revive(&node).await;
     world
 }

@@ -31,14 +31,13 @@ pub(crate) async fn split(world: World) -> World {
     })
     .await
     .unwrap();
-    // To the large side each of them is a node without peers (37): once at most.
-    let once = small.each_ref().map(|node| (node.name(), 1));
-    ledger.holds(&world, CUT, &once).await;
+    // The large side cannot reach them, but their kubelets answer heartbeat requests.
+    ledger.holds(&world, CUT, &[]).await;
     for node in &small {
         node.heal().unwrap();
     }
     world.settled().await;
-    ledger.check(&world, &once);
+    ledger.check(&world, &[]);
     world
 }
 

@@ -15,7 +15,9 @@ const WELL_BEYOND_A_DETECTION: Duration = Duration::from_secs(20);
 /// Steady state: no write to any Node or Pod, few writes in all, and no word of an agent.
 pub(crate) async fn steady_state(world: World) -> World {
     let requests = world.swimlet_requests(is_write).len();
+    let heartbeat_requests = world.heartbeat_requests().len();
     world.nothing_is_written(WATCHED).await;
+    assert_eq!(world.heartbeat_requests().len(), heartbeat_requests);
     let recent = world.swimlet_requests(is_write).len() - requests;
     let rate = recent as f64 / WATCHED.as_secs_f64();
     assert!(

@@ -17,6 +17,8 @@ const INOTIFY_PER_CLUSTER: usize = 100;
 /// A failed scenario takes its cluster down, so that the next has a clean one. This bounds the
 /// time of a run in which everything fails.
 const STARTS_PER_STAGE: usize = 2;
+/// Scenarios whose names start with this run only with `--ignored`.
+const SOAK: &str = "soak_";
 
 pub(crate) type Started = Pin<Box<dyn Future<Output = World>>>;
 
@@ -42,8 +44,12 @@ pub(crate) fn run(stages: &'static [Stage]) -> ExitCode {
         let mut selected = Selected::new();
         for scenario in stage.scenarios {
             let (sender, result) = sync_channel(1);
-            let trial = Trial::test(scenario.name, move || result.recv()?);
-            if !arguments.list && !arguments.is_filtered_out(&trial) {
+            let trial = Trial::test(scenario.name, move || result.recv()?)
+                .with_ignored_flag(scenario.name.starts_with(SOAK));
+            if !arguments.list
+                && !arguments.is_filtered_out(&trial)
+                && !arguments.is_ignored(&trial)
+            {
                 selected.push((scenario, sender));
             }
             trials.push(trial);

@@ -1,0 +1,162 @@
+//! Clusters whose kubelets renew no Lease. Only heartbeat requests can show that a node is alive,
+//! and the controller manager waits too long to mark a node during a test.
+
+use std::time::Duration;
+
+use swimlet_e2e::{Ledger, Mode, SOON, Setup, World};
+use swimlet_rig::{AuditEvent, Node, eventually};
+use tokio::time::{Instant, sleep};
+
+const LEASE_DURATION: Duration = Duration::from_hours(24);
+const GRACE_PERIOD: Duration = Duration::from_mins(10);
+
+pub(crate) async fn cluster() -> World {
+    let setup = Setup::new(6, 0).leases(LEASE_DURATION, GRACE_PERIOD);
+    World::start(setup, Mode::Enforce).await
+}
+
+/// Healthy nodes get no heartbeat requests.
+pub(crate) async fn steady_state(world: World) -> World {
+    let requests = world.heartbeat_requests().len();
+    world.nothing_is_written(Duration::from_secs(10)).await;
+    assert_eq!(world.heartbeat_requests().len(), requests);
+    world
+}
+
+/// Scenario 37. `SWIMLET_E2E_TRIALS` sets the number of trials.
+pub(crate) async fn node_loses_its_peers(world: World) -> World {
+    /// Longer than a node with weak evidence takes to be marked.
+    const CUT_OFF: Duration = Duration::from_secs(15);
+    let trials = setting("SWIMLET_E2E_TRIALS", 1);
+    for trial in 0..trials {
+        let node = world.victim(usize::try_from(trial).unwrap());
+        survives_isolation(&world, &[node], CUT_OFF).await;
+    }
+    eprintln!("Leases off: no node without peers was marked in {trials} trials");
+    world
+}
+
+/// Scenario 17, along a zone's border.
+pub(crate) async fn zone_loses_its_peers(world: World) -> World {
+    /// Longer than a circuit breaker delays marking a node that sends no echo.
+    const CUT_OFF: Duration = Duration::from_secs(30);
+    survives_isolation(&world, &last_zone(&world), CUT_OFF).await;
+    world
+}
+
+/// Cuts `nodes` off from all other nodes. Their kubelets must be asked, and no node marked.
+async fn survives_isolation(world: &World, nodes: &[Node], duration: Duration) {
+    let ledger = Ledger::open(world);
+    let is_isolated = |node: &&Node| nodes.iter().any(|it| it.name() == node.name());
+    let others = world.nodes.iter().filter(|node| !is_isolated(node));
+    let others: Vec<_> = others.map(|node| node.address()).collect();
+    let mut asked_before = Vec::new();
+    for node in nodes {
+        asked_before.push(world.heartbeat_requests_to(node).await);
+        node.cut_from(&others).unwrap();
+    }
+    for (node, before) in nodes.iter().zip(asked_before) {
+        eventually(SOON, "a heartbeat request", async || {
+            Ok((world.heartbeat_requests_to(node).await > before).then_some(()))
+        })
+        .await
+        .unwrap();
+    }
+    ledger.holds(world, duration, &[]).await;
+    for node in nodes {
+        node.heal().unwrap();
+    }
+    world.settled().await;
+    ledger.check(world, &[]);
+}
+
+/// The agent leaves gracefully, so only the missing echo shows that the node is gone.
+pub(crate) async fn shutdown(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.victim(1);
+    node.shut_down().await.unwrap();
+    let power_off = Instant::now();
+    world.wait_ready(node.name(), "Unknown", None).await;
+    let took = power_off.elapsed();
+    eprintln!("Leases off: marked {took:.1?} after an orderly shutdown; the target is 10 s");
+    world.revive(&node).await;
+    assert_eq!(world.writes_to(node.name()), 1);
+    ledger.check(&world, &[(node.name(), 1)]);
+    world
+}
+
+/// Scenario 19. The zone stays off.
+pub(crate) async fn zone_loses_power(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let zone = last_zone(&world);
+    let power_off = Instant::now();
+    for node in &zone {
+        world.kill(node);
+    }
+    for node in &zone {
+        world.wait_unreachable(node.name()).await;
+    }
+    let took = power_off.elapsed();
+    eprintln!("Leases off: a zone was marked {took:.1?} after it lost power");
+    ledger.check(&world, &zone.each_ref().map(|node| (node.name(), 1)));
+    world
+}
+
+/// No Ready condition changes for `SWIMLET_SOAK_MINUTES`, which by default is three grace periods.
+pub(crate) async fn soak(world: World) -> World {
+    const CHECK_EVERY: Duration = Duration::from_secs(30);
+    let duration = Duration::from_mins(setting("SWIMLET_SOAK_MINUTES", 30));
+    let conditions = async || {
+        let mut conditions = Vec::new();
+        for node in &world.nodes {
+            let ready = world.ready(node.name()).await.unwrap();
+            conditions.push((node.name(), ready.status, ready.last_transition_time));
+        }
+        conditions
+    };
+    let (at_start, writes_at_start) = (conditions().await, liveness_writes(&world));
+    let began = Instant::now();
+    let mut writes = [0; 3];
+    while began.elapsed() < duration {
+        sleep(CHECK_EVERY).await;
+        assert_eq!(conditions().await, at_start, "a Ready condition changed");
+        assert_eq!(world.writes().len(), 0, "swimlet marked a node or a pod");
+        let all = liveness_writes(&world);
+        writes = std::array::from_fn(|kind| all[kind] - writes_at_start[kind]);
+        let ([leases, requests, reports], seconds) = (writes, began.elapsed().as_secs());
+        eprintln!(
+            "soak, {seconds} s: {leases} node Lease writes, {requests} heartbeat requests, \
+             {reports} Node status reports"
+        );
+    }
+    // Default Leases take six writes per node and minute.
+    let [leases, requests, _] = writes;
+    let minutes = usize::try_from(duration.as_secs() / 60).unwrap();
+    let default = 6 * world.nodes.len() * minutes;
+    assert!(leases + requests <= default / 20, "{writes:?}");
+    world
+}
+
+/// Counts node Lease writes, heartbeat requests and the kubelets' Node status reports.
+fn liveness_writes(world: &World) -> [usize; 3] {
+    let count = |wanted: fn(&AuditEvent) -> bool| {
+        let events = world
+            .control_plane
+            .audit_where(|it| swimlet_e2e::is_write(it) && wanted(it));
+        events.unwrap().len()
+    };
+    [
+        count(|it| it.resource == "leases" && it.namespace == "kube-node-lease"),
+        world.heartbeat_requests().len(),
+        count(|it| it.resource == "nodes" && it.user.starts_with("system:node:")),
+    ]
+}
+
+/// The two nodes of the zone without CoreDNS. One runs an aggregator.
+fn last_zone(world: &World) -> [Node; 2] {
+    [world.nodes[2].clone(), world.nodes[5].clone()]
+}
+
+fn setting(variable: &str, default: u64) -> u64 {
+    std::env::var(variable).map_or(default, |text| text.parse().expect("a whole number"))
+}
