@@ -62,7 +62,8 @@ fn main() -> ExitCode {
             variants = LEASES.map(with).into();
         }
         for seed in 1..=seeds.unwrap_or(scenario.seeds.into()) {
-            for (name, scenario) in variants.iter().cloned() {
+            for (name, scenario) in &variants {
+                let scenario = scenario.clone();
                 let name = format!("{name}::seed_{seed}");
                 trials.push(Trial::test(name, move || holds(&scenario, seed)));
             }

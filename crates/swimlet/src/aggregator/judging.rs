@@ -249,7 +249,7 @@ impl Judging {
         if verdict.reason().is_some() {
             metrics::histogram!(catalogue::DETECTION, "verdict" => verdict.as_str())
                 .record(evidence.stood.as_secs_f64());
-            info!(node = %node.name, %verdict, %rule, evidence = evidence.summary(), "node failure detected");
+            info!(node = %node.name, %verdict, %rule, evidence = decision.summary(), "node failure detected");
         } else {
             debug!(node = %node.name, %verdict, %rule, "verdict changed");
         }
