@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Node as ApiNode;
 use kube::api::{Api, DeleteParams};
 use swimlet_e2e::World;
 use swimlet_protocol::Role;
-use swimlet_rig::eventually;
+use swimlet_rig::{Signal, eventually};
 
 /// An agent looks for a refused certificate once a minute, and asks again within half a minute.
 const LATER: Duration = Duration::from_secs(180);
@@ -36,6 +36,10 @@ pub(crate) async fn node_deleted_and_made_again(world: World) -> World {
     world.pid(Role::Agent, &node).unwrap();
 
     let signed = world.sum(SIGNED).await;
+    // If PodGC has deleted the pod by now, its replacement would race the orphan for the ports.
+    if world.pod(Role::Agent, &node).await.is_err() {
+        world.signal(Role::Agent, &node, Signal::KILL);
+    }
     node.restart_kubelet().unwrap();
     world.wait_ready(name, "True", None).await;
     eventually(LATER, "the agent to have a new certificate", async || {
