@@ -73,6 +73,8 @@ pub struct Judge {
     /// No write before this: a new leader, or an API server just back, is watched
     /// for one full detection first.
     write_from: Moment,
+    /// No write before this after a partition healed, unless a missing echo lifts the breakers.
+    healed_from: Moment,
     api_floor: Moment,
     /// When this process last ran again after a pause: no silence is counted from
     /// before.
@@ -170,6 +172,7 @@ impl Judge {
             requests: requests::Requests::default(),
             echoes: EchoHealth::default(),
             write_from: now,
+            healed_from: now,
             api_floor: now,
             resumed: now,
             brakes_on: BTreeSet::new(),

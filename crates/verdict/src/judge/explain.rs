@@ -38,7 +38,7 @@ impl Judge {
             seen: node.seen.clone(),
             found,
             withheld,
-            may_write: self.may_write(),
+            may_write: self.may_write(node),
             persistence: self.config.profile.persistence() * node.damping(self.now),
             accusers: self.accusations(node),
             words: self.words(node),

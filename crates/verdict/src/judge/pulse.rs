@@ -84,8 +84,7 @@ impl Judge {
         let saw = self.census.seen;
         self.census = self.world.census(self.now, self.census.roll());
         if saw.of > 0 && !saw.is_majority() && self.census.seen.is_majority() {
-            let from = self.now + self.config.profile.detection();
-            self.write_from = self.write_from.max(from);
+            self.healed_from = self.now + self.config.profile.detection();
         }
     }
 

@@ -149,7 +149,7 @@ impl Judge {
         {
             return Gate::Wait;
         }
-        if !self.may_write() {
+        if !self.may_write(node) {
             return Gate::Wait;
         }
         if let Some(rule) = self.withheld(node, found) {
@@ -174,13 +174,15 @@ impl Judge {
         found.verdict == Verdict::Unreachable && self.view().awaits_echo(node, found.evidence.began)
     }
 
-    /// Whether anything may be written now, whatever the node.
-    pub(super) fn may_write(&self) -> bool {
+    /// Whether this process may mark the node now. A majority that comes and goes under packet
+    /// loss must not postpone the mark for ever.
+    pub(super) fn may_write(&self, node: &Node) -> bool {
         self.leader
             && self.listed.is_some()
             && self.watch == WatchHealth::Fresh
             && self.api == ApiHealth::Working
             && self.now >= self.write_from
+            && (self.now >= self.healed_from || self.view().no_echo_lifts_breakers(node))
     }
 
     /// After a refused write, only evidence that is newer than the refusal counts.

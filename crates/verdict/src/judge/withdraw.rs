@@ -74,7 +74,7 @@ impl Judge {
             return Some(Rule::Overtaken);
         };
         let overtaken =
-            !node.can_become_unknown() || !self.may_write() || self.awaits_echo(node, found);
+            !node.can_become_unknown() || !self.may_write(node) || self.awaits_echo(node, found);
         self.withheld(node, found)
             .or_else(|| overtaken.then_some(Rule::Overtaken))
     }
