@@ -20,11 +20,14 @@ const SEEDS: [u64; 4] = [1, 2, 3, 4];
 
 fn scenario(name: &str) -> Scenario {
     let path = format!("{}/scenarios/{name}.toml", env!("CARGO_MANIFEST_DIR"));
-    parse(&std::fs::read_to_string(path).unwrap()).unwrap()
+    text(&std::fs::read_to_string(path).unwrap())
 }
 
+/// The guards must hold by themselves, so kubelets do not echo: an echo would save the node anyway.
 fn text(text: &str) -> Scenario {
-    parse(text).unwrap()
+    let mut scenario = parse(text).unwrap();
+    scenario.topology.kubelets_echo = false;
+    scenario
 }
 
 fn runs(scenario: &Scenario) -> Vec<Outcome> {

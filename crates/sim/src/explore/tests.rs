@@ -20,7 +20,7 @@ fn what_is_generated_can_be_written_and_read() {
         kinds.extend(scenario.faults.iter().filter_map(kind));
     }
     // Every kind of fault is drawn: a new one must not be forgotten here.
-    assert_eq!(kinds.len(), 23, "{kinds:?}");
+    assert_eq!(kinds.len(), 25, "{kinds:?}");
 }
 
 /// Guards that only what a violation needs is left.
