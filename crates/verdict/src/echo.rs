@@ -266,11 +266,12 @@ impl View<'_> {
         !self.api_server_was_lost() && self.no_echo_for(node) >= NO_ECHO_BREAKER
     }
 
-    /// Whether a missing echo suffices without witnesses. The shorter wait relies on control
-    /// requests to reveal deaf watches, which takes a cluster that is mostly reachable.
+    /// Whether a missing echo suffices without witnesses. The shorter wait needs a second sign: an
+    /// agent that was heard and fell silent, or a mostly reachable cluster whose control requests
+    /// would reveal deaf watches.
     pub(crate) fn no_echo_suffices(&self, node: &Node) -> bool {
         let reachable = self.census.seen.alive as usize * 2 > self.world.nodes.len();
-        let quick = reachable && !self.api_server_was_lost();
+        let quick = (reachable || node.agent.heard.is_some()) && !self.api_server_was_lost();
         self.no_echo_for(node) >= if quick { NO_ECHO_ALONE } else { NO_ECHO_LONG }
     }
 

@@ -25,7 +25,8 @@ const REJECTED: Duration = Duration::from_secs(15);
 /// Faults of one kind that are in effect, and when the last one was.
 #[derive(Default)]
 struct Active {
-    faults: BTreeSet<FaultId>,
+    /// Each with the time that its effect outlasts it.
+    faults: BTreeMap<FaultId, Duration>,
     ended: Option<Moment>,
 }
 
@@ -33,9 +34,16 @@ impl Active {
     fn record(&mut self, record: &Record, counts: impl Fn(&Fault) -> bool) {
         match &record.what {
             What::FaultBegan { id, fault, .. } if counts(fault) => {
-                self.faults.insert(*id);
+                let lingers = match fault {
+                    Fault::ApiSlow { by } | Fault::WatchLag { by } => by.duration(),
+                    _ => Duration::ZERO,
+                };
+                self.faults.insert(*id, lingers);
             }
-            What::FaultEnded { id } if self.faults.remove(id) => self.ended = Some(record.at),
+            What::FaultEnded { id } => {
+                let ended = self.faults.remove(id).map(|lingers| record.at + lingers);
+                self.ended = self.ended.max(ended);
+            }
             _ => {}
         }
     }
@@ -244,7 +252,7 @@ impl Prompt {
             || nodes().filter_map(|node| facts.truth(node)).any(mute)
             || !nodes().any(has_control)
         {
-            self.outage.ended = Some(now);
+            self.outage.ended = self.outage.ended.max(Some(now));
         }
         let outage = self.outage.last(now).max(self.api_server_lost);
         // Circuit breakers hold for that long after it.
