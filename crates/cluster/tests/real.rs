@@ -307,10 +307,10 @@ async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
     // The old evidence is void from here on; evidence about the new state is not.
     edge.handle.decide(decision(&seen)).unwrap();
     assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
-    while edge.last_seen("a").ready == seen.ready {
+    while edge.last_seen("a").await.ready == seen.ready {
         edge.node("a").await;
     }
-    let fresh = edge.last_seen("a").clone();
+    let fresh = edge.last_seen("a").await;
     edge.write(&decision(&fresh)).await;
 }
 

@@ -130,9 +130,13 @@ impl Running {
         .await
     }
 
-    /// The node as it was last seen while waiting for anything.
-    pub(crate) fn last_seen(&self, name: &str) -> &NodeSeen {
-        &self.nodes[name]
+    /// The latest state of the node among the inputs read so far. Waits if there is none yet, since
+    /// the Node watch is not ordered with the election or the regime.
+    pub(crate) async fn last_seen(&mut self, name: &str) -> NodeSeen {
+        match self.nodes.get(name) {
+            Some(seen) => seen.clone(),
+            None => self.node(name).await,
+        }
     }
 
     pub(crate) async fn outcome(&mut self) -> WriteOutcome {

@@ -150,7 +150,7 @@ pub(crate) async fn a_list_that_expires_on_the_way_is_read_anew(server: Server) 
         (input == Input::NodesListed).then_some(())
     })
     .await;
-    assert_eq!(edge.last_seen("a").node.name.as_str(), "a");
+    assert_eq!(edge.last_seen("a").await.node.name.as_str(), "a");
     assert_eq!(ours(&server, "nodes", "", Verb::List).len(), 2);
 }
 

@@ -251,5 +251,5 @@ pub(crate) async fn a_control_plane_node_is_reported_after_its_node(server: Serv
         _ => None,
     });
     let node = node.await;
-    assert_eq!(node, edge.last_seen("b").node);
+    assert_eq!(node, edge.last_seen("b").await.node);
 }

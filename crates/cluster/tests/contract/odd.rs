@@ -119,7 +119,7 @@ pub(crate) async fn an_odd_node_is_taken_for_what_it_is(server: Server) {
     edge.leads().await;
     for (index, (what, _, expected)) in odd.iter().enumerate() {
         let name = format!("n{index}");
-        let decision = decision(edge.last_seen(&name));
+        let decision = decision(&edge.last_seen(&name).await);
         if *expected == WriteOutcome::Written {
             edge.write(&decision).await;
             let node = read(&client, "Node", &name).await;

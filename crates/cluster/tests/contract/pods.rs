@@ -299,7 +299,7 @@ pub(crate) async fn in_the_external_regime_pods_are_marked_at_once(server: Serve
     })
     .await;
     edge.leads().await;
-    let seen = edge.last_seen("a").clone();
+    let seen = edge.last_seen("a").await;
     let began = Instant::now();
     edge.write(&decision(&seen)).await;
     until("the pod is marked", async || {

@@ -307,7 +307,7 @@ pub(crate) async fn a_pause_works_while_everything_is_slow(server: Server) {
     edge.leads().await;
     server.delay_all(Matcher::any().user_agent(US), Duration::from_secs(1));
     for index in 0..NODES {
-        let seen = edge.last_seen(&format!("n{index}")).clone();
+        let seen = edge.last_seen(&format!("n{index}")).await;
         edge.handle.decide(decision(&seen)).unwrap();
     }
     pause(&client, json!("everything is slow")).await;

@@ -102,7 +102,8 @@ async fn a_death_is_written_while_the_controllers_leases_lag() {
     let live_read = leases.user_agent("kube-controller-manager").verb(Verb::Get);
     until("it doubts its cache", async || asked(&live_read)).await;
     dies.stop().await.unwrap();
-    edge.write(&decision(&edge.last_seen("dies").clone())).await;
+    let seen = edge.last_seen("dies").await;
+    edge.write(&decision(&seen)).await;
 
     let nodes = Api::<Node>::all(client.clone());
     let pods = Api::<Pod>::default_namespaced(client);
