@@ -69,9 +69,8 @@ pub enum Name {
     Recovered,
     /// Memory is bounded by names.
     Bounded,
-    /// A real crash is written in time, unless a brake, a hold or too few verifiers say
-    /// why not, for as long as they do. A node with an agent pod is marked within
-    /// [`MARKED_WITHIN`]; docs/simulator.md lists the exemptions.
+    /// A crashed node is marked in time, within [`MARKED_WITHIN`] if it has an agent pod.
+    /// docs/simulator.md lists the exemptions.
     Complete,
     /// A node is not marked if its kubelet was healthy and had a live watch for [`INNOCENT_FOR`],
     /// whatever its peers can reach.
@@ -118,6 +117,10 @@ pub trait Facts {
     fn is_aggregator(&self, member: MemberId) -> bool;
     /// Returns since when the node has had a running agent pod and a kubelet with a live watch.
     fn echoes_since(&self, _node: NodeId) -> Option<Moment> {
+        None
+    }
+    /// Returns when the kubelet's watch was last deaf, if that lasted for more than 45 s.
+    fn watch_broken_at(&self, _node: NodeId) -> Option<Moment> {
         None
     }
     /// Returns how often the leader's rate limit has postponed heartbeat requests.
@@ -453,6 +456,10 @@ impl Facts for World {
 
     fn echoes_since(&self, node: NodeId) -> Option<Moment> {
         self.echoes_since(node)
+    }
+
+    fn watch_broken_at(&self, node: NodeId) -> Option<Moment> {
+        self.watch_broken_at(node)
     }
 
     fn requests_postponed(&self) -> u64 {

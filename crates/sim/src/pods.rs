@@ -36,11 +36,24 @@ pub(crate) struct Pod {
     started: Moment,
     /// Faults that keep the kubelet's watch deaf.
     deaf: u32,
+    /// When the watch last became deaf.
+    deaf_from: Moment,
     /// When the watch hears again, or did the last time.
     deaf_until: Moment,
 }
 
 impl Pod {
+    fn hears(&self, now: Moment) -> bool {
+        self.deaf == 0 && self.deaf_until <= now
+    }
+
+    fn deafen(&mut self, now: Moment, until: Moment) {
+        if self.hears(now) {
+            self.deaf_from = now;
+        }
+        self.deaf_until = self.deaf_until.max(until);
+    }
+
     const fn generation(&self) -> u64 {
         self.requests + 1
     }
@@ -124,7 +137,7 @@ impl World {
             return;
         }
         self.beat_later(node, start, Beat::Sync, SYNC_AGAIN);
-        if pod.deaf == 0 && pod.deaf_until <= self.now() && self.condition(node).sick == 0 {
+        if pod.hears(self.now()) && self.condition(node).sick == 0 {
             self.kubelet_asks(node, start, Beat::Echo(pod.life, pod.generation()));
         }
     }
@@ -149,8 +162,8 @@ impl World {
         let now = self.now();
         for node in nodes {
             let pod = &mut self.host_mut(*node).pod;
+            pod.deafen(now, now);
             pod.deaf = if begins { pod.deaf + 1 } else { pod.deaf - 1 };
-            pod.deaf_until = pod.deaf_until.max(now);
         }
     }
 
@@ -166,8 +179,9 @@ impl World {
         }
         let servers = usize::from(self.topology().api_servers);
         for node in (lost.0..self.nodes()).step_by(servers).skip(1).map(NodeId) {
-            let until = self.now() + DEAF_MIN + self.net.random(DEAF_SPREAD);
-            self.host_mut(node).pod.deaf_until = until;
+            let now = self.now();
+            let until = now + DEAF_MIN + self.net.random(DEAF_SPREAD);
+            self.host_mut(node).pod.deafen(now, until);
         }
     }
 
@@ -175,7 +189,14 @@ impl World {
     pub(crate) fn echoes_since(&self, node: NodeId) -> Option<Moment> {
         let pod = &self.host(node).pod;
         let runs = pod.observed > 0 && !pod.deleting && self.topology().kubelets_echo;
-        let hears = pod.deaf == 0 && pod.deaf_until <= self.now();
-        (runs && hears).then(|| pod.started.max(pod.deaf_until))
+        (runs && pod.hears(self.now())).then(|| pod.started.max(pod.deaf_until))
+    }
+
+    /// When the node's watch was last deaf, if that was for longer than a lost connection explains.
+    pub(crate) fn watch_broken_at(&self, node: NodeId) -> Option<Moment> {
+        let pod = &self.host(node).pod;
+        let now = self.now();
+        let until = if pod.hears(now) { pod.deaf_until } else { now };
+        (until.since(pod.deaf_from) > DEAF_MIN + DEAF_SPREAD).then_some(until)
     }
 }

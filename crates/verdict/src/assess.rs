@@ -540,8 +540,8 @@ impl View<'_> {
         }
     }
 
-    /// Whether heartbeats moved after the evidence began and have stopped since, for two periods
-    /// or by a missing echo. The evidence may then begin anew, after the last of them.
+    /// The latest heartbeat, if it refuted the evidence and was followed by two missed periods or a
+    /// missing echo. New evidence may start from there.
     pub(crate) fn moved_then_silent(&self, node: &Node) -> Option<Moment> {
         let moved = node.heartbeats.moved()?;
         // A kubelet that took our Unknown back did both at once, and may have died right after.

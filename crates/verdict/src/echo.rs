@@ -12,8 +12,8 @@ use swimlet_protocol::{Moment, Zone};
 use crate::assess::View;
 use crate::constants::{
     API_SERVER_LOST_FOR, ECHO_FLOOR, ECHO_GAP_ELECTION, ECHO_GAP_MAX, ECHO_WITHIN, GRADED_WITHIN,
-    LEASE_READ_INTERVAL, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE, NO_ECHO_BREAKER, NO_ECHO_LONG,
-    NO_ECHO_WEAK, SAMPLE_MIN,
+    HEARD_WITHIN, LEASE_READ_INTERVAL, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE, NO_ECHO_BREAKER,
+    NO_ECHO_LONG, NO_ECHO_WEAK, SAMPLE_MIN,
 };
 use crate::request::{AgentPod, HeartbeatRequest, RequestStatus};
 use crate::state::Node;
@@ -25,7 +25,7 @@ pub(crate) struct EchoTrack {
     pod: Option<AgentPod>,
     /// The latest patch that this aggregator sent.
     attempt: Option<Attempt>,
-    /// When the watch showed the request that is still unanswered, whoever made it.
+    /// When the watch showed the unanswered request, which an earlier leader may have made.
     pub(crate) open: Option<Moment>,
     /// The latest echo.
     pub(crate) echo: Option<Echo>,
@@ -62,6 +62,8 @@ pub(crate) struct EchoHealth {
     pub(crate) doubted: Moment,
     /// The latest sign that an API server was lost.
     pub(crate) api_server_lost: Option<Moment>,
+    /// When a suspect last echoed while this aggregator saw no majority.
+    pub(crate) partitioned: Option<Moment>,
     samples: BTreeMap<Zone, Sample>,
 }
 
@@ -261,9 +263,16 @@ impl View<'_> {
         self.no_echo_for(node) >= NO_ECHO_LONG
     }
 
-    /// Whether a missing echo exempts the node from the circuit breakers.
+    /// Whether a missing echo exempts the node from the circuit breakers. In a minority partition it
+    /// is the only evidence, and control requests do not reveal a single deaf watch.
     pub(crate) fn no_echo_lifts_breakers(&self, node: &Node) -> bool {
-        !self.api_server_was_lost() && self.no_echo_for(node) >= NO_ECHO_BREAKER
+        let partitioned = self.echoes.partitioned;
+        let needed = if partitioned.is_some_and(|at| self.now.since(at) <= HEARD_WITHIN) {
+            NO_ECHO_LONG
+        } else {
+            NO_ECHO_BREAKER
+        };
+        !self.api_server_was_lost() && self.no_echo_for(node) >= needed
     }
 
     /// Whether a missing echo suffices without witnesses. The shorter wait needs a second sign: an

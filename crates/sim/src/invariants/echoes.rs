@@ -8,8 +8,8 @@ use swimlet_verdict::constants::{API_SERVER_LOST_FOR, DAMPING_FROM};
 use swimlet_verdict::{Rule, Verdict};
 
 use super::{
-    Checker, Facts, Found, INNOCENT_FOR, MARKED_WITHIN, Name, does_kubelet_work, held_throughout,
-    is_well,
+    Checker, Facts, Found, HEALED_WITHIN, INNOCENT_FOR, MARKED_WITHIN, Name, does_kubelet_work,
+    held_throughout, is_well,
 };
 use crate::fault::{Block, Fault, Part};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
@@ -201,9 +201,7 @@ impl Checker for Prompt {
             return;
         }
         let exempt_until = self.exempt_until(facts);
-        let nodes = || (0..facts.nodes()).filter_map(|node| facts.truth(NodeId(node)));
-        let reachable = nodes().filter(|truth| truth.agent && truth.mesh >= Reach::Most);
-        let is_dark = reachable.count() * 2 <= nodes().count();
+        let is_dark = self.reached_a_minority(facts);
         self.dead.retain(|node, since| {
             let stands = facts.stands(*node);
             let held = |(_, rule)| matches!(rule, Rule::Hold | Rule::BeingRemoved);
@@ -235,6 +233,23 @@ impl Checker for Prompt {
 }
 
 impl Prompt {
+    /// Whether the leader could reach at most half of the agents at some time, and the mesh may not
+    /// have healed since.
+    fn reached_a_minority(&self, facts: &dyn Facts) -> bool {
+        let now = facts.now();
+        let connected = |node: NodeId| {
+            let history = facts.history(node);
+            let from = now.before(HEALED_WITHIN);
+            let from = history.first().map_or(from, |(added, _)| from.max(*added));
+            held_throughout(history, from, now, |truth| {
+                truth.agent && truth.mesh >= Reach::Most
+            })
+        };
+        let agents = (0..facts.nodes()).filter(|node| connected(NodeId(*node)));
+        let leader = self.leader.and_then(|leader| facts.runs_on(leader));
+        agents.count() * 2 <= facts.nodes() as usize || !leader.is_some_and(connected)
+    }
+
     /// When the last exemption ended that applies to every node.
     fn exempt_until(&mut self, facts: &dyn Facts) -> Moment {
         let now = facts.now();

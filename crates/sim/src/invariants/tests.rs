@@ -49,6 +49,7 @@ struct Forged {
     stands: (Verdict, Rule),
     seeded: bool,
     echoes: Option<Moment>,
+    watch_broken: Option<Moment>,
 }
 
 impl Default for Forged {
@@ -70,6 +71,7 @@ impl Default for Forged {
             stands: (Verdict::Alive, Rule::AgentAnswers),
             seeded: true,
             echoes: None,
+            watch_broken: None,
         }
     }
 }
@@ -137,6 +139,10 @@ impl Facts for Forged {
 
     fn echoes_since(&self, _: NodeId) -> Option<Moment> {
         self.echoes
+    }
+
+    fn watch_broken_at(&self, _: NodeId) -> Option<Moment> {
+        self.watch_broken
     }
 
     fn is_aggregator(&self, member: MemberId) -> bool {
@@ -247,6 +253,24 @@ fn a_node_with_which_nothing_is_wrong_may_not_be_written() {
         },
     ));
     assert_eq!(violated(&facts, &writes), [Name::Innocent]);
+}
+
+#[test]
+fn a_broken_watch_excuses_a_mark_only_in_a_minority_partition() {
+    let writes = [record(105, written(Verdict::Unreachable, 101))];
+    let violations = |watch_broken, mesh| {
+        let mut facts = Forged {
+            now: at(105),
+            watch_broken,
+            ..Forged::default()
+        };
+        facts.histories[1].push((at(50), Truth { mesh, ..WELL }));
+        violated(&facts, &writes)
+    };
+    assert_eq!(violations(Some(at(105)), Reach::Few), []);
+    assert_eq!(violations(Some(at(105)), Reach::Most), [Name::Innocent]);
+    assert_eq!(violations(Some(at(90)), Reach::Few), [Name::Innocent]);
+    assert_eq!(violations(None, Reach::Few), [Name::Innocent]);
 }
 
 #[test]

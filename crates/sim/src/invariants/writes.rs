@@ -13,18 +13,33 @@ use super::{
     is_innocent, is_well, last_held, persistence,
 };
 use crate::fault::{Fault, Part};
-use crate::record::{FaultId, MemberId, NodeId, Record, What};
+use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
 
 /// Silence counts from the sending of the first probe that stays unanswered. Until that one runs
 /// out, and others are asked, a host that fails by and by may still reach some; packets take their
 /// time besides.
 const FAILS_WITHIN: Duration = PROBE_TIMEOUT.saturating_add(Duration::from_millis(250));
 
+/// Whether the leader cannot tell the node from a dead one: it is partitioned from most peers, and
+/// the node's kubelet has ignored its pods for longer than a healthy one can.
+fn looks_dead(facts: &dyn Facts, leader: MemberId, node: NodeId) -> bool {
+    let from = facts.now().before(INNOCENT_FOR);
+    let connected = |host| {
+        held_throughout(facts.history(host), from, facts.now(), |truth| {
+            truth.mesh >= Reach::Most
+        })
+    };
+    facts.watch_broken_at(node) >= Some(from) && !facts.runs_on(leader).is_some_and(connected)
+}
+
 pub(super) struct Answering;
 
 impl Checker for Answering {
     fn record(&mut self, facts: &dyn Facts, record: &Record, found: &mut Found<'_>) {
-        let What::Written { node, verdict, .. } = record.what else {
+        let What::Written {
+            by, node, verdict, ..
+        } = record.what
+        else {
             return;
         };
         let Some(answered) = facts.last_answer(node) else {
@@ -50,7 +65,8 @@ impl Checker for Answering {
             until,
             is_innocent,
         );
-        if verdict == Verdict::Unreachable && silent < persistence && answers {
+        let early = verdict == Verdict::Unreachable && silent < persistence;
+        if early && answers && !looks_dead(facts, by, node) {
             let text = format!(
                 "node {} was written as unreachable {silent:?} after a packet of it arrived; \
                  it takes {persistence:?} of silence",
@@ -65,12 +81,15 @@ pub(super) struct Innocent;
 
 impl Checker for Innocent {
     fn record(&mut self, facts: &dyn Facts, record: &Record, found: &mut Found<'_>) {
-        let What::Written { node, verdict, .. } = record.what else {
+        let What::Written {
+            by, node, verdict, ..
+        } = record.what
+        else {
             return;
         };
         let history = facts.history(node);
         let from = record.at.before(INNOCENT_FOR);
-        if held_throughout(history, from, record.at, is_innocent) {
+        if held_throughout(history, from, record.at, is_innocent) && !looks_dead(facts, by, node) {
             let text = format!(
                 "node {} was written as {verdict}, and nothing was wrong with it for {INNOCENT_FOR:?}",
                 node.0

@@ -70,6 +70,9 @@ impl Judge {
         };
         if let Some(echo) = node.requests.see(self.now, pod) {
             node.heartbeats.echoed(echo.asked);
+            if node.is_missed() && !self.census.seen.is_majority() {
+                self.echoes.partitioned = Some(self.now);
+            }
             self.requests.stats.echoes += 1;
             self.echoes.confirm(echo);
             self.hurry();

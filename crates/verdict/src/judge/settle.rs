@@ -46,28 +46,7 @@ impl Judge {
             self.read_lease(name, Duration::MAX);
             return;
         };
-        let Some(node) = self.world.nodes.get(name) else {
-            return;
-        };
-        let left_to_heartbeats = self.view().is_left_to_heartbeats(found.verdict);
-        if needs_lease(node, &found, self.now) {
-            let interval = if found.needs_silence || found.evidence.agent == Agent::Answers {
-                LEASE_READ_INTERVAL
-            } else if (2..=LEASE_READS_MAX).contains(&self.census.falling) {
-                // One renewal among them speaks for all that fell with it. Of more nodes the
-                // reads before their writes are enough to find one.
-                self.config.profile.lease_watched()
-            } else {
-                Duration::MAX
-            };
-            self.read_lease(name, interval);
-        }
-        if self.world.nodes.get(name).is_some_and(awaits_echo_alone) {
-            self.read_lease(name, LEASE_READ_INTERVAL);
-        }
-        if left_to_heartbeats {
-            self.watch_heartbeats(name);
-        }
+        self.watch_lease(name, &found);
         if !found.ripe {
             return;
         }
@@ -105,6 +84,32 @@ impl Judge {
                 self.read_lease(name, LEASE_READ_INTERVAL);
                 self.say(name, Verdict::Withheld, rule, found.evidence);
             }
+        }
+    }
+
+    /// Reads the node's Lease as often as its assessment needs.
+    fn watch_lease(&mut self, name: &NodeName, found: &Assessment) {
+        let Some(node) = self.world.nodes.get(name) else {
+            return;
+        };
+        let left_to_heartbeats = self.view().is_left_to_heartbeats(found.verdict);
+        let measures_silence = found.needs_silence || found.evidence.agent == Agent::Answers;
+        let needed = needs_lease(node, found, self.now);
+        if awaits_echo_alone(node) || (needed && measures_silence) {
+            self.read_lease(name, LEASE_READ_INTERVAL);
+        }
+        if needed && !measures_silence {
+            // One renewal weakens the evidence against all nodes that failed together. With more
+            // nodes, the reads before their writes are enough to find one.
+            let interval = if (2..=LEASE_READS_MAX).contains(&self.census.falling) {
+                self.config.profile.lease_watched()
+            } else {
+                Duration::MAX
+            };
+            self.read_lease(name, interval);
+        }
+        if left_to_heartbeats {
+            self.watch_heartbeats(name);
         }
     }
 
