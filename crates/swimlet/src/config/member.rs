@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::str::FromStr;
 
@@ -62,7 +63,8 @@ impl MemberConfig {
         let name = layers.required::<NodeName>("name", faults);
         let zone = layers.plain("zone", faults);
         let hosts = layers.list::<IpAddr>("advertise", faults);
-        let bind = bind_addresses(layers, role, &hosts, faults);
+        let port = port_or(mesh_port(role), layers.optional("mesh-port", faults));
+        let bind = bind_addresses(layers, port, &hosts, faults);
         let seeds = layers.list::<Seed>("seeds", faults);
         if seeds.len() > SEEDS_MAX {
             faults.add(format!(
@@ -81,7 +83,7 @@ impl MemberConfig {
                 name: name?,
             },
             zone: zone?,
-            advertise: advertised(&hosts, &bind, role),
+            advertise: advertised(&hosts, &bind, port),
             bind,
             seeds,
             state_dir,
@@ -132,9 +134,13 @@ pub(crate) const fn mesh_port(role: Role) -> u16 {
     }
 }
 
+fn port_or(default: u16, set: Option<NonZeroU16>) -> u16 {
+    set.map_or(default, NonZeroU16::get)
+}
+
 fn bind_addresses(
     layers: &Layers,
-    role: Role,
+    port: u16,
     hosts: &[IpAddr],
     faults: &mut Faults,
 ) -> Vec<SocketAddr> {
@@ -162,7 +168,7 @@ fn bind_addresses(
         bind = [true, false]
             .into_iter()
             .filter_map(|v4| hosts.iter().find(|ip| ip.is_ipv4() == v4))
-            .map(|ip| SocketAddr::new(*ip, mesh_port(role)))
+            .map(|ip| SocketAddr::new(*ip, port))
             .collect();
     }
     let of_family = |v4| bind.iter().filter(|a| a.is_ipv4() == v4).count();
@@ -173,11 +179,11 @@ fn bind_addresses(
 }
 
 /// Every host address with the port that is bound for its family.
-fn advertised(hosts: &[IpAddr], bind: &[SocketAddr], role: Role) -> Vec<SocketAddr> {
+fn advertised(hosts: &[IpAddr], bind: &[SocketAddr], port: u16) -> Vec<SocketAddr> {
     let port_of = |ip: &IpAddr| {
         bind.iter()
             .find(|b| b.is_ipv4() == ip.is_ipv4())
-            .map_or(mesh_port(role), SocketAddr::port)
+            .map_or(port, SocketAddr::port)
     };
     hosts
         .iter()
@@ -195,6 +201,7 @@ fn admin_address(
         Role::Agent => AGENT_ADMIN_PORT,
         Role::Aggregator => AGGREGATOR_ADMIN_PORT,
     };
+    let port = port_or(port, layers.optional("admin-port", faults));
     let before = faults.count();
     let set = layers.optional("admin-bind", faults);
     if set.is_none() && faults.count() > before {

@@ -110,6 +110,20 @@ pub(crate) const SETTINGS: &[Setting] = &[
         help: "TCP listen address for /livez, /readyz and /metrics [default: port 10272 for agents, 10273 for aggregators, on every address]",
     },
     Setting {
+        key: "mesh-port",
+        role: For::Both,
+        value: "PORT",
+        default: None,
+        help: "Replaces the default port of mesh-bind and keeps its default addresses",
+    },
+    Setting {
+        key: "admin-port",
+        role: For::Both,
+        value: "PORT",
+        default: None,
+        help: "Replaces the default port of admin-bind and keeps its default address",
+    },
+    Setting {
         key: "log-format",
         role: For::Both,
         value: "FORMAT",

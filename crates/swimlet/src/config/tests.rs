@@ -80,6 +80,27 @@ fn the_admin_endpoint_is_where_the_kubelets_probes_go() {
 }
 
 #[test]
+fn ports_can_change_without_naming_addresses() {
+    let ports = [
+        ("SWIMLET_MESH_PORT", "7000"),
+        ("SWIMLET_ADMIN_PORT", "7002"),
+    ];
+    let member = agent(MINIMAL, &ports).unwrap().member;
+    let advertised: Vec<_> = member.advertise.iter().map(ToString::to_string).collect();
+    assert_eq!(advertised, ["10.0.0.1:7000", "[fd00::1]:7000"]);
+    assert_eq!(member.bind, member.advertise);
+    assert_eq!(member.admin_bind.to_string(), "0.0.0.0:7002");
+
+    let addresses = with(&["--mesh-bind=10.0.0.1:8000", "--admin-bind=10.0.0.1:8002"]);
+    let member = agent(&addresses, &ports).unwrap().member;
+    let used = (member.bind[0].port(), member.admin_bind.port());
+    assert_eq!(used, (8000, 8002));
+
+    let faults = agent(&with(&["--mesh-port=0", "--admin-port=65536"]), &[]).unwrap_err();
+    assert_eq!(faults.count(), 2, "{faults}");
+}
+
+#[test]
 fn flags_win_over_the_environment_and_that_over_the_file() {
     let (path, flag) = file(
         "order",
