@@ -1,7 +1,16 @@
 # The chart's settings. The manifests are in base/ and components/, which are shared with kustomize.
 
+# For a parent chart's `condition`. With false, the chart renders nothing.
+enabled: true
+# An existing namespace to run in. Empty uses the release's. If that is `default`, the chart creates swimlet-system.
+namespace: ""
+# Extra labels for every object. For pods, see podLabels.
+commonLabels: {}
+
 # No image is published yet. Build one and set it here.
 image: swimlet:0.1.0
+# Always, IfNotPresent or Never. Empty uses the Kubernetes default.
+imagePullPolicy: ""
 # Names of image pull Secrets in the release's namespace.
 imagePullSecrets: []
 
@@ -27,3 +36,71 @@ certificates: enrolment
 monitoring: false
 # Extra labels for the PodMonitors and the PrometheusRule. kube-prometheus-stack requires {release: NAME}.
 monitoringLabels: {}
+
+agent:
+  # Host ports: UDP for the mesh, and TCP for health checks and metrics.
+  ports:
+    mesh: 10270
+    admin: 10272
+  # Replaces the requests and limits of `size`. Avoid a CPU limit: a throttled agent answers probes late.
+  resources: {}
+  # How many agents a rollout replaces at once: a number or a percentage.
+  maxUnavailable: 5%
+  priorityClassName: system-node-critical
+
+  # A node without an agent is not detected any faster. Label it swimlet.dev/agent=false, or it raises an alert.
+  nodeSelector: {}
+  # Applies in addition to the built-in affinity, which excludes Windows, Fargate and virtual nodes.
+  affinity: {}
+  # The chart appends the toleration swimlet.dev/heartbeat, which heartbeat requests need.
+  tolerations:
+    - operator: Exists
+
+  # Annotations of the DaemonSet.
+  annotations: {}
+  podLabels: {}
+  podAnnotations: {}
+  # Environment variables, such as SWIMLET_LOG_LEVEL. One with the name of a built-in variable replaces it.
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  dnsConfig: {}
+  # Merged into the built-in security contexts of the pod and the container.
+  podSecurityContext: {}
+  securityContext: {}
+
+# Values without a comment work as they do for the agent.
+aggregator:
+  # Host ports: UDP for the mesh and enrolment, and TCP for health checks, metrics and `kubectl swimlet`.
+  ports:
+    mesh: 10271
+    admin: 10273
+  resources: {}
+  priorityClassName: system-cluster-critical
+
+  # required: run only on control-plane nodes. preferred: a rollout can move aggregators to workers.
+  # auto: required if Helm finds a usable control-plane node for each replica. `helm template` and Argo CD cannot look.
+  controlPlane: auto
+  # Merged with kubernetes.io/os: linux.
+  nodeSelector: {}
+  # Applies in addition to the built-in affinity, which allows one aggregator per node.
+  affinity: {}
+  tolerations:
+    - key: node-role.kubernetes.io/control-plane
+      operator: Exists
+      effect: NoSchedule
+    - key: CriticalAddonsOnly
+      operator: Exists
+  # Replaces the built-in constraint, which prefers different zones.
+  topologySpreadConstraints: []
+
+  # Annotations of the Deployment.
+  annotations: {}
+  podLabels: {}
+  podAnnotations: {}
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  dnsConfig: {}
+  podSecurityContext: {}
+  securityContext: {}

@@ -37,8 +37,11 @@ spec:
           effect: NoSchedule
         - key: CriticalAddonsOnly
           operator: Exists
+      nodeSelector:
+        kubernetes.io/os: linux
       affinity:
         nodeAffinity:
+          # Only a preference, because managed clusters have no such nodes. components/control-plane requires them.
           preferredDuringSchedulingIgnoredDuringExecution:
             - weight: 100
               preference:

@@ -1,3 +1,11 @@
+{{- /* swimlet cannot run in `default`, where it has a Role with the same name as one in its own namespace. */ -}}
+{{- define "swimlet.namespace" -}}
+{{- if eq (toString .Values.namespace) "default" }}
+  {{- fail "swimlet cannot run in the namespace default: set namespace to swimlet-system" }}
+{{- end }}
+{{- .Values.namespace | default (eq .Release.Namespace "default" | ternary "swimlet-system" .Release.Namespace) }}
+{{- end }}
+
 {{- /* What the values say, as patches of the files in base/. */ -}}
 {{- define "swimlet.values" -}}
 {{- /* `helm upgrade --reuse-values` from an older chart leaves this value unset. */ -}}
@@ -8,6 +16,11 @@ config.yaml:
     mode: {{ .Values.mode }}
     profile: {{ .Values.profile }}
     heartbeat-requests: {{ $heartbeatRequests }}
+service.yaml:
+  spec:
+    ports:
+      - name: mesh
+        port: {{ include "swimlet.port" (list . "aggregator" "mesh") }}
 agent.yaml:
   spec:
     template: {{- include "swimlet.pod" (list . .Values.clusterId) | nindent 6 }}
@@ -27,6 +40,9 @@ spec:
   containers:
     - name: swimlet
       image: {{ .Values.image | quote }}
+      {{- with .Values.imagePullPolicy }}
+      imagePullPolicy: {{ . }}
+      {{- end }}
   {{- with .Values.imagePullSecrets }}
   imagePullSecrets:
     {{- range . }}

@@ -2,21 +2,24 @@
 This chart has no manifests of its own. It takes those of kustomize in base/, lays over them the patches of the
 chosen components, as kustomize does, and then what the values say. A test holds both ways to the same objects.
 */ -}}
+{{- if ne (toString .Values.enabled) "false" }}
 {{- if and (eq .Values.mode "enforce") (eq (int .Values.aggregators) 0) }}
   {{- fail "mode is enforce, but with 0 aggregators nobody writes: set aggregators to 3, or mode to observe" }}
-{{- end }}
-{{- if eq .Release.Namespace "default" }}
-  {{- fail "swimlet needs a namespace of its own: add --namespace swimlet-system --create-namespace" }}
 {{- end }}
 {{- if and (eq .Values.certificates "pod-certificates") (semverCompare "<1.35-0" .Capabilities.KubeVersion.Version) }}
   {{- fail (printf "certificates is pod-certificates, which Kubernetes has from 1.35 on, and this is %s: use enrolment" .Capabilities.KubeVersion.Version) }}
 {{- end }}
 {{- $components := without (list .Values.size .Values.certificates) "medium" "enrolment" }}
 {{- $values := include "swimlet.values" . | fromYaml }}
-{{- $labels := dict "metadata" (dict "labels" (dict "app.kubernetes.io/part-of" "swimlet")) }}
+{{- $namespace := include "swimlet.namespace" . }}
+{{- $labels := merge (dict "app.kubernetes.io/part-of" "swimlet") (.Values.commonLabels | default dict) }}
 {{- $files := list }}
 {{- range $path, $_ := .Files.Glob "base/*.yaml" }}
   {{- $files = append $files $path }}
+{{- end }}
+{{- /* A namespace that the user named is the user's to create and delete. */ -}}
+{{- if or .Values.namespace (eq $namespace .Release.Namespace) }}
+  {{- $files = without $files "base/namespace.yaml" }}
 {{- end }}
 {{- range $component := $components }}
   {{- range $path, $_ := $.Files.Glob (printf "components/%s/*.yaml" $component) }}
@@ -30,8 +33,8 @@ chosen components, as kustomize does, and then what the values say. A test holds
 {{- end }}
 {{- range $path := $files }}
   {{- range splitList "\n---\n" ($.Files.Get $path) }}
-    {{- $object := replace "swimlet-system" $.Release.Namespace . | fromYaml }}
-    {{- $patches := list $labels }}
+    {{- $object := replace "swimlet-system" $namespace . | fromYaml }}
+    {{- $patches := list (dict "metadata" (dict "labels" $labels)) }}
     {{- range $component := $components }}
       {{- $names := list (base $path) }}
       {{- if has $object.kind (list "DaemonSet" "Deployment") }}{{ $names = append $names "pods.yaml" }}{{ end }}
@@ -47,6 +50,9 @@ chosen components, as kustomize does, and then what the values say. A test holds
     {{- range $patches }}
       {{- $_ := include "swimlet.patch" (dict "object" $object "patch" (deepCopy .)) }}
     {{- end }}
+    {{- if has $object.kind (list "DaemonSet" "Deployment") }}
+      {{- $_ := include "swimlet.workload" (dict "root" $ "object" $object "role" (trimSuffix ".yaml" (base $path))) }}
+    {{- end }}
 ---
 {{ toYaml $object }}
   {{- end }}
@@ -57,10 +63,9 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: swimlet-dashboard
-  namespace: {{ .Release.Namespace }}
-  labels:
-    app.kubernetes.io/part-of: swimlet
-    grafana_dashboard: "1"
+  namespace: {{ $namespace | quote }}
+  labels: {{- merge (dict "grafana_dashboard" "1") $labels | toYaml | nindent 4 }}
 data:
   swimlet.json: {{ .Files.Get "monitoring/dashboard.json" | toJson }}
+{{- end }}
 {{- end }}

@@ -4,5 +4,5 @@
 mod render;
 mod schema;
 
-pub use render::{helm, kustomize, repository, template};
+pub use render::{helm, kustomize, render, repository, template};
 pub use schema::{RELEASES, Schemas, reduce};

@@ -28,12 +28,24 @@ pub fn kustomize(folder: &str) -> Result<Vec<Value>> {
 /// # Errors
 /// When Helm refuses, with its words.
 pub fn template(values: &str) -> Result<Vec<Value>> {
+    let values = format!("--set-json={values}");
+    let arguments = [
+        "--namespace=swimlet-system",
+        "--kube-version=1.37.0",
+        &values,
+    ];
+    render(&repository().join("daemonset"), &arguments)
+}
+
+/// What `helm template CHART` prints with these arguments.
+///
+/// # Errors
+/// When Helm refuses, with its message.
+pub fn render(chart: &Path, arguments: &[&str]) -> Result<Vec<Value>> {
     let mut command = helm()?;
-    command
-        .args(["template", "swimlet"])
-        .arg(repository().join("daemonset"))
-        .args(["--namespace=swimlet-system", "--kube-version=1.37.0"])
-        .arg(format!("--set-json={values}"));
+    // The developer's current context must not choose the namespace.
+    command.env_clear();
+    command.arg("template").arg(chart).args(arguments);
     objects(&run(command)?)
 }
 

@@ -7,13 +7,22 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod values;
+
 use std::path::Path;
 
 use serde_json::{Value, json};
 use swimlet_packaging::{helm, kustomize, repository};
 use swimlet_rig::{ControlPlane, Options, User};
 
-const OVERLAYS: [&str; 5] = ["enforce", "small", "large", "pod-certificates", "spiffe"];
+const OVERLAYS: [&str; 6] = [
+    "control-plane",
+    "enforce",
+    "small",
+    "large",
+    "pod-certificates",
+    "spiffe",
+];
 
 /// What a cluster with SPIRE has; its own schema does not concern us.
 fn cluster_spiffe_ids() -> Value {
@@ -39,6 +48,20 @@ fn file(cluster: &ControlPlane, name: &str, object: &Value) -> String {
 
 fn path(folder: &Path) -> &str {
     folder.to_str().unwrap()
+}
+
+/// Runs `helm install` or `helm upgrade` with the chart.
+async fn run_helm(cluster: &ControlPlane, command: &str, arguments: &[&str]) {
+    let kubeconfig = cluster.kubeconfig(&User::Admin).await.unwrap();
+    let mut helm = helm().unwrap();
+    helm.args([command, "swimlet", "--namespace=swimlet-system"])
+        .arg(repository().join("daemonset"))
+        .args(arguments)
+        .env("KUBECONFIG", &kubeconfig)
+        .env("HOME", cluster.folder());
+    let output = helm.output().unwrap();
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{error}");
 }
 
 /// The API server takes each installation over the one before, with every field known. Its own
@@ -82,26 +105,13 @@ async fn the_api_server_takes_every_installation() {
 #[tokio::test]
 async fn helm_installs_and_upgrades() {
     let cluster = ControlPlane::start(Options::machine()).await.unwrap();
-    let kubeconfig = cluster.kubeconfig(&User::Admin).await.unwrap();
-    let chart = repository().join("daemonset");
-    let run = |arguments: &[&str]| {
-        let mut helm = helm().unwrap();
-        helm.arg(arguments[0])
-            .args(["swimlet", path(&chart), "--namespace=swimlet-system"])
-            .args(&arguments[1..])
-            .env("KUBECONFIG", &kubeconfig)
-            .env("HOME", cluster.folder());
-        let output = helm.output().unwrap();
-        let error = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{error}");
-    };
-    run(&["install", "--create-namespace"]);
+    run_helm(&cluster, "install", &["--create-namespace"]).await;
     let filled = r#"{"data": {"ca.key": "a2V5"}}"#;
     let in_namespace = |arguments: &[&'static str]| [&["-n", "swimlet-system"], arguments].concat();
     let patch = in_namespace(&["patch", "secret", "swimlet-ca", "-p", filled]);
     cluster.kubectl(&patch).await.unwrap();
 
-    run(&["upgrade", "--set=mode=enforce"]);
+    run_helm(&cluster, "upgrade", &["--set=mode=enforce"]).await;
     let mode = in_namespace(&["get", "configmap", "swimlet", "-o=jsonpath={.data.mode}"]);
     assert_eq!(cluster.kubectl(&mode).await.unwrap(), "enforce");
     let key = in_namespace(&[

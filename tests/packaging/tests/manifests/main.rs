@@ -8,14 +8,15 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod values;
+
 use std::collections::BTreeMap;
-use std::process::Output;
 
 use serde_json::{Value, json};
-use swimlet_packaging::{RELEASES, Schemas, kustomize, repository, template};
+use swimlet_packaging::{RELEASES, Schemas, kustomize, render, repository, template};
 
 /// Each installation, the chart's values for the same, and the oldest release that takes it.
-const INSTALLATIONS: [(&str, &str, &str); 6] = [
+const INSTALLATIONS: [(&str, &str, &str); 7] = [
     ("daemonset", "{}", "1.33"),
     (
         "daemonset/overlays/enforce",
@@ -24,6 +25,11 @@ const INSTALLATIONS: [(&str, &str, &str); 6] = [
     ),
     ("daemonset/overlays/small", r#"{"size": "small"}"#, "1.33"),
     ("daemonset/overlays/large", r#"{"size": "large"}"#, "1.33"),
+    (
+        "daemonset/overlays/control-plane",
+        r#"{"aggregator": {"controlPlane": "required"}}"#,
+        "1.33",
+    ),
     (
         "daemonset/overlays/pod-certificates",
         r#"{"certificates": "pod-certificates"}"#,
@@ -164,32 +170,28 @@ fn what_the_operator_reads_bears_the_labels_that_it_wants() {
     assert_eq!(labelled, ["PodMonitor", "PodMonitor", "PrometheusRule"]);
 }
 
-/// What Helm says of a release in that namespace.
-fn template_in(namespace: &str) -> Output {
-    let mut helm = swimlet_packaging::helm().unwrap();
-    helm.args(["template", "swimlet", "--namespace", namespace])
-        .arg(repository().join("daemonset"));
-    helm.output().unwrap()
-}
-
-/// In another namespace nothing points to the usual one.
+/// In another namespace nothing points to the usual one, and the chart does not own the namespace.
 #[test]
 fn a_release_may_live_in_any_namespace() {
-    let output = template_in("elsewhere");
-    let text = String::from_utf8(output.stdout).unwrap();
-    assert!(text.contains("swimlet-mesh.elsewhere.svc:10271"), "{text}");
-    assert!(!text.contains("swimlet-system"), "{text}");
+    for argument in ["--namespace=elsewhere", "--set=namespace=elsewhere"] {
+        let arguments = [argument, "--set=monitoring=true"];
+        let objects = render(&repository().join("daemonset"), &arguments).unwrap();
+        assert!(objects.iter().all(|it| it["kind"] != "Namespace"));
+        let text = json!(objects).to_string();
+        assert!(text.contains("swimlet-mesh.elsewhere.svc:10271"), "{text}");
+        assert!(!text.contains("swimlet-system"), "{text}");
+    }
 }
 
-/// Two Roles of one name would be one object there.
+/// In `default`, two Roles of one name would be one object. The chart makes its own namespace then.
 #[test]
-fn a_release_needs_a_namespace_of_its_own() {
-    let output = template_in("default");
-    let text = String::from_utf8(output.stderr).unwrap();
-    assert!(
-        !output.status.success() && text.contains("--namespace swimlet-system"),
-        "{text}"
-    );
+fn plain_helm_template_makes_a_whole_installation() {
+    let plain = by_name(render(&repository().join("daemonset"), &[]).unwrap());
+    let namespace = "Namespace//swimlet-system";
+    let mut expected = by_name(template("{}").unwrap());
+    let by_kustomize = by_name(kustomize("daemonset").unwrap());
+    expected.insert(namespace.into(), by_kustomize[namespace].clone());
+    assert_same("helm template", &expected, &plain);
 }
 
 /// No value is dropped: a typing error would leave a cluster with the default.
@@ -203,6 +205,32 @@ fn wrong_values_are_refused_with_what_to_do() {
         (
             r#"{"mode": "enforce", "aggregators": 0}"#,
             "set aggregators to 3, or mode to observe",
+        ),
+        (r#"{"namespace": "default"}"#, "set namespace to"),
+        (r#"{"agent": {"toleration": []}}"#, "toleration"),
+        (r#"{"agent": {"maxUnavailable": 0}}"#, "maxUnavailable"),
+        (r#"{"agent": {"ports": {"mesh": 80}}}"#, "mesh"),
+        (r#"{"agent": {"ports": {"mesh": 10271}}}"#, "both 10271"),
+        (
+            r#"{"aggregator": {"ports": {"admin": 10272}}}"#,
+            "both 10272",
+        ),
+        (r#"{"aggregator": {"controlPlane": "yes"}}"#, "controlPlane"),
+        (
+            r#"{"agent": {"tolerations": [{"key": "swimlet.dev/heartbeat"}]}}"#,
+            "swimlet.dev/heartbeat, which the chart manages",
+        ),
+        (
+            r#"{"agent": {"podLabels": {"app.kubernetes.io/name": "x"}}}"#,
+            r#"needs it to be "swimlet""#,
+        ),
+        (
+            r#"{"aggregator": {"nodeSelector": {"kubernetes.io/os": "windows"}}}"#,
+            r#"needs it to be "linux""#,
+        ),
+        (
+            r#"{"aggregator": {"extraEnv": [{"name": "SWIMLET_MODE", "value": "enforce"}]}}"#,
+            "use the value mode",
         ),
     ] {
         let error = template(values).expect_err(values).to_string();

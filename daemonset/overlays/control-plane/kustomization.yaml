@@ -1,0 +1,7 @@
+# For clusters with three or more control-plane nodes.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - ../../base
+components:
+  - ../../components/control-plane

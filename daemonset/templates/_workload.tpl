@@ -1,0 +1,127 @@
+{{- /*
+Applies the values `agent` or `aggregator` (.role) to its DaemonSet or Deployment (.object), in place. Any value can be
+missing, because `helm upgrade --reuse-values` from an older chart ignores the defaults in values.yaml.
+*/ -}}
+{{- define "swimlet.workload" -}}
+{{- $values := get .root.Values .role | default dict | deepCopy }}
+{{- $pod := .object.spec.template.spec }}
+{{- $container := first $pod.containers }}
+{{- $context := dict "root" .root "role" .role "values" $values "pod" $pod "container" $container }}
+
+{{- /* In addition to the manifests' own. */ -}}
+{{- include "swimlet.add" (list .object.metadata (pick $values "annotations")) }}
+{{- include "swimlet.add" (list .object.spec.template.metadata (dict "labels" $values.podLabels "annotations" $values.podAnnotations)) }}
+{{- include "swimlet.add" (list $pod (dict "nodeSelector" $values.nodeSelector "affinity" $values.affinity "volumes" $values.extraVolumes)) }}
+{{- include "swimlet.add" (list $container (dict "volumeMounts" $values.extraVolumeMounts)) }}
+
+{{- /* In place of the manifests' own. */ -}}
+{{- include "swimlet.patch" (dict "object" $pod.securityContext "patch" $values.podSecurityContext) }}
+{{- include "swimlet.patch" (dict "object" $container.securityContext "patch" $values.securityContext) }}
+{{- with $values.resources }}{{ $_ := set $container "resources" . }}{{ end }}
+{{- with $values.dnsConfig }}{{ $_ := set $pod "dnsConfig" . }}{{ end }}
+{{- with $values.topologySpreadConstraints }}{{ $_ := set $pod "topologySpreadConstraints" . }}{{ end }}
+{{- with $values.maxUnavailable }}{{ $_ := set $.object.spec.updateStrategy.rollingUpdate "maxUnavailable" . }}{{ end }}
+{{- if kindIs "string" $values.priorityClassName }}{{ $_ := set $pod "priorityClassName" $values.priorityClassName }}{{ end }}
+
+{{- include "swimlet.tolerations" $context }}
+{{- include "swimlet.ports" $context }}
+{{- include "swimlet.extraEnv" $context }}
+{{- if eq .role "aggregator" }}{{ include "swimlet.controlPlane" $context }}{{ end }}
+{{- end }}
+
+{{- /*
+Adds the second map to the first, in place, and keeps all that the first says: lists are concatenated, and a different
+string is an error. Node selector terms are alternatives, so each is combined with each, and a node must satisfy both.
+*/ -}}
+{{- define "swimlet.add" -}}
+{{- $object := first . }}
+{{- range $key, $new := last . }}
+  {{- $old := get $object $key }}
+  {{- if kindIs "string" $new }}
+    {{- if and $old (ne $old $new) }}
+      {{- fail (printf "the values set %s to %q, but swimlet needs it to be %q: remove it" $key $new $old) }}
+    {{- end }}
+    {{- $_ := set $object $key $new }}
+  {{- else if not $new }}
+  {{- else if not $old }}
+    {{- $_ := set $object $key $new }}
+  {{- else if kindIs "map" $old }}
+    {{- include "swimlet.add" (list $old $new) }}
+  {{- else if eq $key "nodeSelectorTerms" }}
+    {{- $terms := list }}
+    {{- range $ours := $old }}
+      {{- range $new }}
+        {{- $term := deepCopy $ours }}
+        {{- include "swimlet.add" (list $term .) }}
+        {{- $terms = append $terms $term }}
+      {{- end }}
+    {{- end }}
+    {{- $_ := set $object $key $terms }}
+  {{- else }}
+    {{- $_ := set $object $key (concat $old $new) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Heartbeat requests patch the toleration swimlet.dev/heartbeat, and their admission policy requires exactly one. */ -}}
+{{- define "swimlet.tolerations" -}}
+{{- if kindIs "slice" .values.tolerations }}
+  {{- $tolerations := .values.tolerations }}
+  {{- range $tolerations }}
+    {{- if eq (get . "key") "swimlet.dev/heartbeat" }}
+      {{- fail (printf "%s.tolerations has the key swimlet.dev/heartbeat, which the chart manages: remove it" $.role) }}
+    {{- end }}
+  {{- end }}
+  {{- range .pod.tolerations }}
+    {{- if eq (get . "key") "swimlet.dev/heartbeat" }}{{ $tolerations = append $tolerations . }}{{ end }}
+  {{- end }}
+  {{- $_ := set .pod "tolerations" $tolerations }}
+{{- end }}
+{{- end }}
+
+{{- /* Prints the port for (root, role, name): the value, or else the manifest's. */ -}}
+{{- define "swimlet.port" -}}
+{{- $root := first . }}{{ $role := index . 1 }}{{ $name := last . }}
+{{- $values := get $root.Values $role | default dict }}
+{{- $manifest := $root.Files.Get (printf "base/%s.yaml" $role) | fromYaml }}
+{{- range (first $manifest.spec.template.spec.containers).ports }}
+  {{- if eq .name $name }}{{ get ($values.ports | default dict) $name | default .containerPort | int }}{{ end }}
+{{- end }}
+{{- end }}
+
+{{- /* Probes, PodMonitors and the command line find a port by its name. */ -}}
+{{- define "swimlet.ports" -}}
+{{- range .container.ports }}
+  {{- $port := include "swimlet.port" (list $.root $.role .name) }}
+  {{- if eq (include "swimlet.port" (list $.root "agent" .name)) (include "swimlet.port" (list $.root "aggregator" .name)) }}
+    {{- fail (printf "agent.ports.%s and aggregator.ports.%s are both %s, but the pods share hosts: change one" .name .name $port) }}
+  {{- end }}
+  {{- if ne (int $port) (int .containerPort) }}
+    {{- $_ := set . "containerPort" (int $port) }}
+    {{- $variable := dict "name" (printf "SWIMLET_%s_PORT" (upper .name)) "value" $port }}
+    {{- $_ := set $.container "env" (append $.container.env $variable) }}
+  {{- end }}
+{{- end }}
+{{- range .container.env }}
+  {{- if eq .name "SWIMLET_SEEDS" }}
+    {{- $_ := set . "value" (regexReplaceAll "[0-9]+$" .value (include "swimlet.port" (list $.root "aggregator" "mesh"))) }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Extra variables come last and in order, so that $(NAME) can refer to the others. */ -}}
+{{- define "swimlet.extraEnv" -}}
+{{- $managed := dict
+  "SWIMLET_CLUSTER_ID" "clusterId" "SWIMLET_MODE" "mode" "SWIMLET_PROFILE" "profile"
+  "SWIMLET_HEARTBEAT_REQUESTS" "heartbeatRequests"
+  "SWIMLET_MESH_PORT" (printf "%s.ports.mesh" .role) "SWIMLET_ADMIN_PORT" (printf "%s.ports.admin" .role)
+}}
+{{- range $extra := .values.extraEnv }}
+  {{- with get $managed $extra.name }}
+    {{- fail (printf "%s.extraEnv sets %s: use the value %s instead" $.role $extra.name .) }}
+  {{- end }}
+  {{- $others := list }}
+  {{- range $.container.env }}{{ if ne .name $extra.name }}{{ $others = append $others . }}{{ end }}{{ end }}
+  {{- $_ := set $.container "env" (append $others $extra) }}
+{{- end }}
+{{- end }}

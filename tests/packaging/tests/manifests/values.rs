@@ -1,0 +1,287 @@
+//! The chart's values for agents and aggregators, and its use as a subchart.
+
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+use swimlet_packaging::{kustomize, render, repository, template};
+
+use super::{INSTALLATIONS, Objects, assert_same, by_name};
+
+const ROLES: [&str; 2] = ["agent", "aggregator"];
+
+fn yaml(file: &str) -> Value {
+    serde_saphyr::from_str(&fs::read_to_string(repository().join(file)).unwrap()).unwrap()
+}
+
+fn every_value() -> Value {
+    yaml("tests/packaging/every-value.yaml")
+}
+
+/// The DaemonSet or Deployment of a role.
+fn workload(objects: &[Value], role: &str) -> Value {
+    let is_it = |it: &&Value| {
+        it["spec"]["template"]["metadata"]["labels"]["app.kubernetes.io/component"] == role
+    };
+    objects.iter().find(is_it).unwrap().clone()
+}
+
+fn pod(objects: &[Value], role: &str) -> Value {
+    workload(objects, role)["spec"]["template"]["spec"].take()
+}
+
+fn items(list: &Value) -> Vec<Value> {
+    list.as_array().cloned().unwrap_or_default()
+}
+
+fn named(list: &Value, name: &str) -> Value {
+    let mut found = items(list);
+    found.retain(|it| it["name"] == name);
+    assert_eq!(found.len(), 1, "{name} in {list}");
+    found.remove(0)
+}
+
+/// The default with the given value: two lists joined, or two maps merged.
+fn both(default: &Value, given: &Value) -> Value {
+    let Some(given) = given.as_object() else {
+        return json!([items(default), items(given)].concat());
+    };
+    let mut merged = default.as_object().cloned().unwrap_or_default();
+    merged.extend(given.clone());
+    Value::Object(merged)
+}
+
+/// The expressions of each alternative of a pod's required node affinity.
+fn terms(pod: &Value) -> Vec<Vec<Value>> {
+    let required =
+        &pod["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+    let terms = items(&required["nodeSelectorTerms"]);
+    terms
+        .iter()
+        .map(|it| items(&it["matchExpressions"]))
+        .collect()
+}
+
+#[test]
+fn the_fixture_the_defaults_and_the_schema_have_the_same_values() {
+    let (defaults, schema) = (
+        yaml("daemonset/values.yaml"),
+        yaml("daemonset/values.schema.json"),
+    );
+    let keys = |map: &Value| {
+        let mut keys: Vec<_> = map.as_object().unwrap().keys().cloned().collect();
+        keys.sort();
+        keys
+    };
+    for role in ROLES {
+        let known = keys(&schema["properties"][role]["properties"]);
+        assert_eq!(keys(&defaults[role]), known);
+        assert_eq!(keys(&every_value()[role]), known);
+    }
+}
+
+#[test]
+fn values_replace_or_extend_the_manifests() {
+    const REPLACED: [(&str, &str); 5] = [
+        ("resources", "/spec/template/spec/containers/0/resources"),
+        ("priorityClassName", "/spec/template/spec/priorityClassName"),
+        ("dnsConfig", "/spec/template/spec/dnsConfig"),
+        (
+            "topologySpreadConstraints",
+            "/spec/template/spec/topologySpreadConstraints",
+        ),
+        (
+            "maxUnavailable",
+            "/spec/updateStrategy/rollingUpdate/maxUnavailable",
+        ),
+    ];
+    const EXTENDED: [(&str, &str); 8] = [
+        ("annotations", "/metadata/annotations"),
+        ("podLabels", "/spec/template/metadata/labels"),
+        ("podAnnotations", "/spec/template/metadata/annotations"),
+        ("nodeSelector", "/spec/template/spec/nodeSelector"),
+        ("extraVolumes", "/spec/template/spec/volumes"),
+        (
+            "extraVolumeMounts",
+            "/spec/template/spec/containers/0/volumeMounts",
+        ),
+        ("podSecurityContext", "/spec/template/spec/securityContext"),
+        (
+            "securityContext",
+            "/spec/template/spec/containers/0/securityContext",
+        ),
+    ];
+    let values = every_value();
+    let (defaults, objects) = (
+        template("{}").unwrap(),
+        template(&values.to_string()).unwrap(),
+    );
+    for role in ROLES {
+        let (default, changed) = (workload(&defaults, role), workload(&objects, role));
+        for (name, field) in REPLACED {
+            assert_eq!(
+                changed.pointer(field),
+                values[role].get(name),
+                "{role}.{name}"
+            );
+        }
+        for (name, field) in EXTENDED {
+            let expected = both(
+                default.pointer(field).unwrap_or(&Value::Null),
+                &values[role][name],
+            );
+            assert_eq!(changed.pointer(field), Some(&expected), "{role}.{name}");
+        }
+        let container = &pod(&objects, role)["containers"][0];
+        assert_eq!(container["imagePullPolicy"], "Always");
+        assert!(items(&container["env"]).ends_with(&items(&values[role]["extraEnv"])));
+        assert_eq!(
+            named(&container["env"], "SWIMLET_LOG_FORMAT")["value"],
+            "text"
+        );
+    }
+    for object in objects {
+        assert_eq!(object["metadata"]["labels"]["team"], "platform", "{object}");
+    }
+}
+
+/// An alternative without the built-in rules would let a pod onto Windows or off the control plane.
+#[test]
+fn a_users_affinity_only_narrows_the_built_in_one() {
+    let values = every_value();
+    let defaults = template(r#"{"aggregator": {"controlPlane": "required"}}"#).unwrap();
+    let objects = template(&values.to_string()).unwrap();
+    for role in ROLES {
+        let (default, changed) = (pod(&defaults, role), pod(&objects, role));
+        let (built_in, given) = (terms(&default).remove(0), terms(&values[role]));
+        assert_eq!(terms(&changed).len(), given.len());
+        for (term, given) in terms(&changed).iter().zip(given) {
+            assert!(
+                built_in.iter().chain(&given).all(|it| term.contains(it)),
+                "{term:?}"
+            );
+        }
+        let apart = |pod: &Value| {
+            pod["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
+                .clone()
+        };
+        assert_eq!(
+            apart(&changed),
+            both(&apart(&default), &apart(&values[role]))
+        );
+    }
+}
+
+#[test]
+fn every_installation_runs_only_on_linux() {
+    let linux = json!({ "key": "kubernetes.io/os", "operator": "In", "values": ["linux"] });
+    let installations = INSTALLATIONS.map(|(folder, ..)| kustomize(folder).unwrap());
+    let customized = template(&every_value().to_string()).unwrap();
+    for objects in installations.into_iter().chain([customized]) {
+        for pod in ROLES.map(|role| pod(&objects, role)) {
+            let terms = terms(&pod);
+            let by_affinity = !terms.is_empty() && terms.iter().all(|it| it.contains(&linux));
+            assert!(
+                by_affinity || pod["nodeSelector"]["kubernetes.io/os"] == "linux",
+                "{pod}"
+            );
+        }
+    }
+}
+
+#[test]
+fn tolerations_replace_all_but_the_one_for_heartbeat_requests() {
+    let heartbeat = json!([{
+        "key": "swimlet.dev/heartbeat", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 0,
+    }]);
+    for given in [json!([]), every_value()["agent"]["tolerations"].take()] {
+        let role = json!({ "tolerations": given });
+        let objects = template(&json!({ "agent": role, "aggregator": role }).to_string()).unwrap();
+        assert_eq!(
+            pod(&objects, "agent")["tolerations"],
+            both(&given, &heartbeat)
+        );
+        assert_eq!(pod(&objects, "aggregator")["tolerations"], given);
+    }
+}
+
+#[test]
+fn other_ports_reach_everything_that_uses_them() {
+    let mut values = every_value();
+    for certificates in ["enrolment", "pod-certificates", "spiffe"] {
+        values["certificates"] = json!(certificates);
+        values["monitoring"] = json!(true);
+        let mut objects = template(&values.to_string()).unwrap();
+        for role in ROLES {
+            let container = &pod(&objects, role)["containers"][0];
+            let variable = |name: &str| named(&container["env"], name)["value"].take();
+            for (name, setting) in [
+                ("mesh", "SWIMLET_MESH_PORT"),
+                ("admin", "SWIMLET_ADMIN_PORT"),
+            ] {
+                let port = &values[role]["ports"][name];
+                assert_eq!(&named(&container["ports"], name)["containerPort"], port);
+                assert_eq!(variable(setting), json!(port.to_string()));
+            }
+            assert_eq!(
+                variable("SWIMLET_SEEDS"),
+                "swimlet-mesh.swimlet-system.svc:7001"
+            );
+        }
+        let service = objects.iter().find(|it| it["kind"] == "Service").unwrap();
+        assert_eq!(named(&service["spec"]["ports"], "mesh")["port"], 7001);
+        // Alert descriptions name the default ports in prose.
+        objects.retain(|it| it["kind"] != "PrometheusRule");
+        for object in objects.iter().map(Value::to_string) {
+            let has = |port: u16| object.contains(&port.to_string());
+            assert!(!(10_270..=10_273).any(has), "{object}");
+        }
+    }
+}
+
+/// A null removes the chart's default, as `--reuse-values` from an older chart does.
+#[test]
+fn missing_values_mean_the_defaults() {
+    let missing = json!({
+        "enabled": null, "namespace": null, "commonLabels": null, "imagePullPolicy": null,
+        "agent": null, "aggregator": null,
+    });
+    let (default, without) = (template("{}"), template(&missing.to_string()));
+    assert_same(
+        "no values",
+        &by_name(default.unwrap()),
+        &by_name(without.unwrap()),
+    );
+}
+
+#[test]
+fn a_parent_chart_can_enable_and_disable_it() {
+    let name = format!("parent-chart-{}", std::process::id());
+    let parent = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    fs::create_dir_all(parent.join("charts")).unwrap();
+    let mut package = swimlet_packaging::helm().unwrap();
+    package.arg("package").arg(repository().join("daemonset"));
+    let packaged = package.current_dir(parent.join("charts")).output().unwrap();
+    assert!(packaged.status.success(), "{packaged:?}");
+    let chart = json!({
+        "apiVersion": "v2", "name": "platform", "version": "1.0.0",
+        "dependencies": [{ "name": "swimlet", "version": "*", "condition": "swimlet.enabled" }],
+    });
+    fs::write(parent.join("Chart.yaml"), chart.to_string()).unwrap();
+    let objects = |enabled: bool| -> Objects {
+        let values = json!({
+            "global": { "imageRegistry": "example.com" },
+            "swimlet": { "enabled": enabled, "namespace": "swimlet-system" },
+        });
+        let values = format!("--set-json={values}");
+        by_name(render(&parent, &["--namespace=platform", &values]).unwrap())
+    };
+    assert_same(
+        "subchart",
+        &by_name(template("{}").unwrap()),
+        &objects(true),
+    );
+    assert_eq!(objects(false), Objects::new());
+    assert_eq!(template(r#"{"enabled": false}"#).unwrap().len(), 0);
+    fs::remove_dir_all(&parent).unwrap();
+}
