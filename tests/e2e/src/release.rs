@@ -25,6 +25,8 @@ pub struct Release {
     pub image: String,
     /// The image as a file.
     pub archive: PathBuf,
+    /// The file that the README applies before `helm install`, if any.
+    pub prerequisite: Option<PathBuf>,
     /// The arguments of the README's `helm install`, with this image.
     pub install: Vec<String>,
 }
@@ -101,6 +103,7 @@ impl Release {
         let archive = context.with_file_name("image.tar");
         build_image(&context, &[&format!("TARGET={target}")], &image, &archive)?;
         Ok(Self {
+            prerequisite: applied_before_install(&readme).map(|file| tree.join(file)),
             tree,
             program: fs::canonicalize(program)?,
             image,
@@ -121,6 +124,13 @@ fn install_command(readme: &str, registry: &str) -> Result<Vec<String>> {
         .split_whitespace();
     let words = words.skip(1).take_while(|word| !word.starts_with('#'));
     Ok(words.map(String::from).collect())
+}
+
+/// The file of a `kubectl apply -f` on the line before the first `helm install` in `readme`.
+fn applied_before_install(readme: &str) -> Option<&str> {
+    let (before, _) = readme.split_once("\nhelm install ")?;
+    let arguments = before.lines().last()?.strip_prefix("kubectl apply -f ")?;
+    arguments.split_whitespace().next()
 }
 
 fn repository() -> PathBuf {

@@ -13,8 +13,8 @@ use swimlet_rig::eventually;
 
 const SIGNED: &str = "swimlet_transport_total{what=\"enrolments_signed\"}";
 
-/// No living node is marked, the CA survives, the new agents enrol, and a node that fails while
-/// both versions run is marked.
+/// No living node is marked, the CA survives, the aggregators stay on the control-plane nodes, the
+/// new agents enrol, and a node that fails while both versions run is marked.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_release_is_upgraded_to_the_working_tree() {
     let former = Release::former().unwrap();
@@ -26,7 +26,6 @@ async fn a_release_is_upgraded_to_the_working_tree() {
     let ledger = Ledger::open(&world);
 
     world.control_plane.load_image(&current.archive).unwrap();
-    world.cordon_workers(true).await;
     let image = format!("image={}", current.image);
     let upgrade = [
         "upgrade",
@@ -43,6 +42,9 @@ async fn a_release_is_upgraded_to_the_working_tree() {
     upgraded(&world, Role::Agent, 1).await;
     set_update_strategy(&world, "OnDelete").await;
     upgraded(&world, Role::Aggregator, 3).await;
+    for place in world.places() {
+        world.pod(Role::Aggregator, place).await.unwrap();
+    }
     world.settled().await;
     ledger.check(&world, &[]);
 

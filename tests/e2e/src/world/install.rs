@@ -14,6 +14,7 @@ use swimlet_rig::{ControlPlane, NodeSpec, Options, User, eventually, helm_binary
 use super::{AGGREGATORS, NAMESPACE, SOON, World};
 use crate::release::{Release, run};
 
+const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
 /// Leaves a kubelet time to act on one annotation before the next.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
@@ -91,14 +92,21 @@ impl World {
         }
     }
 
-    /// Runs the README's Helm command, and waits until the aggregators have made the CA.
+    /// Runs the README's commands, and waits until the aggregators have made the CA.
     pub async fn install(&self, release: &Release, mode: Mode) {
         self.control_plane.load_image(&release.archive).unwrap();
         let mut arguments: Vec<_> = release.install.iter().map(String::as_str).collect();
         if mode == Mode::Enforce {
             arguments.extend(["--set", "mode=enforce"]);
         }
-        self.cordon_workers(true).await;
+        if let Some(file) = &release.prerequisite {
+            let apply = ["apply", "-f", file.to_str().unwrap()];
+            self.control_plane.kubectl(&apply).await.unwrap();
+        }
+        // With enough control-plane nodes, the chart must put the aggregators there unaided.
+        let last_place = self.node(self.nodes[AGGREGATORS - 1].name()).await.unwrap();
+        let needs_cordon = !last_place.labels().contains_key(CONTROL_PLANE_LABEL);
+        self.cordon_workers(needs_cordon).await;
         self.helm(release, &arguments).await;
         eventually(SOON, "the aggregators to be scheduled", async || {
             for place in self.places() {
@@ -124,7 +132,7 @@ impl World {
 
     /// Keeps new aggregators off all but the first three nodes, so that a test knows which nodes
     /// can fail without one.
-    pub async fn cordon_workers(&self, cordon: bool) {
+    async fn cordon_workers(&self, cordon: bool) {
         let api = Api::<ApiNode>::all(self.client.clone());
         let patch = Patch::Merge(json!({ "spec": { "unschedulable": cordon } }));
         for node in &self.nodes[AGGREGATORS..] {

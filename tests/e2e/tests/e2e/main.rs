@@ -9,6 +9,7 @@
 )]
 
 mod ask;
+mod chart;
 mod control_plane;
 mod deaths;
 mod faults;
@@ -82,6 +83,10 @@ const STAGES: &[Stage] = stages! {
     }
     leases_off::cluster() => {
         "soak_without_leases_no_node_is_marked": leases_off::soak,
+    }
+    chart::under_baseline_pod_security() => {
+        "chart_aggregators_stay_on_control_plane_nodes_across_an_upgrade": chart::aggregators_stay,
+        "chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
     }
     enforcing(4, 1) => {
         "a_node_that_is_added_later_is_marked_when_its_cable_is_pulled": machines::added_and_unplugged,

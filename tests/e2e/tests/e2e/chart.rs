@@ -1,0 +1,131 @@
+//! The chart: its installation under Pod Security, and upgrades with other values.
+
+use std::process::Command;
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World, programs};
+use swimlet_protocol::Role;
+use swimlet_rig::{User, eventually};
+
+/// The README's commands work where a namespace without a label forbids the host network.
+pub(crate) async fn under_baseline_pod_security() -> World {
+    let mut setup = Setup::new(5, 3);
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/baseline.yaml");
+    let flag = format!("--admission-control-config-file={file}");
+    setup.options.api_server_flags.push(flag);
+    let world = World::start(setup, Mode::Enforce).await;
+    let host_network = r#"--overrides={"spec": {"hostNetwork": true}}"#;
+    let run = [
+        "run",
+        "probe",
+        "--image=x",
+        "--dry-run=server",
+        host_network,
+    ];
+    let refusal = world.control_plane.kubectl(&run).await.unwrap_err();
+    assert!(
+        refusal.to_string().contains("violates PodSecurity"),
+        "{refusal}"
+    );
+    world
+}
+
+/// Each new pod is scheduled while the old one still holds its node, and the workers are free.
+pub(crate) async fn aggregators_stay(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    upgrade(
+        &world,
+        json!({ "aggregator": { "podLabels": { "revision": "2" } } }),
+    )
+    .await;
+    for place in world.places() {
+        let pod = world.pod(Role::Aggregator, place).await.unwrap();
+        assert_eq!(pod.metadata.labels.unwrap()["revision"], "2");
+    }
+    world.settled().await;
+    ledger.check(&world, &[]);
+    world
+}
+
+/// All four ports change under a running mesh, and no node is marked for it. Afterwards the command
+/// line finds the aggregators, heartbeat requests are admitted, and a failure is marked.
+pub(crate) async fn other_ports_and_tolerations(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let values = json!({
+        "agent": { "ports": { "mesh": 7000, "admin": 7002 }, "tolerations": [{ "key": "gpu", "operator": "Exists" }] },
+        "aggregator": { "ports": { "mesh": 7001, "admin": 7003 } },
+    });
+    upgrade(&world, values).await;
+    mesh_is_whole(&world).await;
+    ledger.check(&world, &[]);
+
+    let node = world.victim(0);
+    let before = world.heartbeat_requests_to(&node).await;
+    world.kill(&node);
+    world.wait_unreachable(node.name()).await;
+    eventually(SOON, "a heartbeat request to be admitted", async || {
+        Ok((world.heartbeat_requests_to(&node).await > before).then_some(()))
+    })
+    .await
+    .unwrap();
+    ledger.check(&world, &[(node.name(), 1)]);
+    world
+}
+
+/// Runs `helm upgrade`, and waits until every pod is replaced and Ready.
+async fn upgrade(world: &World, values: Value) {
+    let values = format!("--set-json={values}");
+    let upgrade = [
+        "upgrade",
+        "swimlet",
+        "daemonset",
+        "-n",
+        NAMESPACE,
+        "--reuse-values",
+        &values,
+    ];
+    world.helm(Release::current(), &upgrade).await;
+    for workload in ["deployment/swimlet-aggregator", "daemonset/swimlet-agent"] {
+        let status = [
+            "-n",
+            NAMESPACE,
+            "rollout",
+            "status",
+            "--timeout=20s",
+            workload,
+        ];
+        let is_done = async || world.control_plane.kubectl(&status).await.map(Some);
+        eventually(5 * SOON, workload, is_done).await.unwrap();
+    }
+}
+
+/// Waits until `doctor` finds all aggregators, a leader, every agent and every kubelet port.
+async fn mesh_is_whole(world: &World) {
+    let kubeconfig = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
+    let mut doctor = Command::new(programs(world).join("kubectl-swimlet"));
+    doctor
+        .args(["doctor", "-o", "json"])
+        .env("KUBECONFIG", kubeconfig);
+    eventually(3 * SOON, "doctor to find the mesh whole", async || {
+        let found: Value = serde_json::from_slice(&doctor.output()?.stdout)?;
+        let checks = found["checks"].as_array().unwrap();
+        for name in [
+            "aggregators",
+            "leader",
+            "agents",
+            "kubelet ports",
+            "nodes",
+            "writes",
+        ] {
+            let check = checks.iter().find(|it| it["name"] == name);
+            ensure!(
+                check.is_some_and(|it| it["health"] == "fine"),
+                "{name}: {found:#}"
+            );
+        }
+        Ok(Some(()))
+    })
+    .await
+    .unwrap();
+}
