@@ -15,7 +15,8 @@ use crate::config::{
     AgentConfig, AggregatorConfig, Faults, For, Layers, MemberConfig, PersonConfig, arguments,
 };
 use crate::inspect::{Ask, Dashboard};
-use crate::process::{Shutdown, raise_descriptor_limit};
+use crate::os::{raise_descriptor_limit, supports};
+use crate::process::Shutdown;
 use crate::{agent, aggregator, demo, inspect, manual};
 
 /// Why the program ends without success.
@@ -40,6 +41,8 @@ pub(crate) fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode, 
         }
         Err(error) => return Err(Failure::Usage(error.render().ansi().to_string())),
     };
+    let subcommand = matches.subcommand_name().unwrap_or_default();
+    supports(std::env::consts::OS, subcommand).map_err(Failure::Usage)?;
     let done = match matches.subcommand() {
         Some(("status", flags)) => return run_inspect(Ask::Status, flags),
         Some(("doctor", flags)) => return run_inspect(Ask::Doctor, flags),

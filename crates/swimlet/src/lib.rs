@@ -19,6 +19,7 @@ mod inspect;
 mod loopback;
 mod manual;
 mod member;
+mod os;
 mod process;
 #[doc(hidden)]
 pub mod swarm;

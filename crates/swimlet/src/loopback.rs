@@ -1,7 +1,8 @@
 //! Members as in production, but of a whole cluster in one process, each host with a loopback address
 //! of its own: those of the demo and of the harness' swarms.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use kube::Config;
@@ -47,8 +48,31 @@ impl Loopback {
             authority: Authority::new(&cluster)?,
             cluster,
             follower,
-            octet: 64 + u8::try_from(std::process::id() % 128).unwrap_or_default(),
+            octet: if cfg!(target_os = "macos") {
+                // The user adds each address by hand there, so they must be the same in every run.
+                64
+            } else {
+                64 + u8::try_from(std::process::id() % 128).unwrap_or_default()
+            },
         })
+    }
+
+    /// Checks that this machine has the addresses of the first `hosts` hosts. Linux has all of
+    /// 127.0.0.0/8, macOS only 127.0.0.1.
+    pub(crate) fn check_addresses(&self, hosts: u16) -> anyhow::Result<()> {
+        let is_missing = |address: &IpAddr| {
+            UdpSocket::bind((*address, 0)).is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable)
+        };
+        let mut addresses = (1..=hosts).map(|host| self.address(host));
+        let Some(missing) = addresses.find(is_missing) else {
+            return Ok(());
+        };
+        anyhow::bail!(
+            "this machine does not have the loopback address {missing}; on macOS, add one for each \
+             node:\n  for n in $(seq {hosts}); do sudo ifconfig lo0 alias \
+             127.{}.$((n / 256)).$((n % 256)); done",
+            self.octet
+        )
     }
 
     pub(crate) fn address(&self, host: u16) -> IpAddr {

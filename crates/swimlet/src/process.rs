@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::bail;
 use axum::Router;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::net::TcpListener;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
+
+use crate::os::Signals;
 
 /// How long the drain may take: goodbyes, closing links, and the Lease's release, which
 /// takes up to three calls of 3 s. The manifests give a pod 15 s.
@@ -18,20 +18,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(11);
 /// How long the tasks have to end after it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Allows this process as many descriptors as it may have. Many are given 1,024 at first for the
-/// sake of `select`, and an aggregator that checks the ports of a lost zone needs more.
-pub(crate) fn raise_descriptor_limit() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
-        warn!(%error, "cannot raise the open file limit");
-    }
-}
-
 /// The process's signals: the first asks for a drain, the second for an end at once.
 pub(crate) struct Shutdown {
-    terminate: Signal,
-    interrupt: Signal,
+    signals: Signals,
     stop: CancellationToken,
 }
 
@@ -39,8 +28,7 @@ impl Shutdown {
     /// Listens for SIGTERM and SIGINT from now on.
     pub(crate) fn listen() -> std::io::Result<Self> {
         Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
+            signals: Signals::listen()?,
             stop: CancellationToken::new(),
         })
     }
@@ -52,10 +40,7 @@ impl Shutdown {
 
     /// Waits for the next signal.
     pub(crate) async fn signalled(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "SIGTERM",
-            _ = self.interrupt.recv() => "SIGINT",
-        }
+        self.signals.next().await
     }
 }
 

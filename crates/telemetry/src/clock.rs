@@ -3,7 +3,6 @@
 use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
-use rustix::time::{ClockId, clock_gettime};
 use swimlet_protocol::Moment;
 use tokio::time::Instant;
 
@@ -186,11 +185,17 @@ impl Stretch {
 ///
 /// The difference of two calls is work; what else has passed between them is time in which
 /// the thread did not run. Both calls must come from one thread, so nothing may be awaited
-/// between them.
+/// between them. Always zero on Windows, where no member runs.
 #[must_use]
 pub fn busy() -> Duration {
-    // It grows from zero, so it is always a duration.
-    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+    cfg_select! {
+        unix => {
+            use rustix::time::{ClockId, clock_gettime};
+            // It grows from zero, so it is always a duration.
+            Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+        }
+        _ => Duration::ZERO,
+    }
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use std::time::Duration;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
-use socket2::SockRef;
 use swimlet_protocol::NodeName;
 use swimlet_protocol::frame::PortAnswer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -109,7 +108,8 @@ pub async fn tcp(address: SocketAddr, limit: Duration) -> bool {
             SocketAddr::V6(_) => TcpSocket::new_v6()?,
         };
         // A kernel that refuses these makes a whole connection, which tells the same.
-        let _ = SockRef::from(&socket).set_tcp_quickack(false);
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&socket).set_tcp_quickack(false);
         let _ = socket.set_zero_linger();
         socket.connect(address).await
     };

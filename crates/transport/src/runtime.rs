@@ -1,22 +1,24 @@
-//! A member's async runtime: tokio, with timers and sockets that avoid needless wake-ups.
+//! A member's async runtime: tokio, on Linux with timers and sockets that avoid needless wake-ups.
 
-mod alarm;
-mod socket;
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(not(target_os = "linux"))]
+mod portable;
 
 use std::io;
 use std::net::UdpSocket;
-use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 use tokio::task::JoinSet;
 
-pub use alarm::{Sleep, single_threaded, sleep_until};
-use socket::Socket;
+#[cfg(target_os = "linux")]
+use linux as system;
+#[cfg(not(target_os = "linux"))]
+use portable as system;
+pub use system::{Sleep, single_threaded, sleep_until};
 
 use crate::shared::lock;
 
@@ -50,19 +52,10 @@ impl Runtime for LeanRuntime {
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        Ok(Arc::new(Socket::new(socket)?))
+        system::wrap_udp_socket(socket)
     }
 
     fn now(&self) -> Instant {
         TokioRuntime.now()
     }
-}
-
-/// Has tokio watch a descriptor for that alone.
-#[expect(
-    deprecated,
-    reason = "unsound for what may change its descriptor, which those of the standard library never do"
-)]
-fn watch<T: AsRawFd>(io: T, interest: Interest) -> io::Result<AsyncFd<T>> {
-    AsyncFd::with_interest(io, interest)
 }

@@ -32,6 +32,9 @@ const CONNECTIONS_MAX: usize = 256;
 /// What waits to be accepted while the port is served.
 const BACKLOG: i32 = 128;
 
+/// The shortest accept queue. macOS takes 0 to mean the longest.
+const BACKLOG_MIN: i32 = if cfg!(target_os = "linux") { 0 } else { 1 };
+
 /// A connection that says nothing for so long is closed, lest forgotten ones use up [`CONNECTIONS_MAX`].
 const IDLE_MAX: Duration = Duration::from_secs(90);
 
@@ -209,7 +212,7 @@ impl KubeletPort {
                 )
             }
         };
-        let shrunk = socket2::SockRef::from(&*listener).listen(0);
+        let shrunk = socket2::SockRef::from(&*listener).listen(BACKLOG_MIN);
         shrunk.map_err(|source| self.failed(source))?;
         let fillers = self.fill().await?;
         *state = State::Silent { listener, fillers };

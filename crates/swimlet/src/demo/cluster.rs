@@ -93,6 +93,9 @@ impl DemoCluster {
         };
         let standin = Standin::start(options).await?;
         let hosts = Loopback::new("demo".parse()?, follower)?;
+        if cfg!(target_os = "macos") {
+            hosts.check_addresses(count)?;
+        }
         let mut demo = Self {
             standin,
             nodes: Vec::new(),

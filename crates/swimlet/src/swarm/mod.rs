@@ -26,7 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use rustix::process::{Resource, getrlimit};
 use swimlet_mesh::{Commons, Event as MeshEvent};
 use swimlet_protocol::{MemberKey, MemberState, Role, Zone};
 use swimlet_transport::{Stats as TransportStats, Transport};
@@ -40,7 +39,7 @@ use crate::follow::{Follower, Noticed, What};
 use crate::loopback::{AGGREGATORS, Loopback, Place};
 use crate::member::round_trips::{self, RoundTrips};
 use crate::member::start::{Crowd, Tasks};
-use crate::process::raise_descriptor_limit;
+use crate::os::{descriptor_limit, raise_descriptor_limit};
 use apart::Apart;
 use api::ApiSide;
 use node::Node;
@@ -516,7 +515,7 @@ fn chosen<'a>(nodes: &'a mut [Node], indexes: &[usize]) -> impl Iterator<Item = 
 /// Descriptors that so many nodes leave while a zone of them is dead; one for each node at least.
 fn spare_descriptors(nodes: usize) -> anyhow::Result<usize> {
     raise_descriptor_limit();
-    let limit = getrlimit(Resource::Nofile).current;
+    let limit = descriptor_limit();
     let limit = limit.and_then(|limit| usize::try_from(limit).ok());
     let limit = limit.unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
     let taken = nodes * DESCRIPTORS_EACH + nodes / ZONES.len() + DESCRIPTORS_MORE;

@@ -1,8 +1,7 @@
 //! Opens the page in a browser.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -27,11 +26,7 @@ impl Shortcut {
         );
         let name = format!("swimlet-{:016x}.html", ambient_seed());
         let shortcut = Self(std::env::temp_dir().join(name));
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&shortcut.0)
+        let mut file = crate::os::create_private(&shortcut.0)
             .with_context(|| format!("cannot create {}", shortcut.0.display()))?;
         // The address is ours, with nothing in it that HTML would read.
         let page = format!(
