@@ -8,10 +8,22 @@ use std::path::{Path, PathBuf};
 use http::Uri;
 use hyper_util::client::proxy::matcher::Matcher;
 use kube::Config;
-use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
+use kube::config::{Context, KubeConfigOptions, Kubeconfig, KubeconfigError};
 
 /// Where no proxy leads to, as for programs in Go.
 const OWN_HOST: &str = "localhost,127.0.0.0/8,::1";
+
+/// A client configuration, and where in the kubeconfig its credentials are stored.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Loaded {
+    /// The configuration of the chosen context.
+    pub config: Config,
+    /// The name of the context's user, if it has one.
+    pub user: Option<String>,
+    /// The files that were read. The first that has the user defines it.
+    pub files: Vec<PathBuf>,
+}
 
 /// Reads the file at `path`, or else those that `KUBECONFIG` names, or the one in the home directory, and takes
 /// `context` or else its current one.
@@ -20,11 +32,21 @@ const OWN_HOST: &str = "localhost,127.0.0.0/8,::1";
 /// If there is no such file or context, or it makes no sense; and if a proxy is set and kube cannot read what
 /// `NO_PROXY` says.
 pub async fn read(path: Option<&Path>, context: Option<String>) -> Result<Config, KubeconfigError> {
-    let file = match path {
-        Some(path) => Kubeconfig::read_from(path)?,
+    Ok(load(path, context).await?.config)
+}
+
+/// Like [`read`], for callers that write refreshed credentials back.
+///
+/// # Errors
+/// As for [`read`].
+pub async fn load(path: Option<&Path>, context: Option<String>) -> Result<Loaded, KubeconfigError> {
+    let files = match path {
+        Some(path) => vec![path.to_owned()],
         None => of_environment()?,
     };
+    let file = merged(&files)?;
     let configured = proxy_in(&file, context.as_deref());
+    let user = context_in(&file, context.as_deref()).and_then(|context| context.user.clone());
     let options = KubeConfigOptions {
         context,
         ..KubeConfigOptions::default()
@@ -32,22 +54,35 @@ pub async fn read(path: Option<&Path>, context: Option<String>) -> Result<Config
     let mut config = Config::from_custom_kubeconfig(file, &options).await?;
     config.proxy_url = match configured {
         Some(url) => Some(url.parse().map_err(KubeconfigError::ParseProxyUrl)?),
-        None => proxy(&config.cluster_url, |name| std::env::var(name).ok()),
+        None => proxy_to(&config.cluster_url),
     };
-    Ok(config)
+    Ok(Loaded {
+        config,
+        user,
+        files,
+    })
+}
+
+/// Returns the proxy that `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` select for `server`.
+#[must_use]
+pub fn proxy_to(server: &Uri) -> Option<Uri> {
+    proxy(server, |name| std::env::var(name).ok())
 }
 
 /// The files that `KUBECONFIG` names and that are there, or else the one in the home directory.
-fn of_environment() -> Result<Kubeconfig, KubeconfigError> {
+fn of_environment() -> Result<Vec<PathBuf>, KubeconfigError> {
     let listed = std::env::var_os("KUBECONFIG").unwrap_or_default();
-    let there: Vec<PathBuf> = std::env::split_paths(&listed)
-        .filter(|path| path.exists())
-        .collect();
-    if there.is_empty() {
-        // This one names the file that is missing.
-        return Kubeconfig::read();
+    let listed = std::env::split_paths(&listed).filter(|path| !path.as_os_str().is_empty());
+    let (there, missing): (Vec<_>, Vec<_>) = listed.partition(|path| path.exists());
+    if !there.is_empty() {
+        return Ok(there);
     }
-    merged(&there)
+    if !missing.is_empty() {
+        // Reading them fails with an error that names the first.
+        return Ok(missing);
+    }
+    let home = std::env::home_dir().ok_or(KubeconfigError::FindPath)?;
+    Ok(vec![home.join(".kube").join("config")])
 }
 
 /// All of them as one, where the first word counts.
@@ -59,12 +94,17 @@ fn merged(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
     })
 }
 
-/// The `proxy-url` of the cluster that is meant.
-fn proxy_in(file: &Kubeconfig, context: Option<&str>) -> Option<String> {
+/// The context of that name, or else the current one.
+fn context_in<'a>(file: &'a Kubeconfig, context: Option<&str>) -> Option<&'a Context> {
     let context = context.or(file.current_context.as_deref())?;
     let mut contexts = file.contexts.iter();
     let context = contexts.find(|named| named.name == context)?;
-    let cluster = &context.context.as_ref()?.cluster;
+    context.context.as_ref()
+}
+
+/// The `proxy-url` of the cluster that is meant.
+fn proxy_in(file: &Kubeconfig, context: Option<&str>) -> Option<String> {
+    let cluster = &context_in(file, context)?.cluster;
     let mut clusters = file.clusters.iter();
     let cluster = clusters.find(|named| named.name == *cluster)?;
     let url = cluster.cluster.as_ref()?.proxy_url.clone();

@@ -42,7 +42,10 @@ impl Layers {
         let file = path.map_or_else(BTreeMap::new, |path| {
             read_file(Path::new(&path), role, faults)
         });
-        let flag = |key: &str| flags.get_one::<String>(key).cloned();
+        let flag = |key: &str| {
+            let values: Vec<_> = flags.get_many::<String>(key)?.cloned().collect();
+            Some(values.join("\n"))
+        };
         Self::merge(role, flag, environment, file)
     }
 
@@ -130,6 +133,12 @@ impl Layers {
             .collect()
     }
 
+    /// The values of a repeatable flag; empty if it is absent.
+    pub(crate) fn repeated(&self, key: &str) -> Vec<String> {
+        let lines = self.text(key).unwrap_or_default().lines();
+        lines.map(str::to_owned).collect()
+    }
+
     /// Whether somebody gave it a value.
     pub(crate) fn is_set(&self, key: &str) -> bool {
         self.text(key).is_some()
@@ -210,7 +219,8 @@ fn parse_file(shown: &str, text: &str, role: For, faults: &mut Faults) -> InFile
     for (key, value) in parsed {
         match SETTINGS.iter().find(|s| s.key == key && s.is_for(role)) {
             Some(setting) => {
-                known.insert(setting.key, (value.into_text(), format!("file {shown}")));
+                let text = value.into_text(if setting.repeats() { "\n" } else { "," });
+                known.insert(setting.key, (text, format!("file {shown}")));
             }
             None => faults.add(format!("file {shown} has an unknown key {key:?}")),
         }
@@ -218,7 +228,7 @@ fn parse_file(shown: &str, text: &str, role: For, faults: &mut Faults) -> InFile
     known
 }
 
-/// A value in the file: a scalar, or a list where the flag takes commas.
+/// A value in the file: a scalar, or a list where the flag takes commas or repeats.
 #[derive(serde::Deserialize)]
 #[serde(untagged)]
 enum Value {
@@ -229,12 +239,12 @@ enum Value {
 }
 
 impl Value {
-    fn into_text(self) -> String {
+    fn into_text(self, separator: &str) -> String {
         match self {
             Self::Bool(value) => value.to_string(),
             Self::Integer(value) => value.to_string(),
             Self::Text(value) => value,
-            Self::List(values) => values.join(","),
+            Self::List(values) => values.join(separator),
         }
     }
 }

@@ -14,6 +14,10 @@ pub(crate) struct PersonConfig {
     pub(crate) kubeconfig: Option<PathBuf>,
     /// `None` for the file's current one.
     pub(crate) context: Option<String>,
+    /// The user to impersonate; `None` keeps the kubeconfig's `as`.
+    pub(crate) as_user: Option<String>,
+    /// The groups to impersonate; empty keeps the kubeconfig's `as-groups`.
+    pub(crate) as_groups: Vec<String>,
     pub(crate) namespace: String,
     pub(crate) lease: String,
     pub(crate) output: Output,
@@ -38,6 +42,7 @@ impl PersonConfig {
     pub(crate) fn parse(layers: &Layers, mut faults: Faults) -> Result<Self, Faults> {
         let kubeconfig = layers.optional("kubeconfig", &mut faults);
         let context = layers.optional("context", &mut faults);
+        let as_user = layers.optional("as", &mut faults);
         // Both are names of Kubernetes objects, and become parts of a URL.
         let namespace = layers.required::<NodeName>("namespace", &mut faults);
         let lease = layers.required::<NodeName>("lease", &mut faults);
@@ -46,6 +51,8 @@ impl PersonConfig {
             (Some(namespace), Some(lease), Some(output)) if faults.is_empty() => Ok(Self {
                 kubeconfig,
                 context,
+                as_user,
+                as_groups: layers.repeated("as-group"),
                 namespace: namespace.to_string(),
                 lease: lease.to_string(),
                 output,

@@ -243,6 +243,20 @@ pub(crate) const SETTINGS: &[Setting] = &[
         help: "Kubeconfig context to use; empty uses the current context",
     },
     Setting {
+        key: "as",
+        role: For::Person,
+        value: "USER",
+        default: Some(""),
+        help: "User or ServiceAccount (system:serviceaccount:NAMESPACE:NAME) to impersonate",
+    },
+    Setting {
+        key: "as-group",
+        role: For::Person,
+        value: "GROUP",
+        default: Some(""),
+        help: "Group to impersonate along with the user; repeat the flag for several groups",
+    },
+    Setting {
         key: "namespace",
         role: For::Person,
         value: "NAMESPACE",
@@ -276,6 +290,12 @@ impl Setting {
         self.role == role || (self.role == For::Both && role != For::Person)
     }
 
+    /// Whether its flag may be repeated. Its values may contain commas, as LDAP group names do, so
+    /// its text has one value per line.
+    pub(super) fn repeats(&self) -> bool {
+        self.key == "as-group"
+    }
+
     /// Its one-letter flag: those that kubectl has, for people alone.
     fn short(&self) -> Option<char> {
         match (self.role, self.key) {
@@ -304,7 +324,11 @@ pub(crate) fn arguments(role: For) -> Vec<Arg> {
             .long(setting.key)
             .short(setting.short())
             .value_name(setting.value)
-            .action(ArgAction::Set)
+            .action(if setting.repeats() {
+                ArgAction::Append
+            } else {
+                ArgAction::Set
+            })
             .allow_hyphen_values(false)
             .help(format!("{help} [env: {}]", setting.env()))
     };

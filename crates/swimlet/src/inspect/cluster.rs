@@ -5,13 +5,14 @@ use std::time::Duration;
 use axum::http::{HeaderMap, Request, header};
 use jiff::Timestamp;
 use kube::client::Body;
-use kube::config::KubeconfigError;
+use kube::config::{AuthInfo, KubeconfigError};
 use kube::{Client, Config};
 use serde::de::DeserializeOwned;
 use swimlet_cluster::access::{self, Access};
 use swimlet_cluster::{ClientError, Fault, client_of, kubeconfig};
 use tokio::time::timeout;
 
+use super::oidc::Session;
 use crate::config::PersonConfig;
 
 /// Longest wait for an answer of the API server itself.
@@ -57,6 +58,15 @@ pub(super) enum NoCluster {
         /// Its words.
         why: String,
     },
+    /// The OIDC ID token has expired and cannot be refreshed.
+    #[error("{0:#}")]
+    Refresh(anyhow::Error),
+    /// Groups to impersonate were given without a user, which the API server rejects.
+    #[error("impersonating a group requires a user; add --as USER")]
+    GroupsWithoutUser,
+    /// The API server denies the impersonation, with this message.
+    #[error("{0}; ask for the `impersonate` permission, or change --as and --as-group")]
+    Impersonation(String),
 }
 
 /// A cluster that answers.
@@ -82,10 +92,16 @@ pub(super) struct Answer {
 impl Cluster {
     /// Reads the kubeconfig and finds out whether a Kubernetes API server answers.
     pub(super) async fn connect(config: &PersonConfig) -> Result<Self, NoCluster> {
-        let kube = kube_config(config).await?;
+        let (mut kube, session) = kube_config(config).await?;
+        impersonate(&mut kube.auth_info, config)?;
         let server = kube.cluster_url.to_string();
+        let mut client = client_of(kube)?;
+        if let Some(session) = session {
+            let authenticated = session.authenticate(client).await;
+            client = authenticated.map_err(NoCluster::Refresh)?;
+        }
         let mut cluster = Self {
-            client: client_of(kube)?,
+            client,
             server,
             version: String::new(),
             namespace: config.namespace.clone(),
@@ -112,6 +128,11 @@ impl Cluster {
                     server: server(),
                     why: answer.status().unwrap_or_default(),
                 });
+            }
+            403 if let Some(why) = answer.status()
+                && why.contains("cannot impersonate") =>
+            {
+                return Err(NoCluster::Impersonation(why));
             }
             // A hardened cluster may hide its version from some.
             403 if answer.status().is_some() => {}
@@ -238,9 +259,27 @@ struct Status {
     message: String,
 }
 
+/// Applies `--as` and `--as-group`. As in kubectl, each overrides only its own kubeconfig field.
+fn impersonate(auth: &mut AuthInfo, config: &PersonConfig) -> Result<(), NoCluster> {
+    if config.as_user.is_some() {
+        auth.impersonate.clone_from(&config.as_user);
+    }
+    if !config.as_groups.is_empty() {
+        if auth.impersonate.as_deref().is_none_or(str::is_empty) {
+            return Err(NoCluster::GroupsWithoutUser);
+        }
+        auth.impersonate_groups = Some(config.as_groups.clone());
+    }
+    Ok(())
+}
+
 /// What kubectl would use; in a pod without a kubeconfig, the pod's own account.
-async fn kube_config(config: &PersonConfig) -> Result<Config, NoCluster> {
-    let read = kubeconfig::read(config.kubeconfig.as_deref(), config.context.clone()).await;
+async fn kube_config(config: &PersonConfig) -> Result<(Config, Option<Session>), NoCluster> {
+    let read = kubeconfig::load(config.kubeconfig.as_deref(), config.context.clone()).await;
+    let read = read.map(|mut loaded| {
+        let session = Session::take(&mut loaded);
+        (loaded.config, session)
+    });
     read.or_else(|error| {
         let is_named = config.kubeconfig.is_some() || config.context.is_some();
         // One that is there and wrong is not passed over: another cluster would answer.
@@ -254,7 +293,7 @@ async fn kube_config(config: &PersonConfig) -> Result<Config, NoCluster> {
             && is_missing
             && let Ok(own) = Config::incluster()
         {
-            return Ok(own);
+            return Ok((own, None));
         }
         // With its causes, which say what file or variable is meant.
         let error = anyhow::Error::from(error);

@@ -3,6 +3,7 @@
 //! | module | does |
 //! | --- | --- |
 //! | [`cluster`] | the way to the API server, and what is wrong with it |
+//! | [`oidc`] | refreshing a kubeconfig's OIDC tokens |
 //! | [`aggregators`] | the Lease, the aggregators' pods, and `/v1` through the pod proxy |
 //! | [`status`] | the cluster at a glance |
 //! | [`explain`] | everything about one node |
@@ -18,6 +19,7 @@ mod cluster;
 mod dashboard;
 mod doctor;
 mod explain;
+mod oidc;
 mod requests;
 mod status;
 mod text;
