@@ -8,6 +8,7 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod krew;
 mod values;
 
 use std::collections::BTreeMap;
