@@ -16,3 +16,4 @@ resources:
   - service.yaml
   - disruption.yaml
   - priority.yaml
+  - priority-level.yaml

@@ -1,21 +1,28 @@
-# A dedicated API priority level, so that a busy API server does not stall leader election and failure detection.
+# Leader election uses Kubernetes' built-in level for elections, so that renewals never queue behind swimlet's patches.
 apiVersion: flowcontrol.apiserver.k8s.io/v1
-kind: PriorityLevelConfiguration
+kind: FlowSchema
 metadata:
-  name: swimlet
+  name: swimlet-election
 spec:
-  type: Limited
-  limited:
-    nominalConcurrencyShares: 10
-    # Other priority levels may borrow unused capacity.
-    lendablePercent: 90
-    limitResponse:
-      type: Queue
-      queuing:
-        queues: 8
-        handSize: 4
-        queueLengthLimit: 50
+  # Match before the schema swimlet.
+  matchingPrecedence: 188
+  priorityLevelConfiguration:
+    name: leader-election
+  distinguisherMethod:
+    type: ByUser
+  rules:
+    - subjects:
+        - kind: ServiceAccount
+          serviceAccount:
+            name: swimlet-aggregator
+            namespace: swimlet-system
+      resourceRules:
+        - verbs: ["*"]
+          apiGroups: [coordination.k8s.io]
+          resources: [leases]
+          namespaces: [swimlet-system]
 ---
+# All other requests use the level in priority-level.yaml.
 apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: FlowSchema
 metadata:

@@ -12,6 +12,8 @@ mod cluster;
 mod common;
 #[path = "real/controller_manager.rs"]
 mod controller_manager;
+#[path = "real/priority.rs"]
+mod priority;
 
 use std::future::Future;
 use std::pin::Pin;

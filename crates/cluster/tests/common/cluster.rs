@@ -79,6 +79,15 @@ async fn until_pods_are_confined(admin: &Client, ours: &Client) {
     nodes.delete("probe", &now).await.unwrap();
 }
 
+/// Returns the sum of the API server's series that start with `prefix`; 0 if there is none.
+pub(crate) async fn metric(admin: &Client, prefix: &str) -> f64 {
+    let request = http::Request::get("/metrics").body(Vec::new()).unwrap();
+    let text = admin.request_text(request).await.unwrap();
+    let series = text.lines().filter(|line| line.starts_with(prefix));
+    let value = |line: &str| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap();
+    series.map(value).sum()
+}
+
 pub(crate) fn aggregator() -> User {
     User::service_account("swimlet-system", "swimlet-aggregator")
 }
