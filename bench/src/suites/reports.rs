@@ -56,7 +56,7 @@ const MASS: Bench = Bench {
     bench: "mass_report",
     report: "mass",
     what: "1,667 of 5,000 Nodes are written to a real API server at once",
-    takes: Duration::from_mins(5),
+    takes: Duration::from_mins(7),
     figures: of_mass,
     series: |_| Vec::new(),
     profile: "bench",

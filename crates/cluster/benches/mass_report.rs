@@ -3,6 +3,11 @@
 //! `just mass-report` runs it and leaves `target/reports/mass.json`: how fast the edge writes,
 //! beside a bare loop of the same read and patch in the same run, what comes after what, and
 //! what it takes to watch the Nodes. It measures and does not judge: the machine may be busy.
+//!
+//! The cluster has the `large` overlay and 500 other clients that watch all Nodes. The leader uses
+//! the shipped election timing and is idle for a minute before the failure, so that its API priority
+//! level has only the seats of a quiet cluster. `MASS_REPORT_NODES` and `MASS_REPORT_WATCHERS` set
+//! other sizes.
 
 #![allow(
     clippy::expect_used,
@@ -18,28 +23,36 @@ mod cluster;
 mod common;
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::process::Command;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::{StreamExt, stream};
+use futures::{AsyncBufRead, StreamExt, stream};
+use http::Request;
+use http::header::ACCEPT;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use kube::Client;
-use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
+use swimlet_cluster::election::state::Timing;
 use swimlet_cluster::{Clients, Mode, Source};
 use swimlet_rig::{ControlPlane, Options, User};
 use swimlet_verdict::{Input, NodeSeen, WriteOutcome};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use cluster::{aggregator, clients, control_plane, make_pod};
+use cluster::{aggregator, apply, base, clients, control_plane, make_pod, metric};
 use common::{Running, config, decision, until};
 
 const NODES: usize = 5_000;
-/// A zone of three.
-const FALLEN: usize = 1_667;
+/// Other clients that watch all Nodes, as some network plugins do from every node.
+const WATCHERS: usize = 500;
+/// Six of the API server's periods for lending seats.
+const REST: Duration = Duration::from_secs(60);
 const PODS_EACH: usize = 10;
 /// As a kubelet reports them by default (`nodeStatusMaxImages`).
 const IMAGES: usize = 50;
@@ -59,11 +72,29 @@ fn main() {
     println!("{figures:#}\n{}", path.expect("a report").display());
 }
 
+/// Returns the number in this environment variable, or the default.
+fn size(variable: &str, default: usize) -> usize {
+    std::env::var(variable).map_or(default, |text| {
+        let number = text.parse();
+        number.unwrap_or_else(|error| panic!("{variable}={text}: {error}"))
+    })
+}
+
+fn nodes() -> usize {
+    let nodes = size("MASS_REPORT_NODES", NODES);
+    assert!(nodes >= 3, "MASS_REPORT_NODES must be at least 3");
+    nodes
+}
+
 async fn measure() -> Value {
+    let (nodes, watchers) = (nodes(), size("MASS_REPORT_WATCHERS", WATCHERS));
     let cluster = control_plane().await;
+    apply(&cluster, "-k", &base().join("../overlays/large")).await;
     let admin = cluster.client(&User::Admin).await.unwrap();
-    let names: Vec<String> = (0..NODES).map(|index| format!("node-{index:04}")).collect();
-    let (fallen, others) = names.split_at(FALLEN);
+    let names: Vec<String> = (0..nodes).map(|index| format!("node-{index:04}")).collect();
+    // One zone of three.
+    let fell = nodes.div_ceil(3);
+    let (fallen, others) = names.split_at(fell);
     side_by_side(&names, async |name| make_node(&admin, name).await).await;
     let pods: Vec<(&str, String)> = fallen
         .iter()
@@ -73,19 +104,24 @@ async fn measure() -> Value {
         make_pod(&admin, node, pod, Some("True")).await
     })
     .await;
-    println!("{NODES} Nodes and {} pods are made", pods.len());
+    println!("{nodes} Nodes and {} pods are made", pods.len());
 
-    let watching = watched_by_a_process(&cluster).await;
-    let ours = cluster.client(&aggregator()).await.unwrap();
-    // Half of the bare loop before and half after, should the machine change its pace.
-    let (before, after) = others[..FALLEN].split_at(FALLEN / 2);
-    let mut bare = bare_loop(&ours, before).await;
+    let watches = watch_nodes(&admin, watchers).await;
+    // First, because the API server remembers a priority level's demand for minutes.
     let edge = fall(&cluster, fallen).await;
-    bare += bare_loop(&ours, after).await;
-    let (bare, written) = (rate(FALLEN, bare), rate(FALLEN, edge.nodes));
+    let ours = cluster.client(&aggregator()).await.unwrap();
+    let bare = bare_loop(&ours, &others[..fell]).await;
+    drop(watches);
+    let watching = watched_by_a_process(&cluster).await;
+    let (bare, written) = (rate(fell, bare), rate(fell, edge.nodes));
     json!({
-        "nodes": NODES,
-        "fell": FALLEN,
+        "nodes": nodes,
+        "fell": fell,
+        "other_watchers": watchers,
+        "rest_s": REST.as_secs(),
+        "seats_at_rest": edge.seats,
+        "queued_for_seats_s": edge.queued_s,
+        "leadership_lost": edge.leadership_lost,
         "pods_each": PODS_EACH,
         "all_nodes_written_ms": edge.nodes.as_millis() as u64,
         "nodes_per_second": written,
@@ -135,18 +171,62 @@ async fn in_tree() -> Value {
     json!({ "nodes": SILENT, "pods": times.len(), "pods_per_second": rate(times.len(), took) })
 }
 
-/// How long it took from the decisions to the last Node, and to the last pod.
-struct Fell {
-    nodes: Duration,
-    pods: Duration,
+/// Opens this many watches of all Nodes, in protobuf as client-go does, and discards the events.
+/// The watches end when the set is dropped.
+async fn watch_nodes(admin: &Client, watchers: usize) -> JoinSet<()> {
+    let mut watches = JoinSet::new();
+    for _ in 0..watchers {
+        let mut events = open_watch(admin).await;
+        let admin = admin.clone();
+        watches.spawn(async move {
+            loop {
+                // The server closes a watch that falls behind.
+                let _ = futures::io::copy_buf(events, &mut futures::io::sink()).await;
+                events = open_watch(&admin).await;
+            }
+        });
+    }
+    watches
 }
 
-/// Decides all of them at once, as a judge does that finds a zone dead.
+async fn open_watch(admin: &Client) -> Pin<Box<dyn AsyncBufRead + Send>> {
+    let nodes: Api<Node> = Api::all(admin.clone());
+    let list = nodes.list_metadata(&ListParams::default().limit(1)).await;
+    let version = list.unwrap().metadata.resource_version.unwrap();
+    let request = Request::get(format!("/api/v1/nodes?watch=1&resourceVersion={version}"));
+    let request = request.header(ACCEPT, "application/vnd.kubernetes.protobuf");
+    let events = admin.request_stream(request.body(Vec::new()).unwrap());
+    Box::pin(events.await.unwrap())
+}
+
+/// What the failure of a zone took.
+struct Fell {
+    /// From the decisions to the last Node.
+    nodes: Duration,
+    /// From the decisions to the last pod.
+    pods: Duration,
+    /// The seats of swimlet's priority level just before the failure.
+    seats: f64,
+    /// The total time that swimlet's requests waited for seats.
+    queued_s: f64,
+    /// How often the leader lost its Lease, from the start of the rest to the last pod.
+    leadership_lost: usize,
+}
+
+/// Rests, and then decides all of them at once, as a judge does that finds a zone dead.
 async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
-    let clients = clients(cluster).await;
-    let mut edge = Running::with_clients(clients, config("agg-0", Mode::Enforce));
+    let admin = cluster.client(&User::Admin).await.unwrap();
+    let mut config = config("agg-0", Mode::Enforce);
+    config.election.timing = Timing::DEFAULT;
+    let mut edge = Running::with_clients(clients(cluster).await, config);
     let seen = all_nodes(&mut edge).await;
     edge.leads().await;
+    // Discard the inputs from before the election.
+    while edge.inputs.try_recv().is_ok() {}
+    let mut leadership_lost = losses_during(&mut edge, tokio::time::sleep(REST)).await;
+    let seats = r#"apiserver_flowcontrol_current_limit_seats{priority_level="swimlet"}"#;
+    let seats = metric(&admin, seats).await;
+
     let began = Instant::now();
     for name in names {
         edge.handle.decide(decision(&seen[name])).unwrap();
@@ -155,6 +235,10 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
     while left > 0 {
         let pick = |input| match input {
             Input::Written { node, outcome, .. } => Some((node.name, outcome)),
+            Input::Leadership(false) => {
+                leadership_lost += 1;
+                None
+            }
             _ => None,
         };
         match edge.next("an outcome", pick).await {
@@ -167,20 +251,36 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
         }
     }
     let nodes = began.elapsed();
-    let stats = edge.handle.stats();
+    let stats = edge.handle.stats().pods.clone();
     let all = (names.len() * PODS_EACH) as u64;
-    until("all pods are marked", async || {
-        stats.pods.marked.load(Ordering::Relaxed) >= all
-    })
-    .await;
+    let marked = until("all pods are marked", async || {
+        stats.marked.load(Ordering::Relaxed) >= all
+    });
+    leadership_lost += losses_during(&mut edge, marked).await;
     let pods = began.elapsed();
     edge.stopped().await.unwrap();
-    Fell { nodes, pods }
+    let queued = "apiserver_flowcontrol_request_wait_duration_seconds_sum";
+    let queued = format!(r#"{queued}{{execute="true",flow_schema="swimlet","#);
+    Fell {
+        nodes,
+        pods,
+        seats,
+        queued_s: metric(&admin, &queued).await,
+        leadership_lost,
+    }
+}
+
+/// Reads the judge's inputs until `work` ends, and counts the losses of leadership.
+async fn losses_during(edge: &mut Running, work: impl Future<Output = ()>) -> usize {
+    let inputs = stream::poll_fn(|context| edge.inputs.poll_recv(context));
+    let losses = inputs.filter(|input| ready(*input == Input::Leadership(false)));
+    losses.take_until(work).count().await
 }
 
 async fn all_nodes(edge: &mut Running) -> BTreeMap<String, NodeSeen> {
     let mut all = BTreeMap::new();
-    while all.len() < NODES {
+    let nodes = nodes();
+    while all.len() < nodes {
         let pick = |input| match input {
             Input::Node(seen) => Some(seen),
             _ => None,
