@@ -29,7 +29,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes/status]
     verbs: [patch]
-  # Find the pods of a marked node and set them Ready=False. Needed only in enforce mode.
+  # Find the pods of a failed node and set them Ready=False. Observe mode only lists them.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get, list]

@@ -211,6 +211,31 @@ tests:
       - eval_time: 5m
         alertname: SwimletWriterStalled
         exp_alerts: []
+  - name: "SwimletPodsPending: a pause came between two Nodes and their pods"
+    interval: 30s
+    input_series:
+      - series: "swimlet_pods_pending_nodes{cluster=\"east\",instance=\"a\"}"
+        values: "0x4 2x20"
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: SwimletPodsPending
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              cluster: "east"
+            exp_annotations:
+              summary: "2 failed node(s) are Ready=Unknown, but their pods are still Ready"
+              description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
+  - name: "SwimletPodsPending: the pods of a failed zone are being marked"
+    interval: 30s
+    input_series:
+      - series: "swimlet_pods_pending_nodes{cluster=\"east\",instance=\"a\"}"
+        values: "0x4 1667 900 200 0x20"
+    alert_rule_test:
+      - eval_time: 3m30s
+        alertname: SwimletPodsPending
+        exp_alerts: []
   - name: "SwimletTwoLeaders: two lead"
     interval: 30s
     input_series:

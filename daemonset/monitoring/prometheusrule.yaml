@@ -85,6 +85,16 @@ spec:
             summary: "swimlet detected failed nodes but is not marking them"
             description: "The leader decided to mark nodes Ready=Unknown, and no write has succeeded in the last 5 minutes. Check its permissions, admission webhooks and the API server."
             runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwriterstalled"
+        - alert: SwimletPodsPending
+          expr: |-
+            max by (cluster) (swimlet_pods_pending_nodes) > 0
+          for: 2m
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $value }} failed node(s) are Ready=Unknown, but their pods are still Ready"
+            description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
+            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
         - alert: SwimletTwoLeaders
           expr: |-
             sum by (cluster) (swimlet_aggregator_leader) > 1

@@ -21,8 +21,12 @@ impl Authority {
         Self { leadership, pause }
     }
 
+    pub(crate) fn leads(&self) -> bool {
+        self.leadership.borrow().leads()
+    }
+
     pub(crate) fn may_act(&self) -> bool {
-        self.leadership.borrow().leads() && self.pause.borrow().is_none()
+        self.leads() && self.pause.borrow().is_none()
     }
 
     /// Returns when the answer may have changed. Leadership is published anew with every

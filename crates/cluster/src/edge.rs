@@ -341,8 +341,8 @@ impl<'a> Parts<'a> {
 
     fn marker(&self, events: EventSink) -> PodMarker {
         let context = PodContext {
+            mode: self.config.mode,
             client: self.clients.main.clone(),
-            nodes: kube::Api::all(self.clients.main.clone()),
             authority: self.authority.clone(),
             fallen: Arc::clone(&self.fallen),
             events,
@@ -350,7 +350,7 @@ impl<'a> Parts<'a> {
         };
         let seed = self.config.seed.wrapping_add(3);
         let backlog = self.backlog.subscribe();
-        PodMarker::new(context, self.config.mode, backlog, seed)
+        PodMarker::new(context, backlog, seed)
     }
 
     fn events(&self) -> (EventSink, EventSender) {

@@ -254,11 +254,6 @@ impl ConditionView {
             transition: micros(self.last_transition_time.as_ref()),
         }
     }
-
-    /// Whether this is an Unknown that one of us wrote.
-    pub(crate) fn is_our_unknown(&self) -> bool {
-        self.status == "Unknown" && is_ours(&self.reason)
-    }
 }
 
 impl Resource for NodeView {

@@ -1,4 +1,4 @@
-//! The pod marker, which takes the pods of a marked Node out of their Services.
+//! The pod marker, which takes the pods of a failed Node out of their Services.
 //!
 //! The in-tree node lifecycle controller marks pods when its own pass turns a Node from ready to
 //! not ready (`monitorNodeHealth` compares the condition before and after its own write). After
@@ -7,11 +7,18 @@
 //! False to False with a transition time, keeps the reason and message, and records a Warning
 //! `NodeNotReady`. Only the kubelet sets it back.
 //!
+//! The controller also marks no pods when it turns `Ready=False` into Unknown. So this module marks
+//! pods under any writer's Unknown, if the judge finds the node unreachable.
+//!
+//! A leader that may not write, because of a pause, a hold or observe mode, only lists the pods and
+//! reports the Node as pending. An operator can then finish it through [`manual`].
+//!
 //! In the external regime that controller also marks these pods. This module does not wait for it:
 //! both writes have the same effect, and a conflict only causes another read.
 //!
 //! Nodes take priority: no pod is started while conditions wait to be written.
 
+pub mod manual;
 mod mark;
 
 use std::collections::BTreeMap;
@@ -25,21 +32,26 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use self::mark::{Marked, mark_node};
+use self::mark::{Marked, Pass};
 use crate::authority::Authority;
 use crate::backoff::Backoff;
 use crate::client::RETRY_AFTER_MAX;
 use crate::events::EventSink;
-use crate::fallen::{Fallen, FallenNode};
+use crate::fallen::{Fallen, FallenNode, Pods};
 use crate::fault::Fault;
 use crate::mode::Mode;
-use crate::node::NodeView;
 
 /// Nodes whose pods are marked at a time: as many as the in-tree controller takes.
 pub const NODES_AT_ONCE: usize = 8;
 /// Pods of one Node that are marked at a time. With 8 Nodes that makes 16 requests under way,
 /// beyond which the rate of a real API server does not grow.
 pub const PODS_AT_ONCE: usize = 2;
+/// How long a Node's pods are left alone after its agent answers again. A running kubelet reverts
+/// the Unknown within about 10 s.
+pub const SPARED_FOR: Duration = Duration::from_secs(30);
+/// The least delay between two lists of a blocked Node's pods, per unfinished Node. It limits these
+/// lists to ten per second, however many Nodes a pause blocks.
+const RELIST_SPACING: Duration = Duration::from_millis(100);
 
 /// The former delay before pods were marked in the external regime.
 #[deprecated(note = "pods are marked at once in every regime")]
@@ -67,19 +79,27 @@ pub struct PodStats {
 /// What the passes share.
 pub(crate) struct PodContext {
     pub(crate) client: kube::Client,
-    pub(crate) nodes: kube::Api<NodeView>,
+    pub(crate) mode: Mode,
     pub(crate) authority: Authority,
     pub(crate) fallen: Arc<Fallen>,
     pub(crate) events: EventSink,
     pub(crate) stats: Arc<PodStats>,
 }
 
+impl PodContext {
+    /// Returns whether this aggregator may patch the Node's pods right now.
+    fn may_mark(&self, fallen: &FallenNode) -> bool {
+        self.mode == Mode::Enforce
+            && self.authority.may_act()
+            && self.fallen.is_to_be_marked(fallen)
+    }
+}
+
 /// The pod marker's task.
 pub(crate) struct PodMarker {
     context: Arc<PodContext>,
-    mode: Mode,
     backlog: watch::Receiver<usize>,
-    /// How far we are with each fallen Node; at most as many as have fallen.
+    /// The state of each failed Node that may still have Ready pods.
     progress: BTreeMap<NodeUid, Progress>,
     passes: JoinSet<(FallenNode, Result<Marked, Fault>)>,
     /// A server that asked for it is left alone until then.
@@ -97,20 +117,15 @@ struct Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Waiting(Instant),
+    /// Writes were not allowed. The next pass starts once they are, and at this time at the latest.
+    Blocked(Instant),
     Underway,
-    Done,
 }
 
 impl PodMarker {
-    pub(crate) fn new(
-        context: PodContext,
-        mode: Mode,
-        backlog: watch::Receiver<usize>,
-        seed: u64,
-    ) -> Self {
+    pub(crate) fn new(context: PodContext, backlog: watch::Receiver<usize>, seed: u64) -> Self {
         Self {
             context: Arc::new(context),
-            mode,
             backlog,
             progress: BTreeMap::new(),
             passes: JoinSet::new(),
@@ -119,12 +134,8 @@ impl PodMarker {
         }
     }
 
-    /// Marks until `stop`; never anything in `observe`.
+    /// Runs until `stop`. In `observe` it only lists pods.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        if self.mode == Mode::Observe {
-            stop.cancelled().await;
-            return;
-        }
         let _ = stop.run_until_cancelled(self.mark_for_ever()).await;
     }
 
@@ -133,7 +144,7 @@ impl PodMarker {
         let mut authority = context.authority.clone();
         let mut news = true;
         loop {
-            let may_begin = *self.backlog.borrow_and_update() == 0 && context.authority.may_act();
+            let may_begin = *self.backlog.borrow_and_update() == 0 && context.authority.leads();
             let mut wake = None;
             if may_begin {
                 // Thousands may fall within seconds, and while they do nothing is begun: they
@@ -188,17 +199,32 @@ impl PodMarker {
         }
         let mut wake = None::<Instant>;
         for progress in self.progress.values_mut() {
-            let Stage::Waiting(due) = progress.stage else {
-                continue;
+            if self.passes.len() >= NODES_AT_ONCE {
+                // The end of a pass wakes the task.
+                return None;
+            }
+            let due = match progress.stage {
+                Stage::Blocked(_) if context.may_mark(&progress.fallen) => {
+                    progress.backoff.reset();
+                    now
+                }
+                Stage::Waiting(due) | Stage::Blocked(due) => due,
+                Stage::Underway => continue,
             };
             if due > now {
                 wake = Some(wake.map_or(due, |wake| wake.min(due)));
-            } else if self.passes.len() < NODES_AT_ONCE {
+            } else {
                 progress.stage = Stage::Underway;
                 let context = Arc::clone(context);
                 let fallen = progress.fallen.clone();
                 self.passes.spawn(async move {
-                    let result = mark_node(&context, &fallen).await;
+                    let pass = Pass {
+                        client: &context.client,
+                        fallen: &fallen,
+                        stats: &context.stats,
+                        aggregator: Some(&context),
+                    };
+                    let result = pass.run().await;
                     (fallen, result)
                 });
             }
@@ -208,6 +234,7 @@ impl PodMarker {
 
     fn finish(&mut self, fallen: &FallenNode, result: Result<Marked, Fault>) {
         let stats = &self.context.stats;
+        let unfinished = u32::try_from(self.progress.len()).unwrap_or(u32::MAX);
         let progress = self
             .progress
             .get_mut(&fallen.node.uid)
@@ -215,15 +242,24 @@ impl PodMarker {
         let node = &fallen.node;
         match result {
             Ok(Marked::All { pods }) => {
+                self.context.fallen.set_pods(fallen, Pods::Done);
+                if progress.is_some() {
+                    self.progress.remove(&node.uid);
+                }
                 stats.nodes.fetch_add(1, Ordering::Relaxed);
-                tracing::info!(%node, pods, "marked pods NotReady");
+                if pods > 0 {
+                    tracing::info!(%node, pods, "marked pods NotReady");
+                }
+            }
+            Ok(Marked::Blocked) => {
                 if let Some(progress) = progress {
-                    progress.stage = Stage::Done;
+                    let delay = progress.backoff.next(None).max(RELIST_SPACING * unfinished);
+                    progress.stage = Stage::Blocked(Instant::now() + delay);
                 }
             }
             Ok(Marked::Overtaken) => {
                 stats.overtaken.fetch_add(1, Ordering::Relaxed);
-                // If the watch still shows our Unknown, it lags: look again shortly.
+                // The watch may lag, or a pause or hold began: check again shortly.
                 if let Some(progress) = progress {
                     let due = Instant::now() + progress.backoff.next(None);
                     progress.stage = Stage::Waiting(due);

@@ -12,6 +12,7 @@ mod brakes;
 mod cover;
 mod leaders;
 mod members;
+mod pods;
 mod regime;
 mod writes;
 
@@ -25,6 +26,7 @@ pub const ALL: &[Alert] = &[
     brakes::COVERED_BY_NONE,
     regime::UNSAFE_LEASES,
     writes::WRITER_STALLED,
+    pods::PODS_PENDING,
     leaders::TWO_LEADERS,
     members::CERTIFICATE_EXPIRED,
     leaders::NO_LEADER,

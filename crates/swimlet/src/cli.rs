@@ -14,7 +14,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::config::{
     AgentConfig, AggregatorConfig, Faults, For, Layers, MemberConfig, PersonConfig, arguments,
 };
-use crate::inspect::{Ask, Dashboard};
+use crate::inspect::{Ask, Dashboard, MarkPods};
 use crate::os::{raise_descriptor_limit, supports};
 use crate::process::Shutdown;
 use crate::{agent, aggregator, demo, inspect, manual};
@@ -52,6 +52,9 @@ pub(crate) fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode, 
         }
         Some(("dashboard", flags)) => {
             return run_inspect(Ask::Dashboard(Dashboard::parse(flags)), flags);
+        }
+        Some(("mark-pods", flags)) => {
+            return run_inspect(Ask::MarkPods(MarkPods::parse(flags)), flags);
         }
         Some(("agent", flags)) => run_agent(flags),
         Some(("aggregator", flags)) => run_aggregator(flags),

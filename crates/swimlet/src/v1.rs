@@ -231,6 +231,8 @@ pub(crate) struct Verdicts {
     pub(crate) seen_of: u32,
     pub(crate) brakes: Vec<String>,
     pub(crate) nodes: Vec<Standing>,
+    /// The failed Nodes that are `Ready=Unknown` and still have Ready pods; null on a standby.
+    pub(crate) pods_pending: Option<Vec<String>>,
 }
 
 /// The verdict for one Node.

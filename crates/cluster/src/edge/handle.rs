@@ -79,6 +79,9 @@ impl EdgeHandle {
     /// If the queue already holds the maximum number of Nodes; the error is the input to pass to
     /// the judge.
     pub fn decide(&self, decision: Decision) -> Result<(), Box<Input>> {
+        if decision.verdict != Verdict::Unreachable {
+            self.fallen.refute(&decision.node.uid);
+        }
         if decision.verdict == Verdict::Alive {
             self.fallen.spare(&decision.node.uid);
         }
@@ -89,6 +92,20 @@ impl EdgeHandle {
                 outcome: WriteOutcome::Failed,
             })
         })
+    }
+
+    /// Calls `is_unreachable` for each Node that another writer set to `Ready=Unknown` and that may
+    /// have Ready pods. Its pods are marked only while the latest answer is `true`, so call this
+    /// regularly.
+    pub fn confirm_unreachable(&self, is_unreachable: impl FnMut(&NodeRef) -> bool) {
+        self.fallen.confirm(is_unreachable);
+    }
+
+    /// Returns the failed Nodes whose pods are still Ready; `None` unless this aggregator leads,
+    /// because only the leader lists pods.
+    #[must_use]
+    pub fn pods_pending(&self) -> Option<Vec<NodeRef>> {
+        self.leadership().leads().then(|| self.fallen.pending())
     }
 
     /// Requests a live read of a node's Lease. The result arrives as an [`Input::Lease`] within

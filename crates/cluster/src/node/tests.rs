@@ -1,6 +1,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::fallen::FallenNode;
 
 fn node(patch: &serde_json::Value) -> NodeView {
     let mut value = json!({
@@ -156,7 +157,7 @@ fn our_unknown_is_told_from_the_controllers() {
     let condition = |reason: &str| {
         let patch = json!({"status": {"conditions": [
             {"type": "Ready", "status": "Unknown", "reason": reason}]}});
-        node(&patch).ready().unwrap().is_our_unknown()
+        FallenNode::of(&node(&patch)).is_some_and(|unknown| unknown.ours)
     };
     assert!(condition("NodeUnreachableFromPeers"));
     assert!(condition("KubeletUnresponsive"));

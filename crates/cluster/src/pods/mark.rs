@@ -10,17 +10,17 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Api, ListParams, Patch, PatchParams, VersionMatch};
-use kube::{Resource, ResourceExt};
+use kube::{Client, Resource, ResourceExt};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{PODS_AT_ONCE, PodContext};
+use super::{PODS_AT_ONCE, PodContext, PodStats};
 use crate::FIELD_MANAGER;
 use crate::events::Note;
-use crate::fallen::FallenNode;
+use crate::fallen::{FallenNode, Pods};
 use crate::fault::{self, Fault};
-use crate::node::{micros, slim_metadata};
+use crate::node::{NodeView, slim_metadata};
 
 /// Longest time from a look at the Node to a pod's patch on the strength of it. A live kubelet
 /// that takes our Unknown back is believed within this time, also while the watch lags.
@@ -38,13 +38,24 @@ pub(super) enum Marked {
         /// How many were marked.
         pods: usize,
     },
-    /// Our Unknown stands on the Node no more, or we may not write now.
+    /// The Node no longer has this Unknown, or the aggregator may not write now.
     Overtaken,
+    /// The aggregator may not write, and found Ready pods.
+    Blocked,
+}
+
+/// One pass over the pods of one Node.
+pub(super) struct Pass<'a> {
+    pub(super) client: &'a Client,
+    pub(super) fallen: &'a FallenNode,
+    pub(super) stats: &'a PodStats,
+    /// The aggregator that runs the pass; `None` for an operator, whom no pause or hold stops.
+    pub(super) aggregator: Option<&'a PodContext>,
 }
 
 /// A pod with the fields that are used.
 #[derive(Clone, Debug, Default, Deserialize)]
-struct PodView {
+pub(super) struct PodView {
     #[serde(default, deserialize_with = "slim_metadata")]
     metadata: ObjectMeta,
     #[serde(default)]
@@ -83,11 +94,12 @@ enum Pod {
     Late(Box<PodView>),
 }
 
-/// Marks the pods of a Node.
-pub(super) async fn mark_node(context: &PodContext, fallen: &FallenNode) -> Result<Marked, Fault> {
-    if !context.authority.may_act() || !context.fallen.is_to_be_marked(fallen) {
-        return Ok(Marked::Overtaken);
-    }
+/// Lists the Node's pods that have a Ready condition that is not False.
+pub(super) async fn ready_pods(
+    client: &Client,
+    fallen: &FallenNode,
+    stats: &PodStats,
+) -> Result<Vec<PodView>, Fault> {
     // From the API server's cache, whole: for the most recent state, and for pages, Kubernetes 1.30 and servers
     // with an older etcd read every pod of the cluster. What is Ready there was so before the node fell, and each
     // patch has its pod's version as its condition. Finished pods may be many, and are Ready never.
@@ -98,130 +110,147 @@ pub(super) async fn mark_node(context: &PodContext, fallen: &FallenNode) -> Resu
         ))
         .at("0")
         .matching(VersionMatch::NotOlderThan);
-    let pods: Api<PodView> = Api::all(context.client.clone());
-    let pods = fault::timed(CALL_TIMEOUT, pods.list(&params)).await?;
-    mark_all(context, fallen, pods.items).await
+    let pods: Api<PodView> = Api::all(client.clone());
+    let mut pods = fault::timed(CALL_TIMEOUT, pods.list(&params)).await?.items;
+    let listed = pods.len();
+    pods.retain(|pod| pod.needs_mark(fallen));
+    let unmarked = (listed - pods.len()) as u64;
+    stats.unmarked.fetch_add(unmarked, Ordering::Relaxed);
+    Ok(pods)
 }
 
-/// Marks these pods, each within [`CHECK_AGE_MAX`] of a fresh look at the Node.
-async fn mark_all(
-    context: &PodContext,
-    fallen: &FallenNode,
-    mut pods: Vec<PodView>,
-) -> Result<Marked, Fault> {
-    let mut marked = 0;
-    let mut failed = None;
-    while !pods.is_empty() {
-        let Some(checked) = still_fallen(context, fallen).await? else {
-            return Ok(Marked::Overtaken);
-        };
-        let before = pods.len();
-        let mut late = Vec::new();
-        let mut results = stream::iter(pods)
-            .map(|pod| mark_pod(context, fallen, checked, pod))
-            .buffer_unordered(PODS_AT_ONCE);
-        while let Some(result) = results.next().await {
-            match result {
-                Ok(Pod::Marked) => marked += 1,
-                Ok(Pod::NothingToMark) => {}
-                Ok(Pod::Overtaken) => return Ok(Marked::Overtaken),
-                Ok(Pod::Late(pod)) => late.push(*pod),
-                Err(fault) if fault.retry_after().is_some() => return Err(fault),
-                // One pod that cannot be marked keeps none of the others from it.
-                Err(fault) => failed = Some(fault),
-            }
+impl Pass<'_> {
+    /// Marks the pods. An aggregator that may not write only checks whether any is Ready.
+    pub(super) async fn run(&self) -> Result<Marked, Fault> {
+        let may_write = self.may_write();
+        let pods = ready_pods(self.client, self.fallen, self.stats).await?;
+        if pods.is_empty() {
+            return Ok(Marked::All { pods: 0 });
         }
-        drop(results);
-        if late.len() == before {
-            // The look itself takes too long by now: another time.
-            return Ok(Marked::Overtaken);
+        if let Some(aggregator) = self.aggregator {
+            aggregator.fallen.set_pods(self.fallen, Pods::Pending);
         }
-        if !late.is_empty() {
-            context.stats.rechecked.fetch_add(1, Ordering::Relaxed);
+        if may_write {
+            self.mark_all(pods).await
+        } else {
+            Ok(Marked::Blocked)
         }
-        pods = late;
     }
-    failed.map_or(Ok(Marked::All { pods: marked }), Err)
-}
 
-/// Whether this very Unknown of ours stands on this very Node, and nobody holds it, by a fresh
-/// read; if so, since when at the earliest that is known.
-async fn still_fallen(context: &PodContext, fallen: &FallenNode) -> Result<Option<Instant>, Fault> {
-    let name = fallen.node.name.as_str();
-    let asked = Instant::now();
-    let view = match fault::timed(CALL_TIMEOUT, context.nodes.get(name)).await {
-        Ok(view) => view,
-        Err(Fault::NotFound) => return Ok(None),
-        Err(fault) => return Err(fault),
-    };
-    let stands = view.metadata.uid.as_deref() == Some(fallen.node.uid.as_str())
-        && !view.is_held()
-        && view.ready().is_some_and(|ready| {
-            ready.is_our_unknown()
-                && micros(ready.last_transition_time.as_ref()) == fallen.transition
-        });
-    Ok(stands.then_some(asked))
-}
+    fn may_write(&self) -> bool {
+        self.aggregator.is_none_or(|it| it.may_mark(self.fallen))
+    }
 
-async fn mark_pod(
-    context: &PodContext,
-    fallen: &FallenNode,
-    checked: Instant,
-    mut pod: PodView,
-) -> Result<Pod, Fault> {
-    let namespace = pod.namespace().unwrap_or_default();
-    let api: Api<PodView> = Api::namespaced(context.client.clone(), &namespace);
-    let name = pod.name_any();
-    let uid = pod.uid();
-    let mut last = Fault::Conflict;
-    for _ in 0..TRIES {
-        if uid.is_none() || pod.uid() != uid || !pod.needs_mark(fallen) {
-            context.stats.unmarked.fetch_add(1, Ordering::Relaxed);
-            return Ok(Pod::NothingToMark);
+    /// Marks these pods, each within [`CHECK_AGE_MAX`] of a live read of the Node.
+    async fn mark_all(&self, mut pods: Vec<PodView>) -> Result<Marked, Fault> {
+        let mut marked = 0;
+        let mut failed = None;
+        while !pods.is_empty() {
+            let Some(checked) = self.still_fallen().await? else {
+                return Ok(Marked::Overtaken);
+            };
+            let before = pods.len();
+            let mut late = Vec::new();
+            let mut results = stream::iter(pods)
+                .map(|pod| self.mark_pod(checked, pod))
+                .buffer_unordered(PODS_AT_ONCE);
+            while let Some(result) = results.next().await {
+                match result {
+                    Ok(Pod::Marked) => marked += 1,
+                    Ok(Pod::NothingToMark) => {}
+                    Ok(Pod::Overtaken) => return Ok(Marked::Overtaken),
+                    Ok(Pod::Late(pod)) => late.push(*pod),
+                    Err(fault) if fault.retry_after().is_some() => return Err(fault),
+                    // One pod that cannot be marked keeps none of the others from it.
+                    Err(fault) => failed = Some(fault),
+                }
+            }
+            drop(results);
+            if late.len() == before {
+                // The read of the Node was too old on arrival.
+                return Err(Fault::Timeout(CHECK_AGE_MAX));
+            }
+            if !late.is_empty() {
+                self.stats.rechecked.fetch_add(1, Ordering::Relaxed);
+            }
+            pods = late;
         }
-        if !context.authority.may_act() || !context.fallen.is_to_be_marked(fallen) {
-            return Ok(Pod::Overtaken);
-        }
-        if checked.elapsed() > CHECK_AGE_MAX {
-            return match last {
-                // It hangs, and would the next time: others have their turn.
-                Fault::Timeout(_) => Err(last),
-                _ => Ok(Pod::Late(Box::new(pod))),
+        failed.map_or(Ok(Marked::All { pods: marked }), Err)
+    }
+
+    /// Reads the Node live. Returns when the read began, if the same Node has the same Unknown and no
+    /// hold applies.
+    async fn still_fallen(&self) -> Result<Option<Instant>, Fault> {
+        let nodes: Api<NodeView> = Api::all(self.client.clone());
+        let name = self.fallen.node.name.as_str();
+        let asked = Instant::now();
+        let view = match fault::timed(CALL_TIMEOUT, nodes.get(name)).await {
+            Ok(view) => view,
+            Err(Fault::NotFound) => return Ok(None),
+            Err(fault) => return Err(fault),
+        };
+        let held = self.aggregator.is_some() && view.is_held();
+        let same = FallenNode::of(&view).as_ref() == Some(self.fallen);
+        Ok((same && !held).then_some(asked))
+    }
+
+    async fn mark_pod(&self, checked: Instant, mut pod: PodView) -> Result<Pod, Fault> {
+        let namespace = pod.namespace().unwrap_or_default();
+        let api: Api<PodView> = Api::namespaced(self.client.clone(), &namespace);
+        let name = pod.name_any();
+        let uid = pod.uid();
+        let mut last = Fault::Conflict;
+        for _ in 0..TRIES {
+            if uid.is_none() || pod.uid() != uid || !pod.needs_mark(self.fallen) {
+                self.stats.unmarked.fetch_add(1, Ordering::Relaxed);
+                return Ok(Pod::NothingToMark);
+            }
+            if !self.may_write() {
+                return Ok(Pod::Overtaken);
+            }
+            if checked.elapsed() > CHECK_AGE_MAX {
+                return match last {
+                    // It hangs, and would the next time: others have their turn.
+                    Fault::Timeout(_) => Err(last),
+                    _ => Ok(Pod::Late(Box::new(pod))),
+                };
+            }
+            if pod.metadata.resource_version.is_none() {
+                // Without it the patch would have no precondition.
+                return Err(Fault::Unusable(format!(
+                    "the pod {name} has no resourceVersion"
+                )));
+            }
+            let params = PatchParams {
+                field_manager: Some(FIELD_MANAGER.to_owned()),
+                ..PatchParams::default()
+            };
+            let patch = Patch::Strategic(pod.patch());
+            match fault::timed(CALL_TIMEOUT, api.patch_status(&name, &params, &patch)).await {
+                Ok(_) => {
+                    self.stats.marked.fetch_add(1, Ordering::Relaxed);
+                    if let Some(aggregator) = self.aggregator {
+                        aggregator.events.pod(pod.reference(), Note::pod_marked());
+                    }
+                    return Ok(Pod::Marked);
+                }
+                Err(Fault::NotFound) => return Ok(Pod::NothingToMark),
+                Err(fault @ Fault::Conflict) => {
+                    self.stats.conflicts.fetch_add(1, Ordering::Relaxed);
+                    last = fault;
+                }
+                // It may have been marked: the next look tells.
+                Err(fault @ (Fault::Timeout(_) | Fault::Transport(_))) => last = fault,
+                Err(fault) => return Err(fault),
+            }
+            pod = match fault::timed(CALL_TIMEOUT, api.get(&name)).await {
+                Ok(pod) => pod,
+                Err(Fault::NotFound) => return Ok(Pod::NothingToMark),
+                Err(fault) => return Err(fault),
             };
         }
-        if pod.metadata.resource_version.is_none() {
-            // Without it the patch would have no precondition.
-            return Err(Fault::Unusable(format!(
-                "the pod {name} has no resourceVersion"
-            )));
-        }
-        let params = PatchParams {
-            field_manager: Some(FIELD_MANAGER.to_owned()),
-            ..PatchParams::default()
-        };
-        let patch = Patch::Strategic(pod.patch());
-        match fault::timed(CALL_TIMEOUT, api.patch_status(&name, &params, &patch)).await {
-            Ok(_) => {
-                context.stats.marked.fetch_add(1, Ordering::Relaxed);
-                context.events.pod(pod.reference(), Note::pod_marked());
-                return Ok(Pod::Marked);
-            }
-            Err(Fault::NotFound) => return Ok(Pod::NothingToMark),
-            Err(fault @ Fault::Conflict) => {
-                context.stats.conflicts.fetch_add(1, Ordering::Relaxed);
-                last = fault;
-            }
-            // It may have been marked: the next look tells.
-            Err(fault @ (Fault::Timeout(_) | Fault::Transport(_))) => last = fault,
-            Err(fault) => return Err(fault),
-        }
-        pod = match fault::timed(CALL_TIMEOUT, api.get(&name)).await {
-            Ok(pod) => pod,
-            Err(Fault::NotFound) => return Ok(Pod::NothingToMark),
-            Err(fault) => return Err(fault),
-        };
+        Err(last)
     }
-    Err(last)
 }
 
 impl PodView {

@@ -24,6 +24,7 @@ mod heartbeats;
 mod leases;
 mod notices;
 mod odd;
+mod pending;
 mod plain;
 mod pods;
 mod regime;
@@ -121,9 +122,16 @@ const CASES: &[Case] = cases! {
         an_odd_node_is_taken_for_what_it_is,
         an_odd_lease_is_taken_for_what_it_is,
     }
+    pending {
+        pods_under_another_writers_unknown_are_marked_only_if_it_is_unreachable,
+        an_answer_stops_the_marking_under_another_writers_unknown,
+        a_pause_leaves_pods_pending_until_an_operator_or_its_end_marks_them,
+        a_hold_leaves_pods_pending_until_an_operator_or_its_end_marks_them,
+        observe_leaves_pods_pending_until_an_operator_marks_them,
+        an_operator_marks_nothing_on_an_outdated_read,
+    }
     pods {
         a_new_leader_marks_the_pods_that_the_last_one_left,
-        pods_under_somebody_elses_unknown_are_not_marked,
         marking_stops_when_the_node_recovers,
         a_pod_that_changes_meanwhile_is_read_again_and_marked,
         a_pod_whose_turn_comes_late_is_marked_only_after_a_fresh_look_at_the_node,

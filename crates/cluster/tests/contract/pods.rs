@@ -31,24 +31,6 @@ pub(crate) async fn a_new_leader_marks_the_pods_that_the_last_one_left(server: S
     edge.stopped().await.unwrap();
 }
 
-/// Guards that pods of a Node that the in-tree controller has judged are left to it.
-pub(crate) async fn pods_under_somebody_elses_unknown_are_not_marked(server: Server) {
-    let client = server.client().unwrap();
-    dead(&server, "a", &["web"]).await;
-    unknown(&client, "a", "NodeStatusUnknown").await;
-    dead(&server, "b", &["late"]).await;
-    unknown(&client, "b", "KubeletUnresponsive").await;
-    let _edge = start(&server, Mode::Enforce);
-    until("the other pod is marked", async || {
-        condition(&read(&client, "Pod", "late").await, "Ready")["status"] == "False"
-    })
-    .await;
-    assert_eq!(
-        condition(&read(&client, "Pod", "web").await, "Ready")["status"],
-        "True"
-    );
-}
-
 /// Guards the pods of a node that comes back while they are being marked.
 pub(crate) async fn marking_stops_when_the_node_recovers(server: Server) {
     let Scene {

@@ -19,12 +19,15 @@ use tracing::{debug, info, warn};
 use super::history::History;
 use super::live::Sample;
 use super::view::{self, Question};
-use super::{explain, log};
+use super::{explain, log, unreachable};
 use crate::follow::{Follower, What};
 use crate::member::handle::Handle;
 
 /// What the driver needs after a pause to read the packets that the kernel has queued.
 const CATCH_UP: Duration = Duration::from_millis(100);
+
+/// How often the pod marker learns which Nodes with another writer's Unknown are unreachable.
+const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 
 /// Orders that wait for the member's driver: four rounds of 16,384, which is what the
 /// aggregator itself keeps at most. The judge asks again in the next round for what found
@@ -54,6 +57,7 @@ pub(crate) struct Judging {
     clock: Clock,
     orders: Orders,
     history: History,
+    next_confirmation: Moment,
 }
 
 /// Orders for the member that its driver had no room for yet. This task never waits for
@@ -89,6 +93,7 @@ impl Judging {
             clock,
             orders: Orders::default(),
             history: History::default(),
+            next_confirmation: clock.now(),
         }
     }
 
@@ -98,6 +103,7 @@ impl Judging {
         let mut began = clock::busy();
         loop {
             self.act();
+            self.confirm_unreachable();
             self.aggregator.worked(clock::busy().saturating_sub(began));
             let next = self.next(self.aggregator.next_wake(), &stop).await;
             self.catch_up().await;
@@ -142,6 +148,16 @@ impl Judging {
         }
     }
 
+    fn confirm_unreachable(&mut self) {
+        let now = self.clock.now();
+        if now >= self.next_confirmation {
+            self.next_confirmation = now + CONFIRM_EVERY;
+            let judge = self.aggregator.judge();
+            self.edge
+                .confirm_unreachable(|node| unreachable::is_confirmed(judge, node));
+        }
+    }
+
     fn feed(&mut self, input: Input) {
         self.aggregator.handle(self.clock.now(), input);
     }
@@ -151,7 +167,7 @@ impl Judging {
         let now = self.clock.now();
         match question {
             Question::Verdicts(reply) => {
-                let _ = reply.send(view::verdicts(self.aggregator.judge(), now));
+                let _ = reply.send(view::verdicts(self.aggregator.judge(), &self.edge, now));
             }
             Question::Picture(reply) => {
                 let _ = reply.send(view::picture(&self.aggregator, now));
@@ -218,6 +234,7 @@ impl Judging {
                     view::show_gauges(self.aggregator.judge());
                     view::show_doubts(self.aggregator.judge());
                     view::show_edge(self.edge.stats());
+                    view::show_pods_pending(&self.edge);
                     view::show_regime(&self.edge.regime().borrow());
                     view::show_drops(&self.aggregator, self.orders.dropped);
                 }

@@ -9,6 +9,7 @@ mod live;
 mod log;
 mod request_view;
 mod reviews;
+mod unreachable;
 mod view;
 
 use std::sync::Arc;

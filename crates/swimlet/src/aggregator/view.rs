@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use swimlet_cluster::RegimeReport;
 use swimlet_cluster::edge::EdgeStats;
+use swimlet_cluster::{EdgeHandle, RegimeReport};
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;
 use swimlet_telemetry::catalogue;
 use swimlet_verdict::{
-    Brake, Brakes, Judge, NodeSeen, Notice, Profile, ReadyStatus, Regime, Rule, Silences, Standing,
-    Verdict,
+    Brake, Brakes, Judge, NodeRef, NodeSeen, Notice, Profile, ReadyStatus, Regime, Rule, Silences,
+    Standing, Verdict,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -59,13 +59,19 @@ pub(crate) async fn ask<T>(
 }
 
 /// Where every Node stands at `now`.
-pub(super) fn verdicts(judge: &Judge, now: Moment) -> v1::Verdicts {
+pub(super) fn verdicts(judge: &Judge, edge: &EdgeHandle, now: Moment) -> v1::Verdicts {
+    let names = |nodes: Vec<NodeRef>| {
+        let mut names: Vec<_> = nodes.iter().map(|node| node.name.to_string()).collect();
+        names.sort_unstable();
+        names
+    };
     let brakes = judge.brakes();
     v1::Verdicts {
         seen_alive: brakes.seen.alive,
         seen_of: brakes.seen.of,
         brakes: brakes_on(&brakes),
         nodes: judge.standings().map(|s| standing(judge, s, now)).collect(),
+        pods_pending: edge.pods_pending().map(names),
     }
 }
 
@@ -272,6 +278,12 @@ pub(crate) fn show_edge(stats: &EdgeStats) {
     }
 }
 
+/// Shows how many failed nodes still have Ready pods.
+pub(crate) fn show_pods_pending(edge: &EdgeHandle) {
+    let nodes = edge.pods_pending().map_or(0, |nodes| nodes.len());
+    metrics::gauge!(catalogue::PODS_PENDING).set(nodes as f64);
+}
+
 /// Shows the regime.
 pub(crate) fn show_regime(report: &RegimeReport) {
     for regime in Regime::ALL {
@@ -322,7 +334,6 @@ pub(crate) fn count(notice: &Notice) {
 #[cfg(test)]
 mod tests {
     use swimlet_protocol::MemberKey;
-    use swimlet_verdict::NodeRef;
 
     use super::*;
 

@@ -9,6 +9,7 @@
 //! | [`explain`] | everything about one node |
 //! | [`doctor`] | checks of the whole roll-out, each with the next command |
 //! | [`dashboard`] | the status page, for a browser |
+//! | [`mark_pods`] | the one command that writes: it finishes the pods of failed nodes |
 //! | [`text`] | pages for people |
 //!
 //! Each first gathers, with a bound on every wait, and then tells: what cannot be had is said, and
@@ -19,6 +20,7 @@ mod cluster;
 mod dashboard;
 mod doctor;
 mod explain;
+mod mark_pods;
 mod oidc;
 mod requests;
 mod status;
@@ -33,6 +35,7 @@ use crate::cli::out;
 use crate::config::{For, Output, PersonConfig, arguments};
 use cluster::Cluster;
 pub(crate) use dashboard::Options as Dashboard;
+pub(crate) use mark_pods::Options as MarkPods;
 use text::{Page, clean};
 
 /// What is asked.
@@ -45,10 +48,12 @@ pub(crate) enum Ask {
     Doctor,
     /// The status page.
     Dashboard(Dashboard),
+    /// Mark the pods of failed nodes.
+    MarkPods(MarkPods),
 }
 
 /// The commands for people.
-pub(crate) fn commands() -> [Command; 4] {
+pub(crate) fn commands() -> [Command; 5] {
     [
         Command::new("status")
             .about("Show members, zones, leader, mode, circuit breakers and verdicts")
@@ -75,6 +80,7 @@ pub(crate) fn commands() -> [Command; 4] {
             )
             .args(arguments(For::Person)),
         dashboard::command(),
+        mark_pods::command(),
     ]
 }
 
@@ -92,6 +98,7 @@ pub(crate) async fn run(ask: Ask, config: PersonConfig) -> anyhow::Result<ExitCo
             let served = dashboard::run(cluster, options, config.output).await;
             served.map(|()| ExitCode::SUCCESS)
         }
+        Ask::MarkPods(options) => mark_pods::run(&cluster, options, config.output).await,
         _ => Ok(status::run(&cluster, config.output).await),
     }
 }

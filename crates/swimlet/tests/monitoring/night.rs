@@ -290,7 +290,8 @@ impl Night {
         let standin = self.mesh.standin();
         standin.delay_all(pods, Duration::from_secs(1));
         self.mesh.kill(next).await;
-        self.fire(&["SwimletQueueOverflow"]).await;
+        self.fire(&["SwimletQueueOverflow", "SwimletPodsPending"])
+            .await;
 
         self.mesh.standin().clear_answers();
         self.mesh.revive(crowded).await;

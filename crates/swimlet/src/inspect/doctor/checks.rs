@@ -2,6 +2,7 @@
 //! looks at.
 
 mod leases;
+mod pods;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.push(aggregators(facts));
     checks.push(leader(facts));
     checks.push(clocks(facts));
+    checks.push(pods::pending(facts));
     let Some(status) = facts.sight.best() else {
         checks.push(agents_by_their_pods(facts));
         checks.push(Check::unknown(

@@ -16,6 +16,7 @@ use tokio::time::sleep;
 
 use super::super::aggregators::Sight;
 use super::super::cluster::{API_TIMEOUT, Cluster};
+use super::super::mark_pods;
 use crate::v1;
 
 /// Between two looks at the Lease: a leader renews it every 2 s, and is allowed one failure.
@@ -44,6 +45,8 @@ pub(super) struct Facts {
     pub(super) renewed: Option<bool>,
     pub(super) nodes: Option<Vec<NodeFacts>>,
     pub(super) verdicts: Option<v1::Verdicts>,
+    /// The failed nodes that still have Ready pods, from the leader or else from the API server.
+    pub(super) pods_pending: Option<Result<Vec<String>, Fault>>,
     /// Agents that are wanted, and that are ready, by the DaemonSet.
     pub(super) agents: Option<(i32, i32)>,
     /// Warnings in swimlet's namespace, the latest first; only if no aggregator answers.
@@ -99,6 +102,14 @@ impl Facts {
         } else {
             Vec::new()
         };
+        let reported = verdicts
+            .as_ref()
+            .ok()
+            .and_then(|it| it.pods_pending.clone());
+        let pods_pending = match reported {
+            Some(nodes) => Ok(nodes),
+            None => mark_pods::pending(cluster).await,
+        };
         let agents = agents.ok().and_then(|set| set.status);
         Self {
             namespace: cluster.namespace.clone(),
@@ -111,6 +122,7 @@ impl Facts {
             renewed,
             nodes: nodes.ok(),
             verdicts: verdicts.ok(),
+            pods_pending: Some(pods_pending),
             agents: agents.map(|status| (status.desired_number_scheduled, status.number_ready)),
             warnings,
         }

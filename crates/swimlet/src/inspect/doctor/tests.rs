@@ -134,6 +134,17 @@ fn a_healthy_cluster_has_no_finding() {
 }
 
 #[test]
+fn pending_pods_are_found() {
+    finds("pods", Health::Odd, &["pods pending", "node-2"], |facts| {
+        facts.pods_pending = Some(Ok(vec!["node-2".to_owned()]));
+    });
+    finds("pods", Health::Unknown, &["forbidden"], |facts| {
+        let message = "cannot list pods".to_owned();
+        facts.pods_pending = Some(Err(swimlet_cluster::Fault::Forbidden { message }));
+    });
+}
+
+#[test]
 fn aggregators_that_are_silent_few_or_together_are_found() {
     finds(
         "aggregators",

@@ -1,0 +1,98 @@
+//! Marking pods with an operator's credentials, when no aggregator may.
+//!
+//! This runs the aggregator's own pass, with the same live read of the Node and the same
+//! preconditions on each patch. It needs no leader, ignores pauses and holds, and records no Events.
+//! The caller decides which Nodes have failed.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use kube::Client;
+use kube::api::{Api, ListParams};
+use swimlet_verdict::NodeRef;
+
+use super::PodStats;
+use super::mark::{Marked, Pass, ready_pods};
+use crate::fallen::FallenNode;
+use crate::fault::{self, Fault};
+use crate::node::NodeView;
+use crate::nodes::NODES_MAX;
+
+/// Nodes per page: about 10 MB with their image lists.
+const PAGE: u16 = 250;
+/// The timeout for one page.
+const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A Node that was `Ready=Unknown` when it was listed.
+#[derive(Clone, Debug)]
+pub struct UnknownNode(FallenNode);
+
+/// The result of marking one Node's pods.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    /// The number of pods that were set to `Ready=False`.
+    pub marked: u64,
+    /// Whether all pods were handled; `false` if the Node recovered, changed or was deleted first.
+    pub complete: Result<bool, Fault>,
+}
+
+/// Lists the Nodes that are `Ready=Unknown`, whoever set that.
+///
+/// # Errors
+/// If a request fails, or the cluster has more than [`NODES_MAX`] Nodes.
+pub async fn unknown_nodes(client: &Client) -> Result<Vec<UnknownNode>, Fault> {
+    let api: Api<NodeView> = Api::all(client.clone());
+    let mut params = ListParams::default().limit(PAGE.into());
+    let mut unknown = Vec::new();
+    for _ in 0..=NODES_MAX / usize::from(PAGE) {
+        let page = fault::timed(PAGE_TIMEOUT, api.list(&params)).await?;
+        let fallen = page.items.iter().filter_map(FallenNode::of);
+        unknown.extend(fallen.map(UnknownNode));
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(unknown);
+        }
+    }
+    Err(Fault::Unusable(format!(
+        "the list has more than {NODES_MAX} Nodes"
+    )))
+}
+
+impl UnknownNode {
+    /// Returns the Node's name and UID.
+    #[must_use]
+    pub const fn node(&self) -> &NodeRef {
+        &self.0.node
+    }
+
+    /// Returns whether swimlet set the condition.
+    #[must_use]
+    pub const fn is_ours(&self) -> bool {
+        self.0.ours
+    }
+
+    /// Counts the pods that [`Self::mark_pods`] would change.
+    ///
+    /// # Errors
+    /// If the pods cannot be listed.
+    pub async fn ready_pods(&self, client: &Client) -> Result<usize, Fault> {
+        let stats = PodStats::default();
+        Ok(ready_pods(client, &self.0, &stats).await?.len())
+    }
+
+    /// Sets the Node's pods to `Ready=False`, as long as the Node keeps the listed condition.
+    pub async fn mark_pods(&self, client: &Client) -> Outcome {
+        let stats = PodStats::default();
+        let pass = Pass {
+            client,
+            fallen: &self.0,
+            stats: &stats,
+            aggregator: None,
+        };
+        let ended = pass.run().await;
+        Outcome {
+            marked: stats.marked.load(Ordering::Relaxed),
+            complete: ended.map(|ended| matches!(ended, Marked::All { .. })),
+        }
+    }
+}

@@ -1,0 +1,94 @@
+use std::time::Duration;
+
+use swimlet_protocol::{MemberKey, Moment};
+use swimlet_verdict::{Config, Input, NodeSeen, ReadyCondition, ReadyStatus};
+
+use super::*;
+
+/// A judge that knows one Node, which is Unknown for this reason.
+fn judge(reason: &str) -> (Judge, NodeRef) {
+    let node = NodeRef {
+        name: "a".parse().unwrap(),
+        uid: "u".into(),
+    };
+    let seen = NodeSeen {
+        node: node.clone(),
+        key: MemberKey(1),
+        zone: "z".parse().unwrap(),
+        addresses: Vec::new(),
+        kubelet_port: 10_250,
+        ready: Some(ReadyCondition {
+            status: ReadyStatus::Unknown,
+            ours: false,
+            reason: reason.to_owned(),
+            heartbeat: None,
+            transition: None,
+        }),
+        hold: false,
+        deleting: false,
+        lifecycle: Vec::new(),
+        agentless: false,
+    };
+    let mut judge = Judge::new(Moment::ORIGIN, Config::new(MemberKey(2)));
+    judge.handle(Moment::ORIGIN + Duration::from_millis(1), Input::Node(seen));
+    (judge, node)
+}
+
+/// What a leader explains about that Node once it has this verdict.
+fn explained(reason: &str, verdict: Verdict) -> Explanation {
+    let (judge, node) = judge(reason);
+    let mut explanation = judge.explain(&node.name).unwrap();
+    let found = explanation.found.as_mut().unwrap();
+    (found.verdict, found.ripe) = (verdict, true);
+    explanation.may_write = true;
+    explanation
+}
+
+#[test]
+fn an_unknown_condition_alone_confirms_nothing() {
+    let (judge, node) = judge(IN_TREE_REASON);
+    assert!(!is_confirmed(&judge, &node));
+}
+
+/// Guards nodes whose agent, kubelet or host still answers, and those that peers cannot check.
+#[test]
+fn only_the_verdict_unreachable_confirms() {
+    for verdict in Verdict::ALL {
+        let confirmed = confirms(&explained(IN_TREE_REASON, verdict), &Brakes::default());
+        assert_eq!(confirmed, verdict == Verdict::Unreachable, "{verdict}");
+    }
+}
+
+#[test]
+fn incomplete_evidence_or_a_judge_that_may_not_write_confirms_nothing() {
+    let changes: [fn(&mut Explanation); 3] = [
+        |it| it.found = None,
+        |it| it.found.as_mut().unwrap().ripe = false,
+        |it| it.may_write = false,
+    ];
+    for change in changes {
+        let mut explanation = explained(IN_TREE_REASON, Verdict::Unreachable);
+        change(&mut explanation);
+        assert!(!confirms(&explanation, &Brakes::default()));
+    }
+}
+
+/// Guards the pods on the other side of a partition.
+#[test]
+fn a_circuit_breaker_applies_unless_kubernetes_saw_the_heartbeats_stop() {
+    let in_tree = explained(IN_TREE_REASON, Verdict::Unreachable);
+    let other = explained("SetByAnotherTool", Verdict::Unreachable);
+    assert!(confirms(&other, &Brakes::default()));
+    let trips: [fn(&mut Brakes); 4] = [
+        |it| it.minority = true,
+        |it| it.share = true,
+        |it| it.graded = true,
+        |it| it.covered_by_none = true,
+    ];
+    for trip in trips {
+        let mut brakes = Brakes::default();
+        trip(&mut brakes);
+        assert!(confirms(&in_tree, &brakes), "{brakes:?}");
+        assert!(!confirms(&other, &brakes), "{brakes:?}");
+    }
+}

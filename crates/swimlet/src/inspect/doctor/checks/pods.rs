@@ -1,0 +1,25 @@
+//! The check for failed nodes whose pods are still Ready.
+
+use super::super::super::text::{as_u64, count};
+use super::super::Check;
+use super::super::facts::Facts;
+use super::some;
+
+pub(super) fn pending(facts: &Facts) -> Check {
+    let name = "pods";
+    match &facts.pods_pending {
+        Some(Err(fault)) => Check::unknown(
+            name,
+            format!("cannot check the pods of marked nodes without a leader: {fault}"),
+        ),
+        Some(Ok(nodes)) if !nodes.is_empty() => {
+            let reason = format!(
+                "{} marked, pods pending; they are still Ready and in their Services: {}",
+                count(as_u64(nodes.len()), "node"),
+                some(nodes)
+            );
+            Check::odd(name, reason).next(format!("swimlet mark-pods -n {}", facts.namespace))
+        }
+        _ => Check::fine(name, "no marked node has Ready pods"),
+    }
+}
