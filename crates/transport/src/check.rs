@@ -4,8 +4,11 @@
 //! (accepts, refuses), a userland response (TLS and HTTP) and silence. Every read is bounded, and
 //! each check takes at most its timeout.
 
+#[cfg(target_os = "linux")]
+mod icmp;
+
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -22,6 +25,8 @@ use tokio_rustls::TlsConnector;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+#[cfg(target_os = "linux")]
+use self::icmp::connect;
 use crate::shared::lock;
 use crate::tls;
 
@@ -29,6 +34,8 @@ use crate::tls;
 const STATUS_BYTES: usize = 12;
 /// Most bytes of an answer that are read.
 const ANSWER_BYTES_MAX: usize = 512;
+/// The most names that a [`Reply`] returns. A kubelet's own name is among the first few.
+const OTHER_NAMES_MAX: usize = 16;
 /// The server name sent to a kubelet. Its certificate is judged here, whatever it names.
 const KUBELET_SERVER_NAME: &str = "kubelet.swimlet.internal";
 
@@ -43,14 +50,13 @@ const KUBELET_SERVER_NAME: &str = "kubelet.swimlet.internal";
 /// | --- | --- |
 /// | TLS finished and an HTTP status line came | [`PortAnswer::Tls`] |
 /// | connected, and no such answer came in time or the connection broke | [`PortAnswer::Accepts`] |
-/// | `ECONNREFUSED`, `ECONNRESET` or `ECONNABORTED` on connecting: a packet came back | [`PortAnswer::Refuses`] |
-/// | no answer in time, `EHOSTUNREACH` or `ETIMEDOUT` on connecting | [`PortAnswer::Silent`] |
-/// | anything else on connecting, such as `EMFILE`, `ENETUNREACH` or `EPERM`: it was never tried | [`PortAnswer::Untried`] |
+/// | a reset, an ICMP "port unreachable", or any ICMP error that `address` itself sent | [`PortAnswer::Refuses`] |
+/// | no answer in time, or an ICMP "no route" from a router or from our own neighbour lookup | [`PortAnswer::Silent`] |
+/// | an ICMP "prohibited" from another sender, or a local error such as `EMFILE` or `ENETUNREACH` | [`PortAnswer::Untried`] |
 ///
-/// `EHOSTUNREACH` is said by a router or our own kernel, not by the host, so it is
-/// silence. `names_node` says that the certificate names
-/// `node` (as `system:node:NAME` in the common name, or as a DNS name or address)
-/// and that the server holds its key.
+/// The sender of an ICMP error is known on Linux 5.8 and later. Elsewhere `EHOSTUNREACH` is silence.
+/// `names_node` says that the certificate names `node` (as `system:node:NAME` in the common name,
+/// or as a DNS name or address) and that the server holds its key.
 pub async fn kubelet_port<'a>(
     address: SocketAddr,
     node: impl Into<Option<&'a NodeName>>,
@@ -65,26 +71,91 @@ pub async fn kubelet_port_until(
     node: Option<&NodeName>,
     time_is_up: impl Future<Output = ()>,
 ) -> PortAnswer {
+    kubelet_reply(address, node, time_is_up).await.answer
+}
+
+/// The result of a kubelet port check, with what is known about who answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reply {
+    /// How the port responded.
+    pub answer: PortAnswer,
+    /// The possible Node names in a certificate that does not name the expected node, at most 16.
+    /// Empty unless the server proved that it holds the certificate's key.
+    pub other_names: Vec<NodeName>,
+    /// Whether the answer is an ICMP error from the checked host. Hosts limit the rate of those.
+    pub rejected: bool,
+}
+
+impl From<PortAnswer> for Reply {
+    fn from(answer: PortAnswer) -> Self {
+        Self {
+            answer,
+            other_names: Vec::new(),
+            rejected: false,
+        }
+    }
+}
+
+/// Like [`kubelet_port_until`], but also returns who answered.
+pub async fn kubelet_reply(
+    address: SocketAddr,
+    node: Option<&NodeName>,
+    time_is_up: impl Future<Output = ()>,
+) -> Reply {
     let mut connected = false;
     let tried = async {
-        let stream = match TcpStream::connect(address).await {
+        let stream = match connect(address).await {
             Ok(stream) => stream,
-            Err(error) => return of_failure(&error),
+            Err(reply) => return reply,
         };
         connected = true;
-        match ask_kubelet(stream).await {
-            Some(seen) => PortAnswer::Tls {
-                names_node: node.is_some_and(|node| seen.names(node)),
-            },
-            None => PortAnswer::Accepts,
+        let Some(seen) = ask_kubelet(stream).await else {
+            return PortAnswer::Accepts.into();
+        };
+        let names = seen.proven_names();
+        let names_node = node.is_some_and(|node| names.contains(node));
+        let mut reply = Reply::from(PortAnswer::Tls { names_node });
+        if node.is_some() && !names_node {
+            reply.other_names = names.into_iter().take(OTHER_NAMES_MAX).collect();
         }
+        reply
     };
     tokio::select! {
         biased;
-        answer = tried => answer,
+        reply = tried => reply,
         // A port that sends without end uses up this task's turn.
-        () = unconstrained(time_is_up) => if connected { PortAnswer::Accepts } else { PortAnswer::Silent },
+        () = unconstrained(time_is_up) => if connected { PortAnswer::Accepts } else { PortAnswer::Silent }.into(),
     }
+}
+
+/// Whether the IP address of `address` is assigned to this host now. Sends no packet.
+///
+/// A successful `bind` alone proves nothing, because hosts with floating addresses often set
+/// `ip_nonlocal_bind`. Listing the interfaces is slow with the thousands of addresses that IPVS adds.
+#[must_use]
+pub fn is_local(mut address: SocketAddr) -> bool {
+    /// Any port but 0 can be connected to.
+    const DISCARD: u16 = 9;
+    let from = match address {
+        // IPv4 finds no route from an address that is not local.
+        SocketAddr::V4(_) => address.ip(),
+        // IPv6 picks the destination as the source if it is local (RFC 6724, section 5, rule 1).
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    address.set_port(DISCARD);
+    let source = UdpSocket::bind((from, 0)).and_then(|socket| {
+        socket.connect(address)?;
+        socket.local_addr()
+    });
+    source.is_ok_and(|source| source.ip() == address.ip())
+}
+
+/// Connects, or returns what the failure says about the host.
+#[cfg(not(target_os = "linux"))]
+async fn connect(address: SocketAddr) -> Result<TcpStream, Reply> {
+    let connected = TcpStream::connect(address).await;
+    connected.map_err(|error| of_failure(&error).into())
 }
 
 /// Whether `GET /healthz` over plain HTTP answers 200 within `limit`.
@@ -128,12 +199,12 @@ struct Seen {
 struct TakesAny(Arc<Seen>);
 
 impl Seen {
-    /// Whether the certificate names `node` and the server holds its key.
-    fn names(&self, node: &NodeName) -> bool {
-        self.proven.get() == Some(&true)
-            && lock(&self.certificate)
-                .as_ref()
-                .is_some_and(|certificate| certificate_names(certificate, node.as_str()))
+    /// The names in the certificate, if the server holds its key.
+    fn proven_names(&self) -> Vec<NodeName> {
+        match (&*lock(&self.certificate), self.proven.get()) {
+            (Some(certificate), Some(true)) => certificate_names(certificate),
+            _ => Vec::new(),
+        }
     }
 }
 
@@ -236,27 +307,27 @@ pub(crate) fn parse_status(answer: &[u8]) -> Option<u16> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
-pub(crate) fn certificate_names(certificate: &CertificateDer<'_>, node: &str) -> bool {
+/// The names in a certificate that could be Node names. TLS limits a certificate to 64 KiB.
+pub(crate) fn certificate_names(certificate: &CertificateDer<'_>) -> Vec<NodeName> {
     let Ok((_, certificate)) = X509Certificate::from_der(certificate) else {
-        return false;
+        return Vec::new();
     };
-    let common_name = certificate
+    let common = certificate
         .subject()
         .iter_common_name()
-        .filter_map(|name| name.as_str().ok())
-        .any(|name| name.strip_prefix("system:node:") == Some(node));
-    let alternative = certificate
-        .subject_alternative_name()
-        .ok()
-        .flatten()
-        .is_some_and(|names| {
-            names.value.general_names.iter().any(|name| match name {
-                GeneralName::DNSName(name) => name.eq_ignore_ascii_case(node),
-                GeneralName::IPAddress(bytes) => address_of(bytes).as_deref() == Some(node),
-                _ => false,
-            })
+        .filter_map(|name| name.as_str().ok()?.strip_prefix("system:node:"))
+        .map(str::to_owned);
+    let extension = certificate.subject_alternative_name().ok().flatten();
+    let alternative = extension
+        .iter()
+        .flat_map(|names| &names.value.general_names)
+        .filter_map(|name| match name {
+            GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+            GeneralName::IPAddress(bytes) => address_of(bytes),
+            _ => None,
         });
-    common_name || alternative
+    let names = common.chain(alternative);
+    names.filter_map(|name| name.parse().ok()).collect()
 }
 
 fn address_of(bytes: &[u8]) -> Option<String> {
@@ -264,7 +335,7 @@ fn address_of(bytes: &[u8]) -> Option<String> {
         return Some(std::net::Ipv4Addr::from(bytes).to_string());
     }
     let bytes = <[u8; 16]>::try_from(bytes).ok()?;
-    Some(std::net::Ipv6Addr::from(bytes).to_string())
+    Some(Ipv6Addr::from(bytes).to_string())
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use quinn::{
 };
 use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::crypto::tls13::OkmBlock;
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
 use crate::config::{Config, StartError};
 use crate::credentials::Snapshot;
@@ -47,6 +47,8 @@ const CID_BYTES: usize = 8;
 pub(crate) struct Bound {
     pub(crate) endpoint: Endpoint,
     pub(crate) address: SocketAddr,
+    /// The bytes that the kernel granted of [`RECEIVE_BUFFER_BYTES`].
+    pub(crate) receive_buffer: usize,
     runtime: Arc<LeanRuntime>,
 }
 
@@ -135,9 +137,9 @@ pub(crate) fn bind(
 ) -> Result<Bound, StartError> {
     let failed = |source| StartError::Bind { address, source };
     let runtime = Arc::new(LeanRuntime::default());
-    let socket = runtime
-        .wrap_udp_socket(udp_socket(address).map_err(failed)?)
-        .map_err(failed)?;
+    let socket = udp_socket(address).map_err(failed)?;
+    let receive_buffer = granted(&socket).map_err(failed)?;
+    let socket = runtime.wrap_udp_socket(socket).map_err(failed)?;
     let socket = LeanSocket::new(socket, outage, counters);
     let bound = socket.local_addr().map_err(failed)?;
     let endpoint = Endpoint::new_with_abstract_socket(
@@ -150,6 +152,7 @@ pub(crate) fn bind(
     Ok(Bound {
         endpoint,
         address: bound,
+        receive_buffer,
         runtime,
     })
 }
@@ -168,6 +171,13 @@ fn udp_socket(address: SocketAddr) -> io::Result<UdpSocket> {
     socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
     socket.bind(&address.into())?;
     Ok(socket.into())
+}
+
+/// The size of the receive buffer, in the unit of `net.core.rmem_max`.
+fn granted(socket: &UdpSocket) -> io::Result<usize> {
+    // Linux doubles the granted size to cover its own overhead, and reports the result: socket(7).
+    let factor = if cfg!(target_os = "linux") { 2 } else { 1 };
+    Ok(SockRef::from(socket).recv_buffer_size()? / factor)
 }
 
 /// A peer notices our restart at its next packet, if we can still make the reset
@@ -268,6 +278,18 @@ mod tests {
     use crate::tls::Expect;
 
     const HOUR: Duration = Duration::from_hours(1);
+
+    /// Guards the advice of `doctor`: the size is what the host allows, not what was requested.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_granted_receive_buffer_is_read_back() {
+        let socket = udp_socket((Ipv4Addr::LOCALHOST, 0).into()).expect("a port");
+        // Below the cap of any host, and above the kernel's minimum.
+        let small = 20_000;
+        let resized = SockRef::from(&socket).set_recv_buffer_size(small);
+        resized.expect("a smaller buffer");
+        assert_eq!(granted(&socket).expect("a size"), small);
+    }
 
     /// Guards a member that starts again at once: links of its former life may take long to end, after round
     /// trips that took long.

@@ -18,7 +18,7 @@ pub fn certificate(der: &[u8]) {
         assert_eq!(identity.to_string().parse().as_ref(), Ok(&identity));
     }
     let _ = tls::validity_of(&certificate);
-    let _ = check::certificate_names(&certificate, "node-1");
+    let _ = check::certificate_names(&certificate);
     if let Some(trust) = &*TRUST {
         let strange = tls::would_be_accepted(trust, &certificate, &[]);
         assert!(strange.is_err(), "the key of this CA was made just now");

@@ -82,6 +82,14 @@ impl Transport {
         &self.shared.addresses
     }
 
+    /// The smallest UDP receive buffer that the kernel granted, in bytes. Each socket requests 4 MiB,
+    /// and Linux grants at most `net.core.rmem_max`.
+    #[must_use]
+    pub fn receive_buffer(&self) -> usize {
+        let granted = self.shared.endpoints.iter().map(|it| it.receive_buffer);
+        granted.min().unwrap_or_default()
+    }
+
     /// Returns this member's identity.
     #[must_use]
     pub fn identity(&self) -> &Identity {

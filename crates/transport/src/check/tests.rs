@@ -102,6 +102,15 @@ async fn the_certificate_tells_whether_it_is_that_node() {
     }
 }
 
+/// Scenario 34: the kubelet's self-signed certificate names its host, a requested one its Node.
+#[test]
+fn a_certificate_names_nodes_by_common_name_and_alternative_names() {
+    let (certificate, _) = certificate("system:node:a", &["B.example", "*.c", "10.0.0.1"]);
+    let names = certificate_names(&certificate);
+    let names: Vec<_> = names.iter().map(NodeName::as_str).collect();
+    assert_eq!(names, ["a", "b.example", "10.0.0.1"]);
+}
+
 /// TLS without HTTP, and HTTP without TLS, are no kubelet.
 #[tokio::test]
 async fn what_speaks_no_http_over_tls_only_accepts() {
