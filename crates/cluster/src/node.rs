@@ -4,7 +4,7 @@
 //! and managed fields. What is decoded here is what is used: under 1 KB a Node in memory.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use jiff::Timestamp;
@@ -150,7 +150,7 @@ impl NodeView {
             key: MemberKey::of(cluster, Role::Agent, &node.name),
             // A label value always parses; one from elsewhere counts as unknown.
             zone: self.label(ZONE_LABEL).parse::<Zone>().unwrap_or_default(),
-            addresses: self.internal_addresses(),
+            addresses: self.addresses(),
             kubelet_port: self.status.daemon_endpoints.kubelet_endpoint.port,
             ready: self.ready().map(ConditionView::ready),
             hold: self.is_held(),
@@ -210,15 +210,25 @@ impl NodeView {
         self.spec.taints.iter().any(|taint| taint.key == key)
     }
 
-    fn internal_addresses(&self) -> Vec<IpAddr> {
-        let internal = self
-            .status
-            .addresses
-            .iter()
-            .filter(|address| address.kind == "InternalIP");
-        internal
-            .filter_map(|address| address.address.parse().ok())
-            .collect()
+    /// The InternalIPs, and the ExternalIPs of an IP family that has none. The first of each family
+    /// come first: the kubelet gives those to the agent as `status.hostIPs`.
+    fn addresses(&self) -> Vec<IpAddr> {
+        let of_kind = |kind: &'static str| {
+            let listed = self.status.addresses.iter();
+            let listed = listed.filter(move |address| address.kind == kind);
+            listed.filter_map(|address| address.address.parse::<IpAddr>().ok())
+        };
+        let families: BTreeSet<_> = of_kind("InternalIP").map(|ip| ip.is_ipv4()).collect();
+        let external = of_kind("ExternalIP").filter(|ip| !families.contains(&ip.is_ipv4()));
+        // An address that is listed twice would look like one that two Nodes share.
+        let mut known = BTreeSet::new();
+        let all = of_kind("InternalIP").chain(external);
+        let mut first_of_family = BTreeSet::new();
+        let (mut first, rest): (Vec<_>, Vec<_>) = all
+            .filter(|ip| known.insert(*ip))
+            .partition(|ip| first_of_family.insert(ip.is_ipv4()));
+        first.extend(rest);
+        first
     }
 
     fn lifecycle(&self) -> Vec<Lifecycle> {

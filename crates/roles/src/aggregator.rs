@@ -1,13 +1,15 @@
 //! The aggregator's logic that connects the mesh, the judge and the Kubernetes client.
 
+mod addresses;
 mod members;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use swimlet_protocol::frame::{Verify, View};
+use swimlet_protocol::member::ADDRESSES_MAX;
 use swimlet_protocol::{Bounded, Frame, MemberKey, MemberRecord, Moment, NodeName};
 use swimlet_verdict::{
     Ask, Decision, HeartbeatRequest, Input as News, Judge, NodeRef, NodeSeen, Notice,
@@ -42,6 +44,8 @@ pub struct Aggregator {
     /// Every aggregator that the mesh knows, gone ones too: it may come back. The mesh
     /// bounds its members, and says which it forgets.
     aggregators: BTreeMap<MemberKey, Known>,
+    /// The addresses of every agent that the mesh knows.
+    advertised: BTreeMap<MemberKey, Vec<IpAddr>>,
     /// Nodes that are to be written as unreachable, with the episode and the agent's key;
     /// the mesh is told when it is done. One entry a Node at most, because a decision that
     /// the writer replaced or dropped is never reported.
@@ -133,6 +137,7 @@ impl Aggregator {
             judge: Judge::with_switches(now, config.judge, switches),
             nodes: BTreeMap::new(),
             aggregators: BTreeMap::new(),
+            advertised: BTreeMap::new(),
             unreachable: BTreeMap::new(),
             nodes_changed: false,
             view_due: now,
@@ -230,7 +235,10 @@ impl Aggregator {
         self.judge.handle(now, news);
     }
 
-    fn on_edge(&mut self, now: Moment, news: News) {
+    fn on_edge(&mut self, now: Moment, mut news: News) {
+        if let News::Node(node) = &mut news {
+            self.order_addresses(node);
+        }
         match &news {
             News::Node(node) => self.see_node(node),
             // A late word about an older object of that name is none about this one.
@@ -353,7 +361,7 @@ impl Aggregator {
         let served = |node: &&NodeSeen| node.kubelet_port != 0 && !node.agentless;
         let of = |node: &NodeSeen| {
             let (name, port) = (node.node.name.clone(), node.kubelet_port);
-            let addresses = node.addresses.clone().into_iter();
+            let addresses = node.addresses.clone().into_iter().take(ADDRESSES_MAX);
             addresses.map(move |ip| KubeletPort {
                 address: SocketAddr::new(ip, port),
                 node: name.clone(),

@@ -90,8 +90,13 @@ impl Baseline {
     /// How many ports were reached within the window before `now`.
     #[must_use]
     pub fn count(&self, now: Moment) -> usize {
-        let reached = self.reached.values();
-        reached.filter(|at| now.since(**at) <= WINDOW).count()
+        self.ports(now).count()
+    }
+
+    /// The ports that were reached within the window before `now`.
+    pub fn ports(&self, now: Moment) -> impl Iterator<Item = SocketAddr> {
+        let reached = self.reached.iter();
+        reached.filter_map(move |(port, at)| (now.since(*at) <= WINDOW).then_some(*port))
     }
 
     /// Returns the number of successes that were not recorded because the baseline was full.

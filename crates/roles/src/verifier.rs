@@ -249,6 +249,12 @@ impl Verifier {
         self.baseline.count(now)
     }
 
+    /// Returns the ports that this verifier has reached.
+    #[must_use]
+    pub const fn baseline(&self) -> &Baseline {
+        &self.baseline
+    }
+
     /// Returns a snapshot of the verifier's counters.
     #[must_use]
     pub fn stats(&self) -> Stats {

@@ -34,7 +34,7 @@ pub struct NodeSeen {
     pub key: MemberKey,
     /// `topology.kubernetes.io/zone`; empty if unset.
     pub zone: Zone,
-    /// Its InternalIPs, both families; the first [`crate::constants::ADDRESSES_MAX`] are tried.
+    /// Its IP addresses, best first; the first [`crate::constants::ADDRESSES_MAX`] are tried.
     pub addresses: Vec<IpAddr>,
     /// `status.daemonEndpoints.kubeletEndpoint.Port`; 0 if the kubelet never reported.
     pub kubelet_port: u16,

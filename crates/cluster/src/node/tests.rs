@@ -70,6 +70,32 @@ fn a_node_is_seen_with_what_the_judge_needs() {
     assert!(seen.lifecycle.is_empty());
 }
 
+/// Guards that a Node is checked where its agent listens, whichever addresses it lists.
+#[test]
+fn addresses_are_chosen_as_the_kubelet_chooses_host_ips() {
+    let chosen = |internal: &[&str], external: &[&str]| {
+        let entry = |kind, address| json!({"type": kind, "address": address});
+        let external = external.iter().map(|it| entry("ExternalIP", *it));
+        let internal = internal.iter().map(|it| entry("InternalIP", *it));
+        let listed: Vec<_> = external.chain(internal).collect();
+        let seen = seen(&json!({"status": {"addresses": listed}}));
+        let addresses: Vec<_> = seen.addresses.iter().map(IpAddr::to_string).collect();
+        addresses.join(" ")
+    };
+    assert_eq!(chosen(&[], &["192.0.2.1"]), "192.0.2.1");
+    assert_eq!(chosen(&["no address"], &["192.0.2.1"]), "192.0.2.1");
+    assert_eq!(chosen(&["10.0.0.1"], &["192.0.2.1"]), "10.0.0.1");
+    assert_eq!(
+        chosen(&["fd00::1"], &["192.0.2.1", "2001:db8::1"]),
+        "fd00::1 192.0.2.1"
+    );
+    assert_eq!(
+        chosen(&["10.0.0.2", "10.0.0.1", "10.0.0.2", "fd00::1"], &[]),
+        "10.0.0.2 fd00::1 10.0.0.1"
+    );
+    assert_eq!(chosen(&[], &[]), "");
+}
+
 /// Guards the memory bound: nothing but what is used survives decoding.
 #[test]
 fn other_annotations_and_managed_fields_are_not_kept() {

@@ -67,6 +67,7 @@ impl Aggregator {
             MeshEvent::Forgotten { key } => {
                 self.note_gone(now, key, MemberChange::Gone);
                 self.aggregators.remove(&key);
+                self.advertised.remove(&key);
             }
             MeshEvent::StateChanged {
                 key,
@@ -90,6 +91,7 @@ impl Aggregator {
         let missed = Duration::ZERO;
         self.feed(now, News::Suspended { missed });
         let known: BTreeSet<MemberKey> = members.iter().map(|(_, key, _)| *key).collect();
+        self.advertised.retain(|key, _| known.contains(key));
         let forgotten = |key: &&MemberKey| **key != self.me && !known.contains(*key);
         let forgotten: Vec<_> = self.aggregators.keys().filter(forgotten).copied().collect();
         for key in forgotten {
@@ -130,6 +132,8 @@ impl Aggregator {
                 gone: false,
             };
             self.aggregators.insert(key, known);
+        } else {
+            self.note_addresses(now, key, record);
         }
         self.feed(
             now,

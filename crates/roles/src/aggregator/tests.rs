@@ -251,6 +251,35 @@ fn the_sweep_follows_the_nodes() {
     assert_eq!(swept(&outputs), [vec![]]);
 }
 
+/// A Node lists five dead addresses before the one that its agent advertises.
+#[test]
+fn the_agents_own_address_is_checked_first_if_its_node_lists_it() {
+    let listing = |hosts: &[u8]| NodeSeen {
+        addresses: hosts
+            .iter()
+            .map(|it| IpAddr::from([10, 0, 0, *it]))
+            .collect(),
+        ..node(2, 2)
+    };
+    let checked = |inputs: [Input; 2]| {
+        let mut aggregator = aggregator();
+        for input in inputs {
+            hand(&mut aggregator, START, input);
+        }
+        let ports = swept(&wait(&mut aggregator, START, VIEW_EVERY)).pop();
+        let ips = ports.unwrap().into_iter().map(|port| port.address.ip());
+        ips.collect::<Vec<_>>()
+    };
+    let agent = || joined(Role::Agent, 2);
+    let listed = || seen(listing(&[11, 12, 13, 14, 15, 2]));
+    let expected = listing(&[2, 11, 12, 13]).addresses;
+    assert_eq!(checked([agent(), listed()]), expected);
+    assert_eq!(checked([listed(), agent()]), expected);
+    let unlisted = seen(listing(&[11, 12, 13, 14, 15]));
+    let expected = listing(&[11, 12, 13, 14]).addresses;
+    assert_eq!(checked([agent(), unlisted]), expected);
+}
+
 fn host_of(aggregator: &Aggregator, index: u8) -> Option<String> {
     let known = &aggregator.aggregators[&key(Role::Aggregator, index)];
     known.host.as_ref().map(ToString::to_string)
