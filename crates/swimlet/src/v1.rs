@@ -126,6 +126,27 @@ pub(crate) struct Mesh {
     /// Kubelet ports reached in the last 25 minutes, out of `ports`.
     pub(crate) paths: u64,
     pub(crate) ports: u64,
+    /// Null if the aggregator's version counts only ports.
+    pub(crate) kubelets: Option<Kubelets>,
+    /// The UDP receive buffer that the kernel granted to this aggregator; null if its version does
+    /// not report it.
+    pub(crate) receive_buffer_bytes: Option<u64>,
+}
+
+/// Which Nodes' kubelets this aggregator reached in the last 25 minutes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Kubelets {
+    /// Nodes that should run an agent.
+    pub(crate) nodes: u64,
+    /// Those whose kubelet answered on at least one address.
+    pub(crate) reached: u64,
+    /// The first 20 whose kubelet answered on none of its addresses.
+    pub(crate) unreached_names: Vec<String>,
+    /// Nodes with neither an InternalIP nor an ExternalIP.
+    pub(crate) without_address: u64,
+    /// The first 20 of these.
+    pub(crate) without_address_names: Vec<String>,
 }
 
 /// Decisions to mark a node since this process started, by outcome.

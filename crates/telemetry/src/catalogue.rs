@@ -137,6 +137,7 @@ catalogue! {
     PROBES = All Counter "swimlet_mesh_probes_total" { "result": &["acked", "missed"] } "Direct probes sent, by result.";
     MESH_DROPS = All Counter "swimlet_mesh_dropped_total" { "reason": OPEN } "Frames, membership updates and failure reports that the mesh dropped, by reason.";
     TRANSPORT = All Counter "swimlet_transport_total" { "what": OPEN } "Transport activity: frames, packets, handshakes, connections and enrolments.";
+    RECEIVE_BUFFER = All Gauge "swimlet_udp_receive_buffer_bytes" {} "UDP receive buffer that the kernel granted, in bytes. Members request 4 MiB, and net.core.rmem_max caps it.";
     PATHS = All Gauge "swimlet_baseline_paths" {} "Kubelet endpoints this member reached in the last 25 minutes. A failed check counts as evidence only for these.";
     CERTIFICATE_EXPIRY = All Gauge "swimlet_certificate_expiry_timestamp_seconds" {} "Expiry of this member's certificate, as Unix time in seconds.";
     CERTIFICATE_LIFETIME = All Gauge "swimlet_certificate_lifetime_seconds" {} "Total validity period of this member's certificate, in seconds.";

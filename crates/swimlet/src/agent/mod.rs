@@ -14,13 +14,14 @@ use crate::config::{AgentCertificate, AgentConfig};
 use crate::enrol::Pace;
 use crate::enrol::agent::Enrolling;
 use crate::follow::{Follower, What};
+use crate::member::addresses::{self, Addresses};
 use crate::member::handle::Handle;
 use crate::member::start::{self, Tasks};
 use crate::process::{self, Shutdown};
 pub(crate) use checks::SelfChecks;
 
 /// What must hold before the agent is ready.
-const READY: &[&str] = &["mesh"];
+const READY: &[&str] = &["mesh", addresses::READY];
 
 /// What an agent is made of.
 pub(crate) struct Spec {
@@ -31,11 +32,13 @@ pub(crate) struct Spec {
 }
 
 /// Runs an agent until it is told to stop.
-pub(crate) async fn run(config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Result<()> {
+pub(crate) async fn run(mut config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Result<()> {
     let metrics = Metrics::install(Role::Agent).context("cannot set up metrics")?;
     let readiness = Readiness::new(READY);
     let listener = admin::bind(config.member.admin_bind).await?;
     let mut tasks = Tasks::new(shutdown.stop_token());
+    let addresses = Addresses::choose(&mut config.member)?;
+    tasks.spawn_until_stop("address watch", addresses.watch(readiness.clone()));
     // It answers while the certificate is waited for, or the kubelet would restart the pod.
     let router = admin::router(metrics, readiness.clone());
     let serve = process::serve_admin(listener, router, tasks.stop.clone());

@@ -3,7 +3,8 @@
 //! No address is trusted, loopback included: an aggregator is on its host's network, and so is
 //! every other pod that asks for it (docs/adr/0019).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
@@ -125,7 +126,7 @@ async fn status(State(sources): State<Sources>) -> Response {
         profile: head.profile,
         paused: head.paused,
         edge: head.edge,
-        mesh: mesh(&members, &picture, paths),
+        mesh: mesh(&members, &picture, &paths, &sources.transport),
         writes: head.writes,
         nodes: picture.nodes,
         zones: picture.zones,
@@ -168,7 +169,12 @@ fn regime(report: &RegimeReport) -> v1::RegimeStatus {
     }
 }
 
-fn mesh(members: &[v1::Member], picture: &view::Picture, paths: usize) -> v1::Mesh {
+fn mesh(
+    members: &[v1::Member],
+    picture: &view::Picture,
+    paths: &BTreeSet<SocketAddr>,
+    transport: &Transport,
+) -> v1::Mesh {
     let count = |role: &str| {
         let mut states: BTreeMap<String, u32> = BTreeMap::new();
         for member in members.iter().filter(|member| member.role == role) {
@@ -188,8 +194,10 @@ fn mesh(members: &[v1::Member], picture: &view::Picture, paths: usize) -> v1::Me
             .take(view::NAMED_MAX)
             .map(|member| member.name.clone())
             .collect(),
-        paths: u64::try_from(paths).unwrap_or(u64::MAX),
-        ports: picture.ports,
+        paths: paths.len() as u64,
+        ports: picture.kubelets.iter().map(|it| it.1.len() as u64).sum(),
+        kubelets: Some(view::kubelets(picture, paths)),
+        receive_buffer_bytes: Some(transport.receive_buffer() as u64),
     }
 }
 

@@ -37,6 +37,7 @@ use crate::enrol::Pace;
 use crate::enrol::authority::CaKeeper;
 use crate::enrol::registrar::Registrar;
 use crate::follow::Follower;
+use crate::member::addresses::{self, Addresses};
 use crate::member::handle::Handle;
 use crate::member::start::{self, Tasks, ambient_seed};
 use crate::process::{self, Shutdown};
@@ -52,7 +53,7 @@ const QUESTIONS_MAX: usize = 16;
 /// How often the mesh's part of the readiness is looked at.
 const READINESS_EVERY: Duration = Duration::from_secs(2);
 /// What must hold before the aggregator is ready.
-const READY: &[&str] = &["mesh", "api"];
+const READY: &[&str] = &["mesh", "api", addresses::READY];
 
 /// What an aggregator is made of.
 pub(crate) struct Spec {
@@ -79,7 +80,7 @@ pub(crate) struct Aggregator {
 
 /// Runs an aggregator until it is told to stop. `shown` is its configuration, for `/v1/status`.
 pub(crate) async fn run(
-    config: AggregatorConfig,
+    mut config: AggregatorConfig,
     shown: Value,
     mut shutdown: Shutdown,
 ) -> anyhow::Result<()> {
@@ -87,6 +88,8 @@ pub(crate) async fn run(
     let readiness = Readiness::new(READY);
     let listener = admin::bind(config.member.admin_bind).await?.into_std()?;
     let mut tasks = Tasks::new(shutdown.stop_token());
+    let addresses = Addresses::choose(&mut config.member)?;
+    tasks.spawn_until_stop("address watch", addresses.watch(readiness.clone()));
     let source = config
         .kubeconfig
         .clone()
@@ -239,7 +242,7 @@ impl Aggregator {
 
     /// How many kubelet ports it has reached.
     pub(crate) async fn paths(&self) -> usize {
-        self.member.paths().await
+        self.member.paths().await.len()
     }
 
     /// Stops writing and releases the Lease, then leaves the mesh.

@@ -1,11 +1,13 @@
 //! What the judge holds, for `/v1` and for the metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use swimlet_cluster::edge::EdgeStats;
 use swimlet_cluster::{EdgeHandle, RegimeReport};
+use swimlet_protocol::member::ADDRESSES_MAX;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;
 use swimlet_telemetry::catalogue;
@@ -42,8 +44,8 @@ pub(crate) struct Picture {
     pub(crate) brakes: Vec<String>,
     pub(crate) silences: v1::SilencesSeen,
     pub(crate) requests: v1::HeartbeatRequests,
-    /// Kubelet ports that there are, an entry per address.
-    pub(crate) ports: u64,
+    /// The kubelet ports that are checked, for each Node that should run an agent.
+    pub(crate) kubelets: Vec<(NodeName, Vec<SocketAddr>)>,
     /// Every Node's name.
     pub(crate) names: BTreeSet<String>,
 }
@@ -122,7 +124,8 @@ pub(super) fn picture(aggregator: &Aggregator, now: Moment) -> Picture {
         if node.agentless {
             picture.nodes.agentless += 1;
         } else {
-            picture.ports += count(node.addresses.len());
+            let ports = node.kubelets().take(ADDRESSES_MAX).collect();
+            picture.kubelets.push((node.node.name.clone(), ports));
             if without_agent.contains(&node.node.name) && is_ready(node) {
                 picture.nodes.without_agent += 1;
                 if picture.nodes.without_agent_names.len() < NAMED_MAX {
@@ -138,6 +141,27 @@ pub(super) fn picture(aggregator: &Aggregator, now: Moment) -> Picture {
     let named = |(name, zone)| v1::ZoneStatus { name, ..zone };
     picture.zones = zones.into_iter().map(named).collect();
     picture
+}
+
+/// Counts the Nodes whose kubelet was reached on at least one of its ports.
+pub(super) fn kubelets(picture: &Picture, reached: &BTreeSet<SocketAddr>) -> v1::Kubelets {
+    let mut kubelets = v1::Kubelets::default();
+    for (name, ports) in &picture.kubelets {
+        kubelets.nodes += 1;
+        let names = if ports.is_empty() {
+            kubelets.without_address += 1;
+            &mut kubelets.without_address_names
+        } else if ports.iter().any(|port| reached.contains(port)) {
+            kubelets.reached += 1;
+            continue;
+        } else {
+            &mut kubelets.unreached_names
+        };
+        if names.len() < NAMED_MAX {
+            names.push(name.to_string());
+        }
+    }
+    kubelets
 }
 
 fn is_ready(node: &NodeSeen) -> bool {
@@ -386,6 +410,31 @@ mod tests {
         for (verdict, rule) in loud {
             assert_eq!(counted(verdict, rule, true), verdict.as_str());
         }
+    }
+
+    /// Guards `doctor`: a port of a deleted Node does not make up for a Node that was not reached.
+    #[test]
+    fn kubelets_are_counted_by_node() {
+        let port = |host| SocketAddr::from(([10, 0, 0, host], 10_250));
+        let nodes = [
+            ("a", vec![port(1), port(2)]),
+            ("b", vec![port(3)]),
+            ("c", vec![]),
+        ];
+        let picture = Picture {
+            kubelets: nodes
+                .map(|(name, ports)| (name.parse().unwrap(), ports))
+                .into(),
+            ..Picture::default()
+        };
+        let expected = v1::Kubelets {
+            nodes: 3,
+            reached: 1,
+            unreached_names: vec!["b".to_owned()],
+            without_address: 1,
+            without_address_names: vec!["c".to_owned()],
+        };
+        assert_eq!(kubelets(&picture, &[port(2), port(9)].into()), expected);
     }
 
     /// A code that the catalogue does not know would not begin at 0, and its first would be no growth.

@@ -65,7 +65,7 @@ pub(crate) const SETTINGS: &[Setting] = &[
         role: For::Both,
         value: "IP,…",
         default: None,
-        help: "IP addresses at which other members reach this host, in order of preference [required]",
+        help: "IP addresses at which other members reach this host, in order of preference; one that cannot be bound is skipped [required]",
     },
     Setting {
         key: "seeds",

@@ -24,11 +24,13 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use super::attribution::Hosts;
 use super::complaints::Complaints;
 use super::gauges;
 use super::handle::{Command, Handle};
 use super::log::{MeshLog, Name, port_result};
 use super::outbox::Outbox;
+use super::rejections::Rejections;
 use super::round_trips::Stopwatch;
 use super::start::Crowd;
 use super::state::PEERS_MAX;
@@ -63,6 +65,8 @@ pub(crate) struct Setup {
 /// The driver: owns the member, borrows the transport.
 pub(crate) struct Driver {
     member: Member,
+    cluster: ClusterId,
+    advertised: Vec<SocketAddr>,
     clock: Clock,
     transport: Transport,
     links: EventReceiver,
@@ -71,14 +75,23 @@ pub(crate) struct Driver {
     commands: mpsc::Receiver<Command>,
     outbox: Outbox,
     /// Checks of kubelet ports under way, with their tokens. The verifier bounds them.
-    checks: JoinSet<(u64, PortAnswer)>,
+    checks: JoinSet<Checked>,
     /// In a crowd, what bounds those of all together.
     check_places: Option<Arc<Semaphore>>,
+    rejections: Rejections,
     complaints: Complaints,
     log: MeshLog,
     gauges_due: Moment,
     /// Where somebody wants to know how long probes take.
     stopwatch: Option<Stopwatch>,
+}
+
+/// The result of a kubelet port check.
+struct Checked {
+    token: u64,
+    port: SocketAddr,
+    node: Option<NodeName>,
+    reply: check::Reply,
 }
 
 /// What comes from the transport, or from this process.
@@ -99,8 +112,9 @@ impl Driver {
         let (commands, commands_receiver) = mpsc::channel(COMMANDS_MAX);
         let (outbox, events) = Outbox::new();
         let log = MeshLog::new(setup.record.role);
+        let advertised = setup.record.addresses.to_vec();
         let config = swimlet_mesh::Config {
-            cluster: setup.cluster,
+            cluster: setup.cluster.clone(),
             me: setup.record,
             seed: setup.seed,
             seeds: setup.seeds,
@@ -118,6 +132,8 @@ impl Driver {
         };
         let driver = Self {
             member,
+            cluster: setup.cluster,
+            advertised,
             clock: setup.clock,
             transport,
             links,
@@ -127,6 +143,7 @@ impl Driver {
             outbox,
             checks: JoinSet::new(),
             check_places: setup.crowd.as_ref().map(|crowd| crowd.check_places.clone()),
+            rejections: Rejections::default(),
             complaints: Complaints::default(),
             log,
             gauges_due: Moment::ORIGIN,
@@ -238,12 +255,41 @@ impl Driver {
         self.feed(Input::Mesh(input));
     }
 
-    fn on_checked(&mut self, done: Result<(u64, PortAnswer), JoinError>) {
+    fn on_checked(&mut self, done: Result<Checked, JoinError>) {
         match done {
-            Ok((token, answer)) => self.feed(Input::Checked { token, answer }),
+            Ok(checked) => {
+                let (token, answer) = (checked.token, self.attribute(&checked));
+                self.feed(Input::Checked { token, answer });
+            }
             // The verifier gives up what nobody answers.
             Err(error) => warn!(%error, "the task that checks a kubelet port failed"),
         }
+    }
+
+    /// Returns what a check says about the node that it was meant for.
+    fn attribute(&mut self, checked: &Checked) -> PortAnswer {
+        let hosts = Hosts {
+            advertised: &self.advertised,
+            is_local: &check::is_local,
+            is_node: &|name| {
+                let agent = MemberKey::of(&self.cluster, Role::Agent, name);
+                agent == self.member.key() || self.member.mesh().member(agent).is_some()
+            },
+        };
+        let (port, node) = (checked.port, checked.node.as_ref().map(NodeName::as_str));
+        let (now, reply) = (self.clock.now(), &checked.reply);
+        if let Some(reason) = hosts.other_host(port, reply.answer, &reply.other_names) {
+            if let Some(suppressed) = self.complaints.due(now) {
+                warn!(%port, node, %reason, suppressed, "ignored another host's answer at a node's address");
+            }
+            return PortAnswer::Untried;
+        }
+        // On a path that never worked, a timeout is no evidence anyway.
+        if reply.rejected && self.member.verifier().baseline().holds(now, port) {
+            self.rejections.note(now, port);
+        }
+        debug!(%port, node, result = port_result(reply.answer), "checked a kubelet port");
+        self.rejections.correct(now, port, reply.answer)
     }
 
     fn on_command(&mut self, command: Command) {
@@ -260,7 +306,8 @@ impl Driver {
             Command::KnowsOthers(reply) => answer(reply, mesh.members().next().is_some()),
             Command::Stats(reply) => answer(reply, mesh.stats()),
             Command::Paths(reply) => {
-                answer(reply, self.member.verifier().paths(self.clock.now()));
+                let baseline = self.member.verifier().baseline();
+                answer(reply, baseline.ports(self.clock.now()).collect());
             }
             Command::View(reply) => answer(reply, self.view()),
             Command::Peers(reply) => {
@@ -312,17 +359,20 @@ impl Driver {
         let time_is_up = self.clock.sleep(limit);
         let place = self.check_places.clone().map(Semaphore::try_acquire_owned);
         self.checks.spawn(async move {
-            let answer = if is_parted {
+            let reply = if is_parted {
                 time_is_up.await;
-                PortAnswer::Silent
+                PortAnswer::Silent.into()
             } else if matches!(&place, Some(Err(_))) {
-                PortAnswer::Untried
+                PortAnswer::Untried.into()
             } else {
-                check::kubelet_port_until(port, node.as_ref(), time_is_up).await
+                check::kubelet_reply(port, node.as_ref(), time_is_up).await
             };
-            let (node, result) = (node.as_ref().map(NodeName::as_str), port_result(answer));
-            debug!(%port, node, result, "checked a kubelet port");
-            (token, answer)
+            Checked {
+                token,
+                port,
+                node,
+                reply,
+            }
         });
     }
 
@@ -370,6 +420,7 @@ impl Driver {
         if now >= self.gauges_due {
             self.gauges_due = now + GAUGES_EVERY;
             gauges::show(&self.member, &self.transport, now);
+            self.rejections.expire(now);
             self.seeks.send_replace(self.member.mesh().seeks());
         }
     }

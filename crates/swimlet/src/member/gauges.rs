@@ -20,6 +20,7 @@ pub(super) fn show(member: &Member, transport: &Transport, now: Moment) {
     metrics::gauge!(catalogue::LOCAL_HEALTH).set(f64::from(mesh.health()));
     metrics::gauge!(catalogue::PATHS).set(member.verifier().paths(now) as f64);
     metrics::gauge!(catalogue::LINKS).set(transport.links() as f64);
+    metrics::gauge!(catalogue::RECEIVE_BUFFER).set(transport.receive_buffer() as f64);
     if let Some(round_trip) = transport.round_trip() {
         metrics::gauge!(catalogue::ROUND_TRIP).set(round_trip.as_secs_f64());
     }

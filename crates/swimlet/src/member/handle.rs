@@ -1,6 +1,6 @@
 //! The handle to a driver, and what can be asked through it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 
 use swimlet_mesh::Stats;
@@ -28,7 +28,7 @@ pub(super) enum Command {
     Feed(Input),
     FeedAll(Vec<Input>),
     KnowsOthers(oneshot::Sender<bool>),
-    Paths(oneshot::Sender<usize>),
+    Paths(oneshot::Sender<BTreeSet<SocketAddr>>),
     Stats(oneshot::Sender<Stats>),
     View(oneshot::Sender<Vec<Member>>),
     Peers(oneshot::Sender<Vec<SocketAddr>>),
@@ -65,8 +65,8 @@ impl Handle {
         }
     }
 
-    /// How many kubelet ports it has reached within the baseline window.
-    pub(crate) async fn paths(&self) -> usize {
+    /// The kubelet ports that it has reached within the baseline window.
+    pub(crate) async fn paths(&self) -> BTreeSet<SocketAddr> {
         self.ask(Command::Paths).await.unwrap_or_default()
     }
 

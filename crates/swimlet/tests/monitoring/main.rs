@@ -57,7 +57,7 @@ async fn all_is_well(mesh: &Mesh, prometheus: &Prometheus) {
     panels_have_data(prometheus).await;
     none_holds(prometheus).await;
     // docs/operate says how many series there are.
-    let series = r#"max(scrape_samples_scraped{instance=~".+:10272"}) <= 85"#;
+    let series = r#"max(scrape_samples_scraped{instance=~".+:10272"}) <= 86"#;
     prometheus.until_any(series).await;
     let series = r#"max(scrape_samples_scraped{instance=~".+:10273"}) <= 250"#;
     prometheus.until_any(series).await;

@@ -8,6 +8,7 @@
     reason = "a test that cannot go on fails, and a long one shows its progress"
 )]
 
+mod addresses;
 mod ask;
 mod chart;
 mod control_plane;
@@ -87,6 +88,11 @@ const STAGES: &[Stage] = stages! {
     chart::under_baseline_pod_security() => {
         "chart_aggregators_stay_on_control_plane_nodes_across_an_upgrade": chart::aggregators_stay,
         "chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
+    }
+    enforcing(5, 1) => {
+        "addresses_a_node_whose_firewall_rejects_everything_is_not_marked": addresses::rejecting_firewall,
+        "addresses_a_node_with_only_an_external_ip_is_marked": addresses::external_ip_only,
+        "addresses_a_dead_node_whose_address_floats_to_another_host_is_marked": addresses::floating_address,
     }
     enforcing(4, 1) => {
         "a_node_that_is_added_later_is_marked_when_its_cable_is_pulled": machines::added_and_unplugged,

@@ -2,13 +2,13 @@
 //! looks at.
 
 mod leases;
+mod network;
 mod pods;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
-use swimlet_roles::baseline::WINDOW as PATHS_WITHIN;
 
 use self::writes::{brakes, holds, mode, profile, regime};
 use super::super::status::{GRANT, is_down, nobody_leads};
@@ -30,8 +30,6 @@ const CLOCK_BEHIND_MAX_S: i64 = 3_600;
 const CERTIFICATE_MIN_S: i64 = 24 * 3_600;
 /// One that lives no longer is renewed by whoever issues it, and that may be at the last moment.
 const CERTIFICATE_SHORT_S: u64 = 48 * 3_600;
-/// Share of the kubelets' ports, in percent, that an aggregator should have reached.
-const PATHS_MIN_PERCENT: u64 = 90;
 /// Never the shipped manifests alone: they would take one's image and cluster-id away.
 const APPLY: &str = "kubectl apply -k my-cluster   # your kustomization, or helm upgrade";
 /// Names in a finding.
@@ -59,13 +57,14 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         agents(facts, status),
         same_nodes(facts, status),
         certificates(facts),
-        paths(status),
+        network::kubelet_ports(status),
         nodes(facts),
         brakes(facts, status),
         holds(facts),
         profile(facts),
         regime(status),
     ]);
+    checks.extend(network::receive_buffers(facts, status));
     let calm = checks.iter().all(|check| check.health == Health::Fine);
     // Enforce mode works without heartbeat requests, so this check does not delay it.
     checks.push(leases::heartbeat_requests(status));
@@ -278,6 +277,9 @@ fn clocks(facts: &Facts) -> Check {
     let Some(nodes) = &facts.nodes else {
         return Check::unknown(name, "the Nodes cannot be listed");
     };
+    if nodes.iter().all(|node| node.heartbeat.is_none()) {
+        return Check::unknown(name, "no Node has reported its time");
+    }
     let wrong: Vec<String> = nodes
         .iter()
         .filter_map(|node| {
@@ -358,6 +360,7 @@ fn agents_by_their_pods(facts: &Facts) -> Check {
     let look = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
     match facts.agents {
         None => Check::unknown(name, "cannot read DaemonSet swimlet-agent").next(look),
+        Some((0, _)) => Check::odd(name, "the DaemonSet matches no Node").next(look),
         Some((wanted, ready)) if ready < wanted => {
             Check::odd(name, format!("{ready} of {wanted} pods are ready")).next(look)
         }
@@ -368,6 +371,10 @@ fn agents_by_their_pods(facts: &Facts) -> Check {
 fn agents(facts: &Facts, status: &v1::Status) -> Check {
     let name = "agents";
     let nodes = &status.nodes;
+    if nodes.without_agent == 0 && nodes.monitored == 0 {
+        let look = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
+        return Check::odd(name, "no node has an agent").next(look);
+    }
     if nodes.without_agent == 0 {
         let exempt = match nodes.agentless {
             0 => String::new(),
@@ -407,6 +414,14 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
                 "kubectl -n swimlet-system get deployment swimlet-aggregator -o yaml   # SWIMLET_KUBECONFIG",
             );
         }
+    }
+    if facts
+        .verdicts
+        .as_ref()
+        .is_some_and(|it| it.nodes.is_empty())
+        && status.mesh.without_node.is_empty()
+    {
+        return Check::unknown(name, "the aggregators watch no Node");
     }
     let strangers = &status.mesh.without_node;
     if strangers.is_empty() {
@@ -466,6 +481,9 @@ fn nodes(facts: &Facts) -> Check {
     let Some(verdicts) = &facts.verdicts else {
         return Check::unknown(name, "no aggregator returned its verdicts");
     };
+    if verdicts.nodes.is_empty() {
+        return Check::unknown(name, "the aggregators watch no Node");
+    }
     let is_down = |node: &&v1::Standing| is_down(&node.verdict);
     let down: Vec<&str> = verdicts
         .nodes
@@ -482,25 +500,6 @@ fn nodes(facts: &Facts) -> Check {
         some(&down)
     );
     Check::fine(name, reason).next(format!("swimlet explain {first}"))
-}
-
-fn paths(status: &v1::Status) -> Check {
-    let name = "kubelet ports";
-    let v1::Mesh { paths, ports, .. } = status.mesh;
-    let text = format!(
-        "{} reached {paths} of {ports} in the last {} min",
-        status.name,
-        PATHS_WITHIN.as_secs() / 60
-    );
-    if paths * 100 >= ports * PATHS_MIN_PERCENT {
-        return Check::fine(name, text);
-    }
-    let reason = format!(
-        "{text}. A failed check counts only for a port that was reached before, so failures of the \
-         other nodes are detected late or not at all. An aggregator needs a minute after startup \
-         to check all ports"
-    );
-    Check::odd(name, reason).next("nc -vz NODE-IP 10250   # from the aggregator's host")
 }
 
 fn some<T: AsRef<str>>(names: &[T]) -> String {

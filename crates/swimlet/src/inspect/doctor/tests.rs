@@ -8,6 +8,8 @@ use super::facts::NodeFacts;
 use super::*;
 use crate::v1;
 
+mod network;
+
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
 fn now() -> Timestamp {

@@ -48,6 +48,9 @@ pub(super) fn holds(facts: &Facts) -> Check {
     let Some(nodes) = &facts.nodes else {
         return Check::unknown(name, "the Nodes cannot be listed");
     };
+    if nodes.is_empty() {
+        return Check::unknown(name, "the cluster has no Nodes");
+    }
     let stands = |hold: &&Hold| hold.stands(facts.now);
     let held = nodes
         .iter()

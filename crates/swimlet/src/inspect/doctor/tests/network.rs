@@ -1,0 +1,91 @@
+//! Kubelet ports, receive buffers, and checks that have nothing to examine.
+
+use super::*;
+
+#[test]
+fn no_check_passes_on_an_empty_set() {
+    let found = findings(|facts| {
+        facts.nodes = Some(Vec::new());
+        facts.verdicts = Some(v1::Verdicts::default());
+        let status = status(facts, 0);
+        status.nodes = v1::Nodes::default();
+        status.mesh = v1::Mesh::default();
+    });
+    let names: Vec<_> = found.iter().map(|(name, ..)| *name).collect();
+    for name in [
+        "clocks",
+        "agents",
+        "same nodes",
+        "kubelet ports",
+        "nodes",
+        "holds",
+    ] {
+        assert!(names.contains(&name), "{name} passed: {found:#?}");
+    }
+    finds("kubelet ports", Health::Unknown, &["no kubelet"], |facts| {
+        status(facts, 0).mesh.ports = 0;
+    });
+    let found = findings(|facts| {
+        facts.sight.aggregators.clear();
+        facts.agents = Some((0, 0));
+    });
+    assert!(found.iter().any(|it| it.0 == "agents"), "{found:#?}");
+}
+
+#[test]
+fn nodes_that_cannot_be_checked_are_named() {
+    let reaching = |reached| v1::Kubelets {
+        nodes: 6,
+        reached,
+        ..v1::Kubelets::default()
+    };
+    let on_one_of_their_addresses = findings(|facts| {
+        status(facts, 0).mesh.ports = 24;
+        status(facts, 0).mesh.kubelets = Some(reaching(6));
+    });
+    assert_eq!(on_one_of_their_addresses, []);
+    finds(
+        "kubelet ports",
+        Health::Odd,
+        &["5 of 6", "node-4"],
+        |facts| {
+            status(facts, 0).mesh.kubelets = Some(v1::Kubelets {
+                unreached_names: vec!["node-4".to_owned()],
+                ..reaching(5)
+            });
+        },
+    );
+    finds(
+        "kubelet ports",
+        Health::Odd,
+        &["ExternalIP", "node-4"],
+        |facts| {
+            status(facts, 0).mesh.kubelets = Some(v1::Kubelets {
+                nodes: 100,
+                without_address: 1,
+                without_address_names: vec!["node-4".to_owned()],
+                ..reaching(99)
+            });
+        },
+    );
+}
+
+#[test]
+fn a_receive_buffer_is_reported_if_it_is_small_for_the_cluster() {
+    let cluster = |nodes, follower_bytes| {
+        move |facts: &mut Facts| {
+            status(facts, 0).nodes.monitored = nodes;
+            status(facts, 0).mesh.receive_buffer_bytes = Some(4 << 20);
+            status(facts, 2).mesh.receive_buffer_bytes = Some(follower_bytes);
+        }
+    };
+    assert_eq!(findings(cluster(277, 212_992)), []);
+    assert_eq!(findings(cluster(20_000, 4 << 20)), []);
+    let words = ["208 KiB", "hosts: node-3"];
+    finds(
+        "receive buffers",
+        Health::Odd,
+        &words,
+        cluster(278, 212_992),
+    );
+}

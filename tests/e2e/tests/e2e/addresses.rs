@@ -1,0 +1,79 @@
+//! Nodes whose addresses mislead: only an ExternalIP, a floating address, a rejecting firewall.
+
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::json;
+use swimlet_e2e::{Ledger, SOON, World};
+use swimlet_protocol::Role;
+use swimlet_rig::{Node, eventually};
+
+/// Five detection times, and less than the 50 s after which any node without heartbeats is marked.
+const REJECTING: Duration = Duration::from_secs(25);
+
+fn ip(node: &Node, arguments: &str) {
+    node.run(Command::new("ip").args(arguments.split(' ')))
+        .unwrap();
+}
+
+/// Sets or removes a hold, so that a node is not marked before its fault is complete.
+async fn hold(world: &World, node: &Node, suffix: &str) {
+    let annotation = format!("swimlet.dev/hold{suffix}");
+    let annotate = ["annotate", "node", node.name(), &annotation];
+    world.control_plane.kubectl(&annotate).await.unwrap();
+}
+
+/// The node dies first, because its kubelet would restore the InternalIP.
+pub(crate) async fn external_ip_only(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let dead = world.victim(0);
+    hold(&world, &dead, "=true").await;
+    world.kill(&dead);
+    let addresses = json!([{ "type": "ExternalIP", "address": dead.address() }]);
+    let patch = json!({ "status": { "addresses": addresses } }).to_string();
+    let status = ["--subresource=status", "--type=merge", "-p", &patch];
+    let command = [&["patch", "node", dead.name()], status.as_slice()].concat();
+    world.control_plane.kubectl(&command).await.unwrap();
+    hold(&world, &dead, "-").await;
+    world.wait_unreachable(dead.name()).await;
+    world.revive(&dead).await;
+    ledger.check(&world, &[(dead.name(), 1)]);
+    world
+}
+
+/// Scenario 34: a live host takes over a dead node's address, and its own Node does not list it.
+pub(crate) async fn floating_address(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let (dead, heir) = (world.victim(1), world.victim(0));
+    let leader = world.leader().await;
+    hold(&world, &dead, "=true").await;
+    world.kill(&dead);
+    ip(&heir, &format!("address add {}/32 dev lo", dead.address()));
+    for node in world.nodes.iter().filter(|it| it.name() != dead.name()) {
+        ip(node, &format!("neighbour flush to {}", dead.address()));
+    }
+    let ignored = format!("the certificate belongs to node {}", heir.name());
+    eventually(SOON, "the leader to reach the other kubelet", async || {
+        let log = world.log(Role::Aggregator, &leader).await;
+        Ok(log.contains(&ignored).then_some(()))
+    })
+    .await
+    .unwrap();
+    hold(&world, &dead, "-").await;
+    world.wait_unreachable(dead.name()).await;
+    ip(&heir, &format!("address del {}/32 dev lo", dead.address()));
+    world.revive(&dead).await;
+    ledger.check(&world, &[(dead.name(), 1)]);
+    world
+}
+
+/// Scenario 31: the node's firewall rejects everything, so no heartbeat protects it either.
+pub(crate) async fn rejecting_firewall(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.victim(0);
+    node.reject_all().unwrap();
+    ledger.holds(&world, REJECTING, &[]).await;
+    node.heal().unwrap();
+    world.settled().await;
+    world
+}
