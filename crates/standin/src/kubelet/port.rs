@@ -176,6 +176,7 @@ impl KubeletPort {
             self.acceptor.clone(),
             self.mode.subscribe(),
             end.clone(),
+            self.stopping.clone(),
             self.tasks.clone(),
         ));
         *state = State::Serving {
@@ -276,12 +277,13 @@ async fn finish(end: CancellationToken, accepting: JoinHandle<()>) {
     }
 }
 
-/// Accepts until `end`; the connections themselves live on with the mode.
+/// Accepts until `end`; the connections themselves live on with the mode, until `stopping`.
 async fn accept(
     listener: Arc<TcpListener>,
     acceptor: TlsAcceptor,
     mode: watch::Receiver<Mode>,
     end: CancellationToken,
+    stopping: CancellationToken,
     tasks: TaskTracker,
 ) {
     let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -296,9 +298,10 @@ async fn accept(
         };
         match accepted {
             Ok((stream, _)) => {
-                let (acceptor, mode) = (acceptor.clone(), mode.clone());
+                let connection = live_and_die(acceptor.clone(), stream, mode.clone());
+                let stopping = stopping.clone();
                 tasks.spawn(async move {
-                    live_and_die(acceptor, stream, mode).await;
+                    stopping.run_until_cancelled(connection).await;
                     drop(permit);
                 });
             }

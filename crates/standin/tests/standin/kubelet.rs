@@ -263,6 +263,17 @@ async fn a_killed_kubelet_refuses() {
         .expect("a living port");
 }
 
+/// Guards the demo's exit after a node died in the middle of a port check.
+#[tokio::test]
+async fn a_connection_to_a_silent_port_does_not_block_shutdown() {
+    let standin = standin().await;
+    let kubelet = started(&standin, "n1").await;
+    let address = SocketAddr::from(([127, 0, 0, 1], kubelet.port()));
+    let _open = within("an answer", probe(address)).await.expect("serves");
+    kubelet.stop().await.expect("dies");
+    within("the shutdown", standin.shutdown()).await;
+}
+
 /// Guards a kubelet's indifference: a Node deleted under it is not registered again before a restart.
 #[tokio::test]
 async fn a_deleted_node_stays_deleted() {
