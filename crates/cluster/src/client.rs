@@ -1,5 +1,6 @@
 //! The Kubernetes API client that all tasks of this crate use.
 
+mod pool;
 mod surface;
 
 use std::path::PathBuf;
@@ -13,6 +14,7 @@ use http::{HeaderValue, Uri};
 use kube::config::AuthInfo;
 use kube::{Client, Config};
 
+use self::pool::{Generation, Pool};
 pub use self::surface::RETRY_AFTER_MAX;
 use self::surface::Surface;
 use crate::kubeconfig;
@@ -152,10 +154,18 @@ impl Clients {
     pub fn from_config(config: Config) -> Result<Self, ClientError> {
         let config = ours(config);
         let stats = Arc::new(ClientStats::default());
+        let generation = Generation::default();
+        let client = |in_flight, reports_hangs| {
+            build(
+                Pool::client(&config, &generation, reports_hangs),
+                in_flight,
+                &stats,
+            )
+        };
         Ok(Self {
-            main: build(&config, IN_FLIGHT_MAX, &stats)?,
-            election: build(&config, ELECTION_IN_FLIGHT_MAX, &stats)?,
-            heartbeats: build(&config, HEARTBEATS_IN_FLIGHT_MAX, &stats)?,
+            main: client(IN_FLIGHT_MAX, true)?,
+            election: client(ELECTION_IN_FLIGHT_MAX, true)?,
+            heartbeats: client(HEARTBEATS_IN_FLIGHT_MAX, false)?,
             controllers: Vec::new(),
             stats,
             config,
@@ -190,7 +200,11 @@ impl Clients {
 /// # Errors
 /// If the configuration makes no sense.
 pub fn client_of(config: Config) -> Result<Client, ClientError> {
-    build(&ours(config), IN_FLIGHT_MAX, &Arc::default())
+    build(
+        Client::try_from(ours(config)),
+        IN_FLIGHT_MAX,
+        &Arc::default(),
+    )
 }
 
 /// A configuration with our timeouts and user agent.
@@ -211,12 +225,11 @@ fn ours(mut config: Config) -> Config {
 }
 
 fn build(
-    config: &Config,
+    inner: Result<Client, kube::Error>,
     in_flight: usize,
     stats: &Arc<ClientStats>,
 ) -> Result<Client, ClientError> {
-    let inner =
-        Client::try_from(config.clone()).map_err(|error| ClientError::Build(Box::new(error)))?;
+    let inner = inner.map_err(|error| ClientError::Build(Box::new(error)))?;
     let namespace = inner.default_namespace().to_owned();
     let service = Surface::new(inner, in_flight, Arc::clone(stats));
     Ok(Client::new(service, namespace))
