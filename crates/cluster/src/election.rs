@@ -55,12 +55,14 @@ pub struct ElectionConfig {
 }
 
 /// What the outside wants of the candidate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Wish {
     /// Whether it stands at all.
     pub(crate) standing: bool,
     /// Grows with each wish to step down.
     pub(crate) step_downs: u64,
+    /// The aggregators whose hosts are silent.
+    pub(crate) suspects: Vec<String>,
 }
 
 impl Wish {
@@ -68,6 +70,7 @@ impl Wish {
     pub(crate) const AT_START: Self = Self {
         standing: true,
         step_downs: 0,
+        suspects: Vec::new(),
     };
 }
 
@@ -182,6 +185,9 @@ impl Candidate {
                     }
                 }
                 call => {
+                    if call == Action::Acquire && self.election.suspects_holder() {
+                        tracing::info!("taking over early: the leader's node is unreachable");
+                    }
                     let sent = self.clock.now();
                     let seen = self.call_while_leading(call).await;
                     self.take_wish();
@@ -336,9 +342,10 @@ impl Candidate {
     }
 
     fn take_wish(&mut self) {
-        let wish = *self.wish.borrow_and_update();
+        let wish = self.wish.borrow_and_update().clone();
         let now = self.clock.now();
         self.election.stand(now, wish.standing);
+        self.election.suspect(now, wish.suspects);
         if wish.step_downs != self.step_downs {
             self.step_downs = wish.step_downs;
             self.election.step_down(now);

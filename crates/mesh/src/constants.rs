@@ -72,6 +72,9 @@ pub const KEEP_INTERVAL: Duration = Duration::from_millis(5_050);
 pub const HOME_MISSES_MAX: u32 = 2;
 /// How long an agent avoids a home aggregator that failed.
 pub const HOME_SHUNNED: Duration = Duration::from_secs(30);
+/// Before this many missed probes in a row, an observer asks only [`ASK_LINKS_MIN`] co-observers,
+/// which is SWIM's k. Under steady loss, asking all of them would cause more misses than it clears.
+pub const ASK_ALL_FROM: u32 = 2;
 /// Up to this many missed probes, an observer asks every linked co-observer for a new indirect
 /// probe after each miss. That covers the four seconds in which a judge decides, since each request
 /// causes one more probe. Afterwards it asks only those whose "not reached" is about to expire, at

@@ -7,7 +7,7 @@ use swimlet_protocol::{MemberKey, Moment};
 
 use crate::constants::{
     ASK_ALL_MISSES, DIAL_PROBE_TIMEOUT, LATE_ACKS_MAX, MISSING_INTERVAL, PROBE_LATE, PROBE_TIMEOUT,
-    REPLIES_MAX, REPORT_FRESH,
+    REPLIES_MAX, REPORT_FRESH, SLOT_MIN,
 };
 
 /// What this member knows from its own probes of one subject.
@@ -21,6 +21,8 @@ pub(crate) struct Watch {
     pub(crate) ours: bool,
     /// When that probe is due, whoever sends it; `None` before the first exchange.
     pub(crate) due: Option<Moment>,
+    /// Whether the last probes crossed, so that the two ends disagree on `due`.
+    pub(crate) crossed: bool,
     /// Its last answer came late, though nothing was lost: so will the next.
     slow: bool,
     /// Since when we watch it.
@@ -107,6 +109,7 @@ impl Watch {
             kept: false,
             ours: false,
             due: None,
+            crossed: false,
             slow: false,
             since: now,
             contact,
@@ -134,17 +137,20 @@ impl Watch {
         !self.observed && !self.kept && self.replies.is_empty()
     }
 
+    /// The next scheduled probe, if it is so far ahead that a probe now is an extra one.
+    pub(crate) fn turn_ahead(&self, now: Moment) -> Option<Moment> {
+        self.due
+            .filter(|due| self.observed && !self.crossed && *due > now + SLOT_MIN)
+    }
+
     /// Whether its last probe was missed.
     pub(crate) const fn is_missing(&self) -> bool {
         self.in_row > 0
     }
 
-    /// Whether the open probe is to be sent again and others are to be asked before it is given up: when it is
-    /// the first that stays unanswered, and was made for nobody else, who asks others himself.
+    /// Whether the open probe is the first unanswered one, and so is repeated before it counts as a miss.
     pub(crate) fn may_be_late(&self) -> bool {
-        let first = self
-            .open
-            .is_some_and(|open| !open.dialing && !open.indirect && !open.late);
+        let first = self.open.is_some_and(|open| !open.dialing && !open.late);
         first && self.observed && self.contact && !self.is_missing() && !self.slow
     }
 

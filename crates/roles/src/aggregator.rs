@@ -98,6 +98,9 @@ pub enum Output {
     /// Whether to run for leader. Emitted every [`VIEW_EVERY`], which is also the time to refresh
     /// anything displayed from [`Aggregator::judge`].
     Stand(bool),
+    /// The names of the aggregators whose hosts a quorum finds silent; it replaces the previous list.
+    /// Pass it to the election.
+    Suspects(Vec<String>),
     /// A verification round began. This is informational only.
     Round {
         /// The members being verified, in key order.
@@ -309,6 +312,7 @@ impl Aggregator {
             Wish::ReadLease(node) => self.put(Output::ReadLease(node)),
             Wish::RequestHeartbeat(request) => self.put(Output::RequestHeartbeat(request)),
             Wish::StepDown { reason } => self.put(Output::StepDown(reason)),
+            Wish::SilentHosts(hosts) => self.put(Output::Suspects(self.aggregators_on(&hosts))),
             Wish::Notice(notice) => self.put(Output::Notice(notice)),
         }
     }

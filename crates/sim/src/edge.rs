@@ -151,9 +151,9 @@ pub(crate) enum Reply {
 }
 
 impl Edge {
-    pub(crate) fn new(now: Moment, member: MemberId, key: MemberKey, seed: u64) -> Self {
+    pub(crate) fn new(now: Moment, member: &NodeName, key: MemberKey, seed: u64) -> Self {
         // Unique among processes, restarts included.
-        let name = format!("aggregator-{}-{:016x}", member.0, key.0 ^ seed);
+        let name = format!("{member}_{:016x}", key.0 ^ seed);
         let timing = Timing::DEFAULT;
         Self {
             election: Election::new(now, name.clone(), timing, seed),

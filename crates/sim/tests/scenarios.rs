@@ -22,12 +22,12 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
 
 /// The rows of docs/scenarios.md that a simulator can show.
-const ROWS: [u8; 31] = [
+const ROWS: [u8; 32] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 23, 30, 31, 32, 33,
-    34, 35, 36, 37, ANY_LEASE,
+    34, 35, 36, 37, 38, 39,
 ];
-/// The row whose scenarios run under each of [`LEASES`].
-const ANY_LEASE: u8 = 38;
+/// The rows whose scenarios run under each of [`LEASES`].
+const ANY_LEASE: [u8; 2] = [38, 39];
 const LEASES: [Span; 3] = [Span::from_secs(40), Span::from_secs(480), Span::ZERO];
 
 fn main() -> ExitCode {
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
         // None: it is too long for every day.
         let seeds = if scenario.seeds == 0 { None } else { seeds };
         let mut variants = vec![(name.clone(), scenario.clone())];
-        if scenario.numbers.contains(&ANY_LEASE) {
+        if scenario.numbers.iter().any(|row| ANY_LEASE.contains(row)) {
             let with = |lease| {
                 (
                     format!("{name}::lease_{lease}"),
@@ -193,7 +193,7 @@ fn holds(scenario: &Scenario, seed: u64) -> Result<(), Failed> {
         "cargo run --release -p swimlet-sim -- run {} --seed {seed}",
         scenario.name
     );
-    if scenario.numbers.contains(&ANY_LEASE) {
+    if scenario.numbers.iter().any(|row| ANY_LEASE.contains(row)) {
         text.push_str(&format!(" --lease {}", scenario.topology.lease));
     }
     for failure in &outcome.failures {

@@ -62,11 +62,6 @@ impl View<'_> {
         }
         match &node.suspicion {
             None => self.answering(node),
-            Some(_) if self.is_leaving(node) => Some(Assessment {
-                ripe: node.fell.is_some(),
-                needs_silence: true,
-                ..self.plain(node, Verdict::Withheld, Rule::BeingRemoved)
-            }),
             Some(case) => {
                 let written = |found: &Assessment| found.ripe && found.verdict.reason().is_some();
                 let found = self.silent(node, case);
@@ -76,14 +71,6 @@ impl View<'_> {
                 self.stopped(node).or(found)
             }
         }
-    }
-
-    /// Whether its Node is being removed, so that its silence is no failure. But some remove the Node of a host
-    /// that is gone only once it is not Ready: so it becomes that when the in-tree controller would have it so.
-    fn is_leaving(&self, node: &Node) -> bool {
-        let silent = node.heartbeats.silent_for(self.now);
-        let expired = silent >= IN_TREE_GRACE && node.heartbeats.is_long(silent);
-        node.seen.deleting && node.can_become_unknown() && !expired
     }
 
     /// The agent answers: its own word about its node is left to judge.
@@ -178,7 +165,12 @@ impl View<'_> {
         let row = table::row(agent, port, heartbeats);
         let dead_port = matches!(port, Port::Refuses | Port::AcceptsOnly);
         let (rounds, witnesses) = self.full_rounds(node, case, dead_port);
+        let few = row.verdict == Verdict::Unreachable
+            && self.switches.verification
+            && rounds > 0
+            && witnesses.len() < self.need(node);
         let weakness = self.weakness(node, &witnesses, row.verdict, case.one_of_many);
+        let weakness = weakness.or(few.then_some(Weakness::FewWitnesses));
         let began_known = began.is_some();
         let began = began.unwrap_or(case.opened);
         let evidence = Evidence {
@@ -344,11 +336,13 @@ impl View<'_> {
             return (ROUNDS_MIN, Words::new());
         }
         let floor = node.silence_floor();
-        // A refusal is a packet, so only a few need to see it; silence needs `need`.
-        let need = if dead_port {
-            WITNESSES_MIN
-        } else {
-            self.need(node)
+        // A refusal is a packet, so only a few need to see it.
+        let need = |round| {
+            if dead_port {
+                WITNESSES_MIN
+            } else {
+                self.need_in(node, round)
+            }
         };
         let mut full = case.full_before();
         let mut latest = Words::new();
@@ -357,7 +351,7 @@ impl View<'_> {
             .filter(|round| dead_port || round.asked >= floor)
         {
             let words = self.words(node, round, dead_port);
-            if words.len() >= need {
+            if words.len() >= need(round) {
                 full = full.saturating_add(1);
                 latest = words;
             } else if latest.is_empty() {
@@ -370,7 +364,7 @@ impl View<'_> {
                 .claimants(floor)
                 .filter_map(|accuser| self.counted_host(node, accuser))
                 .collect::<BTreeSet<_>>();
-            full = full.saturating_add(u32::from(accusers.len() >= need));
+            full = full.saturating_add(u32::from(accusers.len() >= self.need(node)));
         }
         (full, latest)
     }
@@ -378,7 +372,7 @@ impl View<'_> {
     /// Whether a round found the node silent at enough hosts.
     pub(crate) fn is_full(&self, node: &Node, round: &Round) -> bool {
         round.asked >= node.silence_floor()
-            && self.words(node, round, false).len() >= self.need(node)
+            && self.words(node, round, false).len() >= self.need_in(node, round)
     }
 
     /// Whether most of the cluster was there when the latest round was asked that found the node silent
@@ -395,6 +389,27 @@ impl View<'_> {
         } else {
             1
         }
+    }
+
+    /// The same in one round, not counting hosts that reported having no path to the node.
+    fn need_in(&self, node: &Node, round: &Round) -> usize {
+        let need = self.need(node);
+        let hosts = |has_path: bool| -> BTreeSet<Host> {
+            let answers = round
+                .answers()
+                .filter(|(_, found)| found.has_path() == has_path);
+            answers
+                .filter_map(|(member, _)| self.counted_host(node, member))
+                .collect()
+        };
+        if need <= WITNESSES_MIN || round.answers().all(|(_, found)| found.has_path()) {
+            return need;
+        }
+        let pathless = hosts(false).difference(&hosts(true)).count();
+        let available = self.census.other_hosts(&node.seen.node.name);
+        available
+            .saturating_sub(pathless)
+            .clamp(WITNESSES_MIN, need)
     }
 
     fn words(&self, node: &Node, round: &Round, dead_port: bool) -> Words {

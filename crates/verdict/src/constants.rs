@@ -37,6 +37,9 @@ pub const DIRECT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between direct checks after an agent left although its pod still runs, as in a
 /// shutdown. In a rollout or an uninstall the pod is deleted first.
 pub const LEFT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How long after an agent's crash its host is checked at [`LEFT_CHECK_INTERVAL`] too. A host that
+/// runs out of memory or loses its disk often loses its agent first.
+pub const HOST_MAY_FOLLOW_FOR: Duration = Duration::from_secs(60);
 /// How long a case is verified at the full rate. A case that is still open after that is waiting
 /// for something slower than verification rounds.
 pub const FAST_ROUNDS_FOR: Duration = Duration::from_secs(70);

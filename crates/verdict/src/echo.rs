@@ -127,6 +127,11 @@ impl EchoTrack {
         self.echo.is_some_and(|echo| echo.asked >= since)
     }
 
+    /// Lets a request that failed be repeated at once.
+    pub(crate) fn forget_failure(&mut self) {
+        self.attempt.take_if(|attempt| attempt.failed);
+    }
+
     pub(crate) fn fail(&mut self) {
         if let Some(attempt) = &mut self.attempt {
             attempt.failed = true;

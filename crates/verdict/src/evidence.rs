@@ -73,6 +73,8 @@ pub enum Weakness {
     CameBack,
     /// Kubelets have recently reverted two marks.
     TakenBackLately,
+    /// Only two hosts are witnesses, because the others had no path to the node.
+    FewWitnesses,
 }
 
 impl Evidence {

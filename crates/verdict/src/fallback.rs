@@ -14,6 +14,7 @@ use swimlet_protocol::Moment;
 use crate::assess::{Assessment, View};
 use crate::constants::{IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS};
 use crate::evidence::Evidence;
+use crate::node::ReadyStatus;
 use crate::regime::Regime;
 use crate::state::{Node, WriteState};
 use crate::table::Agent;
@@ -30,6 +31,13 @@ impl View<'_> {
             && let Some(since) = self.unanswered_alone(node)
         {
             return self.expired(found, Rule::NoEcho, self.now.since(since));
+        }
+        if found.verdict == Verdict::Unmonitored && is_down_with_its_agent(node) {
+            return self.expired(
+                found,
+                Rule::HeartbeatExpired,
+                node.heartbeats.silent_for(self.now),
+            );
         }
         if !self.is_left_to_heartbeats(found.verdict) {
             return found;
@@ -78,6 +86,13 @@ impl View<'_> {
     pub(crate) fn watches_heartbeats(&self) -> bool {
         matches!(self.regime, Some(Regime::Relaxed | Regime::External))
     }
+}
+
+/// Whether the node is Unknown already and has an agent pod, as after a restart of the whole cluster
+/// from which it did not return. It is down, not unmonitored.
+fn is_down_with_its_agent(node: &Node) -> bool {
+    let ready = node.seen.ready.as_ref();
+    node.requests.is_askable() && ready.is_some_and(|ready| ready.status == ReadyStatus::Unknown)
 }
 
 const fn is_unjudged(verdict: Verdict) -> bool {

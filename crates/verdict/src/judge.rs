@@ -5,7 +5,7 @@
 //! the API server. [`rounds`] runs verification, [`settle`] decides, and [`withdraw`] withdraws
 //! decisions. [`pulse`] runs the tick, the circuit breakers and the sweep. [`pause`] handles
 //! process pauses, [`fallback`] the regime, and [`orphans`] hosts that outlive their Node.
-//! [`requests`] asks kubelets for heartbeats.
+//! [`requests`] asks kubelets for heartbeats, and [`takeover`] watches the leader's host.
 
 mod explain;
 mod fallback;
@@ -17,6 +17,7 @@ mod pulse;
 mod requests;
 mod rounds;
 mod settle;
+mod takeover;
 mod withdraw;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -70,9 +71,10 @@ pub struct Judge {
     watched: fallback::Watched,
     requests: requests::Requests,
     echoes: EchoHealth,
-    /// No write before this: a new leader, or an API server just back, is watched
-    /// for one full detection first.
+    /// No write before this after a process pause.
     write_from: Moment,
+    /// No write before this after an election or an API outage, unless the node's failure explains it.
+    settled_from: Moment,
     /// No write before this after a partition healed, unless a missing echo lifts the breakers.
     healed_from: Moment,
     api_floor: Moment,
@@ -89,6 +91,12 @@ pub struct Judge {
     peer_views: BTreeMap<MemberKey, (SeenShare, Moment)>,
     /// When the mesh last lost an aggregator that had said no goodbye.
     aggregator_lost: Option<Moment>,
+    /// The hosts of the aggregators that the mesh lost, and when; at most one per Node.
+    lost_hosts: BTreeMap<NodeName, Moment>,
+    /// When the zone-confirmation circuit breaker was last reported as tripped.
+    graded_since: Moment,
+    /// The latest [`Output::SilentHosts`].
+    silent_hosts: Vec<NodeName>,
 
     taken_back: VecDeque<TakenBack>,
     refuted: BTreeMap<MemberKey, Refuted>,
@@ -172,6 +180,7 @@ impl Judge {
             requests: requests::Requests::default(),
             echoes: EchoHealth::default(),
             write_from: now,
+            settled_from: now,
             healed_from: now,
             api_floor: now,
             resumed: now,
@@ -182,6 +191,9 @@ impl Judge {
             stands_aside: StandsAside::default(),
             peer_views: BTreeMap::new(),
             aggregator_lost: None,
+            lost_hosts: BTreeMap::new(),
+            graded_since: now,
+            silent_hosts: Vec::new(),
             taken_back: VecDeque::new(),
             refuted: BTreeMap::new(),
             orphans: BTreeMap::new(),
@@ -388,7 +400,7 @@ impl Judge {
                 .suspicion
                 .as_ref()
                 .map_or(0, crate::suspicion::Suspicion::accusers_len),
-            in_maintenance: node.seen.hold || !node.seen.lifecycle.is_empty(),
+            in_maintenance: node.seen.hold || node.seen.deleting || !node.seen.lifecycle.is_empty(),
             heard: node.agent.heard,
             summary,
         }

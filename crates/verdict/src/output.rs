@@ -37,6 +37,9 @@ pub enum Output {
         /// The reason for stepping down.
         reason: StepDownReason,
     },
+    /// The hosts of other aggregators that a quorum finds silent; it replaces the previous list. If
+    /// the leader runs on one, the election may take over early.
+    SilentHosts(Vec<NodeName>),
     /// A notice for operators.
     Notice(Notice),
 }

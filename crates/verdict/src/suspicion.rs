@@ -43,6 +43,8 @@ pub(crate) struct Suspicion {
     /// It was one of many that fell at once (brake 3), and stays one until the case closes:
     /// a zone that does not confirm within a minute confirms no more by the minute's end.
     pub(crate) one_of_many: bool,
+    /// Whether another aggregator has run on the node during this case.
+    pub(crate) hosts_aggregator: bool,
 }
 
 /// A member that has waited for an answer of the node's agent.
@@ -101,6 +103,7 @@ impl Suspicion {
             tls: None,
             awaited_majority: None,
             one_of_many: false,
+            hosts_aggregator: false,
         }
     }
 

@@ -74,7 +74,7 @@ pub enum Rule {
     Hold,
     /// The `swimlet.dev/pause` annotation.
     Paused,
-    /// The Node is being removed.
+    /// The Node is being removed. Only older releases report it.
     BeingRemoved,
     /// The decision was superseded before it was written: by a heartbeat, by newer evidence, or
     /// because this process may no longer write.

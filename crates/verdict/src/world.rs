@@ -292,9 +292,18 @@ impl Census {
     /// Hosts that must find `subject` silent: max(2, min(3, unsuspected hosts other
     /// than the subject)).
     pub(crate) fn need(&self, subject: &NodeName) -> usize {
+        self.listed_hosts(subject)
+            .clamp(WITNESSES_MIN, WITNESSES_WANTED)
+    }
+
+    /// The number of unsuspected hosts other than `subject`.
+    pub(crate) fn other_hosts(&self, subject: &NodeName) -> usize {
+        self.listed_hosts(subject).max(self.seen.alive as usize)
+    }
+
+    fn listed_hosts(&self, subject: &NodeName) -> usize {
         let own = Host::Node(subject.clone());
-        let others = self.hosts.len() - usize::from(self.hosts.contains(&own));
-        others.clamp(WITNESSES_MIN, WITNESSES_WANTED)
+        self.hosts.len() - usize::from(self.hosts.contains(&own))
     }
 
     /// Brake 3: many nodes fell within a minute. Those that are only missed yet count

@@ -157,6 +157,12 @@ impl EdgeHandle {
             .send_if_modified(|wish| std::mem::replace(&mut wish.standing, standing) != standing);
     }
 
+    /// Names the aggregators whose hosts a quorum finds silent; see
+    /// [`Election::suspect`](crate::election::Election::suspect).
+    pub fn suspect(&self, aggregators: Vec<String>) {
+        self.wish.send_modify(|wish| wish.suspects = aggregators);
+    }
+
     /// Returns the current leadership, which expires by the clock.
     #[must_use]
     pub fn leadership(&self) -> Leadership {

@@ -128,6 +128,7 @@ pub struct Election {
     leads_until: Option<Moment>,
     stage: Stage,
     standing: bool,
+    suspects: Vec<String>,
     abstains_until: Moment,
     stopping: bool,
     releases_left: u8,
@@ -191,6 +192,7 @@ impl Election {
             leads_until: None,
             stage: Stage::Look,
             standing: true,
+            suspects: Vec::new(),
             abstains_until: now,
             stopping: false,
             releases_left: 0,
@@ -218,6 +220,18 @@ impl Election {
         self.standing = standing;
         if stops {
             self.give_up(now);
+        }
+    }
+
+    /// Names the aggregators whose hosts a quorum finds silent, replacing the previous list.
+    ///
+    /// A candidate of aggregator `a` is named `a_` and a suffix without an underscore. If a suspect
+    /// holds the Lease, it is read four times as often and taken after one missed renewal.
+    pub fn suspect(&mut self, now: Moment, aggregators: Vec<String>) {
+        let before = self.suspects_holder();
+        self.suspects = aggregators;
+        if self.suspects_holder() && !before {
+            self.next_try = self.next_try.min(now);
         }
     }
 
@@ -400,9 +414,32 @@ impl Election {
     }
 
     fn may_take(&self, now: Moment) -> bool {
-        self.observed
-            .as_ref()
-            .is_some_and(|observed| observed.record.holder.is_empty() || observed.expires() <= now)
+        self.record().is_some_and(|record| record.holder.is_empty())
+            || self.expires().is_some_and(|expires| expires <= now)
+    }
+
+    pub(super) fn suspects_holder(&self) -> bool {
+        let holder = self
+            .record()
+            .and_then(|record| record.holder.rsplit_once('_'));
+        holder.is_some_and(|(name, _)| self.suspects.iter().any(|suspect| suspect == name))
+    }
+
+    /// When the observed record stops protecting its holder.
+    fn expires(&self) -> Option<Moment> {
+        let Observed { record, changed } = self.observed.as_ref()?;
+        let missed_renewal = self.timing.retry * 3 / 2;
+        Some(if self.suspects_holder() {
+            *changed + record.duration.min(missed_renewal)
+        } else {
+            *changed + record.duration
+        })
+    }
+
+    /// The time until the next read, which is shorter while a change of leader is due.
+    fn pause(&mut self, urgent: bool) -> Duration {
+        let urgent = urgent || self.suspects_holder();
+        self.jittered(self.timing.retry / if urgent { 4 } else { 1 })
     }
 
     fn observe(&mut self, now: Moment, record: Record) {
@@ -419,11 +456,7 @@ impl Election {
         // a candidate. A server that names a time is left alone for it, within the time a lease lasts.
         let is_holder = self.leads_until.is_some() || self.releases_left > 0;
         self.releases_left = self.releases_left.saturating_sub(1);
-        let usual = if is_holder {
-            self.jittered(self.timing.retry / 4)
-        } else {
-            self.jittered(self.timing.retry)
-        };
+        let usual = self.pause(is_holder);
         let asked = after.unwrap_or_default().min(self.timing.lease);
         self.next_try = now + usual.max(asked);
     }
@@ -432,8 +465,8 @@ impl Election {
     /// out, if that is earlier.
     fn look_later(&mut self, now: Moment) {
         self.stage = Stage::Look;
-        self.next_try = now + self.jittered(self.timing.retry);
-        if let Some(expires) = self.observed.as_ref().map(Observed::expires)
+        self.next_try = now + self.pause(false);
+        if let Some(expires) = self.expires()
             && expires > now
             && self.stands(now)
         {
@@ -452,12 +485,6 @@ impl Election {
     /// Up to half as much again: candidates that started together do not stay in step.
     fn jittered(&mut self, base: Duration) -> Duration {
         base.mul_f64(1.0 + self.rng.random_range(0.0..0.5))
-    }
-}
-
-impl Observed {
-    fn expires(&self) -> Moment {
-        self.changed + self.record.duration
     }
 }
 

@@ -1,6 +1,5 @@
 //! What a fresh read of a Node says against a decision about it.
 
-use swimlet_verdict::constants::IN_TREE_GRACE;
 use swimlet_verdict::{
     Decision, LeaseRead, NodeSeen, ReadyCondition, ReadyStatus, Verdict, WriteOutcome,
 };
@@ -12,9 +11,8 @@ use swimlet_verdict::{
 /// - [`WriteOutcome::Gone`]: another object of that name, of which the decision does not speak.
 /// - [`WriteOutcome::Superseded`]: the Ready condition is not the one that the judge saw, or
 ///   there is none (the Node is in its startup grace), or it is Unknown already, whoever wrote
-///   it; or the Node is held by its annotation, being removed while its heartbeats have been silent for less than
-///   [`IN_TREE_GRACE`], or said to run no agent, while the decision rests on more than its heartbeats. A person or a
-///   controller who said so a moment ago has not reached the judge yet.
+///   it; or the Node is on hold, or is labelled as agentless while the decision rests on more than
+///   its heartbeats. The judge may not have seen such a change yet.
 ///
 /// The rule is pure, for whoever models the API server.
 #[must_use]
@@ -23,8 +21,7 @@ pub fn overtaken(fresh: &NodeSeen, decision: &Decision) -> Option<WriteOutcome> 
         return Some(WriteOutcome::Gone);
     }
     let no_agent = fresh.agentless && decision.verdict != Verdict::HeartbeatSilent;
-    let leaving = fresh.deleting && decision.evidence.heartbeats_silent < IN_TREE_GRACE;
-    let stopped = fresh.hold || leaving || no_agent;
+    let stopped = fresh.hold || no_agent;
     let same = match (&fresh.ready, &decision.evidence.ready) {
         (Some(now), Some(then)) => is_as_seen(now, then),
         _ => false,

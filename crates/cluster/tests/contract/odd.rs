@@ -92,7 +92,7 @@ fn odd_nodes() -> Vec<(&'static str, Value, WriteOutcome)> {
         (
             "on its way out",
             with(json!({"spec": {"taints": taint}})),
-            Superseded,
+            Written,
         ),
     ]
 }

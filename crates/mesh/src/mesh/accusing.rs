@@ -8,8 +8,8 @@ use swimlet_protocol::{Frame, MemberKey, Moment};
 use super::Mesh;
 use crate::claims::millis;
 use crate::constants::{
-    ASK_ALL_MISSES, ASK_GRACE, ASK_LINKS_MIN, CLAIM_AGAIN_BATCH, CLAIM_BATCH, DEAF_AFTER,
-    MISSING_INTERVAL, PROBE_TIMEOUT, REPORT_FRESH,
+    ASK_ALL_FROM, ASK_ALL_MISSES, ASK_GRACE, ASK_LINKS_MIN, CLAIM_AGAIN_BATCH, CLAIM_BATCH,
+    DEAF_AFTER, MISSING_INTERVAL, PROBE_TIMEOUT, REPORT_FRESH,
 };
 use crate::timers::Timer;
 use crate::watch::{Reply, Watch};
@@ -247,7 +247,8 @@ impl Mesh {
             ASK_LINKS_MIN.saturating_sub(linked.len())
         };
         let watch = self.watches.get(&subject);
-        if let Some(watch) = watch.filter(|watch| watch.in_row > ASK_ALL_MISSES) {
+        let asks_all = ASK_ALL_FROM..=ASK_ALL_MISSES;
+        if let Some(watch) = watch.filter(|watch| !asks_all.contains(&watch.in_row)) {
             linked.shuffle(&mut self.rng);
             linked.truncate(ASK_LINKS_MIN);
             linked.retain(|&peer| !watch.is_missed_by(peer, now));

@@ -9,7 +9,7 @@ use super::Mesh;
 use crate::api::{Event, Output};
 use crate::constants::{
     CLAIM_BATCH, ERRANDS_MAX, HOME_MISSES_MAX, KEEP_INTERVAL, MISSING_INTERVAL, PIGGYBACK_BYTES,
-    PROBE_INTERVAL, REACHED_GRACE, SLOT_MIN, TURN_GRACE,
+    PROBE_INTERVAL, PROBE_LATE, REACHED_GRACE, SLOT_MIN, TURN_GRACE,
 };
 use crate::timers::Timer;
 use crate::turns::{self, Window};
@@ -115,7 +115,9 @@ impl Mesh {
             watch.open = Some(Open { late: true, ..open });
             // One packet may be lost, so it has another one. It is no miss yet, and nobody is to take it for one.
             self.send_probe(now, subject);
-            self.ask_others(now, subject);
+            if !open.indirect {
+                self.ask_others(now, subject);
+            }
             return;
         }
         let replies = watch.missed(now);
@@ -135,6 +137,8 @@ impl Mesh {
         }
         self.stats.misses += 1;
         let (observed, in_row, cleared) = (watch.observed, watch.in_row, watch.is_cleared(now));
+        // Otherwise each lost indirect probe would cause ten more, and loss would feed on itself.
+        let asks = !open.indirect || in_row > 1 || watch.is_corroborated(now);
         let silent = watch.silent(now);
         let outcome = if deaf {
             ProbeOutcome::NoStatement
@@ -158,7 +162,9 @@ impl Mesh {
                 silent,
                 in_row,
             });
-            self.ask_others(now, subject);
+            if asks {
+                self.ask_others(now, subject);
+            }
             if open.late && cleared {
                 // Others could make the probe that we missed.
                 self.worsen();
@@ -170,7 +176,8 @@ impl Mesh {
 
     /// Somebody probes us.
     pub(super) fn on_probe(&mut self, now: Moment, from: MemberKey, probe: Probe) {
-        self.probed_by.insert(from, now);
+        let before = self.probed_by.insert(from, now);
+        let repeated = before.is_some_and(|at| now.since(at) <= MISSING_INTERVAL + PROBE_LATE);
         if probe.target == self.me.generation {
             if matches!(probe.held, MemberState::Suspect | MemberState::Down) {
                 self.refute(now, self.ledger.incarnation());
@@ -179,7 +186,7 @@ impl Mesh {
             // It knows another start of ours: introduce ourselves again.
             self.reintroduce(from);
         }
-        let next = self.take_turn(now, from) - now;
+        let next = self.take_turn(now, from, repeated) - now;
         let ack = Ack {
             seq: probe.seq,
             generation: self.me.generation,
@@ -255,23 +262,41 @@ impl Mesh {
         let pause = Duration::from_millis(next_slot_ms.into()).clamp(SLOT_MIN, period + period / 2);
         let due = now + pause;
         let watches_us = self.observers.contains(&subject);
-        if let Some(watch) = self.watches.get_mut(&subject) {
-            (watch.ours, watch.due) = (!watches_us, Some(due));
-        }
-        let grace = if watches_us {
-            TURN_GRACE
-        } else {
+        let Some(watch) = self.watches.get_mut(&subject) else {
+            return;
+        };
+        // An extra probe does not pass the turn on.
+        let keeps_turn = watch.ours && watch.turn_ahead(now).is_some();
+        (watch.ours, watch.due) = (keeps_turn || !watches_us, Some(due));
+        let grace = if watch.ours {
             Duration::ZERO
+        } else {
+            TURN_GRACE
         };
         self.timers.set(Timer::Probe(subject), due + grace);
     }
 
     /// Somebody probes us. If we watch it too, the next turn is ours. Tells when that is.
-    fn take_turn(&mut self, now: Moment, from: MemberKey) -> Moment {
+    ///
+    /// An extra probe leaves the turn where it is. All observers send one at the same time when they
+    /// check a report, and turns that moved together would leave the member unprobed for seconds.
+    fn take_turn(&mut self, now: Moment, from: MemberKey, repeated: bool) -> Moment {
+        if let Some(watch) = self.watches.get(&from)
+            && let Some(due) = watch.turn_ahead(now)
+        {
+            if repeated && watch.ours && watch.open.is_none() && !watch.is_missing() {
+                // It may not have heard our answer, and may hear nobody.
+                self.timers.set_by(Timer::Probe(from), now + SLOT_MIN);
+            }
+            return due;
+        }
         let others = self.watches.iter();
         let others = others.filter(|&(&key, watch)| watch.observed && key != from);
         let period = self.period_of(self.key);
-        let is_first = |watch: &Watch| watch.observed && watch.due.is_none();
+        // After an outage many turns are overdue at once, as at a start.
+        let is_first = |watch: &Watch| {
+            watch.observed && watch.due.is_none_or(|due| now.since(due) > period / 4)
+        };
         let window = if self.watches.get(&from).is_some_and(is_first) {
             Window::First
         } else {
@@ -292,12 +317,12 @@ impl Mesh {
         }
         if !watch.contact || watch.open.is_some() {
             // Both probe at once, as at a start: the other's answer sets the timer.
-            watch.due = Some(at);
+            (watch.crossed, watch.due) = (true, Some(at));
         } else if watch.ours {
             // Out of turn: it may be that it did not hear our answer, and hears nobody.
             self.timers.set_by(Timer::Probe(from), now + SLOT_MIN);
         } else {
-            (watch.ours, watch.due) = (true, Some(at));
+            (watch.ours, watch.crossed, watch.due) = (true, false, Some(at));
             self.timers.set(Timer::Probe(from), at);
         }
         at
@@ -420,7 +445,7 @@ impl Mesh {
     fn open_probe(&mut self, subject: MemberKey, open: Open) {
         self.timers.cancel(Timer::Probe(subject));
         if let Some(watch) = self.watches.get_mut(&subject) {
-            watch.open = Some(open);
+            (watch.open, watch.crossed) = (Some(open), false);
         }
     }
 

@@ -196,6 +196,14 @@ impl Aggregator {
         }
     }
 
+    /// The names of the aggregators on these hosts, including those that the mesh declared down.
+    pub(super) fn aggregators_on(&self, hosts: &[NodeName]) -> Vec<String> {
+        let is_there =
+            |known: &&Known| known.host.as_ref().is_some_and(|host| hosts.contains(host));
+        let there = self.aggregators.values().filter(is_there);
+        there.map(|known| known.record.name.to_string()).collect()
+    }
+
     /// Finds the aggregators' hosts anew: Nodes have come, gone, or changed addresses.
     pub(super) fn place_aggregators(&mut self, now: Moment) {
         let here = self.aggregators.iter().filter(|(_, known)| !known.gone);

@@ -74,6 +74,7 @@ impl Net {
                 Output::ReadLease(node) => self.read_lease(member, node),
                 Output::StepDown(_) => self.step_downs += 1,
                 Output::Stand(_)
+                | Output::Suspects(_)
                 | Output::Round { .. }
                 | Output::Notice(_)
                 | Output::RequestHeartbeat(_) => {}

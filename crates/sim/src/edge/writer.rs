@@ -43,6 +43,12 @@ impl World {
                     edge.election.stand(now, stands);
                 }
             }
+            Output::Suspects(aggregators) => {
+                if let Some((now, edge)) = self.edge(member) {
+                    edge.election.suspect(now, aggregators);
+                }
+                self.edge_later(member, Duration::ZERO);
+            }
             Output::RequestHeartbeat(request) => self.request_heartbeat(member, request),
             Output::Round { .. } => {}
             Output::Notice(notice) => self.tell(What::Noticed { by: member, notice }),

@@ -204,7 +204,7 @@ impl Checker for Prompt {
         let is_dark = self.reached_a_minority(facts);
         self.dead.retain(|node, since| {
             let stands = facts.stands(*node);
-            let held = |(_, rule)| matches!(rule, Rule::Hold | Rule::BeingRemoved);
+            let held = |(_, rule)| rule == Rule::Hold;
             let damped = self
                 .marks
                 .get(node)

@@ -76,7 +76,7 @@ impl World {
             };
             Aggregator::with_switches(local, config, self.judge_switches())
         });
-        let edge = (role == Role::Aggregator).then(|| Edge::new(local, member, key, seed));
+        let edge = (role == Role::Aggregator).then(|| Edge::new(local, &record.name, key, seed));
         // What an aggregator is told its judge has to hear of.
         let roster = self.roster.as_ref().filter(|_| role == Role::Agent);
         let switches = self.mesh_switches();

@@ -327,6 +327,7 @@ fn found(found: &Found) -> v1::Found {
                 }
                 Weakness::CameBack => "its kubelet has just reverted Ready=Unknown",
                 Weakness::TakenBackLately => "kubelets reverted Ready=Unknown twice recently",
+                Weakness::FewWitnesses => "only two hosts had a path to it",
             }
             .to_owned()
         }),

@@ -238,6 +238,7 @@ impl Judging {
                     view::show_regime(&self.edge.regime().borrow());
                     view::show_drops(&self.aggregator, self.orders.dropped);
                 }
+                Output::Suspects(aggregators) => self.edge.suspect(aggregators),
                 Output::Round {
                     subjects,
                     verifiers,

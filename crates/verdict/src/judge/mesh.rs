@@ -92,7 +92,7 @@ impl Judge {
             return;
         };
         let subject = node.seen.key;
-        if self.leader {
+        if self.leader || self.other_aggregator_hosts().any(|host| host == name) {
             self.put(Output::Observe { subject });
         }
         self.hurry();
@@ -297,9 +297,12 @@ impl Judge {
             }
             MemberChange::Left | MemberChange::Gone => {
                 if key != self.config.me {
-                    let known = self.world.aggregators.remove(&key).is_some();
+                    let known = self.world.aggregators.remove(&key);
                     self.peer_views.remove(&key);
-                    if known && change == MemberChange::Gone {
+                    if let Some(known) = known
+                        && change == MemberChange::Gone
+                    {
+                        self.lost_hosts.extend(known.host.map(|host| (host, now)));
                         self.aggregator_lost = Some(now);
                     }
                 }

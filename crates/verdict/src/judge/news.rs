@@ -224,9 +224,10 @@ impl Judge {
             if self.listed.is_some() {
                 self.api_server_lost(self.now);
             }
-            self.write_from = self
-                .write_from
-                .max(self.now + self.config.profile.detection());
+            self.settled_from = self.now + self.config.profile.detection();
+            for node in self.world.nodes.values_mut() {
+                node.requests.forget_failure();
+            }
         }
         self.api = health;
         self.settle_waiting();
@@ -258,8 +259,8 @@ impl Judge {
         }
     }
 
-    /// A new leader is watched for one full detection before its first write, and
-    /// takes no read or round of its time as a follower for its own.
+    /// A new leader waits one detection interval before its first write, and restarts the cases that
+    /// it did not verify as a follower.
     pub(super) fn leadership(&mut self, leads: bool) {
         if leads == self.leader {
             return;
@@ -271,9 +272,13 @@ impl Judge {
             self.brakes_on.clear();
             self.unsafe_leases_told = false;
             self.echoes.elected = self.now;
-            self.write_from = self.now + self.config.profile.detection();
+            self.settled_from = self.now + self.config.profile.detection();
             let now = self.now;
             for node in self.world.nodes.values_mut() {
+                let case = node.suspicion.as_ref();
+                if case.is_some_and(|case| case.hosts_aggregator) {
+                    continue;
+                }
                 node.heartbeats.begin();
                 // Whoever watched it when we led before, if we did: asked with the next round.
                 node.observers.clear();

@@ -16,6 +16,7 @@ use crate::constants::{
 use crate::input::SeenShare;
 use crate::output::{Brake, Notice, Output, StepDownReason};
 use crate::state::Node;
+use crate::suspicion::Suspicion;
 use crate::verdict::{Rule, Verdict};
 
 impl Judge {
@@ -40,9 +41,11 @@ impl Judge {
         self.watch_api_failures();
         if self.leader {
             self.ask_after_fallen_zones();
-            self.ask_rounds();
-            self.call_the_roll();
         }
+        self.flag_aggregator_hosts();
+        self.ask_rounds();
+        self.call_the_roll();
+        self.report_silent_hosts();
         self.request_heartbeats();
         let mut due: Vec<NodeName> = self
             .world
@@ -109,6 +112,11 @@ impl Judge {
         self.world
             .members
             .retain(|_, memory| memory.known.is_none_or(remembered));
+        // A host that is still unreachable may be on the other side of a partition.
+        self.lost_hosts.retain(|name, lost| {
+            let host = self.world.nodes.get(name);
+            host.is_some_and(|host| host.is_missed() || now.since(*lost) <= HEARD_WITHIN)
+        });
         if !self.leader {
             return;
         }
@@ -260,10 +268,19 @@ impl Judge {
         } else {
             self.brakes_on.contains(&Brake::Minority)
         };
+        // In a partial partition the count crosses its threshold with every answer.
+        let graded = if self.brakes_on.contains(&Brake::Graded) {
+            self.census.many_fell()
+                || self.now.since(self.graded_since) < GRADED_WITHIN
+                || withheld(Rule::BrakeGraded)
+        } else {
+            self.graded_since = self.now;
+            self.census.many_fell()
+        };
         let now_on = [
             (Brake::Minority, minority),
             (Brake::Share, withheld(Rule::BrakeShare)),
-            (Brake::Graded, self.census.many_fell()),
+            (Brake::Graded, graded),
             (Brake::CoveredByNone, self.covered_by_none),
         ];
         for (brake, on) in now_on {
@@ -359,8 +376,8 @@ impl Judge {
     fn next_look(&self) -> Moment {
         let now = self.now;
         let mut next = now + TICK_IDLE;
-        // A follower asks no rounds, so its next one is overdue for ever.
-        let asks = self.leader && self.switches.verification;
+        // The next round of a case that is not verified stays overdue.
+        let asks = |case: &&Suspicion| self.verifies(case) && self.switches.verification;
         for node in self.world.nodes.values() {
             if is_urgent(node, now) {
                 if self.census.open > FEW_CASES_MAX {
@@ -369,7 +386,7 @@ impl Judge {
                 }
                 next = next.min(now + TICK_OPEN);
             }
-            if let Some(case) = node.suspicion.as_ref().filter(|_| asks) {
+            if let Some(case) = node.suspicion.as_ref().filter(asks) {
                 next = next.min(case.next_round);
             }
         }

@@ -10,8 +10,8 @@ use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 use super::Judge;
 use crate::constants::{
     ALL_LEFT_WITHIN, ANSWER_WITHIN, ASKS_MAX, CASES_PER_ROUND_MAX, DIRECT_CHECK_INTERVAL,
-    FAST_ROUNDS_FOR, HEALTH_COUNTED_MAX, LEFT_CHECK_INTERVAL, OBSERVERS_ASKED_MAX,
-    OBSERVERS_INSIDE, ROLL_CALL_EVERY, ROUND_SLACK,
+    FAST_ROUNDS_FOR, FEW_CASES_MAX, HEALTH_COUNTED_MAX, HOST_MAY_FOLLOW_FOR, LEFT_CHECK_INTERVAL,
+    OBSERVERS_ASKED_MAX, OBSERVERS_INSIDE, ROLL_CALL_EVERY, ROUND_SLACK,
 };
 use crate::input::AnswerSeen;
 use crate::output::{Ask, Output};
@@ -101,7 +101,9 @@ impl Judge {
     pub(super) fn call_the_roll(&mut self) {
         let now = self.now;
         let is_verified = |node: &Node| {
-            node.suspicion.is_some() && self.round_interval(node) < LEFT_CHECK_INTERVAL
+            let case = node.suspicion.as_ref();
+            case.is_some_and(|case| self.verifies(case))
+                && self.round_interval(node) < LEFT_CHECK_INTERVAL
         };
         if now < self.next_roll_call || !self.world.nodes.values().any(is_verified) {
             return;
@@ -132,7 +134,10 @@ impl Judge {
     /// Cases whose round is due; those within the slack go along if any is.
     fn due(&self) -> Vec<NodeName> {
         let now = self.now;
-        let next = |node: &Node| node.suspicion.as_ref().map(|case| case.next_round);
+        let next = |node: &Node| {
+            let case = node.suspicion.as_ref()?;
+            self.verifies(case).then_some(case.next_round)
+        };
         let any = self
             .world
             .nodes
@@ -202,9 +207,15 @@ impl Judge {
         let waits = case.awaits_majority(self.now);
         let left_lately = |left| self.now.since(left) <= ALL_LEFT_WITHIN;
         let may_shut_down = node.agent.left.is_some_and(left_lately) && node.requests.is_askable();
+        let may_follow = node.agent.left.is_none()
+            && self.census.open <= FEW_CASES_MAX
+            && node
+                .agent
+                .heard
+                .is_some_and(|at| self.now.since(at) <= HOST_MAY_FOLLOW_FOR);
         if !(lives || settled || ((long || unheard_of) && !waits)) {
             self.config.profile.round_interval()
-        } else if may_shut_down && !settled {
+        } else if (may_shut_down || may_follow) && !settled {
             LEFT_CHECK_INTERVAL
         } else {
             DIRECT_CHECK_INTERVAL
@@ -291,7 +302,12 @@ impl Judge {
             .collect();
         let aggregators = self.world.aggregators.keys().copied();
         let watchers = Self::watchers(node).chain(aggregators);
-        for host in watchers.filter_map(|watcher| self.world.node_under(watcher)) {
+        let hosts = watchers.filter_map(|watcher| self.world.node_under(watcher));
+        let lost = self
+            .lost_hosts
+            .keys()
+            .filter_map(|host| self.world.nodes.get(host));
+        for host in hosts.chain(lost.filter(|host| host.is_missed())) {
             let zone = &host.seen.zone;
             // Seldom is one left to be judged here.
             if *zone != node.seen.zone && !zones.contains(zone) && self.may_live(host) {
@@ -309,7 +325,7 @@ impl Judge {
             let found = self.view().judge(node);
             found.is_some_and(|found| found.ripe && found.verdict.reason().is_some())
         };
-        node.agent.left.is_none() && !node.seen.deleting && !node.bears_ours() && !is_dead()
+        node.agent.left.is_none() && !node.bears_ours() && !is_dead()
     }
 
     fn can_verify(&self, key: MemberKey) -> bool {

@@ -187,6 +187,7 @@ impl Judge {
             && self.watch == WatchHealth::Fresh
             && self.api == ApiHealth::Working
             && self.now >= self.write_from
+            && (self.now >= self.settled_from || self.explains_disruption(node))
             && (self.now >= self.healed_from || self.view().no_echo_lifts_breakers(node))
     }
 
@@ -324,7 +325,8 @@ impl Judge {
                 evidence,
                 rule,
             };
-            if let Some(notice) = notice(name, &decision) {
+            // The failure of a Node that is being removed needs no operator.
+            if let Some(notice) = notice(name, &decision).filter(|_| !node.seen.deleting) {
                 self.notice(notice);
             }
             if !self.put(Output::Decide(Box::new(decision))) {
@@ -353,10 +355,11 @@ impl Judge {
     /// Has the Lease read if the last read is older than `interval`.
     pub(super) fn read_lease(&mut self, name: &NodeName, interval: Duration) {
         let now = self.now;
-        let Some(node) = self.world.nodes.get_mut(name) else {
+        let Some(node) = self.world.nodes.get(name) else {
             return;
         };
-        let wanted = self.leader
+        let case = node.suspicion.as_ref();
+        let wanted = (self.leader || case.is_some_and(|case| self.verifies(case)))
             && self.api == ApiHealth::Working
             && !node.bears_ours()
             && node.heartbeats.due(now, interval);
@@ -415,7 +418,7 @@ pub(super) fn notice(name: &NodeName, decision: &Decision) -> Option<Notice> {
             witnesses: decision.evidence.witnesses.len(),
             need: decision.evidence.need,
         }),
-        Verdict::Withheld if matches!(decision.rule, Rule::BeingRemoved | Rule::Overtaken) => None,
+        Verdict::Withheld if decision.rule == Rule::Overtaken => None,
         Verdict::Withheld => Some(Notice::Withheld {
             node,
             rule: decision.rule,

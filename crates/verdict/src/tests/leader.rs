@@ -151,41 +151,74 @@ fn a_hold_withholds_for_its_node_alone() {
     village.run_until(secs(10), |village| village.writes.len() == 2);
 }
 
-/// Scenario 30: the autoscaler removes a node.
+/// Scenario 30: its pods may serve until the drain ends, but its failure needs no operator.
 #[test]
-fn a_node_being_removed_is_no_failure() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Fast);
+fn a_node_being_removed_is_marked_without_a_notice() {
+    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
     village.host("n3").deleting = true;
     village.show("n3");
-    village.kill("n3");
-    village.run(secs(30));
-    assert!(village.writes.is_empty() && village.notices.is_empty());
+    village.host("n3").agent = super::village::AgentRuns::Killed;
+    village.run(secs(600));
     assert_eq!(
         village.said("n3"),
-        [(Verdict::Withheld, Rule::BeingRemoved)]
+        [(Verdict::AgentMissing, Rule::PortAnswers)]
     );
-    let gone = village.node_ref("n3");
-    village.hosts.remove("n3");
-    village.feed(Input::NodeGone(gone));
-    village.run(secs(30));
-    assert!(village.writes.is_empty());
+    assert!(village.writes.is_empty() && village.notices.is_empty());
+    assert!(
+        village
+            .judge
+            .standing(&node_name("n3"))
+            .unwrap()
+            .in_maintenance
+    );
+
+    village.host("n4").deleting = true;
+    village.show("n4");
+    village.kill("n4");
+    village.run(secs(7));
+    assert_eq!(village.written("n4"), [Verdict::Unreachable]);
+    assert!(village.notices.is_empty(), "{:?}", village.notices);
 }
 
-/// Scenario 30, where the Node goes only once it is not Ready, as cloud controller managers have it: without our
-/// word it would stay for as long as the in-tree controller takes, and for ever without one.
+/// A follower of a leader that runs on `n3`.
+fn follower() -> Village {
+    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
+    village.feed(Input::Leadership(false));
+    village
+        .aggregators
+        .insert("agg-1".to_owned(), Some("n3".to_owned()));
+    village.start();
+    village
+}
+
+fn silent_hosts(village: &Village) -> Vec<Vec<String>> {
+    let lists = village.outputs.iter().filter_map(|output| match output {
+        crate::Output::SilentHosts(hosts) => Some(hosts.iter().map(ToString::to_string).collect()),
+        _ => None,
+    });
+    lists.collect()
+}
+
 #[test]
-fn a_node_that_is_long_in_being_removed_is_written() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Fast);
-    village.host("n3").deleting = true;
-    village.show("n3");
-    // It is drained first.
-    village.run(secs(600));
-    assert!(village.writes.is_empty(), "{:?}", village.writes);
-    let died = village.now;
+fn a_follower_reports_the_leaders_host_and_marks_it_first() {
+    let mut village = follower();
     village.kill("n3");
-    village.run_until(secs(100), |village| village.writes.len() == 1);
-    let after = village.written_after("n3", died).unwrap();
-    assert!(after >= secs(50), "{after:?}");
+    village.kill("n4");
+    village.run(secs(5));
+    assert_eq!(silent_hosts(&village), [["n3"]]);
+    assert!(village.writes.is_empty());
+    village.feed(Input::Leadership(true));
+    village.run(secs(2));
+    assert_eq!(village.written("n3"), [Verdict::Unreachable]);
+    assert_eq!(village.written("n4"), []);
+}
+
+#[test]
+fn a_follower_without_a_majority_reports_no_host() {
+    let mut village = follower();
+    (3..9).for_each(|index| village.kill(&format!("n{index}")));
+    village.run(secs(20));
+    assert!(silent_hosts(&village).is_empty());
 }
 
 /// A Node deleted while its kubelet lives never comes back by itself, and only the mesh knows: it is

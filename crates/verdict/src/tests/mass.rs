@@ -470,6 +470,66 @@ fn a_zone_that_is_cut_off_from_the_leader_alone_keeps_its_say() {
     }
 }
 
+#[test]
+fn a_zone_keeps_its_say_when_the_mesh_declares_its_aggregator_down() {
+    let mut village = Village::empty(Profile::Default);
+    // The village's observers are the first ten by name, so none is in zone c.
+    for index in 0..40 {
+        let zone = if index >= 30 {
+            "c"
+        } else {
+            ["a", "b"][index % 2]
+        };
+        village.add(&format!("n{index:02}"), zone);
+    }
+    village
+        .aggregators
+        .insert("agg-2".to_owned(), Some("n30".to_owned()));
+    for host in village.hosts.values_mut() {
+        host.lease_duration = secs(480);
+        host.reaches_all = host.zone == "b";
+    }
+    village.settle();
+    for host in village.hosts.values_mut() {
+        host.side = u8::from(host.zone == "c");
+    }
+    let host = village.host("n30");
+    (host.mesh_blocked, host.port_blocked, host.mute) = (true, true, true);
+    village.run(secs(3));
+    village.kubelet_writes("n30", crate::ReadyStatus::True);
+    village.feed(Input::Member {
+        key: key(Role::Aggregator, "agg-2"),
+        change: crate::MemberChange::Gone,
+        aggregator: true,
+        host: None,
+        heard_age: None,
+    });
+    let missed = ["n11", "n13", "n15", "n17"];
+    for name in missed {
+        let host = village.host(name);
+        (host.mesh_blocked, host.port_blocked, host.mute) = (true, true, true);
+    }
+    village.run(secs(60));
+    for name in missed {
+        assert_eq!(village.written(name), [], "{:?}", village.writes);
+    }
+}
+
+#[test]
+fn zone_confirmation_is_reported_once_while_nodes_come_and_go() {
+    let mut village = Village::of(30, &["a", "b", "c"], Profile::Cautious);
+    for _ in 0..5 {
+        village.each([0, 3, 6, 9], |host| host.power = false);
+        village.run_until(secs(10), |village| village.brakes().graded);
+        village.run(secs(3));
+        village.each([0, 3, 6, 9], |host| host.power = true);
+        village.run(secs(3));
+        assert!(village.brakes().graded);
+    }
+    village.run(secs(70));
+    assert!(!village.brakes().graded);
+}
+
 /// Brake 3 is about what falls within a minute: the dead that stay in the API do not hold
 /// back a death that comes later and alone.
 #[test]

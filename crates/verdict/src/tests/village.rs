@@ -532,7 +532,7 @@ impl Village {
             Output::RequestHeartbeat(request) => self.requests.push(request),
             Output::ReadLease(node) => self.read_lease(node),
             Output::Notice(notice) => self.notices.push((self.now, notice)),
-            other @ Output::StepDown { .. } => self.outputs.push(other),
+            other @ (Output::StepDown { .. } | Output::SilentHosts(_)) => self.outputs.push(other),
         }
     }
 

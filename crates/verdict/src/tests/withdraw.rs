@@ -21,13 +21,9 @@ fn waiting() -> Village {
 /// Whatever forbids a write, and how.
 type Forbids = (&'static str, fn(&mut Village));
 
-const AT_ONCE: [Forbids; 11] = [
+const AT_ONCE: [Forbids; 10] = [
     ("a hold", |village| {
         village.host("n3").hold = true;
-        village.show("n3");
-    }),
-    ("a removal", |village| {
-        village.host("n3").deleting = true;
         village.show("n3");
     }),
     ("a pause", |village| village.feed(Input::Paused(true))),

@@ -123,6 +123,18 @@ pub(crate) async fn leader_killed(world: World) -> World {
     world
 }
 
+/// The leader's node loses power. A follower takes over before the Lease expires and marks the node.
+pub(crate) async fn leaders_node_fails(world: World) -> World {
+    let node = world.leader().await;
+    world.kill(&node);
+    world.wait_unreachable(node.name()).await;
+    let new = world.leader().await;
+    let log = world.log(Role::Aggregator, &new).await;
+    assert!(log.contains("taking over early"), "{log}");
+    world.revive(&node).await;
+    world
+}
+
 /// All aggregators are restarted at once, politely, and a node dies meanwhile. Those that come have it from
 /// the agents and take their time with a node that they never met, so that the in-tree controller may be
 /// first: it is Unknown all the same, and nobody else is.

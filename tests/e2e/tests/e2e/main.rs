@@ -19,6 +19,7 @@ mod machines;
 mod observe;
 mod outages;
 mod partitions;
+mod pending;
 mod quiet;
 mod regimes;
 mod revoked;
@@ -62,6 +63,7 @@ const STAGES: &[Stage] = stages! {
         "scenario_13_an_agent_restarts_or_dies_alone": quiet::agent_restart,
         "scenario_31_agent_and_kubelet_restart_together": quiet::both_restart,
         "scenario_21_the_leader_is_killed_and_a_death_is_still_written_once": deaths::leader_killed,
+        "the_leaders_node_fails": deaths::leaders_node_fails,
         "a_node_dies_while_all_aggregators_restart": deaths::aggregators_restarted,
     }
     regimes::with_slow_leases() => {
@@ -97,6 +99,9 @@ const STAGES: &[Stage] = stages! {
     enforcing(4, 1) => {
         "a_node_that_is_added_later_is_marked_when_its_cable_is_pulled": machines::added_and_unplugged,
         "a_node_that_shuts_down_is_marked_and_returns_after_its_boot": machines::shut_down,
+    }
+    enforcing(6, 1) => {
+        "pending_pods_are_finished_by_the_operator_or_after_the_pause": pending::paused,
     }
     World::start(Setup::new(4, 1), Mode::Observe) => {
         "observe_changes_nothing_and_says_what_it_would_do": observe::death,

@@ -491,3 +491,34 @@ fn a_release_that_fails_is_tried_three_times_and_not_at_once() {
     }
     assert!(calls < 40, "{calls}");
 }
+
+/// When a candidate first tries to take a record that is renewed every `renewal`, within a minute.
+fn taken_after(suspects: &[&str], renewal: Duration) -> Option<Duration> {
+    let start = Moment::ORIGIN;
+    let mut election = Election::new(start, "me_1".to_owned(), Timing::DEFAULT, 1);
+    election.suspect(start, suspects.iter().map(ToString::to_string).collect());
+    let mut now = start;
+    while now.since(start) < Duration::from_secs(60) {
+        let record = Record {
+            holder: "other_1".to_owned(),
+            renewed: (now.since(start).as_micros() / renewal.as_micros())
+                .try_into()
+                .ok(),
+            ..mine()
+        };
+        match election.poll(now) {
+            Action::Sleep(until) => now = until,
+            Action::Read => election.handle(now, now, Action::Read, Seen::Record(record)),
+            _ => return Some(now.since(start)),
+        }
+    }
+    None
+}
+
+#[test]
+fn a_takeover_is_early_only_if_the_holder_is_a_suspect_and_misses_a_renewal() {
+    let (never, timing) = (Duration::from_secs(3_600), Timing::DEFAULT);
+    assert_eq!(taken_after(&["other"], never), Some(Duration::from_secs(3)));
+    assert_eq!(taken_after(&["other"], timing.retry), None);
+    assert_eq!(taken_after(&["oth", "another"], never), Some(timing.lease));
+}

@@ -47,24 +47,19 @@ fn a_newer_word_about_ready_overtakes() {
     );
 }
 
-/// Guards what people and controllers say: a hold, a removal, and that there is no agent to be
+/// Guards what people and controllers say: a hold, and that there is no agent to be
 /// missed are heard to the last moment.
 #[test]
 fn whoever_forbids_the_write_is_heard_to_the_last_moment() {
     let overtaken = Some(WriteOutcome::Superseded);
     assert_eq!(after(|seen| seen.hold = true), overtaken);
-    assert_eq!(after(|seen| seen.deleting = true), overtaken);
     assert_eq!(after(|seen| seen.agentless = true), overtaken);
 }
 
-/// Scenario 30, where a Node is removed only once it is not Ready.
+/// Scenario 30: its pods may still be in Services.
 #[test]
-fn a_node_that_is_long_in_being_removed_is_written() {
-    let mut seen = fresh();
-    seen.deleting = true;
-    let mut silent = decision();
-    silent.evidence.heartbeats_silent = IN_TREE_GRACE;
-    assert_eq!(overtaken(&seen, &silent), None);
+fn a_node_that_is_being_removed_is_written() {
+    assert_eq!(after(|seen| seen.deleting = true), None);
 }
 
 /// Scenario 9: a Node re-created under the same name is another node.

@@ -1,0 +1,84 @@
+//! Pods that neither Kubernetes nor a paused swimlet marks.
+
+use std::process::Stdio;
+
+use k8s_openapi::api::core::v1::Node;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+use swimlet_e2e::{NAMESPACE, SOON, World, programs};
+use swimlet_rig::{User, eventually};
+use tokio::process::Command;
+
+/// Two nodes report `Ready=False` and fail during a pause. Kubernetes sets them Unknown and leaves
+/// their pods Ready. The operator finishes one, and the leader the other when the pause ends.
+pub(crate) async fn paused(world: World) -> World {
+    let victims = [world.victim(0), world.victim(1)];
+    let [first, second] = &victims;
+    world.serve(&victims).await;
+    annotate_lease(&world, "swimlet.dev/pause=a drill").await;
+    let lease = "swimlet-aggregator";
+    world.wait_event("Lease", lease, "WritesPaused").await;
+    for node in &victims {
+        world.kill(node);
+        report_not_ready(&world, node.name()).await;
+    }
+    for node in &victims {
+        let ready = world.wait_ready(node.name(), "Unknown", None).await;
+        assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));
+    }
+    wait_pending(&world, 2).await;
+    assert_eq!(world.serving().await.unwrap().len(), 2);
+    let (_, page) = swimlet(&world, &["doctor"]).await;
+    assert!(page.contains("2 nodes marked, pods pending"), "{page}");
+
+    let (success, page) = swimlet(&world, &["mark-pods", first.name()]).await;
+    assert!(success, "{page}");
+    world.wait_endpoint(first, false).await;
+    wait_pending(&world, 1).await;
+    assert!(world.pod_is_ready(second).await.unwrap());
+    let writes = world.writes();
+    assert!(writes.is_empty(), "written during a pause: {writes:?}");
+
+    annotate_lease(&world, "swimlet.dev/pause-").await;
+    world.wait_endpoint(second, false).await;
+    wait_pending(&world, 0).await;
+    assert_eq!(world.writes_to(second.name()), 0);
+    world
+}
+
+async fn annotate_lease(world: &World, annotation: &str) {
+    let lease = "lease/swimlet-aggregator";
+    let arguments = ["-n", NAMESPACE, "annotate", lease, annotation];
+    world.control_plane.kubectl(&arguments).await.unwrap();
+}
+
+/// Writes the last status of a kubelet whose container runtime has failed.
+async fn report_not_ready(world: &World, name: &str) {
+    let ready = json!({"type": "Ready", "status": "False", "reason": "KubeletNotReady"});
+    let patch = Patch::Strategic(json!({"status": {"conditions": [ready]}}));
+    let (nodes, params) = (
+        Api::<Node>::all(world.client.clone()),
+        PatchParams::default(),
+    );
+    nodes.patch_status(name, &params, &patch).await.unwrap();
+}
+
+async fn wait_pending(world: &World, nodes: u8) {
+    eventually(SOON, &format!("{nodes} pending nodes"), async || {
+        let gauge = world.sum("swimlet_pods_pending_nodes").await;
+        Ok(((gauge - f64::from(nodes)).abs() < 0.5).then_some(()))
+    })
+    .await
+    .unwrap();
+}
+
+/// Runs the plugin as an admin. Returns whether it succeeded, and its output.
+async fn swimlet(world: &World, arguments: &[&str]) -> (bool, String) {
+    let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
+    let mut command = Command::new(programs(world).join("kubectl-swimlet"));
+    command.env_clear().env("KUBECONFIG", admin);
+    let output = command.args(arguments).stdin(Stdio::null()).output();
+    let output = output.await.unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    (output.status.success(), text)
+}
