@@ -303,7 +303,8 @@ impl View<'_> {
             return false;
         }
         let sampled = || self.echoes.sampled(node, |sample| &sample.attempted);
-        let asked = attempt.map(|attempt| attempt.at).or(track.open);
+        // The echo reaches the watch as late as the request did.
+        let asked = attempt.map(|attempt| attempt.at).max(track.open);
         let asked = asked.or_else(sampled);
         asked.is_none_or(|at| self.now.since(at) < ECHO_FLOOR)
     }

@@ -148,7 +148,8 @@ impl Checker for Prompt {
         });
         self.stopped.record(record, |fault| match fault {
             Fault::Freeze { part, .. } => *part == Part::Aggregator,
-            _ => matches!(fault, Fault::Pause),
+            // A liar says that it reached the node, and one answer resets the evidence.
+            _ => matches!(fault, Fault::Pause | Fault::Liar { .. }),
         });
         self.rejecting.record(
             record,
@@ -161,9 +162,11 @@ impl Checker for Prompt {
                 }
                 // A kubelet that ignored requests while it sent other heartbeats is not trusted.
                 let lately = record.at.before(INNOCENT_FOR);
-                if facts
-                    .echoes_since(node)
-                    .is_some_and(|since| since <= lately)
+                let ran = held_throughout(facts.history(node), lately, record.at, |it| !it.sick);
+                if ran
+                    && facts
+                        .echoes_since(node)
+                        .is_some_and(|since| since <= lately)
                 {
                     self.dead.insert(node, record.at);
                 }
