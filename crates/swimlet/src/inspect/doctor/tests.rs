@@ -523,6 +523,7 @@ fn the_guide_shows_what_doctor_prints() {
         requests(status).enabled = false;
         status.silences.watched_ms = 5 * 60 * 1_000;
         status.certificate_expires = u64::try_from(now().as_second()).unwrap() + 71 * 3_600;
+        status.mesh.receive_buffer_bytes = Some(208 * 1_024);
         status.regime = v1::RegimeStatus {
             regime: Some("standard".to_owned()),
             because: "kube-controller-manager is configured to wait 50 s for a heartbeat."
