@@ -247,8 +247,11 @@ impl Mesh {
             ASK_LINKS_MIN.saturating_sub(linked.len())
         };
         let watch = self.watches.get(&subject);
-        let asks_all = ASK_ALL_FROM..=ASK_ALL_MISSES;
-        if let Some(watch) = watch.filter(|watch| !asks_all.contains(&watch.in_row)) {
+        // If it never answered us, a policy may block most paths, and any one peer can vouch for it.
+        let asks_all = |watch: &Watch| {
+            !watch.contact || (ASK_ALL_FROM..=ASK_ALL_MISSES).contains(&watch.in_row)
+        };
+        if let Some(watch) = watch.filter(|watch| !asks_all(watch)) {
             linked.shuffle(&mut self.rng);
             linked.truncate(ASK_LINKS_MIN);
             linked.retain(|&peer| !watch.is_missed_by(peer, now));
