@@ -202,7 +202,7 @@ fn a_tenth_of_the_links_that_never_connect_costs_nobody_its_life() {
 
 #[test]
 fn a_member_that_few_of_its_observers_reach_is_watched_by_others() {
-    let mut net = Net::formed(58, 3, 40);
+    let mut net = Net::formed(51, 3, 40);
     // The next one: its observers are those of its name.
     let lonely = net.nodes.len();
     let mut observers = {
