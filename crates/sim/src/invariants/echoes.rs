@@ -133,6 +133,8 @@ pub(super) struct Prompt {
     unwitnessed: BTreeSet<NodeId>,
     marked: BTreeSet<NodeId>,
     marks: BTreeMap<NodeId, u32>,
+    /// The nodes of each hold. It stops requests, whatever the leader's verdict is.
+    holds: BTreeMap<FaultId, Vec<NodeId>>,
     outage: Active,
     stopped: Active,
     rejecting: Active,
@@ -156,6 +158,16 @@ impl Checker for Prompt {
             |fault| matches!(fault, Fault::Cut { block, .. } if *block == Block::Reject),
         );
         match record.what {
+            What::FaultBegan {
+                id,
+                fault: Fault::Hold { .. },
+                ref nodes,
+            } => {
+                self.holds.insert(id, nodes.clone());
+            }
+            What::FaultEnded { id } => {
+                self.holds.remove(&id);
+            }
             What::Crashed { node } => {
                 if node.0 < u32::from(facts.topology().api_servers) {
                     self.api_server_lost = Some(record.at);
@@ -207,7 +219,8 @@ impl Checker for Prompt {
         let is_dark = self.reached_a_minority(facts);
         self.dead.retain(|node, since| {
             let stands = facts.stands(*node);
-            let held = |(_, rule)| rule == Rule::Hold;
+            let on_hold = self.holds.values().any(|nodes| nodes.contains(node));
+            let held = |(_, rule)| on_hold || rule == Rule::Hold;
             let damped = self
                 .marks
                 .get(node)
