@@ -36,7 +36,7 @@ pub struct Outcome {
     pub complete: Result<bool, Fault>,
 }
 
-/// Lists the Nodes that are `Ready=Unknown`, whoever set that.
+/// Lists the Nodes that are `Ready=Unknown`, including those that swimlet did not mark.
 ///
 /// # Errors
 /// If a request fails, or the cluster has more than [`NODES_MAX`] Nodes.

@@ -18,7 +18,7 @@ use crate::support::{
 const OURS: &str = "NodeUnreachableFromPeers";
 const IN_TREE: &str = "NodeStatusUnknown";
 
-/// Guards both sides: pods leave whoever set the Unknown, but only if the node is unreachable.
+/// Under another writer's Unknown, pods are marked only if the node is unreachable.
 pub(crate) async fn pods_under_another_writers_unknown_are_marked_only_if_it_is_unreachable(
     server: Server,
 ) {
