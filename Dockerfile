@@ -1,4 +1,4 @@
-# One file on an empty base. `just image` builds that file first.
+# One file on an empty base. `just image` builds that file first, without the demo.
 FROM scratch
 ARG TARGET=x86_64-unknown-linux-musl
 COPY target/$TARGET/release/swimlet /swimlet

@@ -34,7 +34,7 @@ micro *arguments:
 
 # Pictures of the measurements that the documents show.
 plots:
-    cargo run --package swimlet-bench -- plot docs/benchmarks
+    cargo run --package swimlet-bench -- plot bench/results --into docs/benchmarks
 
 # Failed requests after a power loss: Kubernetes' defaults, Kubernetes tuned, swimlet. JSON under target/reports/.
 e2e-report:
@@ -49,11 +49,11 @@ api-report:
 # What the status page costs a browser, how soon it shows a verdict, and pictures of it; three minutes.
 # What is measured is the browser, so the tests' build will do.
 page-report:
-    cargo test -p swimlet --bench page_report
+    cargo test --workspace --bench page_report
 
 # Nodes that nobody writes: the one alert that takes longer than a test may, fired and resolved; half an hour.
 long-night:
-    cargo test -p swimlet --bench long_night
+    cargo test --workspace --bench long_night
 
 # A real cluster with swimlet, to try it by hand; needs root and Go. `just playground observe` changes no Node.
 playground mode="enforce":
@@ -61,11 +61,11 @@ playground mode="enforce":
 
 # 1,667 of 5,000 Nodes fall at once on a real API server; JSON under target/reports/.
 mass-report:
-    cargo bench -p swimlet-cluster --bench mass_report
+    cargo bench --workspace --bench mass_report
 
 # What enrolments and a flood of handshakes cost; JSON under target/reports/.
 hostile-report:
-    cargo bench -p swimlet-transport --bench hostile_report
+    cargo bench --workspace --bench hostile_report
 
 # Fuzz what decodes strangers' bytes, so many seconds each; a line each under target/reports/.
 fuzz seconds="60" *targets:
@@ -87,10 +87,10 @@ book:
 # Everything in the documents that is made of the code.
 pages:
     cargo run -p swimlet-monitoring
-    RENEW=1 cargo test -p swimlet --lib manual
+    RENEW=1 cargo test -p swimlet -p swimlet-api --lib the_reference_page
 
 # An image under that name, by docker; `just image NAME podman` by podman.
 image name engine="docker":
     rustup target add x86_64-unknown-linux-musl
-    cargo build --release --target x86_64-unknown-linux-musl
+    cargo build --release --no-default-features --target x86_64-unknown-linux-musl
     {{engine}} build --tag {{name}} .

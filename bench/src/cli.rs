@@ -89,10 +89,13 @@ enum Suite {
         /// The newer one.
         new: PathBuf,
     },
-    /// Draws the reports in a folder, SUITE.json and SUITE-PART.json, and puts the pictures beside them.
+    /// Draws the reports in a folder, SUITE.json and SUITE-PART.json, as SVG charts.
     Plot {
-        /// The folder.
+        /// The folder with the reports.
         folder: PathBuf,
+        /// The folder for the charts [default: beside the reports].
+        #[arg(long, value_name = "FOLDER")]
+        into: Option<PathBuf>,
     },
 }
 
@@ -137,8 +140,8 @@ fn run(suite: Suite) -> anyhow::Result<ExitCode> {
             say(&compare::compare(&old, &new)?)?;
             return Ok(ExitCode::SUCCESS);
         }
-        Suite::Plot { folder } => {
-            for path in plot::plot(&folder)? {
+        Suite::Plot { folder, into } => {
+            for path in plot::plot(&folder, into.as_ref().unwrap_or(&folder))? {
                 say(&format!("{}\n", path.display()))?;
             }
             return Ok(ExitCode::SUCCESS);

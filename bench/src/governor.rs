@@ -7,7 +7,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use swimlet::swarm::Tempo;
+use crate::swarm::Tempo;
 use tokio::time::sleep;
 
 use crate::machine::Ticks;

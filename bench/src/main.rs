@@ -18,6 +18,7 @@
 //! | [`progress`] | how far it is |
 //! | [`quic`] | endpoints that only probe: what any mesh over QUIC costs at least |
 //! | [`suites`] | what is measured |
+//! | [`swarm`] | thousands of production members in one process |
 //! | [`table`] | figures for people |
 
 mod cli;
@@ -31,6 +32,7 @@ mod plot;
 mod progress;
 mod quic;
 mod suites;
+mod swarm;
 mod table;
 
 use std::path::Path;

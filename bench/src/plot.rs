@@ -37,10 +37,10 @@ struct Picture {
     lines: Vec<Series>,
 }
 
-/// Draws what the reports in `folder` have, beside them, and says what.
-pub(crate) fn plot(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+/// Draws the reports in `folder` into `into`, and returns the files written.
+pub(crate) fn plot(folder: &Path, into: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let mut drawn = Vec::new();
-    for (path, svg) in pictures(folder)? {
+    for (path, svg) in pictures(folder, into)? {
         std::fs::write(&path, svg).with_context(|| path.display().to_string())?;
         drawn.push(path);
     }
@@ -48,7 +48,7 @@ pub(crate) fn plot(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// The pictures of the reports in `folder`, and where they belong.
-fn pictures(folder: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
+fn pictures(folder: &Path, into: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
     let mut pictures = Vec::new();
     for (suite, of) in [
         ("sim", of_sim as fn(&Findings) -> Vec<Picture>),
@@ -60,7 +60,7 @@ fn pictures(folder: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
         pictures.extend(of(&reports_of(suite, folder)?));
     }
     let place = |picture: Picture| {
-        let path = folder.join(picture.name).with_extension("svg");
+        let path = into.join(picture.name).with_extension("svg");
         let svg = picture.draw().with_context(|| path.display().to_string())?;
         Ok((path, svg))
     };

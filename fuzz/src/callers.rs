@@ -29,7 +29,7 @@ pub fn callers(bytes: &[u8]) {
     let allowed = serde_json::from_slice::<SubjectAccessReview>(&may)
         .is_ok_and(|review| review.status.is_some_and(|status| status.allowed));
     let answer = runtime.block_on(async {
-        let door = swimlet::fuzzing::door(api_server(whose, may));
+        let door = swimlet_aggregator::authentication_only(api_server(whose, may));
         let answer: Result<_, Infallible> = door.oneshot(request).await;
         answer
     });

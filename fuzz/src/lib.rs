@@ -13,6 +13,7 @@ use swimlet_protocol::{ClusterId, Identity, NodeName};
 use swimlet_transport::ca::Authority;
 
 mod callers;
+mod commands;
 
 pub use callers::callers;
 
@@ -80,12 +81,12 @@ pub fn answers(bytes: &[u8]) {
 
 /// What an aggregator answers to people, or whoever sits in its place.
 pub fn pages(bytes: &[u8]) {
-    swimlet::fuzzing::shown(bytes);
+    commands::shown(bytes);
 }
 
 /// Settings files.
 pub fn settings(bytes: &[u8]) {
     if let Ok(text) = from_utf8(bytes) {
-        swimlet::fuzzing::settings(text);
+        commands::settings(text);
     }
 }

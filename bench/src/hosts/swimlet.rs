@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use swimlet::swarm::{Plan, Server, Swarm, Tempo};
+use crate::swarm::{Plan, Server, Swarm, Tempo};
 use swimlet_peer_host::{Cluster, News, Order, Teller};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;

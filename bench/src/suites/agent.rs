@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use crate::swarm::{Plan, Server, Swarm, Tempo};
 use anyhow::Context;
 use clap::Args;
-use swimlet::swarm::{Plan, Server, Swarm, Tempo};
 use swimlet_rig::{http_get, metric};
 
 use super::swarm::{Span, whole};

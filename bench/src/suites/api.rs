@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::swarm::{Plan, Server, Swarm, Tempo};
 use anyhow::Context;
 use clap::Args;
 use futures::StreamExt;
@@ -14,7 +15,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::api::{Api, ListParams, Patch, PatchParams, PostParams, WatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
-use swimlet::swarm::{Plan, Server, Swarm, Tempo};
 use swimlet_rig::{ControlPlane, Options as RigOptions, User, http_get, metric};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;

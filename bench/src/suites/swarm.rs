@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::swarm::{Change, Mesh, Plan, Server, Swarm, Tempo};
 use anyhow::bail;
 use clap::Args;
-use swimlet::swarm::{Change, Mesh, Plan, Server, Swarm, Tempo};
 use tokio::time::sleep;
 
 use crate::cli::How;

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::handle::{EdgeHandle, EdgeStats, Readiness};
+use crate::Backoff;
 use crate::access::{self, Access};
 use crate::authority::Authority;
-use crate::backoff::Backoff;
 use crate::client::Clients;
 use crate::election::{Candidate, ElectionConfig, Leadership, Notices, Wish};
 use crate::events::{Announcer, EventSender, EventSink};

@@ -29,7 +29,6 @@
 
 pub mod access;
 mod authority;
-mod backoff;
 pub mod client;
 mod clock;
 pub mod edge;
@@ -54,7 +53,6 @@ pub mod tokens;
 pub mod trust;
 pub mod writer;
 
-pub use backoff::Backoff;
 pub use client::{ClientError, Clients, Source, client_of};
 pub use edge::{Edge, EdgeConfig, EdgeError, EdgeHandle, Readiness};
 pub use election::{ElectionConfig, Leadership, PAUSE_ANNOTATION};
@@ -65,6 +63,7 @@ pub use mode::Mode;
 pub use node::{AGENT_LABEL, HOLD_ANNOTATION, readable_time};
 pub use nodes::{Fate, FateTeller};
 pub use regime::RegimeReport;
+pub use swimlet_protocol::Backoff;
 pub use trust::{KeptCa, TrustError, TrustStore};
 
 /// The field manager name of swimlet's patches in `managedFields`.

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::backoff::Backoff;
+use crate::Backoff;
 use crate::fallen::Fallen;
 use crate::fault::{self, Fault};
 use crate::hold::Holds;

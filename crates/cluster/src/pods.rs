@@ -33,8 +33,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::mark::{Marked, Pass};
+use crate::Backoff;
 use crate::authority::Authority;
-use crate::backoff::Backoff;
 use crate::client::RETRY_AFTER_MAX;
 use crate::events::EventSink;
 use crate::fallen::{Fallen, FallenNode, Pods};

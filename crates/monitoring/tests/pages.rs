@@ -14,7 +14,7 @@ use std::path::Path;
 use common::{files, is_history, pages, read, root};
 
 /// Where the tests of a prefix are.
-const ROOMS: [(&str, &str); 12] = [
+const ROOMS: [(&str, &str); 16] = [
     ("mesh", "crates/mesh"),
     ("verdict", "crates/verdict"),
     ("roles", "crates/roles"),
@@ -23,9 +23,13 @@ const ROOMS: [(&str, &str); 12] = [
     ("sim", "crates/sim"),
     ("cluster", "crates/cluster"),
     ("contract", "crates/cluster/tests/contract"),
-    ("admission", "crates/cluster/tests/admission.rs"),
-    ("real", "crates/cluster/tests/real.rs"),
+    ("admission", "crates/cluster/tests/admission"),
+    ("real", "crates/cluster/tests/real"),
     ("swimlet", "crates/swimlet"),
+    ("member", "crates/member"),
+    ("agent", "crates/agent"),
+    ("aggregator", "crates/aggregator"),
+    ("cli", "crates/cli"),
     ("e2e", "tests/e2e/tests/e2e"),
 ];
 

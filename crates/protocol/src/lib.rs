@@ -14,9 +14,11 @@
 //! | [`enrol`] | the messages by which a node gets its certificate |
 //! | [`revocation`] | the revocation of deleted Nodes' certificates |
 //! | [`codec`] | the wire encoding: a version byte, then bincode |
+//! | [`backoff`] | exponential back-off with seeded jitter |
 //! | [`few`] | a small sorted map for per-neighbour state |
 //! | [`time`] | the monotonic timestamps passed to the state machines |
 
+pub mod backoff;
 pub mod bounded;
 pub mod codec;
 pub mod enrol;
@@ -29,6 +31,7 @@ pub mod revocation;
 pub mod stream;
 pub mod time;
 
+pub use backoff::Backoff;
 pub use bounded::Bounded;
 pub use enrol::EnrolMessage;
 pub use few::Few;

@@ -1,31 +1,16 @@
 //! swimlet: gossip-based peer liveness for Kubernetes.
 //!
-//! One binary, several roles: see `swimlet --help`. Roles parse their whole
-//! configuration before they start anything.
-//!
-//! It is a library only so that the fuzz targets reach what strangers reach, and the harness in
-//! `bench/` what runs: there is no interface here but the command line.
+//! This crate is the command table of the binary; see `swimlet --help`. Each command lives in its own
+//! crate. It is a library so that the benchmarks can run the product from their own build.
 
-mod agent;
-mod aggregator;
-mod cli;
-mod config;
-mod demo;
-mod enrol;
-mod follow;
-#[doc(hidden)]
-pub mod fuzzing;
-mod inspect;
-mod loopback;
+mod commands;
 mod manual;
-mod member;
-mod os;
-mod process;
-#[doc(hidden)]
-pub mod swarm;
-mod v1;
 
 use std::process::ExitCode;
+
+use swimlet_process::terminal::say;
+
+use commands::Failure;
 
 /// A usage or configuration error, as `sysexits.h` numbers it.
 const EXIT_USAGE: u8 = 64;
@@ -33,14 +18,14 @@ const EXIT_USAGE: u8 = 64;
 /// Runs what the command line asks for.
 #[must_use]
 pub fn main() -> ExitCode {
-    match cli::run(std::env::args_os()) {
+    match commands::run(std::env::args_os()) {
         Ok(code) => code,
-        Err(cli::Failure::Usage(message)) => {
-            cli::say(&message);
+        Err(Failure::Usage(message)) => {
+            say(&message);
             ExitCode::from(EXIT_USAGE)
         }
-        Err(cli::Failure::Run(error)) => {
-            cli::say(&format!("swimlet: {error:#}\n"));
+        Err(Failure::Run(error)) => {
+            say(&format!("swimlet: {error:#}\n"));
             ExitCode::FAILURE
         }
     }

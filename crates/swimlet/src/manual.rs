@@ -6,7 +6,7 @@ use anyhow::Context;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use clap_complete::Shell;
 
-use crate::cli::out;
+use swimlet_process::terminal::out;
 
 /// The commands that print or write them.
 pub(crate) fn commands() -> [Command; 2] {

@@ -10,13 +10,6 @@
     reason = "a test that cannot go on fails"
 )]
 
-/// The library keeps the `/v1` types private, so this test compiles their source itself.
-#[path = "../src"]
-mod source {
-    #[allow(dead_code, reason = "only the serialized types are needed")]
-    pub(crate) mod v1;
-}
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -24,13 +17,12 @@ use std::process::{Command, Output};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use swimlet_api::v1;
 use swimlet_cluster::trust::{ROTATE_ANNOTATION, ROTATION_ANNOTATION};
 use swimlet_cluster::{AGENT_LABEL, HOLD_ANNOTATION, PAUSE_ANNOTATION};
 use swimlet_monitoring::alerts;
 use swimlet_telemetry::catalogue;
 use swimlet_verdict::Verdict;
-
-use source::v1;
 
 const LIST: &str = "tests/public-names.txt";
 const RENEW: &str = "RENEW=1 cargo test --workspace --test public_names";
@@ -275,7 +267,7 @@ fn api(names: &mut Names) {
     for (route, response) in &responses {
         fields(names, "v1-field", &format!("{route} "), response);
     }
-    let router = code("crates/swimlet/src/aggregator/http.rs");
+    let router = code("crates/aggregator/src/http.rs");
     for route in between(&router, ".route(\"", '"') {
         let known = responses.iter().any(|(known, _)| *known == route);
         assert!(known, "add the response type of {route} to this test");

@@ -10,16 +10,12 @@
     reason = "a test that cannot go on fails"
 )]
 
-#[allow(dead_code, reason = "the test of the monitoring uses the rest")]
-#[path = "monitoring/mesh.rs"]
-mod mesh;
-
 use std::path::Path;
 use std::time::Duration;
 
 use swimlet_rig::{eventually, http_get, metric};
 
-use mesh::{AGGREGATORS, Mesh};
+use swimlet_fixtures::mesh::{AGGREGATORS, Mesh};
 
 const MEMBERS: usize = 50;
 const NODES: usize = MEMBERS - AGGREGATORS;

@@ -12,4 +12,6 @@ pub mod catalogue;
 pub mod clock;
 pub mod logs;
 
-pub use clock::{Clock, Tempo};
+pub use clock::Clock;
+#[cfg(feature = "test-hooks")]
+pub use clock::Tempo;

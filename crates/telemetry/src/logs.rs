@@ -63,10 +63,34 @@ impl FromStr for Level {
 
     fn from_str(text: &str) -> Result<Self, LogSettingError> {
         match EnvFilter::try_new(text) {
-            Ok(_) if !text.is_empty() => Ok(Self(text.to_owned())),
+            Ok(_) if !text.is_empty() => Ok(Self(with_current_targets(text))),
             _ => Err(LogSettingError::Level(text.to_owned())),
         }
     }
+}
+
+/// Translates the targets of version 0.1, whose modules are now crates, so that its filters still work.
+fn with_current_targets(filter: &str) -> String {
+    const MOVED: [(&str, &[&str]); 6] = [
+        ("swimlet::agent", &["swimlet_agent"]),
+        ("swimlet::aggregator", &["swimlet_aggregator"]),
+        ("swimlet::member", &["swimlet_member"]),
+        ("swimlet::process", &["swimlet_process::supervisor"]),
+        ("swimlet::enrol::agent", &["swimlet_agent::enrol"]),
+        (
+            "swimlet::enrol",
+            &["swimlet_agent::enrol", "swimlet_aggregator::enrol"],
+        ),
+    ];
+    let translate = |directive: &str| {
+        let moved = MOVED.iter().find_map(|(old, new)| {
+            let rest = directive.strip_prefix(old)?;
+            Some(new.iter().map(|new| format!("{new}{rest}")).collect())
+        });
+        moved.unwrap_or_else(|| vec![directive.to_owned()])
+    };
+    let directives: Vec<String> = filter.split(',').flat_map(translate).collect();
+    directives.join(",")
 }
 
 #[cfg(test)]
@@ -85,5 +109,14 @@ mod tests {
         );
         assert!("info,swimlet_mesh=debug".parse::<Level>().is_ok());
         assert!("loud=very=much".parse::<Level>().is_err());
+    }
+
+    #[test]
+    fn filters_with_the_targets_of_the_first_release_still_apply() {
+        let old: Level = "warn,swimlet::member::log=debug,swimlet::enrol=trace"
+            .parse()
+            .unwrap();
+        let new = "warn,swimlet_member::log=debug,swimlet_agent::enrol=trace,swimlet_aggregator::enrol=trace";
+        assert_eq!(old.0, new);
     }
 }

@@ -6,11 +6,11 @@
     reason = "a test's helpers fail the test as the test itself would"
 )]
 
-mod support;
-
 use std::time::SystemTime;
 
-use support::{FUTURE_S, Member, PAST_S, VALIDITY, agent, authority, config, dated, identity};
+use swimlet_fixtures::transport::{
+    FUTURE_S, Member, PAST_S, VALIDITY, agent, authority, config, dated, identity,
+};
 use swimlet_transport::ca::Authority;
 use swimlet_transport::enrol::{EnrolError, enrol};
 use swimlet_transport::{Config, Credentials, DialError, Enrolment, Refusal};

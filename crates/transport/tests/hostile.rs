@@ -6,13 +6,13 @@
     reason = "a test's helpers fail the test as the test itself would"
 )]
 
-mod support;
-
 use std::time::Duration;
 
 use bytes::Bytes;
-use support::raw::{RawMember, first_packets};
-use support::{Member, agent, authority, config, credentials, frame, identity, linked, until};
+use swimlet_fixtures::transport::raw::{RawMember, first_packets};
+use swimlet_fixtures::transport::{
+    Member, agent, authority, config, credentials, frame, identity, linked, until,
+};
 use swimlet_protocol::codec::{WIRE_VERSION, encode_frame};
 use swimlet_transport::{Config, Event, LinkLoss, RefusedReason};
 use tokio::net::UdpSocket;

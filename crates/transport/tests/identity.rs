@@ -6,12 +6,10 @@
     reason = "a test's helpers fail the test as the test itself would"
 )]
 
-mod support;
-
 use std::path::PathBuf;
 use std::time::Duration;
 
-use support::{
+use swimlet_fixtures::transport::{
     FUTURE_S, Member, PAST_S, VALIDITY, agent, authority, cluster, config, credentials, dated,
     identity, linked, request, until,
 };

@@ -6,13 +6,11 @@
     reason = "a test's helpers fail the test as the test itself would"
 )]
 
-mod support;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use support::{
+use swimlet_fixtures::transport::{
     Member, agent, authority, config, credentials, frame, identity, linked, request, until,
 };
 use swimlet_protocol::stream::{SyncMember, SyncPart};
@@ -111,7 +109,7 @@ async fn a_join_learns_the_seeds_name_and_its_table() {
 fn table(count: usize) -> Vec<SyncPart> {
     let members: Vec<SyncMember> = (0..count)
         .map(|n| SyncMember {
-            record: support::record(&agent(&format!("n{n}"))).into(),
+            record: swimlet_fixtures::transport::record(&agent(&format!("n{n}"))).into(),
             incarnation: Incarnation(0),
             state: MemberState::Alive,
             heard_s: 1,
@@ -594,7 +592,7 @@ async fn a_thousand_dead_do_not_keep_an_aggregator_from_the_living() {
     let living = Member::start(&authority, &agent("living")).await;
     let aggregator = identity("spiffe://test/aggregator/agg-0");
     let config = Config {
-        dial_attempt_timeout: support::DEADLINE,
+        dial_attempt_timeout: swimlet_fixtures::transport::DEADLINE,
         ..config(&aggregator)
     };
     let credentials = credentials(&authority, &aggregator, &[&authority]);

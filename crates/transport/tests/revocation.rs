@@ -6,11 +6,9 @@
     reason = "a test's helpers fail the test as the test itself would"
 )]
 
-mod support;
-
 use std::time::Duration;
 
-use support::{Member, VALIDITY, agent, authority, config, identity, until};
+use swimlet_fixtures::transport::{Member, VALIDITY, agent, authority, config, identity, until};
 use swimlet_protocol::Identity;
 use swimlet_transport::ca::{Authority, Subject};
 use swimlet_transport::{Config, Credentials, DialError, Event, LinkLoss, Refusal, RefusedReason};

@@ -74,6 +74,7 @@ impl Release {
         let target = format!("{}-unknown-linux-musl", std::env::consts::ARCH);
         let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         cargo.args(["build", "--locked", "--release", "--target", &target]);
+        cargo.arg("--no-default-features");
         cargo.arg("--target-dir").arg(target_dir).current_dir(&tree);
         for (name, _) in std::env::vars_os() {
             if PACKAGE_VARIABLES

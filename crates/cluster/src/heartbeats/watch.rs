@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::pod::{PodCache, PodView};
 use super::{HeartbeatStats, PodApi};
-use crate::backoff::Backoff;
+use crate::Backoff;
 use crate::fault::{self, Fault};
 use crate::nodes::{LIST_TIMEOUT, OPEN_TIMEOUT, STALE_AFTER, WATCH_TIMEOUT, asked_pause};
 

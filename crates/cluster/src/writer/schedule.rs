@@ -13,7 +13,7 @@ use swimlet_protocol::Moment;
 use swimlet_verdict::{Decision, NodeUid, WriteOutcome};
 
 use super::WriterStats;
-use crate::backoff::Backoff;
+use crate::Backoff;
 use crate::fault::Fault;
 
 /// Nodes that are written at a time: the rate of a real API server stops growing at 16 in flight

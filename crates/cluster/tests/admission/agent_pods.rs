@@ -5,9 +5,9 @@ use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
 use swimlet_rig::User;
 
-use crate::cluster::{agent_pod, aggregator, control_plane, make_running};
-use crate::common::until;
 use crate::{and, refusal};
+use swimlet_fixtures::control_plane::{agent_pod, aggregator, control_plane, make_running};
+use swimlet_fixtures::edge::until;
 
 /// The heartbeat toleration after a request, and one that a node's taint can match.
 fn tolerations() -> [Value; 3] {

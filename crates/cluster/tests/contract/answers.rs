@@ -11,10 +11,10 @@ use swimlet_cluster::{EdgeConfig, Mode};
 use swimlet_standin::{Answer, Matcher, RequestRecord, StatusCode, Verb};
 use swimlet_verdict::{Input, WatchHealth, WriteOutcome};
 
-use crate::common::{QUICK, Running, config, decision, until};
 use crate::plain::object;
 use crate::server::Server;
 use crate::support::{US, dead, objects, ours, ready_status, status_patch, to, value};
+use swimlet_fixtures::edge::{QUICK, Running, config, decision, until};
 
 fn quick() -> EdgeConfig {
     let mut quick = config("agg-0", Mode::Enforce);

@@ -4,9 +4,9 @@ use swimlet_cluster::Mode;
 use swimlet_standin::Answer;
 use swimlet_verdict::{ApiHealth, Input};
 
-use crate::common::{PATIENCE, QUICK, Running, config, until};
 use crate::server::Server;
 use crate::support::{start, value};
+use swimlet_fixtures::edge::{PATIENCE, QUICK, Running, config, until};
 
 /// Guards failover: a clean stop is followed at once, and only one leads.
 pub(crate) async fn a_stopped_leader_is_followed(server: Server) {

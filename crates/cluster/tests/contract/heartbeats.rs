@@ -9,10 +9,10 @@ use swimlet_cluster::{Clients, HeartbeatRequests, Mode, PAUSE_ANNOTATION};
 use swimlet_standin::{Answer, StatusCode, Verb};
 use swimlet_verdict::{AgentPod, HeartbeatRequest, Input};
 
-use crate::cluster::{agent_pod, make_running};
-use crate::common::{Running, config, decision, until};
 use crate::server::Server;
 use crate::support::{dead, ours, to, value};
+use swimlet_fixtures::control_plane::{agent_pod, make_running};
+use swimlet_fixtures::edge::{Running, config, decision, until};
 
 fn start(server: &Server, mode: Mode) -> Running {
     let clients = Clients::from_config(server.config()).unwrap();
@@ -167,7 +167,7 @@ pub(crate) async fn stalled_requests_are_bounded_and_do_not_delay_marking(server
     dead(&server, "b", &[]).await;
     let seen = edge.node("b").await;
     let stall = to(Verb::Patch, "pods").no_subresource();
-    server.delay_all(stall, crate::common::PATIENCE);
+    server.delay_all(stall, swimlet_fixtures::edge::PATIENCE);
     let sent = (0..=QUEUED_MAX + REQUESTS_AT_ONCE)
         .filter(|_| edge.handle.request_heartbeat(request(&pod)).is_ok())
         .count();

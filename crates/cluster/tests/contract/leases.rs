@@ -7,9 +7,9 @@ use swimlet_cluster::leases::LEASE_READS_MAX;
 use swimlet_standin::{Answer, Matcher, Verb};
 use swimlet_verdict::{Input, LeaseRead, WriteOutcome};
 
-use crate::common::{Running, condition, decision};
 use crate::server::Server;
 use crate::support::{Scene, kubelet, read, set_ready, start, to};
+use swimlet_fixtures::edge::{Running, condition, decision};
 
 /// Guards the live read: a fingerprint that moves with the kubelet, 404 as none.
 pub(crate) async fn leases_are_read_live(server: Server) {

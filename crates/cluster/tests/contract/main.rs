@@ -15,10 +15,6 @@
 )]
 
 mod answers;
-#[path = "../common/cluster.rs"]
-mod cluster;
-#[path = "../common/mod.rs"]
-mod common;
 mod election;
 mod heartbeats;
 mod leases;
@@ -223,7 +219,7 @@ fn on_the_real_server(case: Case) -> Result<(), Failed> {
     runtime()?.block_on(async {
         let mut held = REAL.lock().await;
         if held.is_none() {
-            *held = Some(cluster::control_plane().await);
+            *held = Some(swimlet_fixtures::control_plane::control_plane().await);
         }
         if let Some(cluster) = held.as_ref() {
             (case.run)(Server::real(cluster).await).await;

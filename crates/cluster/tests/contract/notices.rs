@@ -6,9 +6,9 @@ use serde_json::Value;
 use swimlet_cluster::Mode;
 use swimlet_verdict::{Brake, Notice};
 
-use crate::common::until;
 use crate::server::Server;
 use crate::support::{Scene, ours, value};
+use swimlet_fixtures::edge::until;
 
 /// Guards that people are told where they look: on the Node, and for the whole cluster on the
 /// Lease; once.

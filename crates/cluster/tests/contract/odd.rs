@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 use swimlet_cluster::Mode;
 use swimlet_verdict::{Input, LeaseRead, WriteOutcome};
 
-use crate::common::{condition, decision, until};
 use crate::server::Server;
 use crate::support::{events, objects, read, start};
+use swimlet_fixtures::edge::{condition, decision, until};
 
 const THEN: &str = "2026-01-02T03:04:05Z";
 

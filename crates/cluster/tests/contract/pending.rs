@@ -9,11 +9,11 @@ use swimlet_cluster::{HOLD_ANNOTATION, Mode, PAUSE_ANNOTATION};
 use swimlet_standin::{Matcher, Verb};
 use swimlet_verdict::{Decision, Verdict};
 
-use crate::common::{Running, decision, until};
 use crate::server::Server;
 use crate::support::{
     annotate, dead, objects, ours, ready_status, set_ready, start, to, unknown, value,
 };
+use swimlet_fixtures::edge::{Running, decision, until};
 
 const OURS: &str = "NodeUnreachableFromPeers";
 const IN_TREE: &str = "NodeStatusUnknown";

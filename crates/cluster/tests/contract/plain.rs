@@ -8,8 +8,8 @@ use kube::api::{Api, PostParams};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::common::PATIENCE;
 use crate::server::Server;
+use swimlet_fixtures::edge::PATIENCE;
 
 pub(crate) fn object<T: DeserializeOwned>(json: Value) -> T {
     serde_json::from_value(json).expect("fits its type")

@@ -11,12 +11,12 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::common::{Running, condition, config, decision, until};
 use crate::regime::serve_gauge;
 use crate::server::Server;
 use crate::support::{
     Scene, annotate, dead, objects, ours, read, ready_status, set_ready, start, to, unknown, value,
 };
+use swimlet_fixtures::edge::{Running, condition, config, decision, until};
 
 /// Guards that pods are not forgotten when a leader dies between the write and the marking.
 pub(crate) async fn a_new_leader_marks_the_pods_that_the_last_one_left(server: Server) {

@@ -9,9 +9,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::common::{PATIENCE, Running, config};
 use crate::server::Server;
 use crate::support::start;
+use swimlet_fixtures::edge::{PATIENCE, Running, config};
 
 async fn observed(server: &Server) -> RegimeSeen {
     let mut edge = start(server, Mode::Observe);

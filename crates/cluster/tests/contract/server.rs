@@ -10,7 +10,7 @@ use kube::{Client, Config};
 use swimlet_rig::{ControlPlane, User};
 use swimlet_standin::{Options, Standin};
 
-use crate::cluster::aggregator;
+use swimlet_fixtures::control_plane::aggregator;
 
 /// An empty API server with the namespace `swimlet-system`. Its door stages what no server does on
 /// demand: answers of load balancers, lost connections, requests held back until a race is set up.

@@ -11,8 +11,8 @@ use swimlet_cluster::Mode;
 use swimlet_standin::{HollowKubelet, HollowPod, KubeletSpec, Matcher, RequestRecord, Verb};
 use swimlet_verdict::NodeSeen;
 
-use crate::common::{Running, config};
 use crate::server::Server;
+use swimlet_fixtures::edge::{Running, config};
 
 /// A Node "a" whose kubelet has died, and an edge that has seen it and leads.
 pub(crate) struct Scene {
@@ -164,7 +164,7 @@ pub(crate) fn to(verb: Verb, resource: &str) -> Matcher {
 
 pub(crate) async fn ready_status(client: &Client, kind: &str, name: &str) -> String {
     let object = read(client, kind, name).await;
-    let ready = crate::common::condition(&object, "Ready");
+    let ready = swimlet_fixtures::edge::condition(&object, "Ready");
     ready["status"].as_str().unwrap().to_owned()
 }
 

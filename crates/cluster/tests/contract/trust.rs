@@ -15,9 +15,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::common::{config, until};
 use crate::plain::{create_node, nodes, object, within};
 use crate::server::Server;
+use swimlet_fixtures::edge::{config, until};
 
 const NAMESPACE: &str = "swimlet-system";
 const NAME: &str = "swimlet-ca";

@@ -13,9 +13,9 @@ use swimlet_verdict::{Input, NodeSeen, WriteOutcome};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::common::{PATIENCE, QUICK, Running, config, decision, until};
 use crate::server::Server;
 use crate::support::{Scene, dead, events, objects, ours, start, status_patch, to, value};
+use swimlet_fixtures::edge::{PATIENCE, QUICK, Running, config, decision, until};
 
 /// Scenario 24: Retry-After is honoured in whatever form it comes, and what waited is asked
 /// anew, not replayed.

@@ -6,9 +6,9 @@ use swimlet_cluster::Mode;
 use swimlet_standin::{Answer, StatusCode, Verb};
 use swimlet_verdict::{Input, WatchHealth};
 
-use crate::common::until;
 use crate::server::Server;
 use crate::support::{dead, kubelet, objects, start, to};
+use swimlet_fixtures::edge::until;
 
 /// Guards the relist: what vanished while nobody watched is told.
 pub(crate) async fn a_node_that_vanished_before_a_relist_is_told_as_gone(server: Server) {

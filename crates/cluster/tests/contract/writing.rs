@@ -12,11 +12,11 @@ use swimlet_cluster::election::Timing;
 use swimlet_standin::{Matcher, Verb};
 use swimlet_verdict::{Input, WriteOutcome};
 
-use crate::common::{Running, condition, config, decision, unreachable, until};
 use crate::server::Server;
 use crate::support::{
     Scene, US, annotate, dead, events, kubelet, ours, read, set_ready, start, status_patch, to,
 };
+use swimlet_fixtures::edge::{Running, condition, config, decision, unreachable, until};
 
 /// Guards the whole way of a write: one condition, the heartbeat untouched, the pods after it,
 /// Events on both, and nothing else written to either.

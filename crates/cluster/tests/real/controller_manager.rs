@@ -11,8 +11,8 @@ use swimlet_cluster::Mode;
 use swimlet_rig::{ControlPlane, Options, User};
 use swimlet_standin::{Answer, HollowPod, KubeletSpec, Matcher, Standin, StatusCode, Verb};
 
-use crate::cluster::{clients, control_plane_with};
-use crate::common::{Running, condition, config, decision, until};
+use swimlet_fixtures::control_plane::{clients, control_plane_with};
+use swimlet_fixtures::edge::{Running, condition, config, decision, until};
 
 /// Of the in-tree controller, so that nobody waits for 50 s; kubelets renew each 10 s.
 const GRACE: Duration = Duration::from_secs(25);

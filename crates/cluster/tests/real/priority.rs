@@ -4,9 +4,9 @@ use kube::Client;
 use swimlet_cluster::Mode;
 use swimlet_rig::User;
 
-use crate::cluster::{apply, base, clients, control_plane, make_pod, metric};
-use crate::common::{Running, config, decision, until};
 use crate::make_node;
+use swimlet_fixtures::control_plane::{apply, base, clients, control_plane, make_pod, metric};
+use swimlet_fixtures::edge::{Running, config, decision, until};
 
 /// Returns the seats that a priority level never lends.
 async fn guaranteed_seats(admin: &Client, level: &str) -> f64 {

@@ -9,45 +9,38 @@
     reason = "a test that cannot go on fails"
 )]
 
-#[allow(dead_code, reason = "the measurement uses the rest")]
-mod browser;
-mod leader;
-#[allow(dead_code, reason = "other tests use the rest")]
-#[path = "../monitoring/mesh.rs"]
-mod mesh;
-#[allow(dead_code, reason = "the measurement uses the rest")]
-mod synthetic;
-
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
 use serde_json::{Value, json};
 
-use browser::Browser;
-use leader::{Dashboard, Leader};
-use mesh::Mesh;
-use synthetic::{change, cluster, name};
+use swimlet_fixtures::browser::Browser;
+use swimlet_fixtures::leader::{Dashboard, EVIL, Leader};
+use swimlet_fixtures::mesh::Mesh;
+use swimlet_fixtures::synthetic::{change, cluster, name};
 
 const WINDOW: (u32, u32) = (1_280, 900);
-/// A name that would run a script wherever it is taken for HTML, and that turns the writing around.
-const EVIL: &str = "<img src=x onerror=hacked=1>\"'><script>hacked=1</script>\u{202e}gnp";
+
+fn program() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_swimlet"))
+}
 
 /// A node dies in a real mesh, and then the leader: the page tells both, and who leads next.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_follows_a_real_mesh_from_leader_to_leader() {
     const NODES: usize = 6;
-    let mesh = Mesh::start(NODES, Path::new(env!("CARGO_BIN_EXE_swimlet"))).await;
+    let mesh = Mesh::start(NODES, program()).await;
     for (index, address) in mesh.targets().into_iter().skip(NODES).enumerate() {
-        leader::pod(
+        swimlet_fixtures::leader::pod(
             mesh.standin(),
             &format!("aggregator-{}", index + 1),
             address,
         )
         .await;
     }
-    leader::kubeconfig(mesh.folder(), mesh.standin());
-    let dashboard = Dashboard::start(mesh.folder());
+    swimlet_fixtures::leader::kubeconfig(mesh.folder(), mesh.standin());
+    let dashboard = Dashboard::start(program(), mesh.folder());
     let mut browser = Browser::start(mesh.folder());
     browser.open(&dashboard.url, WINDOW);
     browser.until("#headline", "No node is down (6 in total)");
@@ -91,7 +84,7 @@ async fn a_hostile_name_stays_text() {
     live["episodes"] = json!([{ "verdict": EVIL, "rule": EVIL, "outcome": EVIL, "first_ms_ago": 1, "last_ms_ago": 1,
         "nodes": 1, "ended": 0, "ended_ms_ago": null, "names": [EVIL] }]);
     let leader = Leader::start("hostile", live).await;
-    let dashboard = leader.dashboard();
+    let dashboard = leader.dashboard(program());
     let mut browser = Browser::start(&leader.folder.0);
     browser.open(&dashboard.url, WINDOW);
     let shown = "<img src=x onerror=hacked=1>\"'><script>hacked=1</script>\\u{202e}gnp";
@@ -129,7 +122,7 @@ async fn a_node_with_an_open_case_is_suspect() {
     let mut live = cluster(3, |_| false);
     live["nodes"][0][5] = json!(true);
     let leader = Leader::start("suspect", live).await;
-    let dashboard = leader.dashboard();
+    let dashboard = leader.dashboard(program());
     let mut browser = Browser::start(&leader.folder.0);
     browser.open(&dashboard.url, WINDOW);
     browser.until("#list", "Suspect");
@@ -147,7 +140,7 @@ async fn keys_reach_every_node_and_a_screen_reader_tells_of_it() {
     // In the order of names, in its zone.
     const SECOND: usize = 102;
     let leader = Leader::start("keys", cluster(5_000, |index| index == SECOND)).await;
-    let dashboard = leader.dashboard();
+    let dashboard = leader.dashboard(program());
     let mut browser = Browser::start(&leader.folder.0);
     browser.open(&dashboard.url, WINDOW);
     browser.until("#headline", "1 of 5,000 nodes is down");
@@ -204,7 +197,7 @@ async fn every_text_can_be_read_in_dark_and_in_light() {
     let mut live = cluster(30, |index| index % 3 == 1);
     live["head"]["brakes"] = json!(["minority"]);
     let leader = Leader::start("contrast", live).await;
-    let dashboard = leader.dashboard();
+    let dashboard = leader.dashboard(program());
     let mut browser = Browser::start(&leader.folder.0);
     browser.open(&dashboard.url, WINDOW);
     browser.until("#list", "Unreachable");
@@ -227,12 +220,12 @@ async fn every_text_can_be_read_in_dark_and_in_light() {
 async fn sixty_five_thousand_nodes_and_then_silence() {
     const NODES: usize = 65_000;
     let mut leader = Leader::start("many", cluster(NODES, |_| false)).await;
-    let dashboard = leader.dashboard();
+    let dashboard = leader.dashboard(program());
     let mut browser = Browser::start(&leader.folder.0);
     browser.open(&dashboard.url, WINDOW);
     browser.until("#headline", "No node is down (65,000 in total)");
     let mut news = change([64_999].into_iter(), |_| true);
-    news["head"] = synthetic::head(NODES, 1);
+    news["head"] = swimlet_fixtures::synthetic::head(NODES, 1);
     leader.change(news);
     browser.until("#headline", "1 of 65,000 nodes is down");
     browser.until("#list", &name(64_999));
@@ -259,7 +252,7 @@ async fn sixty_five_thousand_nodes_and_then_silence() {
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_is_served_without_the_address() {
     let leader = Leader::start("door", cluster(3, |_| false)).await;
-    let dashboard = leader.dashboard();
+    let dashboard = leader.dashboard(program());
     let address = dashboard.url.trim_start_matches("http://");
     let (host, key) = address.split_once('/').unwrap();
     let ask = |name: &str, path: &str| {

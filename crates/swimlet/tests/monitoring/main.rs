@@ -11,10 +11,7 @@
     reason = "a test that cannot go on fails"
 )]
 
-#[allow(dead_code, reason = "the test of an upgrade uses the rest")]
-mod mesh;
 mod night;
-mod prometheus;
 
 use std::path::Path;
 use std::process::Command;
@@ -23,8 +20,8 @@ use swimlet_monitoring::alerts;
 use swimlet_monitoring::dashboard::{self, SWIMLET};
 use swimlet_rig::{controlplane_binary, eventually};
 
-use mesh::Mesh;
-use prometheus::{Prometheus, SOON};
+use swimlet_fixtures::mesh::Mesh;
+use swimlet_fixtures::prometheus::{Prometheus, SOON};
 
 const NODES: usize = 10;
 /// Set in the process that has a network of its own.

@@ -16,8 +16,8 @@ use swimlet_standin::{Answer, Matcher, Verb};
 use swimlet_transport::ca::Authority;
 
 use crate::NODES as FIRST;
-use crate::mesh::{AGGREGATORS, KUBELET_PORT, MONTH, Mesh, address, name};
-use crate::prometheus::Prometheus;
+use swimlet_fixtures::mesh::{AGGREGATORS, KUBELET_PORT, MONTH, Mesh, address, name};
+use swimlet_fixtures::prometheus::Prometheus;
 
 /// With the pool that joins at the beginning.
 const NODES: usize = FIRST + 2;

@@ -1,0 +1,286 @@
+//! The API server's side of a swarm: the stand-in and the hollow kubelets, which run on a runtime
+//! of their own, so that their work is told from the members'.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use futures::TryStreamExt;
+use k8s_openapi::api::core::v1::Node;
+use kube::api::Api;
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use kube::runtime::{WatchStreamExt, watcher};
+use kube::{Client, Config, ResourceExt};
+use swimlet_standin::{HollowKubelet, KubeletSpec, Options, Standin};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use super::{Tempo, index_of};
+use swimlet_demo::loopback::NAMESPACE;
+use swimlet_member::config::Seed;
+
+/// A Lease outlives so many of its renewals, as Kubernetes has it.
+const RENEWALS_EACH: u32 = 4;
+/// Changes of Nodes that wait to be looked at, for each node: a crash, a return, and room.
+const CHANGES_EACH: usize = 8;
+/// Kubelets that say on one port that they are well. A port for each would be a third of the open files, and one
+/// for all would leave its clients no ports of their own.
+const HEALTHZ_SHARED_BY: usize = 50;
+const WELL: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok";
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A Node's Ready condition changed its status.
+#[derive(Clone, Debug)]
+pub(crate) struct Change {
+    /// The node's index.
+    pub(crate) node: usize,
+    /// `True`, `False` or `Unknown`.
+    pub(crate) status: String,
+    /// When the API server's watch told it, by the members' clocks.
+    pub(crate) at: Duration,
+}
+
+/// The configuration of the API server and the hollow kubelets.
+#[derive(Clone, Debug)]
+pub(crate) struct Server {
+    /// The admin's kubeconfig of a real API server, which has the namespace `swimlet-system`; without
+    /// it there is a stand-in in this process.
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// How often each kubelet looks at its Node and renews its Lease.
+    pub(crate) kubelet_period: Duration,
+}
+
+impl Default for Server {
+    /// A stand-in, and kubelets as in the relaxed regime (docs/operate/relaxed.md): most of what this
+    /// process does is the mesh's work.
+    fn default() -> Self {
+        Self {
+            kubeconfig: None,
+            kubelet_period: Duration::from_secs(100),
+        }
+    }
+}
+
+/// The API server's side.
+pub(super) struct ApiSide {
+    beside: Runtime,
+    /// Where agents look whether the API server is there.
+    seed: Seed,
+    kubelet_period: Duration,
+    standin: Arc<Standin>,
+    /// What all kubelets speak through.
+    client: Client,
+    changes: mpsc::Receiver<Change>,
+    /// What stands for the kubelets' `:10248`.
+    healthz: Vec<SocketAddr>,
+    tasks: JoinSet<()>,
+}
+
+/// A node's kubelet.
+pub(super) struct Kubelet {
+    beside: Runtime,
+    hollow: Arc<HollowKubelet>,
+}
+
+impl ApiSide {
+    /// Starts it for so many nodes on the runtime `beside`.
+    pub(super) async fn start(
+        beside: Runtime,
+        nodes: usize,
+        server: Server,
+        tempo: &'static Tempo,
+    ) -> anyhow::Result<Self> {
+        let options = Options {
+            namespaces: vec![NAMESPACE.to_owned()],
+            history_per_resource: 4_096.max(nodes * CHANGES_EACH),
+            ..Options::default()
+        };
+        let (sender, changes) = mpsc::channel(1_024 + nodes * CHANGES_EACH);
+        let starting = async move {
+            let (standin, seed) = match &server.kubeconfig {
+                None => {
+                    let standin = Standin::start(options).await?;
+                    let (host, port) =
+                        (standin.address().ip().to_string(), standin.address().port());
+                    (standin, Seed { host, port })
+                }
+                Some(path) => {
+                    let config = admin(path).await?;
+                    let host = config.cluster_url.host().context("no host")?.to_owned();
+                    let port = config.cluster_url.port_u16().unwrap_or(443);
+                    let standin = Standin::in_front_of(config, options).await?;
+                    (standin, Seed { host, port })
+                }
+            };
+            let client = standin.client_named("kubelets")?;
+            let harness = standin.client_named("harness")?;
+            anyhow::Ok((standin, seed, client, harness))
+        };
+        let (standin, seed, client, harness) = beside.spawn(starting).await??;
+        let mut tasks = JoinSet::new();
+        tasks.spawn_on(watch(harness, tempo, sender), &beside);
+        let mut healthz = Vec::new();
+        for _ in 0..nodes.div_ceil(HEALTHZ_SHARED_BY) {
+            let binding = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
+            let listener = beside.spawn(binding).await??;
+            healthz.push(listener.local_addr()?);
+            tasks.spawn_on(serve_healthz(listener), &beside);
+        }
+        Ok(Self {
+            beside,
+            seed,
+            kubelet_period: server.kubelet_period,
+            standin: Arc::new(standin),
+            client,
+            changes,
+            healthz,
+            tasks,
+        })
+    }
+
+    /// The configuration of an aggregator's client.
+    pub(super) fn config(&self) -> Config {
+        self.standin.config("swimlet")
+    }
+
+    /// Where agents look whether the API server is there.
+    pub(super) fn seed(&self) -> Seed {
+        self.seed.clone()
+    }
+
+    /// Where the agent of that node asks whether its kubelet is well.
+    pub(super) fn healthz(&self, index: usize) -> SocketAddr {
+        self.healthz[index % self.healthz.len()]
+    }
+
+    /// Starts a kubelet, which registers its Node.
+    pub(super) async fn kubelet(
+        &self,
+        name: String,
+        zone: &str,
+        address: IpAddr,
+    ) -> anyhow::Result<Kubelet> {
+        let lease = self.kubelet_period * RENEWALS_EACH;
+        let spec = KubeletSpec {
+            zone: Some(zone.to_owned()),
+            address,
+            period: self.kubelet_period,
+            lease_duration_s: i32::try_from(lease.as_secs())?,
+            ..KubeletSpec::new(name)
+        };
+        let (standin, client) = (self.standin.clone(), self.client.clone());
+        let starting = async move { standin.kubelet_through(client, spec).await };
+        let hollow = self.beside.spawn(starting).await??;
+        Ok(Kubelet {
+            beside: self.beside.clone(),
+            hollow: Arc::new(hollow),
+        })
+    }
+
+    /// What happened to the Nodes since the last call.
+    pub(super) fn changes(&mut self) -> Vec<Change> {
+        std::iter::from_fn(|| self.changes.try_recv().ok()).collect()
+    }
+
+    /// Stops it, and all kubelets.
+    pub(super) async fn stop(mut self) {
+        self.tasks.abort_all();
+        if let Some(standin) = Arc::into_inner(self.standin) {
+            let stopping = self.beside.spawn(standin.shutdown());
+            if let Err(error) = stopping.await {
+                tracing::warn!(%error, "the stand-in did not stop well");
+            }
+        }
+    }
+}
+
+impl Kubelet {
+    pub(super) fn port(&self) -> u16 {
+        self.hollow.port()
+    }
+
+    /// Dies without a word; its port swallows what comes.
+    pub(super) async fn crash(&self) -> anyhow::Result<()> {
+        let hollow = self.hollow.clone();
+        let stopping = self.beside.spawn(async move { hollow.stop().await });
+        stopping.await?.context("a kubelet could not be silenced")
+    }
+
+    /// Is there again, and says so.
+    pub(super) async fn boot(&self) -> anyhow::Result<()> {
+        let hollow = self.hollow.clone();
+        let resuming = self.beside.spawn(async move { hollow.resume().await });
+        resuming.await?.context("a kubelet could not come back")
+    }
+}
+
+/// Says that a kubelet is well, as it does in the clear to its own host. The agent of a dead one does not ask.
+async fn serve_healthz(listener: TcpListener) {
+    // One for each of its agents at most.
+    let mut answering = JoinSet::new();
+    loop {
+        let Ok((mut stream, _)) = listener.accept().await else {
+            // Out of descriptors, most likely: trying again at once would spin.
+            sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        while answering.try_join_next().is_some() {}
+        answering.spawn(async move {
+            let mut request = [0; 512];
+            if stream.read(&mut request).await.is_ok() {
+                // Whoever goes away before the answer needs none.
+                let _ = stream.write_all(WELL).await;
+            }
+        });
+    }
+}
+
+/// The configuration of that kubeconfig.
+async fn admin(kubeconfig: &Path) -> anyhow::Result<Config> {
+    let file = Kubeconfig::read_from(kubeconfig)?;
+    Ok(Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?)
+}
+
+/// Tells each change of a Ready status until nobody listens.
+async fn watch(client: Client, tempo: &'static Tempo, changes: mpsc::Sender<Change>) {
+    let nodes = watcher(Api::<Node>::all(client), watcher::Config::default());
+    let mut nodes = std::pin::pin!(nodes.default_backoff().applied_objects());
+    let mut known = std::collections::HashMap::new();
+    loop {
+        let node = match nodes.try_next().await {
+            Ok(Some(node)) => node,
+            Ok(None) => return,
+            Err(error) => {
+                tracing::debug!(%error, "the harness' watch of Nodes begins anew");
+                continue;
+            }
+        };
+        let name = node.name_any();
+        let conditions = node.status.and_then(|status| status.conditions);
+        let mut conditions = conditions.into_iter().flatten();
+        let Some(ready) = conditions.find(|condition| condition.type_ == "Ready") else {
+            continue;
+        };
+        let Some(index) = index_of(&name) else {
+            continue;
+        };
+        let before = known.insert(index, ready.status.clone());
+        if before.is_none_or(|before| before == ready.status) {
+            continue;
+        }
+        let change = Change {
+            node: index,
+            status: ready.status,
+            at: tempo.elapsed(),
+        };
+        if changes.send(change).await.is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,573 @@
+//! A whole cluster in one process, for the harness in `bench/` alone: thousands of agents and
+//! three aggregators as in production, over real sockets on loopback, beside the stand-in for
+//! the API server with a hollow kubelet for each node.
+//!
+//! A member differs from one in a process of its own in what it shares with the others: names and records,
+//! threads, the pace of its clock, and the limit of open files. And somebody looks how long probes take.
+//!
+//! | module | holds |
+//! | --- | --- |
+//! | [`node`] | one node: its kubelet, its agent, its deaths and returns |
+//! | [`pace`] | how many nodes start together |
+//! | [`apart`] | threads that some members have for themselves |
+//! | [`judges`] | what the aggregators hold of the nodes |
+//! | [`api`] | the API server's side, on a runtime of its own, and what is seen of the Nodes there |
+
+mod apart;
+mod api;
+mod judges;
+mod node;
+mod pace;
+
+use std::collections::{HashMap, HashSet};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use swimlet_mesh::{Commons, Event as MeshEvent};
+use swimlet_protocol::{MemberKey, MemberState, Role, Zone};
+use swimlet_transport::{Stats as TransportStats, Transport};
+use swimlet_verdict::{Profile, Verdict};
+use tokio::runtime::Handle as Runtime;
+use tokio::sync::{Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
+
+use apart::Apart;
+use api::ApiSide;
+use node::Node;
+use pace::Pace;
+use swimlet_aggregator::{self as aggregator, Aggregator};
+use swimlet_demo::loopback::{AGGREGATORS, Loopback, Place};
+use swimlet_member::activity::{Activity, Notification, Subscriber};
+use swimlet_member::round_trips::{self, RoundTrips};
+use swimlet_member::start::Tasks;
+use swimlet_member::swarm::Shared;
+use swimlet_process::os::{descriptor_limit, raise_descriptor_limit};
+
+pub(crate) use api::{Change, Server};
+pub(crate) use judges::Judges;
+pub(crate) use swimlet_telemetry::Tempo;
+
+/// Zones, in turn.
+const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
+/// Most nodes: two bytes of their addresses tell them apart.
+const NODES_MAX: usize = 60_000;
+/// Descriptors of one node: its mesh socket and its kubelet's port. A dead one has one more.
+const DESCRIPTORS_EACH: usize = 2;
+/// Descriptors beside the nodes'.
+const DESCRIPTORS_MORE: usize = 1_000;
+/// What members notice and nobody has looked at yet. More is missed, so a large mesh is not told of.
+const NOTICED_MAX: usize = 262_144;
+
+/// The configuration of the cluster to start.
+pub(crate) struct Plan {
+    /// The planned number of nodes.
+    pub(crate) nodes: usize,
+    /// The runtime for the API server side: the fake API server and the hollow kubelets.
+    pub(crate) beside: Runtime,
+    /// The configuration of the API server and the hollow kubelets.
+    pub(crate) server: Server,
+    /// The name of the threads that run the aggregators.
+    pub(crate) threads: &'static str,
+    /// Whether to record membership changes for [`Swarm::held`].
+    pub(crate) noting: bool,
+    /// How fast the members' clocks go. A machine that has too little processor time for so many carries them
+    /// at a slower pace.
+    pub(crate) tempo: &'static Tempo,
+}
+
+/// A running cluster.
+pub(crate) struct Swarm {
+    builder: Arc<Builder>,
+    api: ApiSide,
+    nodes: Vec<Node>,
+    aggregators: Vec<Aggregator>,
+    /// The aggregators' tasks.
+    tasks: Vec<Tasks>,
+    apart: Apart,
+    /// Agents in processes of their own.
+    outside: usize,
+    pace: Pace,
+    noticed: mpsc::Receiver<Notification>,
+    numbers: HashMap<MemberKey, usize>,
+}
+
+/// What nodes are made with.
+struct Builder {
+    hosts: Loopback,
+    shared: Shared,
+    /// A thread for each processor, among which the agents are dealt out.
+    lanes: Vec<Apart>,
+}
+
+/// A membership change: one member declared another down, or stopped considering it down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Held {
+    /// The index of the member whose view changed. Nodes come first, then aggregators.
+    pub(crate) by: usize,
+    /// The index of the member that the change is about, numbered like `by`.
+    pub(crate) about: usize,
+    /// Whether `by` now considers `about` down.
+    pub(crate) down: bool,
+}
+
+/// How an agent is run in a process of its own.
+#[derive(Clone, Debug)]
+pub(crate) struct Outside {
+    /// The command line, without the program's name.
+    pub(crate) arguments: Vec<String>,
+    /// The address of the agent's metrics endpoint.
+    pub(crate) admin: SocketAddr,
+}
+
+/// The mesh at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Mesh {
+    /// Members that run, aggregators included.
+    pub(crate) members: usize,
+    /// The fewest others that one of them holds alive.
+    pub(crate) alive_min: usize,
+    /// Links, each counted at both ends.
+    pub(crate) links: u64,
+    /// Probes sent since the members' starts.
+    pub(crate) probes: u64,
+    /// Probes that went unanswered.
+    pub(crate) misses: u64,
+    /// What all transports sent since their starts.
+    pub(crate) sent: Sent,
+}
+
+/// Traffic totals of the members' transports.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Sent {
+    /// The number of UDP datagrams sent.
+    pub(crate) datagrams: u64,
+    /// The number of UDP payload bytes sent.
+    pub(crate) bytes: u64,
+    /// Handshakes begun by either side, failed ones included.
+    pub(crate) dials: u64,
+}
+
+impl Mesh {
+    /// Whether everybody that runs holds everybody alive.
+    #[must_use]
+    pub(crate) const fn is_whole(&self) -> bool {
+        self.alive_min + 1 == self.members
+    }
+}
+
+impl Swarm {
+    /// Starts the API server's side, and three aggregators. The nodes come by [`Self::add_nodes`].
+    ///
+    /// # Errors
+    /// If this machine has no room for so many, or something cannot be started.
+    pub(crate) async fn start(plan: Plan) -> anyhow::Result<Self> {
+        let Plan {
+            nodes,
+            beside,
+            server,
+            threads,
+            noting,
+            tempo,
+        } = plan;
+        let least = usize::from(AGGREGATORS);
+        if !(least..=NODES_MAX).contains(&nodes) {
+            bail!("a swarm has {least} to {NODES_MAX} nodes, not {nodes}");
+        }
+        let (sender, noticed) = mpsc::channel(NOTICED_MAX);
+        let subscriber = if noting {
+            Subscriber::new(sender)
+        } else {
+            Subscriber::default()
+        };
+        let hosts = Loopback::new("swarm".parse()?, subscriber)?;
+        let agents = (0..nodes).map(|index| (Role::Agent, node_name(index)));
+        let aggregators = (0..least).map(|index| (Role::Aggregator, aggregator_name(index)));
+        let keys = agents
+            .chain(aggregators)
+            .map(|(role, name)| Ok(hosts.identity(role, name.parse()?).key()))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        let numbers = keys.iter().enumerate().map(|(index, key)| (*key, index));
+        let numbers = numbers.collect();
+        let lanes = (0..processors()).map(|_| Apart::as_agent(threads));
+        let builder = Builder {
+            lanes: lanes.collect::<std::io::Result<_>>()?,
+            hosts,
+            shared: Shared {
+                names: Commons::of(keys),
+                round_trips: Arc::new(RoundTrips::default()),
+                check_places: Arc::new(Semaphore::new(spare_descriptors(nodes)?)),
+                tempo,
+            },
+        };
+        let mut swarm = Self {
+            api: ApiSide::start(beside, nodes, server, tempo).await?,
+            tasks: Vec::new(),
+            apart: Apart::new(threads, processors())?,
+            builder: Arc::new(builder),
+            nodes: Vec::with_capacity(nodes),
+            aggregators: Vec::new(),
+            outside: 0,
+            pace: Pace::default(),
+            noticed,
+            numbers,
+        };
+        for index in 0..least {
+            swarm.add_aggregator(index).await?;
+        }
+        Ok(swarm)
+    }
+
+    /// Starts so many more nodes, each with its kubelet and its agent, as fast as this machine can. It is
+    /// told how many have `begun`.
+    ///
+    /// # Errors
+    /// If one of them cannot be started.
+    pub(crate) async fn add_nodes(
+        &mut self,
+        count: usize,
+        begun: impl Fn(u64),
+    ) -> anyhow::Result<()> {
+        let first = self.nodes.len();
+        let starting = (first..first + count).map(|index| {
+            let (builder, api) = (self.builder.clone(), &self.api);
+            Node::start(builder, api, index)
+        });
+        let started = self
+            .pace
+            .each(self.builder.shared.tempo, starting, begun)
+            .await?;
+        self.nodes.extend(started);
+        Ok(())
+    }
+
+    /// Adds a node whose agent is to run in a process of its own, which the caller starts and ends.
+    /// Its certificate goes to `folder`.
+    ///
+    /// # Errors
+    /// If its kubelet cannot be started, or a file not be written.
+    pub(crate) async fn add_process(&mut self, folder: &Path) -> anyhow::Result<Outside> {
+        let index = self.nodes.len();
+        let node = Node::without_agent(self.builder.clone(), &self.api, index).await?;
+        let outside = Outside {
+            arguments: node.arguments(folder)?,
+            admin: node.admin(),
+        };
+        self.nodes.push(node);
+        self.outside += 1;
+        Ok(outside)
+    }
+
+    /// How fast the members' clocks go.
+    #[must_use]
+    pub(crate) fn tempo(&self) -> &'static Tempo {
+        self.builder.shared.tempo
+    }
+
+    /// Returns the number of nodes, including dead ones.
+    #[must_use]
+    pub(crate) fn nodes(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// The indexes of the nodes of one of the three zones.
+    pub(crate) fn zone(&self, zone: usize) -> impl Iterator<Item = usize> {
+        (0..self.nodes.len()).filter(move |index| index % ZONES.len() == zone)
+    }
+
+    /// These nodes lose power at once: their agents and kubelets stop without a word, and their
+    /// sockets stay and discard, because a closed port would answer for them.
+    ///
+    /// # Errors
+    /// If a kubelet's port cannot be silenced.
+    pub(crate) async fn crash(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
+        for index in indexes {
+            if let Some(node) = self.nodes.get(*index) {
+                node.fall_silent();
+            }
+        }
+        self.each(indexes, Node::crash).await
+    }
+
+    /// These dead nodes are switched on again, as fast as this machine can. It is told how many have `begun`.
+    ///
+    /// # Errors
+    /// If a port is not to be had again.
+    pub(crate) async fn boot(
+        &mut self,
+        indexes: &[usize],
+        begun: impl Fn(u64),
+    ) -> anyhow::Result<()> {
+        let Self { nodes, pace, .. } = self;
+        let booting = chosen(nodes, indexes).map(Node::boot);
+        pace.each(self.builder.shared.tempo, booting, begun).await?;
+        Ok(())
+    }
+
+    /// The agents of these nodes are replaced, as in a roll-out: a goodbye, and a new process.
+    ///
+    /// # Errors
+    /// If a port is not to be had again.
+    pub(crate) async fn roll(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
+        let Self { nodes, pace, .. } = self;
+        let restarting = chosen(nodes, indexes).map(Node::restart_agent);
+        pace.each(self.builder.shared.tempo, restarting, drop)
+            .await?;
+        Ok(())
+    }
+
+    /// What the API server's Nodes went through since the last call, oldest first.
+    pub(crate) fn changes(&mut self) -> Vec<Change> {
+        self.api.changes()
+    }
+
+    /// Who began or ceased to hold whom down since the last call, as far as there was room to note it.
+    pub(crate) fn held(&mut self) -> Vec<Held> {
+        let numbers = &self.numbers;
+        let held = |Notification { by, what }| {
+            let Activity::Mesh(event) = what else {
+                return None;
+            };
+            let (about, down) = match event {
+                MeshEvent::StateChanged { key, from, to, .. }
+                    if (from == MemberState::Down) != (to == MemberState::Down) =>
+                {
+                    (key, to == MemberState::Down)
+                }
+                MeshEvent::Joined { key, .. } => (key, false),
+                _ => return None,
+            };
+            let (by, about) = (*numbers.get(&by)?, *numbers.get(&about)?);
+            Some(Held { by, about, down })
+        };
+        let noticed = std::iter::from_fn(|| self.noticed.try_recv().ok());
+        noticed.filter_map(held).collect()
+    }
+
+    /// This node's agent hears nothing any more; what it says arrives.
+    pub(crate) fn deafen(&self, index: usize) {
+        self.with_transport(index, Transport::fall_deaf);
+    }
+
+    /// What this node's agent sends is kept back, and so is what others send it; its timers go on.
+    pub(crate) fn hold(&self, index: usize) {
+        self.with_transport(index, Transport::hold);
+    }
+
+    /// Ends [`deafen`](Self::deafen) and [`hold`](Self::hold); what was kept back arrives.
+    pub(crate) fn heal(&self, index: usize) {
+        self.with_transport(index, Transport::wake_up);
+    }
+
+    /// Within what time so many percent of the probes were answered that were answered since the
+    /// last call.
+    pub(crate) fn probe_times(&self, percents: &[u64]) -> Vec<Option<Duration>> {
+        let steps = self.builder.shared.round_trips.take();
+        percents
+            .iter()
+            .map(|percent| round_trips::percentile(&steps, *percent))
+            .collect()
+    }
+
+    /// Queries every running member and returns a summary of the mesh.
+    pub(crate) async fn mesh(&self) -> Mesh {
+        let agents = self.nodes.iter().filter_map(Node::member);
+        let aggregators = self.aggregators.iter().map(|a| (&a.member, &a.transport));
+        let mut mesh = Mesh {
+            members: self.outside,
+            alive_min: usize::MAX,
+            ..Mesh::default()
+        };
+        let asking = agents.chain(aggregators).map(async |(member, transport)| {
+            (member.stats().await.unwrap_or_default(), transport.stats())
+        });
+        for (stats, sent) in futures::future::join_all(asking).await {
+            mesh.members += 1;
+            mesh.sent.add(sent);
+            let alive = usize::try_from(stats.members_alive).unwrap_or(usize::MAX);
+            mesh.alive_min = mesh.alive_min.min(alive);
+            mesh.links += stats.links;
+            mesh.probes += stats.probes;
+            mesh.misses += stats.misses;
+        }
+        mesh
+    }
+
+    /// Who does not hold everybody alive that runs, and whom, a line for each of the first `most`:
+    /// for who wonders why the mesh is not whole.
+    pub(crate) async fn gaps(&self, most: usize) -> Vec<String> {
+        let agents = self.nodes.iter().enumerate();
+        let agents = agents.filter_map(|(index, node)| Some((node_name(index), node.member()?.0)));
+        let aggregators = self.aggregators.iter().enumerate();
+        let aggregators = aggregators.map(|(index, it)| (aggregator_name(index), &it.member));
+        let running: Vec<_> = agents.chain(aggregators).collect();
+        let gone = [MemberState::Down, MemberState::Left].map(|state| state.to_string());
+        let mut gaps = Vec::new();
+        for (name, member) in &running {
+            let view = member.view().await;
+            let states: HashMap<_, _> = view.iter().map(|it| (&it.name, &it.state)).collect();
+            let others = running.iter().filter(|(other, _)| other != name);
+            let missed = others.filter_map(|(other, _)| match states.get(other) {
+                Some(state) if !gone.contains(*state) => None,
+                Some(state) => Some(format!("{other} ({state})")),
+                None => Some(format!("{other} (unknown)")),
+            });
+            let missed: Vec<_> = missed.collect();
+            if let Some(first) = missed.first() {
+                let count = missed.len();
+                gaps.push(format!("{name} misses {count}, the first is {first}"));
+            }
+            if gaps.len() >= most {
+                break;
+            }
+        }
+        gaps
+    }
+
+    /// Queries every aggregator and returns a summary of the judges' state.
+    pub(crate) async fn judges(&self) -> Judges {
+        let mut judges = Judges {
+            alive: usize::MAX,
+            paths: usize::MAX,
+            led: false,
+        };
+        for aggregator in &self.aggregators {
+            let judged = aggregator.judged().await.unwrap_or_default();
+            let is_alive = |verdict: &str| verdict == Verdict::Alive.as_str();
+            let alive = judged.nodes.iter().filter(|node| is_alive(&node.verdict));
+            judges.alive = judges.alive.min(alive.count());
+            judges.paths = judges.paths.min(aggregator.paths().await);
+            judges.led |= aggregator.leads();
+        }
+        judges
+    }
+
+    /// How long a new leader watches before it may write, by its clock.
+    #[must_use]
+    pub(crate) fn detection(&self) -> Duration {
+        Profile::Default.detection()
+    }
+
+    /// Stops everything. Nothing is left running or bound.
+    pub(crate) async fn stop(mut self) {
+        let all: Vec<usize> = (0..self.nodes.len()).collect();
+        let stopping = self.aggregators.drain(..).map(Aggregator::stop);
+        futures::future::join_all(stopping).await;
+        let stopped = self.each(&all, Node::stop).await;
+        if let Err(error) = stopped {
+            tracing::warn!(%error, "a node did not stop well");
+        }
+        futures::future::join_all(self.tasks.into_iter().map(Tasks::end)).await;
+        self.api.stop().await;
+    }
+
+    /// Does something to the sockets of a running agent.
+    fn with_transport(&self, index: usize, change: impl Fn(&Transport)) {
+        if let Some((_, transport)) = self.nodes.get(index).and_then(Node::member) {
+            change(transport);
+        }
+    }
+
+    /// Does something to all of these nodes at once.
+    async fn each(
+        &mut self,
+        indexes: &[usize],
+        work: impl AsyncFn(&mut Node) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let working = chosen(&mut self.nodes, indexes).map(|node| work(node));
+        futures::future::try_join_all(working).await?;
+        Ok(())
+    }
+
+    async fn add_aggregator(&mut self, index: usize) -> anyhow::Result<()> {
+        let place = place(aggregator_name(index), index)?;
+        let (hosts, node) = (&self.builder.hosts, node_name(index).parse()?);
+        let spec = hosts.aggregator(place, node, self.api.config())?;
+        let mut tasks = self.builder.tasks();
+        let starting = async move {
+            let aggregator = aggregator::assemble(spec, &mut tasks).await;
+            (aggregator, tasks)
+        };
+        let (aggregator, tasks) = self.apart.spawn(starting).await?;
+        self.tasks.push(tasks);
+        self.aggregators
+            .push(aggregator.context("an aggregator did not start")?);
+        Ok(())
+    }
+}
+
+impl Sent {
+    fn add(&mut self, stats: TransportStats) {
+        self.datagrams += stats.udp_sent;
+        self.bytes += stats.udp_sent_bytes;
+        self.dials += stats.dials;
+    }
+}
+
+impl Builder {
+    /// No task yet, of a member that is one of many.
+    fn tasks(&self) -> Tasks {
+        Tasks {
+            shared: Some(self.shared.clone()),
+            ..Tasks::new(CancellationToken::new())
+        }
+    }
+}
+
+/// These nodes, in the order of their indexes.
+fn chosen<'a>(nodes: &'a mut [Node], indexes: &[usize]) -> impl Iterator<Item = &'a mut Node> {
+    let indexes: HashSet<usize> = indexes.iter().copied().collect();
+    let nodes = nodes.iter_mut().enumerate();
+    nodes.filter_map(move |(index, node)| indexes.contains(&index).then_some(node))
+}
+
+/// Descriptors that so many nodes leave while a zone of them is dead; one for each node at least.
+fn spare_descriptors(nodes: usize) -> anyhow::Result<usize> {
+    raise_descriptor_limit();
+    let limit = descriptor_limit();
+    let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+    let limit = limit.unwrap_or(usize::MAX).min(Semaphore::MAX_PERMITS);
+    let taken = nodes * DESCRIPTORS_EACH + nodes / ZONES.len() + DESCRIPTORS_MORE;
+    let needed = taken + nodes;
+    if limit < needed {
+        bail!("{nodes} nodes need {needed} open files, and `ulimit -Hn` allows {limit}");
+    }
+    Ok(limit - taken)
+}
+
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// Where the node of that index is, or an aggregator on it.
+fn place(name: String, index: usize) -> anyhow::Result<Place> {
+    Ok(Place {
+        name: name.parse()?,
+        zone: zone_of(index)?,
+        host: host_of(index),
+    })
+}
+
+fn host_of(index: usize) -> u16 {
+    u16::try_from(index + 1).unwrap_or(u16::MAX)
+}
+
+fn node_name(index: usize) -> String {
+    format!("node-{index:05}")
+}
+
+/// The node of that name.
+fn index_of(name: &str) -> Option<usize> {
+    name.strip_prefix("node-")?.parse().ok()
+}
+
+fn aggregator_name(index: usize) -> String {
+    format!("aggregator-{index}")
+}
+
+fn zone_of(index: usize) -> anyhow::Result<Zone> {
+    let zone = ZONES.get(index % ZONES.len()).copied().unwrap_or_default();
+    Ok(zone.parse()?)
+}

@@ -1,0 +1,228 @@
+//! One node of a swarm: its kubelet, its agent, its deaths and returns.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use swimlet_protocol::Role;
+use swimlet_transport::Transport;
+use tokio::time::sleep;
+
+use super::api::{ApiSide, Kubelet};
+use super::{Builder, host_of, node_name, place, zone_of};
+use swimlet_agent as agent;
+use swimlet_member::config::Seed;
+use swimlet_member::handle::Handle;
+use swimlet_member::start::{self, Tasks};
+
+/// The socket of a former life is closed a moment after it.
+const BIND_TRIES: usize = 600;
+const BIND_PAUSE: Duration = Duration::from_millis(50);
+/// A started agent has this long to build its links before the next ones start all the same.
+const LINK_LOOKS: usize = 200;
+const LINK_PAUSE: Duration = Duration::from_millis(50);
+/// Of agents that run in processes of their own.
+const ADMIN_PORT: u16 = 10_272;
+
+/// One node.
+pub(super) struct Node {
+    builder: Arc<Builder>,
+    index: usize,
+    api: Seed,
+    healthz: SocketAddr,
+    kubelet: Kubelet,
+    agent: Agent,
+}
+
+/// Its agent.
+enum Agent {
+    Runs(Running),
+    /// Of the dead only the socket is left, which discards.
+    Dead(Transport),
+    /// Between two processes.
+    Gone,
+}
+
+struct Running {
+    member: Handle,
+    transport: Transport,
+    tasks: Tasks,
+}
+
+impl Node {
+    /// Switches the node on.
+    pub(super) async fn start(
+        builder: Arc<Builder>,
+        api: &ApiSide,
+        index: usize,
+    ) -> anyhow::Result<Self> {
+        let mut node = Self::without_agent(builder, api, index).await?;
+        node.start_agent().await?;
+        Ok(node)
+    }
+
+    /// Switches the node on, with its kubelet alone.
+    pub(super) async fn without_agent(
+        builder: Arc<Builder>,
+        api: &ApiSide,
+        index: usize,
+    ) -> anyhow::Result<Self> {
+        let zone = zone_of(index)?;
+        let kubelet = api
+            .kubelet(
+                node_name(index),
+                zone.as_str(),
+                builder.hosts.address(host_of(index)),
+            )
+            .await?;
+        Ok(Self {
+            builder,
+            index,
+            api: api.seed(),
+            healthz: api.healthz(index),
+            kubelet,
+            agent: Agent::Gone,
+        })
+    }
+
+    /// The command line of `swimlet` for this node's agent. Its certificate goes to `folder`.
+    pub(super) fn arguments(&self, folder: &Path) -> anyhow::Result<Vec<String>> {
+        let (hosts, index) = (&self.builder.hosts, self.index);
+        let (name, ip) = (node_name(index), hosts.address(host_of(index)));
+        let identity = hosts.identity(Role::Agent, name.parse()?);
+        let (issued, ca) = hosts.issue(&identity)?;
+        let mut arguments = vec![
+            "agent".to_owned(),
+            format!("--cluster-id={}", hosts.cluster),
+            format!("--name={name}"),
+            format!("--zone={}", zone_of(index)?),
+            format!("--advertise={ip}"),
+            format!("--admin-bind={ip}:{ADMIN_PORT}"),
+            format!("--kubelet-port={}", self.kubelet.port()),
+            format!("--kubelet-healthz={}", self.healthz),
+            format!("--api-server={}", self.api),
+        ];
+        let seeds: Vec<_> = hosts.seeds().map(|seed| seed.to_string()).collect();
+        arguments.push(format!("--seeds={}", seeds.join(",")));
+        for (what, content) in [
+            ("cert-file", issued.certificate_pem),
+            ("key-file", issued.key_pem),
+            ("ca-file", ca),
+        ] {
+            let path = folder.join(what);
+            std::fs::write(&path, content)?;
+            arguments.push(format!("--{what}={}", path.display()));
+        }
+        Ok(arguments)
+    }
+
+    /// Where a process of its own serves its metrics.
+    pub(super) fn admin(&self) -> SocketAddr {
+        SocketAddr::new(self.builder.hosts.address(host_of(self.index)), ADMIN_PORT)
+    }
+
+    /// The agent, if it runs.
+    pub(super) fn member(&self) -> Option<(&Handle, &Transport)> {
+        match &self.agent {
+            Agent::Runs(running) => Some((&running.member, &running.transport)),
+            Agent::Dead(_) | Agent::Gone => None,
+        }
+    }
+
+    /// Nothing goes out from now on, and nothing is heard.
+    pub(super) fn fall_silent(&self) {
+        if let Agent::Runs(running) = &self.agent {
+            running.transport.fall_silent();
+        }
+    }
+
+    /// Loses power.
+    pub(super) async fn crash(&mut self) -> anyhow::Result<()> {
+        self.fall_silent();
+        if let Agent::Runs(running) = std::mem::replace(&mut self.agent, Agent::Gone) {
+            running.tasks.end().await;
+            running.transport.die();
+            self.agent = Agent::Dead(running.transport);
+        }
+        self.kubelet.crash().await
+    }
+
+    /// Boots after a crash.
+    pub(super) async fn boot(&mut self) -> anyhow::Result<()> {
+        self.kubelet.boot().await?;
+        if let Agent::Dead(transport) = std::mem::replace(&mut self.agent, Agent::Gone) {
+            transport.shutdown().await;
+        }
+        self.start_agent().await
+    }
+
+    /// Replaces the agent's process, which says goodbye.
+    pub(super) async fn restart_agent(&mut self) -> anyhow::Result<()> {
+        self.stop_agent().await;
+        self.start_agent().await
+    }
+
+    /// Stops the agent for good; the kubelet goes with the API server's side.
+    pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
+        self.stop_agent().await;
+        Ok(())
+    }
+
+    async fn stop_agent(&mut self) {
+        match std::mem::replace(&mut self.agent, Agent::Gone) {
+            Agent::Runs(running) => {
+                start::leave(&running.member, running.transport).await;
+                running.tasks.end().await;
+            }
+            Agent::Dead(transport) => transport.shutdown().await,
+            Agent::Gone => {}
+        }
+    }
+
+    async fn start_agent(&mut self) -> anyhow::Result<()> {
+        let mut tries = 0;
+        let running = loop {
+            match self.try_start().await {
+                Ok(running) => break running,
+                Err(error) if tries == BIND_TRIES => {
+                    return Err(error).with_context(|| node_name(self.index));
+                }
+                Err(_) => tries += 1,
+            }
+            sleep(BIND_PAUSE).await;
+        };
+        for _ in 0..LINK_LOOKS {
+            let stats = running.member.stats().await.unwrap_or_default();
+            if stats.subjects > 0 && stats.links >= stats.subjects {
+                break;
+            }
+            sleep(running.member.clock().takes(LINK_PAUSE)).await;
+        }
+        self.agent = Agent::Runs(running);
+        Ok(())
+    }
+
+    async fn try_start(&self) -> anyhow::Result<Running> {
+        let place = place(node_name(self.index), self.index)?;
+        let hosts = &self.builder.hosts;
+        let spec = hosts.agent(
+            place,
+            self.kubelet.port(),
+            Some(self.healthz),
+            self.api.clone(),
+        )?;
+        let mut tasks = self.builder.tasks();
+        let lanes = &self.builder.lanes;
+        let starting = async move {
+            let (member, transport) = agent::assemble(spec, &mut tasks).await?;
+            Ok(Running {
+                member,
+                transport,
+                tasks,
+            })
+        };
+        lanes[self.index % lanes.len()].spawn(starting).await?
+    }
+}

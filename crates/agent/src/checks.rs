@@ -1,0 +1,198 @@
+//! What an agent checks on its own node, without any credential: its kubelet and
+//! its path to the API server.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use swimlet_mesh::Input as MeshInput;
+use swimlet_protocol::NodeName;
+use swimlet_protocol::frame::{Check, SelfReport};
+use swimlet_roles::checks::{self, Looked, Output, TIMEOUT};
+use swimlet_roles::member::Input;
+use swimlet_telemetry::catalogue;
+use swimlet_transport::check;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use crate::config::AgentConfig;
+use swimlet_member::config::Seed;
+use swimlet_member::handle::Handle;
+
+/// For looking the API server's name up.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Between two of these look-ups: while the API server is away, every node looks for it each 2 s.
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The three checks of this node.
+pub struct SelfChecks {
+    healthz: SocketAddr,
+    port: SocketAddr,
+    node: NodeName,
+    api: Option<ApiPath>,
+}
+
+/// The way to the API server.
+struct ApiPath {
+    name: Seed,
+    /// Where its name leads, the one that answered last in front.
+    addresses: Vec<SocketAddr>,
+    looked_up: Option<Instant>,
+}
+
+impl SelfChecks {
+    /// The checks of the node that `config` describes.
+    pub(crate) fn new(config: &AgentConfig) -> Self {
+        let host = config
+            .member
+            .advertise
+            .first()
+            .map_or(IpAddr::from([127, 0, 0, 1]), SocketAddr::ip);
+        Self::of(
+            config.member.identity.name.clone(),
+            config.kubelet_healthz,
+            SocketAddr::new(host, config.kubelet_port.get()),
+            config.api_server.clone(),
+        )
+    }
+
+    /// The checks of a node that is given piece by piece.
+    pub fn of(node: NodeName, healthz: SocketAddr, port: SocketAddr, api: Option<Seed>) -> Self {
+        Self {
+            healthz,
+            port,
+            node,
+            api: api.map(ApiPath::to),
+        }
+    }
+
+    /// Checks and reports again and again. Never returns.
+    pub(crate) async fn run(mut self, member: Handle) {
+        let clock = member.clock();
+        let mut checks = checks::SelfChecks::new(clock.now(), member.key());
+        loop {
+            while let Some(output) = checks.poll() {
+                match output {
+                    Output::Look => {
+                        let looked = self.look().await;
+                        checks.handle(clock.now(), checks::Input::Looked(looked));
+                    }
+                    Output::Glance { api } => {
+                        let (healthz, api) = tokio::join!(
+                            check::healthz(self.healthz, TIMEOUT),
+                            is_open(self.api.as_mut().filter(|_| api)),
+                        );
+                        checks.handle(clock.now(), checks::Input::Glanced { healthz, api });
+                    }
+                    Output::Report(report) => {
+                        show(&report);
+                        member
+                            .feed(Input::Mesh(MeshInput::SelfReport(report)))
+                            .await;
+                    }
+                }
+            }
+            // No look is under way here, so the next one is due some time.
+            let due = checks.next_wake().unwrap_or_else(|| clock.now());
+            sleep_until(clock.instant(due)).await;
+            checks.handle(clock.now(), checks::Input::Wake);
+        }
+    }
+
+    async fn look(&mut self) -> Looked {
+        let (healthz, port, api) = tokio::join!(
+            check::healthz(self.healthz, TIMEOUT),
+            check::kubelet_port(self.port, Some(&self.node), TIMEOUT),
+            is_open(self.api.as_mut()),
+        );
+        Looked { healthz, port, api }
+    }
+}
+
+/// `None` where there is no way to try.
+async fn is_open(path: Option<&mut ApiPath>) -> Option<bool> {
+    Some(path?.is_open().await)
+}
+
+fn show(report: &SelfReport) {
+    for (check, standing) in [
+        ("kubelet_healthz", report.kubelet_healthz),
+        ("kubelet_port", report.kubelet_port),
+        ("api", report.api),
+    ] {
+        let passing = f64::from(u8::from(standing == Check::Passing));
+        metrics::gauge!(catalogue::SELF_CHECK, "check" => check).set(passing);
+    }
+}
+
+impl ApiPath {
+    const fn to(name: Seed) -> Self {
+        Self {
+            name,
+            addresses: Vec::new(),
+            looked_up: None,
+        }
+    }
+
+    /// Whether the API server takes a TCP connection. Its name is looked up where none of the known addresses
+    /// does.
+    async fn is_open(&mut self) -> bool {
+        self.reach().await || (self.look_up().await && self.reach().await)
+    }
+
+    async fn reach(&mut self) -> bool {
+        for index in 0..self.addresses.len() {
+            if check::tcp(self.addresses[index], TIMEOUT).await {
+                self.addresses.swap(0, index);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Whether it leads elsewhere now.
+    async fn look_up(&mut self) -> bool {
+        let is_early = |last: Instant| last.elapsed() < LOOKUP_INTERVAL;
+        if self.looked_up.is_some_and(is_early) {
+            return false;
+        }
+        self.looked_up = Some(Instant::now());
+        let lookup = tokio::net::lookup_host((self.name.host.as_str(), self.name.port));
+        let Ok(Ok(found)) = timeout(LOOKUP_TIMEOUT, lookup).await else {
+            return false;
+        };
+        let found: Vec<_> = found.collect();
+        let is_new = found
+            .iter()
+            .any(|address| !self.addresses.contains(address));
+        if is_new {
+            self.addresses = found;
+        }
+        is_new
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    /// Guards cluster DNS: every node looks for the API server at once while that is away, each 2 s.
+    #[tokio::test]
+    async fn the_api_servers_name_is_looked_up_when_it_moved_and_rarely() {
+        let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let here = server.local_addr().expect("bound");
+        let gone = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let elsewhere = gone.local_addr().expect("bound");
+        drop(gone);
+        let mut path = ApiPath::to(Seed {
+            host: "localhost".to_owned(),
+            port: here.port(),
+        });
+        path.addresses = vec![elsewhere];
+        assert!(path.is_open().await);
+        assert_eq!(path.addresses.first(), Some(&here));
+
+        path.addresses = vec![elsewhere];
+        assert!(!path.is_open().await, "it was looked up a moment ago");
+    }
+}

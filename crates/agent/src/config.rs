@@ -1,0 +1,96 @@
+//! An agent's settings.
+
+use std::net::SocketAddr;
+use std::num::NonZeroU16;
+use std::path::PathBuf;
+
+use swimlet_member::certificate::CertificateFiles;
+use swimlet_member::config::{MemberConfig, Seed};
+use swimlet_process::settings::{Errors, Layers};
+
+/// The files that an agent needs to enrol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EnrolmentFiles {
+    /// The pod's ServiceAccount token.
+    pub token: PathBuf,
+    /// The CA bundle.
+    pub authorities: PathBuf,
+    /// The directory that stores the certificate.
+    pub state_dir: PathBuf,
+}
+
+/// The source of an agent's certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum AgentCertificate {
+    Files(CertificateFiles),
+    /// An aggregator signs it in exchange for the pod's token.
+    Enrolled(EnrolmentFiles),
+}
+
+/// An agent's settings, parsed.
+#[derive(Clone, Debug)]
+pub struct AgentConfig {
+    /// The settings that all members have.
+    pub member: MemberConfig,
+    pub(crate) certificate: AgentCertificate,
+    /// The port this node's kubelet serves on.
+    pub(crate) kubelet_port: NonZeroU16,
+    /// Where the kubelet serves `/healthz` in the clear.
+    pub(crate) kubelet_healthz: SocketAddr,
+    /// The API server, for a bare TCP connect.
+    pub(crate) api_server: Option<Seed>,
+}
+
+impl AgentConfig {
+    /// Parses every setting of an agent, or returns all errors.
+    pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
+        let member = MemberConfig::parse(layers, &mut errors);
+        let certificate = AgentCertificate::parse(layers, &mut errors);
+        let kubelet_port = layers.required("kubelet-port", &mut errors);
+        let kubelet_healthz = layers.required("kubelet-healthz", &mut errors);
+        let api_server = layers.optional("api-server", &mut errors);
+        match (member, certificate, kubelet_port, kubelet_healthz) {
+            (Some(member), Some(certificate), Some(kubelet_port), Some(kubelet_healthz))
+                if errors.is_empty() =>
+            {
+                Ok(Self {
+                    member,
+                    certificate,
+                    kubelet_port,
+                    kubelet_healthz,
+                    api_server,
+                })
+            }
+            _ => Err(errors),
+        }
+    }
+}
+
+impl AgentCertificate {
+    fn parse(layers: &Layers, errors: &mut Errors) -> Option<Self> {
+        if CertificateFiles::are_set(layers) {
+            let files = CertificateFiles::parse(layers, errors)?;
+            if layers.is_set("token-file") {
+                errors.add("token-file and cert-file are mutually exclusive; remove one".into());
+            }
+            return Some(Self::Files(files));
+        }
+        if !layers.is_set("token-file") {
+            errors
+                .add("either token-file (to enrol) or cert-file and key-file are required".into());
+        }
+        let [token, authorities, state_dir] = [
+            layers.optional("token-file", errors),
+            layers.required("ca-file", errors),
+            layers.required("state-dir", errors),
+        ];
+        Some(Self::Enrolled(EnrolmentFiles {
+            token: token?,
+            authorities: authorities?,
+            state_dir: state_dir?,
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests;

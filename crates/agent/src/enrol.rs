@@ -1,0 +1,134 @@
+//! Enrolment: the agent exchanges its pod's token for a certificate (docs/adr/0022).
+
+use std::net::SocketAddr;
+
+use anyhow::{Context, bail};
+use swimlet_protocol::Backoff;
+use swimlet_protocol::Identity;
+use swimlet_transport::enrol::enrol;
+use swimlet_transport::{Credentials, Transport};
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use crate::config::EnrolmentFiles;
+use swimlet_member::certificate::CertificateFile;
+use swimlet_member::certificate::{Lifetimes, RETRY_DELAYS};
+use swimlet_member::config::Seed;
+use swimlet_member::seeds;
+use swimlet_process::random_seed;
+
+/// Gets and renews an agent's certificate.
+pub struct Enroller {
+    who: Identity,
+    seeds: Vec<Seed>,
+    files: EnrolmentFiles,
+    certificate: CertificateFile,
+    /// Whether an aggregator refused the certificate in use, because its Node was deleted.
+    disowned: bool,
+    lifetimes: Lifetimes,
+    backoff: Backoff,
+}
+
+impl Enroller {
+    /// For `who`, who finds aggregators at `seeds`.
+    pub fn new(
+        who: Identity,
+        seeds: Vec<Seed>,
+        files: EnrolmentFiles,
+        lifetimes: Lifetimes,
+    ) -> Self {
+        let authorities = files.authorities.clone();
+        Self {
+            certificate: CertificateFile::new(who.clone(), &files.state_dir, authorities),
+            who,
+            seeds,
+            files,
+            disowned: false,
+            lifetimes,
+            backoff: Backoff::new(RETRY_DELAYS[0], RETRY_DELAYS[1], random_seed()),
+        }
+    }
+
+    /// Waits until there is a certificate that others accept: the one of the last start, or a new one.
+    pub async fn obtain(&mut self) -> Credentials {
+        if self.certificate.usable().is_none() {
+            self.renewed().await;
+        }
+        self.certificate.credentials()
+    }
+
+    /// Renews it whenever it is due, for ever; and at once when others refuse it over `transport`.
+    pub async fn renew_forever(mut self, transport: Transport) {
+        loop {
+            sleep(self.lifetimes.agent_check_interval).await;
+            self.disowned = transport.was_disowned();
+            if self.disowned || self.certificate.is_due() {
+                self.renewed().await;
+            }
+        }
+    }
+
+    /// Asks until there is a new one.
+    async fn renewed(&mut self) {
+        while let Err(error) = self.ask().await {
+            let pause = self.backoff.next(None);
+            let (error, retry_s) = (format!("{error:#}"), pause.as_secs());
+            if self.disowned {
+                warn!(
+                    error,
+                    retry_s,
+                    "cannot get a new certificate yet; the current one belongs to a deleted Node"
+                );
+            } else if self.certificate.usable().is_some() {
+                info!(error, retry_s, "cannot renew the certificate yet; retrying");
+            } else {
+                warn!(error, retry_s, "cannot get a certificate yet; retrying");
+            }
+            sleep(pause).await;
+        }
+        self.backoff.reset();
+        info!(identity = %self.who, "obtained a new agent certificate");
+    }
+
+    /// Asks one aggregator after the other.
+    async fn ask(&mut self) -> anyhow::Result<()> {
+        let authorities = tokio::fs::read(&self.files.authorities).await;
+        let authorities = authorities.ok().filter(|bundle| !bundle.is_empty());
+        let authorities = authorities.with_context(|| {
+            format!(
+                "{} contains no CA yet; the first aggregator publishes it, and the kubelet mounts \
+                 it within a minute or two",
+                self.files.authorities.display()
+            )
+        })?;
+        // The kubelet renews it.
+        let token = tokio::fs::read_to_string(&self.files.token).await;
+        let token = token.with_context(|| format!("cannot read {}", self.files.token.display()))?;
+        let mut aggregators = seeds::look_up(&self.seeds).await;
+        if aggregators.is_empty() {
+            bail!("no seed resolves to an address; check that the aggregator Service exists");
+        }
+        // Agents that start together go to different ones first.
+        let first = random_seed() as usize % aggregators.len();
+        aggregators.rotate_left(first);
+        let mut failures = Vec::new();
+        for aggregator in aggregators {
+            match self.ask_at(aggregator, &authorities, token.trim()).await {
+                Ok(()) => return Ok(()),
+                Err(error) => failures.push(format!("{aggregator}: {error:#}")),
+            }
+        }
+        failures.truncate(3);
+        bail!("{}", failures.join("; "))
+    }
+
+    async fn ask_at(
+        &mut self,
+        at: SocketAddr,
+        authorities: &[u8],
+        token: &str,
+    ) -> anyhow::Result<()> {
+        let issued = enrol(&self.who, authorities, at, token).await?;
+        self.certificate.keep(&issued)
+    }
+}

@@ -1,0 +1,128 @@
+//! `swimlet agent`: a node's member of the mesh. It has no access to the Kubernetes API, and this
+//! crate must not depend on a Kubernetes client (docs/adr/0003).
+
+mod checks;
+pub mod config;
+pub mod enrol;
+
+use anyhow::Context;
+use swimlet_protocol::{MemberKey, Role};
+use swimlet_roles::member::Event;
+use swimlet_telemetry::admin::{self, Metrics, Readiness};
+use swimlet_transport::{Credentials, Transport};
+use tokio::sync::mpsc;
+use tracing::info;
+
+use crate::config::{AgentCertificate, AgentConfig};
+use crate::enrol::Enroller;
+pub use checks::SelfChecks;
+use swimlet_member::activity::{Activity, Subscriber};
+use swimlet_member::addresses::{self, Addresses};
+use swimlet_member::certificate::Lifetimes;
+use swimlet_member::handle::Handle;
+use swimlet_member::start::{self, Tasks};
+use swimlet_process::supervisor::{self, Shutdown};
+
+/// What must hold before the agent is ready.
+const READY: &[&str] = &["mesh", addresses::READY];
+
+/// What an agent is made of.
+pub struct Spec {
+    /// Its mesh member.
+    pub member: start::Spec,
+    /// Its checks of the local kubelet and the API server.
+    pub checks: SelfChecks,
+    /// The conditions behind `/readyz`.
+    pub readiness: Readiness,
+    /// Receives its mesh events.
+    pub subscriber: Subscriber,
+}
+
+/// Runs an agent until it is told to stop.
+pub async fn run(mut config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Result<()> {
+    let metrics = Metrics::install(Role::Agent).context("cannot set up metrics")?;
+    let readiness = Readiness::new(READY);
+    let listener = admin::bind(config.member.admin_bind).await?;
+    let mut tasks = Tasks::new(shutdown.stop_token());
+    let addresses = Addresses::choose(&mut config.member)?;
+    tasks.spawn_until_stop("address watch", addresses.watch(readiness.clone()));
+    // It answers while the certificate is waited for, or the kubelet would restart the pod.
+    let router = admin::router(metrics, readiness.clone());
+    let serve = supervisor::serve_admin(listener, router, tasks.stop.clone());
+    tasks.spawn("admin endpoint", serve);
+    let (credentials, enroller) = tokio::select! {
+        credentials = credentials(&config) => credentials,
+        signal = shutdown.signalled() => {
+            info!(signal, "stopping before a certificate was obtained");
+            return Ok(());
+        }
+    };
+    let spec = Spec {
+        member: start::Spec::from_config(&config.member, credentials, config.kubelet_port.get()),
+        checks: SelfChecks::new(&config),
+        readiness: readiness.clone(),
+        subscriber: Subscriber::default(),
+    };
+    let (member, transport) = assemble(spec, &mut tasks).await?;
+    if let Some(enroller) = enroller {
+        let renewal = enroller.renew_forever(transport.clone());
+        tasks.spawn_until_stop("certificate renewal", renewal);
+    }
+    let bind: Vec<_> = config.member.bind.iter().map(ToString::to_string).collect();
+    info!(identity = %config.member.identity, bind = %bind.join(","), "agent started");
+    supervisor::supervise(tasks.set, shutdown, || async move {
+        start::leave(&member, transport).await;
+    })
+    .await
+}
+
+/// The agent's certificate, as soon as there is one, and what keeps it fresh.
+async fn credentials(config: &AgentConfig) -> (Credentials, Option<Enroller>) {
+    match &config.certificate {
+        AgentCertificate::Files(files) => (files.credentials(), None),
+        AgentCertificate::Enrolled(files) => {
+            let (who, seeds) = (config.member.identity.clone(), config.member.seeds.clone());
+            let mut enroller = Enroller::new(who, seeds, files.clone(), Lifetimes::SHIPPED);
+            (enroller.obtain().await, Some(enroller))
+        }
+    }
+}
+
+/// Starts an agent's tasks.
+pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<(Handle, Transport)> {
+    let started = start::start(spec.member, tasks).await?;
+    let member = started.handle;
+    tasks.spawn_until_stop("self checks", spec.checks.run(member.clone()));
+    let listen = listen(
+        started.events,
+        spec.readiness,
+        member.key(),
+        spec.subscriber,
+    );
+    tasks.spawn_until_stop("member events", listen);
+    Ok((member, started.transport))
+}
+
+/// Sets readiness from mesh events, and passes them to the subscriber.
+async fn listen(
+    mut events: mpsc::Receiver<Event>,
+    readiness: Readiness,
+    me: MemberKey,
+    subscriber: Subscriber,
+) {
+    while let Some(event) = events.recv().await {
+        match event {
+            Event::Mesh(event) => {
+                readiness.set("mesh", true);
+                subscriber.notify(me, || Activity::Mesh(event));
+            }
+            Event::Heard(_) => readiness.set("mesh", true),
+            // For aggregators; nobody sends or asks them of an agent.
+            Event::Verified { .. }
+            | Event::View { .. }
+            | Event::Observers { .. }
+            | Event::Refused { .. }
+            | Event::Members(_) => {}
+        }
+    }
+}

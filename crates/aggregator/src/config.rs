@@ -1,0 +1,173 @@
+//! An aggregator's settings.
+
+use std::path::PathBuf;
+
+use axum::http::Uri;
+use swimlet_cluster::{HeartbeatRequests, Mode};
+use swimlet_protocol::NodeName;
+use swimlet_verdict::Profile;
+
+use swimlet_member::certificate::CertificateFiles;
+use swimlet_member::config::MemberConfig;
+use swimlet_process::settings::{Errors, Layers};
+
+/// An aggregator's settings, parsed.
+#[derive(Clone, Debug)]
+pub struct AggregatorConfig {
+    /// The settings that all members have.
+    pub member: MemberConfig,
+    pub(crate) certificate: AggregatorCertificate,
+    /// The node it runs on.
+    pub(crate) host: Option<NodeName>,
+    pub(crate) mode: Mode,
+    pub(crate) profile: Profile,
+    pub(crate) heartbeat_requests: HeartbeatRequests,
+    /// `None` for the pod's own ServiceAccount.
+    pub(crate) kubeconfig: Option<PathBuf>,
+    pub(crate) controllers: Vec<Uri>,
+    pub(crate) lease_namespace: String,
+    pub(crate) lease_name: String,
+}
+
+/// The source of an aggregator's certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum AggregatorCertificate {
+    Files(CertificateFiles),
+    /// It signs its own certificate, and the agents', with the CA stored in the cluster.
+    Authority {
+        /// The name of both the Secret and the ConfigMap.
+        secret: String,
+        /// The directory that stores the certificate.
+        state_dir: PathBuf,
+    },
+}
+
+impl AggregatorCertificate {
+    fn parse(layers: &Layers, errors: &mut Errors) -> Option<Self> {
+        if CertificateFiles::are_set(layers) {
+            return CertificateFiles::parse(layers, errors).map(Self::Files);
+        }
+        if layers.is_set("ca-file") {
+            let error = "ca-file requires cert-file and key-file; without them the CA is read from \
+                         ca-secret";
+            errors.add(error.into());
+        }
+        let secret = layers.required::<NodeName>("ca-secret", errors);
+        let state_dir = layers.required("state-dir", errors);
+        Some(Self::Authority {
+            secret: secret?.to_string(),
+            state_dir: state_dir?,
+        })
+    }
+}
+
+impl AggregatorConfig {
+    /// Parses every setting of an aggregator, or returns all errors.
+    pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
+        let member = MemberConfig::parse(layers, &mut errors);
+        let certificate = AggregatorCertificate::parse(layers, &mut errors);
+        let host = layers.optional("node-name", &mut errors);
+        let mode = layers.required("mode", &mut errors);
+        let profile = layers.required("profile", &mut errors);
+        let heartbeat_requests = layers.required("heartbeat-requests", &mut errors);
+        let kubeconfig = layers.optional("kubeconfig", &mut errors);
+        let controllers = controllers(layers, &mut errors);
+        let lease_namespace = layers.required::<NodeName>("lease-namespace", &mut errors);
+        let lease_name = layers.required::<NodeName>("lease-name", &mut errors);
+        match (
+            member,
+            certificate,
+            mode,
+            profile,
+            heartbeat_requests,
+            lease_namespace,
+            lease_name,
+        ) {
+            (
+                Some(member),
+                Some(certificate),
+                Some(mode),
+                Some(profile),
+                Some(heartbeat_requests),
+                Some(namespace),
+                Some(name),
+            ) if errors.is_empty() => Ok(Self {
+                member,
+                certificate,
+                host,
+                mode,
+                profile,
+                heartbeat_requests,
+                kubeconfig,
+                controllers,
+                lease_namespace: namespace.to_string(),
+                lease_name: name.to_string(),
+            }),
+            _ => Err(errors),
+        }
+    }
+}
+
+/// More controller managers than any control plane has.
+const CONTROLLERS_MAX: usize = 16;
+
+fn controllers(layers: &Layers, errors: &mut Errors) -> Vec<Uri> {
+    let key = "controller-metrics";
+    let urls = layers.list::<Uri>(key, errors);
+    for url in &urls {
+        let is_server = matches!(url.scheme_str(), Some("https" | "http"));
+        if !is_server || url.path() != "/" || url.query().is_some() {
+            errors.add(format!("{key} = {url}: expected https://HOST:PORT"));
+        }
+    }
+    if urls.len() > CONTROLLERS_MAX {
+        errors.add(format!(
+            "{key} has {} entries; the limit is {CONTROLLERS_MAX}",
+            urls.len()
+        ));
+    }
+    urls
+}
+
+#[cfg(test)]
+mod tests {
+    use swimlet_process::settings::For;
+
+    use super::*;
+
+    fn parse(more: &str) -> Result<AggregatorConfig, String> {
+        let file = format!("{{cluster-id: prod, name: node-1, advertise: 10.0.0.1, {more}}}");
+        let mut errors = Errors::default();
+        let layers = Layers::of_file(For::Aggregator, &file, &mut errors);
+        AggregatorConfig::parse(&layers, errors).map_err(|errors| errors.to_string())
+    }
+
+    #[test]
+    fn an_aggregator_observes_unless_told_to_enforce() {
+        let config = parse("state-dir: s").unwrap();
+        assert_eq!(config.mode, Mode::Observe);
+        assert_eq!(config.member.bind[0].port(), 10_271);
+        let text = parse("state-dir: s, mode: yolo, profile: slow").unwrap_err();
+        assert!(
+            text.contains("observe or enforce") && text.contains("cautious"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_certificate_comes_from_files_or_from_the_ca_and_not_half() {
+        let own = AggregatorCertificate::Authority {
+            secret: "swimlet-ca".to_owned(),
+            state_dir: "s".into(),
+        };
+        assert_eq!(parse("state-dir: s").unwrap().certificate, own);
+        for (settings, error) in [
+            ("key-file: k", "cert-file is required"),
+            ("state-dir: s, ca-file: ca", "ca-file requires"),
+            ("", "state-dir is required"),
+        ] {
+            let text = parse(settings).unwrap_err();
+            assert!(text.contains(error), "{error:?} is missing in:\n{text}");
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! An aggregator's side: the CA that all of them share, and its own certificate.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use jiff::Timestamp;
+use swimlet_cluster::{Backoff, KeptCa, TrustStore};
+use swimlet_protocol::{Identity, Moment};
+use swimlet_telemetry::Clock;
+use swimlet_transport::Credentials;
+use swimlet_transport::ca::Authority;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::rotation::{self, Look};
+use swimlet_member::certificate::CertificateFile;
+use swimlet_member::certificate::{Lifetimes, RETRY_DELAYS};
+use swimlet_member::state::{replace_file, wall_clock};
+use swimlet_process::random_seed;
+
+/// The CA as it stands: `None` until the API server has given it out.
+pub(super) type CurrentCa = watch::Receiver<Option<Arc<Authority>>>;
+
+/// Keeps the CA at hand, and this aggregator's certificate fresh.
+pub(crate) struct CaManager {
+    who: Identity,
+    store: TrustStore,
+    authorities: PathBuf,
+    certificate: CertificateFile,
+    current: watch::Sender<Option<Arc<Authority>>>,
+    /// How far the replacement of the CA is.
+    rotation: watch::Sender<Option<String>>,
+    clock: Clock,
+    /// Since when this process has seen it there.
+    rotation_since: Moment,
+    lifetimes: Lifetimes,
+    backoff: Backoff,
+}
+
+impl CaManager {
+    /// For `who`, with the CA in `store`; what is signed is kept in `folder`.
+    pub(crate) fn new(
+        who: Identity,
+        store: TrustStore,
+        folder: &Path,
+        lifetimes: Lifetimes,
+    ) -> Self {
+        let authorities = folder.join("ca.pem");
+        let clock = Clock::start();
+        Self {
+            certificate: CertificateFile::new(who.clone(), folder, authorities.clone()),
+            who,
+            store,
+            authorities,
+            current: watch::Sender::new(None),
+            rotation: watch::Sender::new(None),
+            rotation_since: clock.now(),
+            clock,
+            lifetimes,
+            backoff: Backoff::new(RETRY_DELAYS[0], RETRY_DELAYS[1], random_seed()),
+        }
+    }
+
+    pub(super) const fn lifetimes(&self) -> &Lifetimes {
+        &self.lifetimes
+    }
+
+    /// What signs, for the registrar.
+    pub(super) fn current(&self) -> CurrentCa {
+        self.current.subscribe()
+    }
+
+    /// How far the replacement of the CA is, for people; `None` at rest.
+    pub(crate) fn rotation(&self) -> watch::Receiver<Option<String>> {
+        self.rotation.subscribe()
+    }
+
+    /// Waits until there is a certificate: the one of the last start, or a new one.
+    pub(crate) async fn obtain(&mut self) -> Credentials {
+        while self.certificate.usable().is_none() {
+            if let Err(error) = self.look().await
+                && self.certificate.usable().is_none()
+            {
+                self.pause(&error).await;
+            }
+        }
+        self.certificate.credentials()
+    }
+
+    /// Keeps the CA and the certificate as they should be, for ever.
+    pub(crate) async fn renew_forever(mut self) {
+        loop {
+            match self.look().await {
+                Ok(()) => {
+                    self.backoff.reset();
+                    sleep(self.lifetimes.secret_read_interval).await;
+                }
+                Err(error) => self.pause(&error).await,
+            }
+        }
+    }
+
+    async fn pause(&mut self, error: &anyhow::Error) {
+        let pause = self.backoff.next(None);
+        let (error, retry_s) = (format!("{error:#}"), pause.as_secs());
+        warn!(
+            error,
+            retry_s, "cannot load or publish the mesh CA; retrying"
+        );
+        sleep(pause).await;
+    }
+
+    async fn look(&mut self) -> anyhow::Result<()> {
+        let ca = self.open(false).await?;
+        let authority = self.take(&ca)?;
+        if self.certificate.is_due() {
+            let issued = authority.issue(&self.who, self.lifetimes.validity)?;
+            let kept = self.certificate.keep(&issued);
+            kept.context("the certificate issued by the CA is unusable")?;
+            info!(identity = %self.who, "issued a new aggregator certificate");
+        }
+        let mut published = self.store.publish(&ca).await?;
+        if let Some(why) = &published.asked {
+            info!(why, "mesh CA rotation requested");
+            let ca = self.open(true).await?;
+            self.take(&ca)?;
+            published = self.store.publish(&ca).await?;
+        }
+        if published.is_new {
+            info!("published the mesh CA for the agents");
+        }
+        Ok(())
+    }
+
+    /// Reads the Secret, and does there what is due: makes the first CA, or replaces it.
+    async fn open(&mut self, asked: bool) -> anyhow::Result<KeptCa> {
+        let now = Timestamp::try_from(wall_clock())?;
+        let here = self.rotation.borrow().clone();
+        let here_for = self.clock.now().since(self.rotation_since);
+        let change = |kept: Option<&KeptCa>| {
+            let Some(kept) = kept else {
+                return self.first().map(Some);
+            };
+            let is_known = kept.rotation == here;
+            let look = Look {
+                now,
+                seen: if is_known { here_for } else { Duration::ZERO },
+                asked,
+                lifetimes: &self.lifetimes,
+            };
+            let make = || Ok(Authority::new(&self.who.cluster)?);
+            Ok::<_, anyhow::Error>(rotation::step(kept, look, make).unwrap_or_else(|error| {
+                let error = format!("{error:#}");
+                warn!(error, "mesh CA rotation is stalled");
+                None
+            }))
+        };
+        let ca = self.store.open(change).await?;
+        if ca.rotation != here {
+            let stage = ca.rotation.as_deref().unwrap_or("over");
+            info!(stage, "mesh CA rotation entered a new stage");
+            self.rotation.send_replace(ca.rotation.clone());
+            self.rotation_since = self.clock.now();
+        }
+        Ok(ca)
+    }
+
+    /// The CA for an empty Secret. One that was emptied gets back what every member trusts.
+    fn first(&self) -> anyhow::Result<KeptCa> {
+        let authority = match self.current.borrow().clone() {
+            Some(known) => known,
+            None => Arc::new(Authority::new(&self.who.cluster)?),
+        };
+        Ok(KeptCa {
+            certificates: authority.pem(),
+            key: authority.key_pem(),
+            ..KeptCa::default()
+        })
+    }
+
+    /// Takes the CA into use, if it is another one than before.
+    fn take(&self, ca: &KeptCa) -> anyhow::Result<Arc<Authority>> {
+        let known = self.current.borrow().clone();
+        if let Some(known) = known.filter(|known| known.pem() == ca.certificates) {
+            return Ok(known);
+        }
+        let authority = Authority::from_pem(&ca.certificates, &ca.key);
+        let authority = Arc::new(authority.map_err(|error| self.store.garbage(error))?);
+        replace_file(&self.authorities, ca.certificates.as_bytes())
+            .with_context(|| format!("cannot write {}", self.authorities.display()))?;
+        self.current.send_replace(Some(authority.clone()));
+        Ok(authority)
+    }
+}

@@ -1,0 +1,330 @@
+//! `swimlet aggregator`: a mesh member that also watches Nodes and runs the judge. The elected
+//! leader marks failed nodes.
+//!
+//! This crate connects the member, the judge and the Kubernetes client, signs agents' certificates,
+//! and serves `/v1`.
+
+pub mod config;
+mod enrol;
+mod explain;
+mod history;
+mod http;
+mod judging;
+mod live;
+mod log;
+mod request_view;
+mod reviews;
+mod unreachable;
+mod view;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use serde_json::Value;
+use swimlet_cluster::election::Timing;
+use swimlet_cluster::{
+    Clients, Edge, EdgeConfig, EdgeHandle, ElectionConfig, Fate, FateTeller, HeartbeatRequests,
+    Source, TrustStore,
+};
+use swimlet_protocol::{NodeName, Role};
+use swimlet_roles::aggregator::Config as RoleConfig;
+use swimlet_telemetry::admin::{self, Metrics, Readiness};
+use swimlet_transport::{Revocations, Transport};
+use swimlet_verdict::{Config as JudgeConfig, Profile};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
+
+use crate::config::{AggregatorCertificate, AggregatorConfig};
+use crate::enrol::authority::CaManager;
+use crate::enrol::registrar::Registrar;
+#[cfg(feature = "test-hooks")]
+pub use http::authentication_only;
+use judging::{Judging, Parts};
+use live::Board;
+use reviews::Reviews;
+use swimlet_api::v1;
+use swimlet_member::activity::Subscriber;
+use swimlet_member::addresses::{self, Addresses};
+use swimlet_member::certificate::Lifetimes;
+use swimlet_member::handle::Handle;
+use swimlet_member::start::{self, Tasks};
+use swimlet_process::random_seed;
+use swimlet_process::supervisor::{self, Shutdown};
+use view::Question;
+
+/// Questions of `/v1` waiting for the judge.
+const QUESTIONS_MAX: usize = 16;
+/// How often the mesh's part of the readiness is looked at.
+const READINESS_EVERY: Duration = Duration::from_secs(2);
+/// What must hold before the aggregator is ready.
+const READY: &[&str] = &["mesh", "api", addresses::READY];
+
+/// What an aggregator is made of.
+pub struct Spec {
+    /// Its mesh member.
+    pub member: start::Spec,
+    /// The node it runs on.
+    pub host: Option<NodeName>,
+    /// The default failure threshold.
+    pub profile: Profile,
+    /// The settings of its Kubernetes client.
+    pub edge: EdgeConfig,
+    /// When it asks kubelets for a heartbeat.
+    pub heartbeat_requests: HeartbeatRequests,
+    /// Its connections to the API server.
+    pub clients: Clients,
+    /// Receives its events and decisions.
+    pub subscriber: Subscriber,
+}
+
+/// A started aggregator.
+pub struct Aggregator {
+    /// Its mesh member.
+    pub member: Handle,
+    /// Its QUIC endpoint.
+    pub transport: Transport,
+    /// Its Kubernetes client.
+    pub edge: EdgeHandle,
+    /// Ends the Kubernetes edge, which releases the Lease.
+    edge_stop: CancellationToken,
+    edge_done: CancellationToken,
+    questions: mpsc::Sender<Question>,
+}
+
+/// Runs an aggregator until it is told to stop. `shown` is its configuration, for `/v1/status`.
+pub async fn run(
+    mut config: AggregatorConfig,
+    shown: Value,
+    mut shutdown: Shutdown,
+) -> anyhow::Result<()> {
+    let metrics = Metrics::install(Role::Aggregator).context("cannot set up metrics")?;
+    let readiness = Readiness::new(READY);
+    let listener = admin::bind(config.member.admin_bind).await?.into_std()?;
+    let mut tasks = Tasks::new(shutdown.stop_token());
+    let addresses = Addresses::choose(&mut config.member)?;
+    tasks.spawn_until_stop("address watch", addresses.watch(readiness.clone()));
+    let source = config
+        .kubeconfig
+        .clone()
+        .map_or(Source::InCluster, |path| Source::Kubeconfig {
+            path,
+            context: None,
+        });
+    let clients = Clients::connect(&source).await?;
+    let clients = clients.with_controllers(&config.controllers)?;
+    // Connections of their own: strangers who try tokens must not keep a write waiting.
+    let reviewer = Clients::connect(&source).await?.main;
+    // It answers while the certificate is waited for, or the kubelet would restart the pod.
+    let early = TcpListener::from_std(listener.try_clone()?)?;
+    let router = admin::router(metrics.clone(), readiness.clone());
+    let (member, ca_rotation) = tokio::select! {
+        member = member_spec(&config, &reviewer, &mut tasks) => member,
+        () = supervisor::serve_admin(early, router, shutdown.stop_token()) => {
+            bail!("the admin endpoint stopped")
+        }
+        signal = shutdown.signalled() => {
+            info!(signal, "stopping before a certificate was obtained");
+            return Ok(());
+        }
+    };
+    let spec = Spec {
+        member,
+        host: config.host.clone(),
+        profile: config.profile,
+        edge: edge_config(&config),
+        heartbeat_requests: config.heartbeat_requests,
+        clients,
+        subscriber: Subscriber::default(),
+    };
+    let aggregator = assemble(spec, &mut tasks).await?;
+    info!(identity = %config.member.identity, mode = %config.mode, "aggregator started");
+    let sources = http::Sources {
+        identity: config.member.identity.clone(),
+        mode: config.mode,
+        profile: config.profile,
+        member: aggregator.member.clone(),
+        transport: aggregator.transport.clone(),
+        edge: aggregator.edge.clone(),
+        questions: aggregator.questions.clone(),
+        ca_rotation,
+        settings: shown,
+        board: Arc::new(Board::new(aggregator.member.clock())),
+    };
+    let reviews = Reviews::new(reviewer, config.lease_namespace.clone());
+    let v1 = http::router(sources, reviews);
+    let router = admin::router(metrics, readiness.clone()).merge(v1);
+    let listener = TcpListener::from_std(listener)?;
+    let serve = supervisor::serve_admin(listener, router, tasks.stop.clone());
+    tasks.spawn("admin endpoint", serve);
+    let watch = show_readiness(
+        aggregator.edge.clone(),
+        aggregator.member.clone(),
+        readiness,
+    );
+    tasks.spawn_until_stop("readiness", watch);
+    supervisor::supervise(tasks.set, shutdown, || aggregator.stop()).await
+}
+
+/// The member that this aggregator is, as soon as it has a certificate; and where it signs those
+/// of others, the tasks that do so, and how far the replacement of its CA is.
+async fn member_spec(
+    config: &AggregatorConfig,
+    client: &kube::Client,
+    tasks: &mut Tasks,
+) -> (start::Spec, watch::Receiver<Option<String>>) {
+    let member = &config.member;
+    let (secret, state_dir) = match &config.certificate {
+        AggregatorCertificate::Files(files) => {
+            let spec = start::Spec::from_config(member, files.credentials(), 0);
+            return (spec, watch::Sender::new(None).subscribe());
+        }
+        AggregatorCertificate::Authority { secret, state_dir } => (secret, state_dir),
+    };
+    let (who, namespace) = (member.identity.clone(), &config.lease_namespace);
+    let store = TrustStore::new(client.clone(), namespace, secret);
+    let mut ca = CaManager::new(who.clone(), store, state_dir, Lifetimes::SHIPPED);
+    let credentials = ca.obtain().await;
+    let (registrar, enrolments) = Registrar::new(&ca, client.clone(), who.cluster, namespace);
+    tasks.spawn_until_stop("registrar", registrar.run());
+    let rotation = ca.rotation();
+    tasks.spawn_until_stop("certificate authority", ca.renew_forever());
+    let spec = start::Spec {
+        enrolments: Some(enrolments),
+        ..start::Spec::from_config(member, credentials, 0)
+    };
+    (spec, rotation)
+}
+
+/// Starts an aggregator's tasks.
+pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Aggregator> {
+    let started = start::start(spec.member, tasks).await?;
+    let member = started.handle;
+    let (edge, handle, edge_events) = Edge::new(spec.clients, spec.edge);
+    let edge = edge
+        .with_heartbeat_requests(spec.heartbeat_requests)
+        .telling(revoke_deleted(started.transport.revocations().clone()));
+    let edge_stop = CancellationToken::new();
+    let edge_done = CancellationToken::new();
+    let run_edge = run_edge(edge, edge_stop.clone(), edge_done.clone());
+    tasks.spawn("Kubernetes client", run_edge);
+    let (questions, questions_receiver) = mpsc::channel(QUESTIONS_MAX);
+    let judge_config = JudgeConfig {
+        profile: spec.profile,
+        ..JudgeConfig::new(member.key())
+    };
+    let parts = Parts {
+        config: RoleConfig {
+            judge: judge_config,
+            record: started.record,
+            host: spec.host,
+        },
+        member: member.clone(),
+        member_events: started.events,
+        edge: handle.clone(),
+        edge_events,
+        questions: questions_receiver,
+        subscriber: spec.subscriber,
+    };
+    tasks.spawn("judge", Judging::new(parts).run(tasks.stop.clone()));
+    Ok(Aggregator {
+        member,
+        transport: started.transport,
+        edge: handle,
+        edge_stop,
+        edge_done,
+        questions,
+    })
+}
+
+impl Aggregator {
+    /// What its judge holds; `None` if it has stopped.
+    pub async fn judged(&self) -> Option<v1::Verdicts> {
+        view::ask(&self.questions, Question::Verdicts).await
+    }
+
+    /// Everything that its judge holds about one node; `None` if it has stopped.
+    pub async fn explain(&self, node: &NodeName) -> Option<v1::NodeReport> {
+        let question = |reply| Question::Node(node.clone(), reply);
+        view::ask(&self.questions, question).await
+    }
+
+    /// Whether it holds the Lease.
+    pub fn leads(&self) -> bool {
+        self.edge.leadership().leads()
+    }
+
+    /// How many kubelet ports it has reached.
+    pub async fn paths(&self) -> usize {
+        self.member.paths().await.len()
+    }
+
+    /// Stops writing and releases the Lease, then leaves the mesh.
+    pub async fn stop(self) {
+        self.edge_stop.cancel();
+        // An API server that does not answer must not keep us from saying goodbye.
+        let leave = start::leave(&self.member, self.transport);
+        tokio::join!(self.edge_done.cancelled(), leave);
+    }
+}
+
+fn edge_config(config: &AggregatorConfig) -> EdgeConfig {
+    let ca = match &config.certificate {
+        AggregatorCertificate::Files(_) => None,
+        AggregatorCertificate::Authority { secret, .. } => Some(secret.clone()),
+    };
+    EdgeConfig {
+        ca,
+        cluster: config.member.identity.cluster.clone(),
+        mode: config.mode,
+        election: ElectionConfig {
+            namespace: config.lease_namespace.clone(),
+            lease: config.lease_name.clone(),
+            // A restarted process must not take itself for the holder it was.
+            identity: format!("{}_{:016x}", config.member.identity.name, random_seed()),
+            timing: Timing::default(),
+        },
+        seed: random_seed(),
+    }
+}
+
+/// Has the certificates of deleted Nodes refused, by all members in the end.
+fn revoke_deleted(revocations: Revocations) -> FateTeller {
+    Arc::new(move |node, fate| match fate {
+        Fate::There => revocations.is_there(node.as_str()),
+        Fate::Deleted => revocations.revoke(node.as_str()),
+        Fate::OutOfSight => revocations.lost_sight(node.as_str()),
+    })
+}
+
+/// Runs the edge until it is stopped; `done` says when the Lease is released.
+async fn run_edge(edge: Edge, stop: CancellationToken, done: CancellationToken) {
+    if let Err(error) = edge.run(stop).await {
+        error!(%error, "the Kubernetes client failed");
+    }
+    done.cancel();
+}
+
+/// Keeps `/readyz` true to the state of the edge, and says what is missing.
+async fn show_readiness(mut edge: EdgeHandle, member: Handle, readiness: Readiness) {
+    let mut said = None;
+    loop {
+        let state = edge.readiness();
+        readiness.set("api", state.is_ready());
+        readiness.set("mesh", member.knows_others().await);
+        if said.as_ref() != Some(&state) {
+            if state.is_ready() {
+                info!("the API server is reachable and all required permissions are granted");
+            } else {
+                warn!(%state, "aggregator is not ready");
+            }
+            said = Some(state);
+        }
+        tokio::select! {
+            () = edge.readiness_changed() => {}
+            () = tokio::time::sleep(READINESS_EVERY) => {}
+        }
+    }
+}

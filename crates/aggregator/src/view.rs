@@ -1,0 +1,448 @@
+//! What the judge holds, for `/v1` and for the metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use swimlet_cluster::edge::EdgeStats;
+use swimlet_cluster::{EdgeHandle, RegimeReport};
+use swimlet_protocol::member::ADDRESSES_MAX;
+use swimlet_protocol::{Moment, NodeName};
+use swimlet_roles::Aggregator;
+use swimlet_telemetry::catalogue;
+use swimlet_verdict::{
+    Brake, Brakes, Judge, NodeRef, NodeSeen, Notice, Profile, ReadyStatus, Regime, Rule, Silences,
+    Standing, Verdict,
+};
+use tokio::sync::{mpsc, oneshot};
+
+use super::live::Sample;
+use super::request_view::{self, Census};
+use swimlet_api::v1;
+
+/// Names in a list for people; a count tells of the rest.
+pub(super) const NAMED_MAX: usize = 20;
+
+/// A question about what the judge holds now, with the place for its answer.
+pub(crate) enum Question {
+    /// Where every Node stands.
+    Verdicts(oneshot::Sender<v1::Verdicts>),
+    /// The cluster at a glance.
+    Picture(oneshot::Sender<Picture>),
+    /// What the status page shows, with the episodes if they changed since this count of changes.
+    Live(u64, oneshot::Sender<Sample>),
+    /// Everything about one Node.
+    Node(NodeName, oneshot::Sender<v1::NodeReport>),
+}
+
+/// The cluster at a glance.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Picture {
+    pub(crate) nodes: v1::Nodes,
+    pub(crate) zones: Vec<v1::ZoneStatus>,
+    pub(crate) brakes: Vec<String>,
+    pub(crate) silences: v1::SilencesSeen,
+    pub(crate) requests: v1::HeartbeatRequests,
+    /// The kubelet ports that are checked, for each Node that should run an agent.
+    pub(crate) kubelets: Vec<(NodeName, Vec<SocketAddr>)>,
+    /// Every Node's name.
+    pub(crate) names: BTreeSet<String>,
+}
+
+/// Asks the judge's task; `None` if it has stopped.
+pub(crate) async fn ask<T>(
+    questions: &mpsc::Sender<Question>,
+    question: impl FnOnce(oneshot::Sender<T>) -> Question,
+) -> Option<T> {
+    let (reply, answer) = oneshot::channel();
+    questions.send(question(reply)).await.ok()?;
+    answer.await.ok()
+}
+
+/// Where every Node stands at `now`.
+pub(super) fn verdicts(judge: &Judge, edge: &EdgeHandle, now: Moment) -> v1::Verdicts {
+    let names = |nodes: Vec<NodeRef>| {
+        let mut names: Vec<_> = nodes.iter().map(|node| node.name.to_string()).collect();
+        names.sort_unstable();
+        names
+    };
+    let brakes = judge.brakes();
+    v1::Verdicts {
+        seen_alive: brakes.seen.alive,
+        seen_of: brakes.seen.of,
+        brakes: brakes_on(&brakes),
+        nodes: judge.standings().map(|s| standing(judge, s, now)).collect(),
+        pods_pending: edge.pods_pending().map(names),
+    }
+}
+
+/// The cluster at a glance.
+pub(super) fn picture(aggregator: &Aggregator, now: Moment) -> Picture {
+    let judge = aggregator.judge();
+    let brakes = judge.brakes();
+    let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
+    let mut picture = Picture {
+        nodes: v1::Nodes {
+            monitored: count(brakes.monitored),
+            seen_alive: brakes.seen.alive.into(),
+            seen_of: brakes.seen.of.into(),
+            unknown: count(brakes.unknown),
+            fell: count(brakes.fell),
+            ..v1::Nodes::default()
+        },
+        brakes: brakes_on(&brakes),
+        silences: silences(judge.silences(), now),
+        ..Picture::default()
+    };
+    // Each node with the verdict Alive, and whether it has an open case.
+    let mut alive = BTreeMap::new();
+    let mut without_agent = BTreeSet::new();
+    let mut requests = Census::default();
+    for standing in judge.standings() {
+        requests.add(&standing, judge.request_status(&standing.node.name));
+        let verdict = standing.verdict.as_str().to_owned();
+        *picture.nodes.by_verdict.entry(verdict).or_default() += 1;
+        match standing.verdict {
+            Verdict::Alive => {
+                picture.nodes.suspected += u64::from(standing.suspected);
+                alive.insert(standing.node.name, standing.suspected);
+            }
+            Verdict::Unmonitored | Verdict::AgentMissing | Verdict::Left => {
+                without_agent.insert(standing.node.name);
+            }
+            _ => {}
+        }
+    }
+    picture.requests = requests.finish(&judge.request_stats());
+    let mut zones: BTreeMap<String, v1::ZoneStatus> = BTreeMap::new();
+    for node in aggregator.nodes() {
+        let zone = zones.entry(node.zone.to_string()).or_default();
+        zone.nodes += 1;
+        zone.alive += u32::from(alive.contains_key(&node.node.name));
+        zone.suspected += u32::from(alive.get(&node.node.name) == Some(&true));
+        if node.agentless {
+            picture.nodes.agentless += 1;
+        } else {
+            let ports = node.kubelets().take(ADDRESSES_MAX).collect();
+            picture.kubelets.push((node.node.name.clone(), ports));
+            if without_agent.contains(&node.node.name) && is_ready(node) {
+                picture.nodes.without_agent += 1;
+                if picture.nodes.without_agent_names.len() < NAMED_MAX {
+                    picture
+                        .nodes
+                        .without_agent_names
+                        .push(node.node.name.to_string());
+                }
+            }
+        }
+        picture.names.insert(node.node.name.to_string());
+    }
+    let named = |(name, zone)| v1::ZoneStatus { name, ..zone };
+    picture.zones = zones.into_iter().map(named).collect();
+    picture
+}
+
+/// Counts the Nodes whose kubelet was reached on at least one of its ports.
+pub(super) fn kubelets(picture: &Picture, reached: &BTreeSet<SocketAddr>) -> v1::Kubelets {
+    let mut kubelets = v1::Kubelets::default();
+    for (name, ports) in &picture.kubelets {
+        kubelets.nodes += 1;
+        let names = if ports.is_empty() {
+            kubelets.without_address += 1;
+            &mut kubelets.without_address_names
+        } else if ports.iter().any(|port| reached.contains(port)) {
+            kubelets.reached += 1;
+            continue;
+        } else {
+            &mut kubelets.unreached_names
+        };
+        if names.len() < NAMED_MAX {
+            names.push(name.to_string());
+        }
+    }
+    kubelets
+}
+
+fn is_ready(node: &NodeSeen) -> bool {
+    let ready = node.ready.as_ref();
+    ready.is_some_and(|ready| ready.status == ReadyStatus::True)
+}
+
+/// Where one Node stands.
+pub(super) fn standing(judge: &Judge, standing: Standing, now: Moment) -> v1::Standing {
+    let request = judge.request_status(&standing.node.name);
+    v1::Standing {
+        heartbeat_request: Some(request_view::request(request, now)),
+        name: standing.node.name.to_string(),
+        uid: standing.node.uid.to_string(),
+        verdict: standing.verdict.to_string(),
+        rule: standing.rule.to_string(),
+        since_ms: ms(now.since(standing.since)),
+        suspected: standing.suspected,
+        accusers: standing.accusers,
+        heard_ms_ago: standing.heard.map(|at| ms(now.since(at))),
+        summary: standing.summary,
+    }
+}
+
+/// Whole milliseconds.
+pub(super) fn ms(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn silences(silences: &Silences, now: Moment) -> v1::SilencesSeen {
+    let (longest, of) = silences.longest.clone().unzip();
+    let by_profile = Profile::ALL.into_iter().zip(silences.as_long_as);
+    v1::SilencesSeen {
+        watched_ms: ms(now.since(silences.since)),
+        healed: silences.healed,
+        as_long_as: by_profile
+            .map(|(profile, count)| (profile.as_str().to_owned(), count))
+            .collect(),
+        longest_ms: ms(longest.unwrap_or_default()),
+        longest_of: of.map(|name| name.to_string()).unwrap_or_default(),
+    }
+}
+
+pub(super) fn brakes_on(brakes: &Brakes) -> Vec<String> {
+    let on = states_of(brakes).into_iter().filter(|(_, on)| *on);
+    let paused = brakes.paused.then_some("paused");
+    on.map(|(brake, _)| brake.as_str())
+        .chain(paused)
+        .map(str::to_owned)
+        .collect()
+}
+
+/// Every brake, and whether it is on.
+const fn states_of(brakes: &Brakes) -> [(Brake, bool); 4] {
+    [
+        (Brake::Minority, brakes.minority),
+        (Brake::Share, brakes.share),
+        (Brake::Graded, brakes.graded),
+        (Brake::CoveredByNone, brakes.covered_by_none),
+    ]
+}
+
+/// Under which name a node is counted. What is only a remark about a node is none about one that
+/// somebody works on, and no alert speaks of it; what is written, or held back by a brake, counts all
+/// the same.
+fn counted_as(standing: &Standing) -> &'static str {
+    let is_remark = match standing.verdict {
+        Verdict::AgentMissing | Verdict::MeshCutOff | Verdict::Left | Verdict::Unverifiable => true,
+        Verdict::Withheld => standing.rule == Rule::Hold,
+        _ => false,
+    };
+    if is_remark && standing.in_maintenance {
+        catalogue::IN_MAINTENANCE
+    } else if standing.verdict == Verdict::Alive && standing.suspected {
+        catalogue::SUSPECT
+    } else {
+        standing.verdict.as_str()
+    }
+}
+
+/// Shows the nodes by verdict, the heartbeat requests and the circuit breakers.
+pub(crate) fn show_gauges(judge: &Judge) {
+    let mut by_verdict: BTreeMap<&'static str, u32> = BTreeMap::new();
+    let mut requests = Census::default();
+    for standing in judge.standings() {
+        *by_verdict.entry(counted_as(&standing)).or_default() += 1;
+        requests.add(&standing, judge.request_status(&standing.node.name));
+    }
+    requests.show(&judge.request_stats());
+    let names = Verdict::ALL.map(Verdict::as_str);
+    for name in names
+        .into_iter()
+        .chain([catalogue::IN_MAINTENANCE, catalogue::SUSPECT])
+    {
+        let count = by_verdict.get(name).copied().unwrap_or(0);
+        metrics::gauge!(catalogue::NODES, "verdict" => name).set(f64::from(count));
+    }
+    for (brake, on) in states_of(&judge.brakes()) {
+        metrics::gauge!(catalogue::BRAKE, "brake" => brake.as_str()).set(f64::from(u8::from(on)));
+    }
+}
+
+/// Shows what a detector that has stalled would leave behind, and what each profile would have written
+/// too much.
+pub(crate) fn show_doubts(judge: &Judge) {
+    metrics::gauge!(catalogue::UNREPORTED).set(judge.unreported() as f64);
+    for (profile, count) in Profile::ALL.into_iter().zip(judge.silences().as_long_as) {
+        metrics::counter!(catalogue::HEALED, "profile" => profile.as_str()).absolute(count);
+    }
+}
+
+/// Shows what the Kubernetes edge has done.
+pub(crate) fn show_edge(stats: &EdgeStats) {
+    let value = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+    for (code, count) in stats.client.requests() {
+        metrics::counter!(catalogue::API_REQUESTS, "code" => code).absolute(count);
+    }
+    let writer = &stats.writer;
+    for (outcome, counter) in [
+        ("written", &writer.written),
+        ("would_write", &writer.would_write),
+        ("aged", &writer.aged),
+        ("superseded", &writer.superseded),
+        ("conflict", &writer.conflicts),
+        ("gone", &writer.gone),
+        ("failed", &writer.failed),
+    ] {
+        metrics::counter!(catalogue::WRITES, "outcome" => outcome).absolute(value(counter));
+    }
+    metrics::counter!(catalogue::PODS_MARKED).absolute(value(&stats.pods.marked));
+    for (queue, counter) in [
+        ("decisions", &writer.overflow),
+        ("events", &stats.events.overflow),
+        ("nodes", &stats.watch.overflow),
+        ("lease_reads", &stats.leases.overflow),
+    ] {
+        metrics::counter!(catalogue::QUEUE_DROPS, "queue" => queue).absolute(value(counter));
+    }
+}
+
+/// Shows how many failed nodes still have Ready pods.
+pub(crate) fn show_pods_pending(edge: &EdgeHandle) {
+    let nodes = edge.pods_pending().map_or(0, |nodes| nodes.len());
+    metrics::gauge!(catalogue::PODS_PENDING).set(nodes as f64);
+}
+
+/// Shows the regime.
+pub(crate) fn show_regime(report: &RegimeReport) {
+    for regime in Regime::ALL {
+        let on = report.regime == Some(regime);
+        metrics::gauge!(catalogue::REGIME, "regime" => regime.as_str())
+            .set(f64::from(u8::from(on)));
+    }
+    let unsafe_leases = report.unsafe_leases.is_some();
+    metrics::gauge!(catalogue::UNSAFE_LEASES).set(f64::from(u8::from(unsafe_leases)));
+    let writes = &report.writes;
+    metrics::gauge!(catalogue::LEASE_RENEWALS).set(writes.leases_per_s);
+    let avoided = (writes.leases_standard_per_s - writes.leases_per_s).max(0.0);
+    metrics::gauge!(catalogue::RENEWALS_AVOIDED).set(avoided);
+}
+
+/// Shows what the aggregator and its judge had no room for.
+pub(crate) fn show_drops(aggregator: &Aggregator, orders_dropped: u64) {
+    let judge = aggregator.judge().stats();
+    let outputs = aggregator.stats().outputs_dropped + judge.outputs_overflow + orders_dropped;
+    for (queue, dropped) in [
+        ("aggregator_outputs", outputs),
+        ("asks", judge.asks_overflow),
+        ("accusers", judge.accusers_overflow),
+    ] {
+        metrics::counter!(catalogue::QUEUE_DROPS, "queue" => queue).absolute(dropped);
+    }
+}
+
+/// Counts what people should know.
+pub(crate) fn count(notice: &Notice) {
+    let kind = match notice {
+        Notice::BrakeOn { .. } => "brake_on",
+        Notice::BrakeOff { .. } => "brake_off",
+        Notice::AgentMissing { .. } => "agent_missing",
+        Notice::MeshCutOff { .. } => "mesh_cut_off",
+        Notice::Unverifiable { .. } => "unverifiable",
+        Notice::Withheld { .. } => "withheld",
+        Notice::CoveredByNone { .. } => "covered_by_none",
+        Notice::TakenBack { .. } => "taken_back",
+        Notice::NodeDeleted { .. } => "node_deleted",
+        Notice::ApiCutOffMany { .. } => "api_cut_off_many",
+        Notice::UnsafeLeases => "unsafe_leases",
+        Notice::Pause { .. } => "pause",
+    };
+    metrics::counter!(catalogue::NOTICES, "kind" => kind).increment(1);
+}
+
+#[cfg(test)]
+mod tests {
+    use swimlet_protocol::MemberKey;
+
+    use super::*;
+
+    /// Guards both sides of maintenance: alerts keep quiet about a node that somebody works on, and
+    /// not about what is written, nor about what a brake holds back.
+    #[test]
+    fn maintenance_silences_remarks_and_nothing_else() {
+        let counted = |verdict, rule, in_maintenance| {
+            let standing = Standing {
+                node: NodeRef {
+                    name: "a".parse().unwrap(),
+                    uid: "u".into(),
+                },
+                key: MemberKey(1),
+                verdict,
+                rule,
+                since: Moment::ORIGIN,
+                suspected: false,
+                accusers: 0,
+                in_maintenance,
+                heard: None,
+                summary: String::new(),
+            };
+            let suspected = Standing {
+                suspected: true,
+                ..standing.clone()
+            };
+            let counted = counted_as(&standing);
+            let with_a_case = if counted == "Alive" {
+                "Suspect"
+            } else {
+                counted
+            };
+            assert_eq!(counted_as(&suspected), with_a_case);
+            counted
+        };
+        let missing = (Verdict::AgentMissing, Rule::PortAnswers);
+        assert_eq!(counted(missing.0, missing.1, false), "AgentMissing");
+        assert_eq!(counted(missing.0, missing.1, true), "InMaintenance");
+        assert_eq!(
+            counted(Verdict::Withheld, Rule::Hold, true),
+            "InMaintenance"
+        );
+        let loud = [
+            (Verdict::Unreachable, Rule::NoPacketFromHost),
+            (Verdict::Withheld, Rule::BrakeMinority),
+            (Verdict::Withheld, Rule::Paused),
+            (Verdict::Alive, Rule::AgentAnswers),
+        ];
+        for (verdict, rule) in loud {
+            assert_eq!(counted(verdict, rule, true), verdict.as_str());
+        }
+    }
+
+    /// Guards `doctor`: a port of a deleted Node does not make up for a Node that was not reached.
+    #[test]
+    fn kubelets_are_counted_by_node() {
+        let port = |host| SocketAddr::from(([10, 0, 0, host], 10_250));
+        let nodes = [
+            ("a", vec![port(1), port(2)]),
+            ("b", vec![port(3)]),
+            ("c", vec![]),
+        ];
+        let picture = Picture {
+            kubelets: nodes
+                .map(|(name, ports)| (name.parse().unwrap(), ports))
+                .into(),
+            ..Picture::default()
+        };
+        let expected = v1::Kubelets {
+            nodes: 3,
+            reached: 1,
+            unreached_names: vec!["b".to_owned()],
+            without_address: 1,
+            without_address_names: vec!["c".to_owned()],
+        };
+        assert_eq!(kubelets(&picture, &[port(2), port(9)].into()), expected);
+    }
+
+    /// A code that the catalogue does not know would not begin at 0, and its first would be no growth.
+    #[test]
+    fn the_catalogue_knows_every_code() {
+        let mut metrics = catalogue::ALL.iter();
+        let requests = metrics.find(|metric| metric.name == catalogue::API_REQUESTS);
+        let codes = requests.unwrap().labels[0].values;
+        assert_eq!(codes, swimlet_cluster::client::CODES);
+    }
+}

@@ -1,0 +1,108 @@
+//! `/v1/live`: the cluster as the status page shows it, whole at first, then what has changed.
+
+use serde::{Deserialize, Serialize};
+
+use super::{EdgeStatus, Writes};
+
+/// The cluster, or what has changed of it since an earlier answer.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Live {
+    /// The name of this state. Whoever sends it back as `after` gets what changed since.
+    pub revision: String,
+    /// Whether `nodes` is the complete list.
+    pub whole: bool,
+    /// The cluster-wide state.
+    pub head: Head,
+    /// The strings that `nodes` index into, so that a zone's name is sent only once.
+    pub words: Vec<String>,
+    /// All nodes, or those that changed.
+    pub nodes: Vec<Cell>,
+    /// Deleted Nodes.
+    pub gone: Vec<String>,
+    /// The last episodes, the latest first; `None` if nothing changed in them.
+    pub episodes: Option<Vec<Episode>>,
+}
+
+/// What concerns all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Head {
+    /// The aggregator's version.
+    pub version: String,
+    /// The aggregator's member name.
+    pub name: String,
+    /// The cluster ID.
+    pub cluster: String,
+    /// Whether it holds the Lease: the others verify and decide nothing.
+    pub leads: bool,
+    /// The Lease holder when it was last read; empty after a release.
+    pub holder: Option<String>,
+    /// observe or enforce.
+    pub mode: String,
+    /// default, fast or cautious.
+    pub profile: String,
+    /// Why writes are paused, if they are.
+    pub paused: Option<String>,
+    /// Circuit breakers that have tripped.
+    pub brakes: Vec<String>,
+    /// The state of its Kubernetes client.
+    pub edge: EdgeStatus,
+    /// Nodes seen alive, out of `seen_of`.
+    pub seen_alive: u32,
+    /// Nodes whose agent has not left gracefully.
+    pub seen_of: u32,
+    /// standard, relaxed or external; `None` while it is not known.
+    pub regime: Option<String>,
+    /// Whether Leases are too slow for the grace period, so that live nodes flap.
+    pub unsafe_leases: bool,
+    /// Its decisions to mark a node.
+    pub writes: Writes,
+}
+
+/// One Node, without the names of its fields: there may be 20,000.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Cell(
+    /// Its name.
+    pub String,
+    /// Where in `words` its zone stands.
+    pub usize,
+    /// Its verdict.
+    pub usize,
+    /// The rule that led to it.
+    pub usize,
+    /// The status of its Ready condition; an empty text if it has none.
+    pub usize,
+    /// Whether it is accused, and the matter is open.
+    pub bool,
+    /// For how many milliseconds it has had this verdict.
+    pub u64,
+);
+
+/// Something that was decided, about one node or about many within a minute.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Episode {
+    /// The verdict.
+    pub verdict: String,
+    /// The rule that led to the verdict.
+    pub rule: String,
+    /// The outcome, if the decision was to mark the node.
+    pub outcome: Option<String>,
+    /// The age of the first decision.
+    pub first_ms_ago: u64,
+    /// The age of the last decision.
+    pub last_ms_ago: u64,
+    /// How many nodes it concerns.
+    pub nodes: usize,
+    /// How many of them have a newer decision.
+    pub ended: usize,
+    /// When it had ended for all of them.
+    pub ended_ms_ago: Option<u64>,
+    /// The names of the first few.
+    pub names: Vec<String>,
+}

@@ -1,0 +1,137 @@
+//! `swimlet doctor`: whether the whole roll-out is as it should be, and what to do next.
+//!
+//! [`facts`] gathers, with a bound on every wait; [`checks`] judges what was gathered, and does
+//! nothing else, so that every finding can be tested without a cluster.
+
+mod checks;
+mod facts;
+
+use std::process::ExitCode;
+
+use serde::Serialize;
+
+use super::cluster::Cluster;
+use super::text::{Page, Tone};
+use crate::config::ClientConfig;
+use facts::Facts;
+
+/// How something stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Health {
+    /// As it should be.
+    Fine,
+    /// It could not be looked at.
+    Unknown,
+    /// It deserves a look.
+    Odd,
+    /// It is broken.
+    Broken,
+}
+
+/// One finding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Check {
+    name: &'static str,
+    health: Health,
+    reason: String,
+    /// The command, or the step, that comes next.
+    next: Option<String>,
+}
+
+/// All findings, for programs.
+#[derive(Debug, Serialize)]
+struct Findings {
+    health: Health,
+    checks: Vec<Check>,
+}
+
+/// Examines and prints. Exits with 0 if all is fine, 1 if something deserves a look or could not be
+/// looked at, 2 if something is broken.
+pub(super) async fn run(config: &ClientConfig) -> ExitCode {
+    let checks = match Cluster::connect(config).await {
+        Ok(cluster) => checks::all(&Facts::gather(&cluster).await),
+        Err(error) => vec![Check::broken("API server", error.to_string())],
+    };
+    let findings = Findings {
+        health: worst(&checks),
+        checks,
+    };
+    super::print(config.output, &findings, || page(&findings));
+    ExitCode::from(match findings.health {
+        Health::Fine => 0,
+        Health::Unknown | Health::Odd => 1,
+        Health::Broken => 2,
+    })
+}
+
+impl Check {
+    fn new(name: &'static str, health: Health, reason: impl Into<String>) -> Self {
+        Self {
+            name,
+            health,
+            reason: reason.into(),
+            next: None,
+        }
+    }
+
+    fn fine(name: &'static str, reason: impl Into<String>) -> Self {
+        Self::new(name, Health::Fine, reason)
+    }
+
+    fn odd(name: &'static str, reason: impl Into<String>) -> Self {
+        Self::new(name, Health::Odd, reason)
+    }
+
+    fn broken(name: &'static str, reason: impl Into<String>) -> Self {
+        Self::new(name, Health::Broken, reason)
+    }
+
+    fn unknown(name: &'static str, reason: impl Into<String>) -> Self {
+        Self::new(name, Health::Unknown, reason)
+    }
+
+    fn next(mut self, next: impl Into<String>) -> Self {
+        self.next = Some(next.into());
+        self
+    }
+}
+
+fn worst(checks: &[Check]) -> Health {
+    let health = checks.iter().map(|check| check.health);
+    health.max().unwrap_or(Health::Unknown)
+}
+
+fn page(findings: &Findings) -> Page {
+    let mut page = Page::default();
+    for check in &findings.checks {
+        let (word, tone) = match check.health {
+            Health::Fine => ("ok", Tone::Good),
+            Health::Unknown => ("unknown", Tone::Odd),
+            Health::Odd => ("warning", Tone::Odd),
+            Health::Broken => ("FAILED", Tone::Bad),
+        };
+        page.row(word, &format!("{}: {}", check.name, check.reason), tone);
+        if let Some(next) = &check.next {
+            page.command(next);
+        }
+    }
+    let count = |health| {
+        findings
+            .checks
+            .iter()
+            .filter(|c| c.health == health)
+            .count()
+    };
+    page.head(&format!(
+        "{} ok, {} with warnings, {} unknown, {} failed",
+        count(Health::Fine),
+        count(Health::Odd),
+        count(Health::Unknown),
+        count(Health::Broken)
+    ));
+    page
+}
+
+#[cfg(test)]
+mod tests;

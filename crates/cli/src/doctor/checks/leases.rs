@@ -1,0 +1,132 @@
+//! Whether heartbeat requests work, and the steps that turn node Leases off and on again.
+
+use super::super::super::requests::{coverage, with_agent};
+use super::super::super::text::count;
+use super::super::{Check, Health};
+use super::some;
+use swimlet_api::v1;
+
+/// The shortest grace period under which status reports alone keep a node Ready: they are up to
+/// 460 s apart, which must not exceed 80% of it.
+const GRACE_FOR_LEASES_OFF_S: f64 = 575.0;
+/// Reachable nodes that may have an unanswered request, since one may have just been asked.
+const UNANSWERED_MAX: u64 = 1;
+const RAISE_GRACE: &str = "to turn Leases off, first set --node-monitor-grace-period=10m on every \
+    kube-controller-manager: docs/operate/relaxed.md, step 2";
+const TURN_OFF: &str = "to turn Leases off, now set nodeLeaseDurationSeconds: 86400 on the \
+    kubelets: docs/operate/relaxed.md, step 4";
+const KEEP: &str = "do not reduce Lease writes until the mode is enforce and heartbeat requests \
+    work on every node with an agent";
+const RESTORE: &str = "first set nodeLeaseDurationSeconds: 40 on every kubelet, then remove \
+    --node-monitor-grace-period from the controller managers";
+const RESTORE_EXTERNAL: &str = "first set enableNodeLease: true on every kubelet, then \
+    --node-liveness-source=kubelet on the controller managers";
+const RUNBOOK: &str = "see docs/operate/alerts.md#swimletheartbeatrequestsunavailable";
+const NAME: &str = "heartbeat requests";
+
+/// Checks that the leader can ask the kubelet of every node with an agent for a heartbeat.
+pub(super) fn heartbeat_requests(status: &v1::Status) -> Check {
+    let check = examine(status);
+    let restore = match status.regime.regime.as_deref() {
+        Some("relaxed") => RESTORE,
+        Some("external") => RESTORE_EXTERNAL,
+        _ => return check,
+    };
+    if is_ready(status) || check.health == Health::Unknown {
+        return check;
+    }
+    // While requests work for some nodes, only the others are at risk.
+    let requests = status.heartbeat_requests.as_ref();
+    let partly = requests.is_some_and(|it| it.enabled && it.askable > 0 && !it.failing);
+    let enforces = status.mode == "enforce";
+    let health = if partly && enforces {
+        Health::Odd
+    } else {
+        Health::Broken
+    };
+    let observes = if enforces {
+        ""
+    } else {
+        " and the mode is observe"
+    };
+    let reason = format!(
+        "{}. Leases are slow or off{observes}, so failures can take minutes to detect. Fix this \
+         now, or restore the default Leases: {restore}",
+        check.reason
+    );
+    Check::new(NAME, health, reason).next(RUNBOOK)
+}
+
+/// Checks heartbeat requests regardless of the Lease settings.
+fn examine(status: &v1::Status) -> Check {
+    let Some(requests) = &status.heartbeat_requests else {
+        let reason = format!("aggregator version {} does not report them", status.version);
+        return Check::unknown(NAME, reason);
+    };
+    if with_agent(requests) == 0 {
+        return Check::unknown(NAME, "no node has an agent, so no kubelet can be asked");
+    }
+    if !requests.enabled && status.mode == "observe" {
+        return Check::fine(NAME, "off in observe mode")
+            .next("to try them, set heartbeat-requests to always: docs/operate/rollout.md");
+    }
+    if !requests.enabled {
+        let reason = "off, so a healthy node that loses its peers can be marked";
+        return Check::odd(NAME, reason).next("set heartbeat-requests to auto");
+    }
+    let mut findings = vec![coverage(requests)];
+    if requests.unsupported > 0 {
+        let nodes = count(requests.unsupported, "node");
+        findings.push(format!("{nodes} with a kubelet before 1.34"));
+    }
+    if requests.no_pod > 0 {
+        let nodes = count(requests.no_pod, "node");
+        findings.push(format!("{nodes} without a usable agent pod"));
+    }
+    if !requests.unaskable_names.is_empty() {
+        findings.push(format!("affected: {}", some(&requests.unaskable_names)));
+    }
+    if requests.failing {
+        let failed = requests.failed;
+        findings.push(format!("the latest request failed ({failed} in all)"));
+    }
+    if requests.unanswered > UNANSWERED_MAX {
+        let nodes = count(requests.unanswered, "reachable node");
+        findings.push(format!("{nodes} did not answer"));
+    }
+    if work(requests) {
+        Check::fine(NAME, findings.join("; "))
+    } else {
+        Check::odd(NAME, findings.join("; ")).next(RUNBOOK)
+    }
+}
+
+/// Whether requests work for every node with an agent, and there is such a node.
+fn work(requests: &v1::HeartbeatRequests) -> bool {
+    let all = requests.askable > 0 && requests.askable == with_agent(requests);
+    requests.enabled && all && !requests.failing && requests.unanswered <= UNANSWERED_MAX
+}
+
+/// Whether swimlet can take the place of node Leases.
+fn is_ready(status: &v1::Status) -> bool {
+    status.mode == "enforce" && status.heartbeat_requests.as_ref().is_some_and(work)
+}
+
+/// Returns the next step towards turning Leases off, or the advice not to take it.
+pub(super) fn next_step(status: &v1::Status) -> Option<String> {
+    let seen = &status.regime;
+    let slow = seen.regime.as_deref() == Some("relaxed") && seen.renewing_kubelets > 0;
+    let step = match (seen.next.as_str(), seen.grace_s) {
+        ("lengthen-leases", _) => TURN_OFF,
+        ("done", Some(grace)) if slow && grace >= GRACE_FOR_LEASES_OFF_S => TURN_OFF,
+        ("raise-grace", _) => RAISE_GRACE,
+        ("done", _) if slow => RAISE_GRACE,
+        ("stay-at-standard", _) => {
+            let advice = "do not reduce Lease writes: swimlet cannot read the controller \
+                          managers' grace period";
+            return Some(advice.to_owned());
+        }
+        _ => return None,
+    };
+    Some(if is_ready(status) { step } else { KEEP }.to_owned())
+}

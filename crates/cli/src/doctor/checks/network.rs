@@ -1,0 +1,90 @@
+//! Whether the aggregators can reach the kubelets, and can receive from all agents at once.
+
+use swimlet_roles::baseline::WINDOW;
+
+use super::super::super::text::count;
+use super::super::Check;
+use super::super::facts::Facts;
+use super::some;
+use swimlet_api::v1;
+
+/// The share of the kubelets, in percent, that an aggregator should have reached.
+const REACHED_MIN_PERCENT: u64 = 90;
+/// The receive buffer that holds two small packets from a node. Linux charges 768 bytes for each,
+/// against twice the granted size.
+const BUFFER_BYTES_PER_NODE: u64 = 768;
+/// The receive buffer that members request.
+const BUFFER_BYTES_MAX: u64 = 4 * 1_024 * 1_024;
+
+pub(super) fn kubelet_ports(status: &v1::Status) -> Check {
+    let name = "kubelet ports";
+    // Older aggregators count ports, not nodes.
+    let by_port = v1::Kubelets {
+        nodes: status.mesh.ports,
+        reached: status.mesh.paths.min(status.mesh.ports),
+        ..v1::Kubelets::default()
+    };
+    let kubelets = status.mesh.kubelets.as_ref().unwrap_or(&by_port);
+    if let Some(first) = kubelets.without_address_names.first() {
+        let reason = format!(
+            "{} without an InternalIP or ExternalIP, which peers cannot check: {}",
+            count(kubelets.without_address, "Node"),
+            some(&kubelets.without_address_names)
+        );
+        let look = format!("kubectl get node {first} -o jsonpath='{{.status.addresses}}'");
+        return Check::odd(name, reason).next(look);
+    }
+    let (reached, nodes) = (kubelets.reached, kubelets.nodes);
+    if nodes == 0 {
+        return Check::unknown(name, "the aggregator knows no kubelet address");
+    }
+    let mut text = format!(
+        "{} reached {reached} of {nodes} in the last {} min",
+        status.name,
+        WINDOW.as_secs() / 60
+    );
+    if !kubelets.unreached_names.is_empty() {
+        text = format!("{text}; not reached: {}", some(&kubelets.unreached_names));
+    }
+    if reached * 100 >= nodes * REACHED_MIN_PERCENT {
+        return Check::fine(name, text);
+    }
+    let reason = format!(
+        "{text}. A failed check counts only for a port that was reached before, so failures of the \
+         other nodes are detected late or not at all. An answer with another node's certificate \
+         does not count. An aggregator needs a minute after startup to check all ports"
+    );
+    Check::odd(name, reason).next("nc -vz NODE-IP 10250   # from the aggregator's host")
+}
+
+/// Checks the smallest buffer. Returns `None` if the aggregators are too old to report theirs.
+pub(super) fn receive_buffers(facts: &Facts, status: &v1::Status) -> Option<Check> {
+    let name = "receive buffers";
+    let aggregators = facts.sight.aggregators.iter();
+    let buffers: Vec<_> = aggregators
+        .filter_map(|seen| Some((seen.status.as_ref()?.mesh.receive_buffer_bytes?, &seen.node)))
+        .collect();
+    let (smallest, _) = buffers.iter().min()?;
+    let nodes = status.nodes.monitored;
+    let needed = nodes.saturating_mul(BUFFER_BYTES_PER_NODE);
+    let needed = needed.min(BUFFER_BYTES_MAX);
+    let text = format!(
+        "the smallest UDP receive buffer of an aggregator has {} KiB; {} KiB suffice for {}",
+        smallest / 1_024,
+        needed.div_ceil(1_024),
+        count(nodes, "node")
+    );
+    let small = buffers.iter().filter(|(bytes, _)| *bytes < needed);
+    let hosts: Vec<_> = small.map(|(_, host)| host).collect();
+    if hosts.is_empty() {
+        return Some(Check::fine(name, text));
+    }
+    let reason = format!(
+        "{text}. In a mass failure the kernel drops packets, which delays detection. Affected \
+         hosts: {}",
+        some(&hosts)
+    );
+    Some(Check::odd(name, reason).next(format!(
+        "sysctl -w net.core.rmem_max={BUFFER_BYTES_MAX}   # on these hosts; then restart the aggregators"
+    )))
+}

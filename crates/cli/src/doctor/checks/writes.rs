@@ -1,0 +1,217 @@
+//! The checks of what swimlet writes, or would: what holds it back, and which next step is safe.
+
+use swimlet_cluster::Hold;
+
+use super::super::super::status::saved;
+use super::super::super::text::{age, as_u64, count};
+use super::super::Check;
+use super::super::facts::Facts;
+use super::{leases, some};
+use swimlet_api::v1;
+
+/// Silences say something about a cluster once they were counted this long: a working day and a
+/// night of backups.
+const SILENCES_WATCHED_MS: u64 = 24 * 3_600 * 1_000;
+
+pub(super) fn brakes(facts: &Facts, status: &v1::Status) -> Check {
+    let name = "writes";
+    let unpause = format!(
+        "kubectl -n {} annotate lease {} swimlet.dev/pause-",
+        facts.namespace, facts.lease_name
+    );
+    let paused = facts
+        .sight
+        .lease
+        .as_ref()
+        .and_then(|lease| lease.paused.as_ref());
+    if let Some(reason) = paused.or(status.paused.as_ref()) {
+        return Check::odd(name, format!("all writes are paused: {reason}")).next(unpause);
+    }
+    if !status.brakes.is_empty() {
+        let nodes = &status.nodes;
+        let reason = format!(
+            "restricted by circuit breaker {}: {} of {} nodes are alive, {} failed in the last \
+             minute, {} are marked Ready=Unknown by swimlet",
+            status.brakes.join(" and "),
+            nodes.seen_alive,
+            nodes.seen_of,
+            nodes.fell,
+            nodes.unknown
+        );
+        return Check::odd(name, reason).next("swimlet status   # shows the affected zones");
+    }
+    Check::fine(name, "not paused, and no circuit breaker has tripped")
+}
+
+pub(super) fn holds(facts: &Facts) -> Check {
+    let name = "holds";
+    let Some(nodes) = &facts.nodes else {
+        return Check::unknown(name, "the Nodes cannot be listed");
+    };
+    if nodes.is_empty() {
+        return Check::unknown(name, "the cluster has no Nodes");
+    }
+    let stands = |hold: &&Hold| hold.stands(facts.now);
+    let held = nodes
+        .iter()
+        .filter_map(|node| Some((&node.name, node.hold.as_ref().filter(stands)?)));
+    let (ending, open): (Vec<_>, Vec<_>) = held.partition(|(_, hold)| hold.until.is_some());
+    let all = as_u64(ending.len() + open.len());
+    if all == 0 {
+        return Check::fine(name, "no Node is on hold");
+    }
+    let what = format!("swimlet will not mark {} on hold", count(all, "Node"));
+    let Some((first, _)) = open.first() else {
+        let last = ending.iter().filter_map(|(_, hold)| hold.until).max();
+        let until = last.map(|until| format!(", until {until} at the latest"));
+        let names: Vec<_> = ending.iter().map(|(name, _)| name).collect();
+        let until = until.unwrap_or_default();
+        return Check::fine(name, format!("{what}{until}: {}", some(&names)));
+    };
+    let names: Vec<_> = open.iter().map(|(name, _)| name).collect();
+    let reason = format!("{what}; no expiry is set on: {}", some(&names));
+    Check::odd(name, reason).next(format!("kubectl annotate node {first} swimlet.dev/hold-"))
+}
+
+/// The fastest profile that would have sat out every silence that ended by itself.
+pub(super) fn profile(facts: &Facts) -> Check {
+    let name = "profile";
+    let statuses = facts
+        .sight
+        .aggregators
+        .iter()
+        .filter_map(|seen| seen.status.as_ref());
+    // Who has watched longest has seen most; a restarted aggregator begins anew.
+    let Some(status) = statuses.max_by_key(|status| status.silences.watched_ms) else {
+        return Check::unknown(name, "no aggregator responds");
+    };
+    let silences = &status.silences;
+    let watched = age(silences.watched_ms);
+    if silences.watched_ms < SILENCES_WATCHED_MS {
+        let reason = format!(
+            "{}; {watched} of data is too little to recommend a profile, check again after a day",
+            status.profile
+        );
+        return Check::fine(name, reason);
+    }
+    let order = ["fast", "default", "cautious"];
+    let would_err = |profile: &str| {
+        silences
+            .as_long_as
+            .get(profile)
+            .copied()
+            .unwrap_or_default()
+    };
+    let allowed = order.into_iter().find(|profile| would_err(profile) == 0);
+    let longest = if silences.healed == 0 {
+        "there was no transient outage".to_owned()
+    } else {
+        format!(
+            "the longest transient outage lasted {} ({})",
+            age(silences.longest_ms),
+            silences.longest_of
+        )
+    };
+    let current = would_err(&status.profile);
+    match allowed {
+        _ if current > 0 => {
+            let advice = allowed.unwrap_or("cautious");
+            let reason = format!(
+                "profile {} would have caused, or nearly caused, {current} false positives in \
+                 {watched}: {longest}",
+                status.profile
+            );
+            Check::odd(name, reason).next(set_profile(facts, advice))
+        }
+        Some(allowed) => Check::fine(
+            name,
+            format!(
+                "{}; in {watched} {longest}, which allows profile {allowed}",
+                status.profile
+            ),
+        ),
+        None => Check::fine(name, format!("{}; in {watched} {longest}", status.profile)),
+    }
+}
+
+fn set_profile(facts: &Facts, profile: &str) -> String {
+    let namespace = &facts.namespace;
+    format!(
+        "kubectl -n {namespace} patch configmap swimlet --type merge -p '{{\"data\":{{\"profile\":\"{profile}\"}}}}' \
+         && kubectl -n {namespace} rollout restart deployment swimlet-aggregator"
+    )
+}
+
+/// Whether Leases and the in-tree controller's patience go together, and the next safe step.
+pub(super) fn regime(status: &v1::Status) -> Check {
+    let name = "regime";
+    let seen = &status.regime;
+    if let Some(flaps) = seen.unsafe_flaps {
+        let reason = format!(
+            "kubelets renew their Leases less often than kube-controller-manager expects, so \
+             healthy nodes flap or will flap ({} recently). Fix it in this order: {}",
+            count(flaps, "flap"),
+            seen.mend.join("; then: ")
+        );
+        return Check::broken(name, reason).next("see docs/operate/alerts.md#swimletunsafeleases");
+    }
+    if seen.eager_kubelets > 0 {
+        let reason = format!(
+            "{} status every minute or more often, which costs more than Leases do",
+            match seen.eager_kubelets {
+                1 => "1 kubelet reports its".to_owned(),
+                several => format!("{several} kubelets report their"),
+            }
+        );
+        return Check::odd(name, reason)
+            .next("remove nodeStatusUpdateFrequency from /var/lib/kubelet/config.yaml");
+    }
+    let Some(regime) = &seen.regime else {
+        return Check::fine(name, format!("not known yet: {}", seen.because));
+    };
+    if seen.holds == Some(false) {
+        let reason = format!(
+            "{regime}: a healthy kubelet can go {:.0} s between heartbeats, and \
+             kube-controller-manager waits {:.0} s",
+            seen.pause_s.unwrap_or_default(),
+            seen.grace_s.unwrap_or_default()
+        );
+        return Check::odd(name, reason).next("see docs/operate/relaxed.md");
+    }
+    let reason = format!(
+        "{regime}: {} Longer Leases save {:.1} writes per second",
+        seen.because,
+        saved(seen)
+    );
+    Check {
+        next: leases::next_step(status),
+        ..Check::fine(name, reason)
+    }
+}
+
+/// `calm` says that nothing else was found.
+pub(super) fn mode(status: &v1::Status, calm: bool) -> Check {
+    let name = "mode";
+    if status.mode != "observe" {
+        let written = count(status.writes.written, "node");
+        return Check::fine(
+            name,
+            format!(
+                "{}: {written} marked since the aggregator started",
+                status.mode
+            ),
+        );
+    }
+    let would = count(status.writes.would_write, "node");
+    let reason = format!("observe: {would} would have been marked since the aggregator started");
+    if calm {
+        let reason =
+            format!("{reason}. If all of those were real failures, you can switch to enforce");
+        Check::fine(name, reason).next("see docs/operate/rollout.md, step 2")
+    } else {
+        Check::fine(
+            name,
+            format!("{reason}. Fix the other findings before you switch to enforce"),
+        )
+    }
+}

@@ -1,0 +1,263 @@
+//! What the checks look at.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::apps::v1::DaemonSet;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::{Api, ListParams};
+use serde::Deserialize;
+use swimlet_cluster::access::Access;
+use swimlet_cluster::{Fault, Hold, readable_time};
+use tokio::time::sleep;
+
+use super::super::aggregators::Sight;
+use super::super::cluster::{API_TIMEOUT, Cluster};
+use super::super::mark_pods;
+use swimlet_api::v1;
+
+/// Between two looks at the Lease: a leader renews it every 2 s, and is allowed one failure.
+const LEASE_WATCHED: Duration = Duration::from_secs(5);
+/// Nodes in one answer: some 10 MB with the images that each lists.
+const PAGE: usize = 250;
+/// Pages that are read: as many Nodes as swimlet watches.
+const PAGES_MAX: usize = 80;
+/// Warnings that are told when no aggregator can speak for itself.
+const WARNINGS_MAX: usize = 5;
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+
+/// All that was gathered.
+#[derive(Debug, Default)]
+pub(super) struct Facts {
+    pub(super) namespace: String,
+    pub(super) lease_name: String,
+    pub(super) server: String,
+    pub(super) server_version: String,
+    /// The API server's time.
+    pub(super) now: Timestamp,
+    /// How far its clock is ahead of this machine's.
+    pub(super) ahead_s: Option<i64>,
+    pub(super) sight: Sight,
+    /// Whether the Lease changed while we looked; `None` if it could not be read twice.
+    pub(super) renewed: Option<bool>,
+    pub(super) nodes: Option<Vec<NodeFacts>>,
+    pub(super) verdicts: Option<v1::Verdicts>,
+    /// The failed nodes that still have Ready pods, from the leader or else from the API server.
+    pub(super) pods_pending: Option<Result<Vec<String>, Fault>>,
+    /// Agents that are wanted, and that are ready, by the DaemonSet.
+    pub(super) agents: Option<(i32, i32)>,
+    /// Warnings in swimlet's namespace, the latest first; only if no aggregator answers.
+    pub(super) warnings: Vec<String>,
+}
+
+/// A Node, as far as it matters here.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct NodeFacts {
+    pub(super) name: String,
+    pub(super) uid: String,
+    pub(super) zone: String,
+    pub(super) hold: Option<Hold>,
+    pub(super) ready: bool,
+    /// `lastHeartbeatTime` of its Ready condition, by its own clock.
+    pub(super) heartbeat: Option<Timestamp>,
+}
+
+impl Facts {
+    /// Gathers what can be had.
+    pub(super) async fn gather(cluster: &Cluster) -> Self {
+        let leases: Api<Lease> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
+        let sets: Api<DaemonSet> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
+        let later = async {
+            sleep(LEASE_WATCHED).await;
+            cluster.call(leases.get(&cluster.lease)).await
+        };
+        let sight = async {
+            let sight = Sight::take(cluster).await;
+            let verdicts = sight.ask_best::<v1::Verdicts>(cluster, "verdicts").await;
+            (sight, verdicts)
+        };
+        let ((mut sight, verdicts), later, nodes, agents) = tokio::join!(
+            sight,
+            later,
+            nodes(cluster),
+            cluster.call(sets.get("swimlet-agent")),
+        );
+        let first = sight.lease.as_ref().map(|lease| lease.version.clone());
+        let renewed = first.zip(later.ok()).map(|(first, later)| {
+            later
+                .metadata
+                .resource_version
+                .is_some_and(|version| version != first)
+        });
+        let refused = |fault: &Fault| matches!(fault, Fault::Forbidden { .. });
+        if nodes.as_ref().is_err_and(refused) || agents.as_ref().is_err_and(refused) {
+            let missing = cluster.missing(needed(cluster)).await;
+            sight.missing_rights.extend(missing);
+        }
+        let warnings = if sight.best().is_none() {
+            warnings(cluster).await
+        } else {
+            Vec::new()
+        };
+        let reported = verdicts
+            .as_ref()
+            .ok()
+            .and_then(|it| it.pods_pending.clone());
+        let pods_pending = match reported {
+            Some(nodes) => Ok(nodes),
+            None => mark_pods::pending(cluster).await,
+        };
+        let agents = agents.ok().and_then(|set| set.status);
+        Self {
+            namespace: cluster.namespace.clone(),
+            lease_name: cluster.lease.clone(),
+            server: cluster.server.clone(),
+            server_version: cluster.version.clone(),
+            now: cluster.now(),
+            ahead_s: cluster.ahead_s,
+            sight,
+            renewed,
+            nodes: nodes.ok(),
+            verdicts: verdicts.ok(),
+            pods_pending: Some(pods_pending),
+            agents: agents.map(|status| (status.desired_number_scheduled, status.number_ready)),
+            warnings,
+        }
+    }
+}
+
+/// What a person needs besides the way to the aggregators.
+fn needed(cluster: &Cluster) -> Vec<Access> {
+    vec![
+        Access {
+            verb: "list",
+            group: "",
+            resource: "nodes",
+            subresource: "",
+            namespace: None,
+            name: None,
+        },
+        Access {
+            verb: "get",
+            group: "apps",
+            resource: "daemonsets",
+            subresource: "",
+            namespace: Some(cluster.namespace.clone()),
+            name: None,
+        },
+    ]
+}
+
+/// Every Node, page by page, so that the images of thousands are never here at once.
+async fn nodes(cluster: &Cluster) -> Result<Vec<NodeFacts>, Fault> {
+    let mut nodes = Vec::new();
+    let mut next = String::new();
+    for _ in 0..PAGES_MAX {
+        let path = format!("/api/v1/nodes?limit={PAGE}{next}");
+        let answer = cluster.send(&path, None, API_TIMEOUT).await?;
+        if answer.code != 200 {
+            let message = answer.status().unwrap_or_else(|| answer.text());
+            return Err(match answer.code {
+                403 => Fault::Forbidden { message },
+                code => Fault::Refused { code, message },
+            });
+        }
+        let list: NodeList = answer
+            .json()
+            .map_err(|error| Fault::Unusable(error.to_string()))?;
+        nodes.extend(list.items.into_iter().map(NodeFacts::from));
+        match list.metadata.token {
+            // The server's token is made for a URL: base64 without padding.
+            Some(token) if !token.is_empty() => next = format!("&continue={token}"),
+            _ => break,
+        }
+    }
+    Ok(nodes)
+}
+
+async fn warnings(cluster: &Cluster) -> Vec<String> {
+    let events: Api<Event> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
+    let params = ListParams::default().fields("type=Warning").limit(500);
+    let mut events = match cluster.call(events.list(&params)).await {
+        Ok(events) => events.items,
+        Err(_) => return Vec::new(),
+    };
+    events.sort_by_key(|event| {
+        let last = event.last_timestamp.as_ref().map(|at| at.0);
+        std::cmp::Reverse(last.or_else(|| event.event_time.as_ref().map(|at| at.0)))
+    });
+    let text = |event: Event| {
+        let about = event.involved_object.name.unwrap_or_default();
+        let reason = event.reason.unwrap_or_default();
+        format!("{about}: {reason}: {}", event.message.unwrap_or_default())
+    };
+    let mut texts: Vec<_> = events.into_iter().map(text).collect();
+    texts.dedup();
+    texts.truncate(WARNINGS_MAX);
+    texts
+}
+
+#[derive(Deserialize)]
+struct NodeList {
+    #[serde(default)]
+    metadata: ListMeta,
+    items: Vec<NodeObject>,
+}
+
+#[derive(Default, Deserialize)]
+struct ListMeta {
+    #[serde(rename = "continue")]
+    token: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct NodeObject {
+    metadata: Metadata,
+    #[serde(default)]
+    status: NodeStatus,
+}
+
+#[derive(Deserialize)]
+struct Metadata {
+    name: String,
+    #[serde(default)]
+    uid: String,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
+    #[serde(default)]
+    annotations: BTreeMap<String, String>,
+}
+
+#[derive(Default, Deserialize)]
+struct NodeStatus {
+    #[serde(default)]
+    conditions: Vec<Condition>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Condition {
+    #[serde(rename = "type")]
+    kind: String,
+    #[serde(default)]
+    status: String,
+    #[serde(default, deserialize_with = "readable_time")]
+    last_heartbeat_time: Option<Time>,
+}
+
+impl From<NodeObject> for NodeFacts {
+    fn from(mut node: NodeObject) -> Self {
+        let ready = node.status.conditions.iter().find(|c| c.kind == "Ready");
+        Self {
+            hold: Hold::among(&node.metadata.annotations),
+            ready: ready.is_some_and(|ready| ready.status == "True"),
+            heartbeat: ready.and_then(|ready| ready.last_heartbeat_time.as_ref().map(|at| at.0)),
+            zone: node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default(),
+            name: node.metadata.name,
+            uid: node.metadata.uid,
+        }
+    }
+}

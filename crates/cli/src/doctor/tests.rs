@@ -1,0 +1,545 @@
+//! Each finding, from facts alone.
+
+use jiff::{SignedDuration, Timestamp};
+use swimlet_cluster::Hold;
+
+use super::super::aggregators::{LeaseSeen, Seen};
+use super::facts::NodeFacts;
+use super::*;
+use swimlet_api::v1;
+
+mod network;
+
+const DAY_MS: u64 = 24 * 3_600 * 1_000;
+
+fn now() -> Timestamp {
+    "2026-01-01T12:00:00Z".parse().unwrap()
+}
+
+fn node(index: usize) -> NodeFacts {
+    NodeFacts {
+        name: format!("node-{index}"),
+        uid: format!("uid-{index}"),
+        zone: format!("zone-{}", index % 3),
+        hold: None,
+        ready: true,
+        heartbeat: Some(now() - SignedDuration::from_secs(60)),
+    }
+}
+
+fn aggregator(index: usize) -> Seen {
+    let status = v1::Status {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        name: format!("node-{index}"),
+        leads: index == 1,
+        mode: "enforce".to_owned(),
+        profile: "default".to_owned(),
+        edge: v1::EdgeStatus {
+            api_answers: true,
+            nodes_fresh: true,
+            missing_rights: Some(Vec::new()),
+        },
+        nodes: v1::Nodes {
+            seen_alive: 6,
+            seen_of: 6,
+            monitored: 6,
+            ..v1::Nodes::default()
+        },
+        mesh: v1::Mesh {
+            paths: 6,
+            ports: 6,
+            ..v1::Mesh::default()
+        },
+        silences: v1::SilencesSeen {
+            watched_ms: 3 * DAY_MS,
+            ..v1::SilencesSeen::default()
+        },
+        heartbeat_requests: Some(v1::HeartbeatRequests {
+            enabled: true,
+            askable: 6,
+            ..v1::HeartbeatRequests::default()
+        }),
+        certificate_expires: u64::try_from(now().as_second()).unwrap() + 90 * 24 * 3_600,
+        certificate_lifetime_s: 100 * 24 * 3_600,
+        ..v1::Status::default()
+    };
+    Seen {
+        pod: format!("aggregator-{index}"),
+        node: format!("node-{index}"),
+        ready: true,
+        state: "Running".to_owned(),
+        status: Some(status),
+        ..Seen::default()
+    }
+}
+
+fn healthy() -> Facts {
+    let mut facts = Facts {
+        namespace: "swimlet-system".to_owned(),
+        lease_name: "swimlet-aggregator".to_owned(),
+        server_version: "v1.37.2".to_owned(),
+        now: now(),
+        ahead_s: Some(0),
+        renewed: Some(true),
+        nodes: Some((1..=6).map(node).collect()),
+        ..Facts::default()
+    };
+    facts.sight.lease = Some(LeaseSeen {
+        holder: "node-1_0123456789abcdef".to_owned(),
+        renewed_s_ago: Some(1),
+        duration_s: 10,
+        ..LeaseSeen::default()
+    });
+    facts.sight.aggregators = (1..=3).map(aggregator).collect();
+    facts.verdicts = Some(v1::Verdicts {
+        nodes: (1..=6)
+            .map(|index| v1::Standing {
+                uid: format!("uid-{index}"),
+                ..v1::Standing::default()
+            })
+            .collect(),
+        ..v1::Verdicts::default()
+    });
+    facts
+}
+
+/// What is not fine, with its words.
+fn findings(break_it: impl FnOnce(&mut Facts)) -> Vec<(&'static str, Health, String)> {
+    let mut facts = healthy();
+    break_it(&mut facts);
+    let checks = checks::all(&facts).into_iter();
+    let amiss = checks.filter(|check| check.health != Health::Fine);
+    amiss
+        .map(|check| (check.name, check.health, check.reason))
+        .collect()
+}
+
+/// One finding and no other, whose reason has these words.
+fn finds(name: &str, health: Health, words: &[&str], break_it: impl FnOnce(&mut Facts)) {
+    let found = findings(break_it);
+    let [(found_name, found_health, reason)] = found.as_slice() else {
+        panic!("{name} alone was expected: {found:#?}");
+    };
+    assert_eq!((*found_name, *found_health), (name, health), "{reason}");
+    for word in words {
+        assert!(reason.contains(word), "{word:?} is missing in {reason:?}");
+    }
+}
+
+fn status(facts: &mut Facts, index: usize) -> &mut v1::Status {
+    facts.sight.aggregators[index].status.as_mut().unwrap()
+}
+
+#[test]
+fn a_healthy_cluster_has_no_finding() {
+    assert_eq!(findings(|_| {}), []);
+}
+
+#[test]
+fn pending_pods_are_found() {
+    finds("pods", Health::Odd, &["pods pending", "node-2"], |facts| {
+        facts.pods_pending = Some(Ok(vec!["node-2".to_owned()]));
+    });
+    finds("pods", Health::Unknown, &["forbidden"], |facts| {
+        let message = "cannot list pods".to_owned();
+        facts.pods_pending = Some(Err(swimlet_cluster::Fault::Forbidden { message }));
+    });
+}
+
+#[test]
+fn aggregators_that_are_silent_few_or_together_are_found() {
+    finds(
+        "aggregators",
+        Health::Odd,
+        &["2 of 3", "took too long"],
+        |facts| {
+            facts.sight.aggregators[2].status = None;
+            facts.sight.aggregators[2].silence = Some("took too long".to_owned());
+        },
+    );
+    finds("aggregators", Health::Odd, &["2 of 3"], |facts| {
+        facts.sight.aggregators.pop();
+    });
+    finds("aggregators", Health::Odd, &["1 zone"], |facts| {
+        for (index, seen) in facts.sight.aggregators.iter_mut().enumerate() {
+            seen.node = format!("node-{}", 3 * (index % 2 + 1));
+        }
+    });
+}
+
+/// The leader is gone and nobody answers: what the Lease and the pods tell is told.
+#[test]
+fn without_an_answer_lease_and_pods_speak() {
+    let found = findings(|facts| {
+        for seen in &mut facts.sight.aggregators {
+            seen.status = None;
+            seen.silence = Some("no route to host".to_owned());
+        }
+        facts.renewed = Some(false);
+        facts.sight.lease.as_mut().unwrap().renewed_s_ago = Some(40);
+        facts.agents = Some((6, 4));
+        facts.warnings = vec!["aggregator-1: FailedMount".to_owned()];
+    });
+    let of = |name: &str| {
+        let found = found.iter().find(|(found, ..)| *found == name);
+        found.unwrap_or_else(|| panic!("{name}: {found:#?}"))
+    };
+    assert_eq!(of("aggregators").1, Health::Broken);
+    assert!(of("aggregators").2.contains("FailedMount"));
+    assert_eq!(of("leader").1, Health::Broken);
+    assert!(of("leader").2.contains("has expired") && of("leader").2.contains("40 s"));
+    assert!(of("agents").2.contains("4 of 6"));
+    assert_eq!(of("the rest").1, Health::Unknown);
+}
+
+#[test]
+fn a_lease_that_stands_still_is_found_whatever_its_holder_says() {
+    finds("leader", Health::Odd, &["was not renewed"], |facts| {
+        facts.renewed = Some(false);
+    });
+    finds("leader", Health::Odd, &["node-1 and node-2"], |facts| {
+        status(facts, 1).leads = true;
+    });
+}
+
+#[test]
+fn clocks_hours_apart_are_found() {
+    finds("clocks", Health::Odd, &["node-4 by 3 h ahead"], |facts| {
+        let nodes = facts.nodes.as_mut().unwrap();
+        nodes[3].heartbeat = Some(now() + SignedDuration::from_hours(3));
+    });
+    finds("clocks", Health::Odd, &["node-2 by 2 h behind"], |facts| {
+        let nodes = facts.nodes.as_mut().unwrap();
+        nodes[1].heartbeat = Some(now() - SignedDuration::from_hours(2));
+        // A dead node's last word is old, and no clock is wrong for it.
+        nodes[2].heartbeat = nodes[1].heartbeat;
+        nodes[2].ready = false;
+        // Null times say nothing.
+        nodes[4].heartbeat = None;
+    });
+    finds(
+        "clocks",
+        Health::Odd,
+        &["this machine", "2 h behind"],
+        |facts| {
+            facts.ahead_s = Some(-7_200);
+        },
+    );
+}
+
+#[test]
+fn rights_that_are_missing_are_named_one_by_one() {
+    finds("RBAC", Health::Broken, &["patch nodes/status"], |facts| {
+        status(facts, 0).edge.missing_rights = Some(vec!["patch nodes/status".to_owned()]);
+    });
+    let rights = ["get pods/proxy", "create serviceaccounts/token"];
+    finds("your rights", Health::Odd, &rights, |facts| {
+        facts.sight.missing_rights = rights.map(str::to_owned).to_vec();
+    });
+}
+
+/// Node UIDs that match nothing, and names in the mesh that no Node has.
+#[test]
+fn another_cluster_and_strangers_in_the_mesh_are_found() {
+    finds(
+        "same nodes",
+        Health::Broken,
+        &["another cluster"],
+        |facts| {
+            for node in facts.nodes.as_mut().unwrap() {
+                node.uid.insert(0, 'x');
+            }
+        },
+    );
+    finds("same nodes", Health::Odd, &["ghost"], |facts| {
+        status(facts, 0).mesh.without_node = vec!["ghost".to_owned()];
+    });
+    finds("agents", Health::Odd, &["node-5"], |facts| {
+        status(facts, 0).nodes.without_agent = 1;
+        status(facts, 0).nodes.without_agent_names = vec!["node-5".to_owned()];
+    });
+}
+
+#[test]
+fn certificates_ports_and_versions_are_looked_at() {
+    finds("API server", Health::Odd, &["older than 1.33"], |facts| {
+        facts.server_version = "v1.32.9".to_owned();
+    });
+    let own_build = |facts: &mut Facts| facts.server_version = "v0.0.0-master".to_owned();
+    assert_eq!(findings(own_build), []);
+    let in_a = |seconds: i64| u64::try_from(now().as_second() + seconds).unwrap();
+    finds("certificates", Health::Odd, &["2 h", "node-3"], |facts| {
+        status(facts, 2).certificate_expires = in_a(7_200);
+    });
+    // As SPIRE issues them.
+    let short = |facts: &mut Facts| {
+        status(facts, 2).certificate_expires = in_a(2_400);
+        status(facts, 2).certificate_lifetime_s = 3_600;
+    };
+    assert_eq!(findings(short), []);
+    finds("certificates", Health::Broken, &["has expired"], |facts| {
+        status(facts, 2).certificate_expires = in_a(-1);
+    });
+    finds("kubelet ports", Health::Odd, &["2 of 6"], |facts| {
+        status(facts, 0).mesh.paths = 2;
+    });
+    finds("versions", Health::Odd, &["0.0.9"], |facts| {
+        status(facts, 1).version = "0.0.9".to_owned();
+    });
+}
+
+/// Somebody has come because of them, though they are no fault of swimlet's.
+#[test]
+fn dead_nodes_are_named() {
+    let mut facts = healthy();
+    let nodes = &mut facts.verdicts.as_mut().unwrap().nodes;
+    for (index, verdict) in [(1, "Unreachable"), (2, "Withheld"), (3, "Left")] {
+        nodes[index].name = format!("node-{index}");
+        nodes[index].verdict = verdict.to_owned();
+    }
+    let checks = checks::all(&facts);
+    let found = checks.iter().find(|check| check.name == "nodes").unwrap();
+    assert_eq!(found.reason, "2 nodes down: node-1, node-2");
+    assert_eq!(found.next.as_deref(), Some("swimlet explain node-1"));
+}
+
+#[test]
+fn what_holds_writes_back_is_named_with_its_end() {
+    finds("writes", Health::Odd, &["Anna looks at it"], |facts| {
+        facts.sight.lease.as_mut().unwrap().paused = Some("Anna looks at it".to_owned());
+    });
+    finds("writes", Health::Odd, &["share"], |facts| {
+        status(facts, 0).brakes = vec!["share".to_owned()];
+    });
+    let held = |facts: &mut Facts, index: usize, text: &str| {
+        facts.nodes.as_mut().unwrap()[index].hold = Hold::parse(text);
+    };
+    let later = now() + SignedDuration::from_hours(2);
+    finds(
+        "holds",
+        Health::Odd,
+        &["2 Nodes", "no expiry is set on: node-6"],
+        |facts| {
+            held(facts, 5, "Anna looks at it");
+            held(facts, 4, &format!("until {later}"));
+        },
+    );
+    let calm = |text: &str| {
+        let mut facts = healthy();
+        held(&mut facts, 4, text);
+        let mut checks = checks::all(&facts).into_iter();
+        let check = checks.find(|check| check.name == "holds").unwrap();
+        assert_eq!(check.health, Health::Fine, "{}", check.reason);
+        check.reason
+    };
+    let reason = calm(&format!("until {later} new disk"));
+    assert!(reason.contains(&later.to_string()), "{reason}");
+    assert_eq!(calm("2020-01-01T00:00:00Z forgotten"), "no Node is on hold");
+}
+
+/// The advice follows what the cluster did: a profile that would have written living nodes is
+/// found, with the fastest that would not.
+#[test]
+fn the_profile_is_held_against_the_silences_that_healed() {
+    let healed = |facts: &mut Facts, fast: u64, default: u64| {
+        let silences = &mut status(facts, 1).silences;
+        silences.watched_ms = 4 * DAY_MS;
+        silences.healed = fast;
+        silences.as_long_as = [("fast", fast), ("default", default), ("cautious", 0)]
+            .map(|(profile, count)| (profile.to_owned(), count))
+            .into();
+        silences.longest_ms = 6_000;
+        silences.longest_of = "node-2".to_owned();
+    };
+    let advice = |fast, default| {
+        let mut facts = healthy();
+        healed(&mut facts, fast, default);
+        let checks = checks::all(&facts);
+        checks
+            .into_iter()
+            .find(|check| check.name == "profile")
+            .unwrap()
+    };
+    let check = advice(3, 0);
+    assert_eq!(check.health, Health::Fine);
+    assert!(check.reason.contains("allows profile default"), "{check:?}");
+    let check = advice(3, 2);
+    assert_eq!(check.health, Health::Odd);
+    assert!(check.reason.contains("node-2"), "{check:?}");
+    // Settings are read at the start.
+    let next = check.next.unwrap();
+    assert!(
+        next.contains("cautious") && next.contains("rollout restart"),
+        "{next}"
+    );
+    finds("API server", Health::Odd, &["older than 1.33"], |facts| {
+        facts.server_version = "v1.31.0-gke.1".to_owned();
+    });
+}
+
+/// Scenario 35, and kubelets that report their status too often.
+#[test]
+fn leases_that_the_controller_does_not_bear_are_found_with_the_order_that_mends_it() {
+    finds(
+        "regime",
+        Health::Broken,
+        &["first; then: second", "2 flaps"],
+        |facts| {
+            let regime = &mut status(facts, 0).regime;
+            regime.unsafe_flaps = Some(2);
+            regime.mend = vec!["first".to_owned(), "second".to_owned()];
+        },
+    );
+    finds("regime", Health::Odd, &["4 kubelets report"], |facts| {
+        status(facts, 0).regime.eager_kubelets = 4;
+    });
+    finds("regime", Health::Odd, &["460 s", "50 s"], |facts| {
+        let regime = &mut status(facts, 0).regime;
+        regime.regime = Some("relaxed".to_owned());
+        regime.holds = Some(false);
+        (regime.pause_s, regime.grace_s) = (Some(460.0), Some(50.0));
+    });
+}
+
+fn requests(status: &mut v1::Status) -> &mut v1::HeartbeatRequests {
+    status.heartbeat_requests.as_mut().unwrap()
+}
+
+/// A change to the leader's status.
+type Change = fn(&mut v1::Status);
+
+/// Each way in which requests do not work, its words, and its health with slow Leases.
+const REQUEST_FAULTS: [(Change, &str, Health); 5] = [
+    (|it| requests(it).enabled = false, "off, so", Health::Broken),
+    (|it| requests(it).failing = true, "failed", Health::Broken),
+    (
+        |it| requests(it).unsupported = 2,
+        "2 nodes with a kubelet before 1.34",
+        Health::Odd,
+    ),
+    (|it| requests(it).no_pod = 1, "6 of 7 nodes", Health::Odd),
+    (
+        |it| requests(it).unanswered = 2,
+        "did not answer",
+        Health::Odd,
+    ),
+];
+
+/// Returns one check's result for a regime, its next step and its grace period.
+fn check_in(name: &str, (regime, next, grace): (&str, &str, f64), change: Change) -> Check {
+    let mut facts = healthy();
+    let leader = status(&mut facts, 0);
+    leader.regime.regime = Some(regime.to_owned());
+    leader.regime.next = next.to_owned();
+    leader.regime.grace_s = Some(grace);
+    leader.regime.renewing_kubelets = 6;
+    change(leader);
+    let mut checks = checks::all(&facts).into_iter();
+    checks.find(|check| check.name == name).unwrap()
+}
+
+#[test]
+fn heartbeat_requests_that_do_not_work_are_found_and_an_empty_set_does_not_pass() {
+    let name = "heartbeat requests";
+    for (change, words, _) in REQUEST_FAULTS {
+        finds(name, Health::Odd, &[words], |facts| {
+            change(status(facts, 0))
+        });
+    }
+    finds(name, Health::Unknown, &["no node has an agent"], |facts| {
+        requests(status(facts, 0)).askable = 0;
+    });
+    finds(name, Health::Unknown, &["does not report"], |facts| {
+        status(facts, 0).heartbeat_requests = None;
+    });
+}
+
+/// Guards the order of the steps, and clusters in which swimlet cannot replace Leases.
+#[test]
+fn leases_off_is_advised_step_by_step_and_only_if_every_kubelet_can_be_asked() {
+    let unready: [Change; 3] = [
+        |it| it.mode = "observe".to_owned(),
+        |it| it.heartbeat_requests = None,
+        |it| requests(it).askable = 0,
+    ];
+    for (regime, step) in [
+        (("standard", "raise-grace", 50.0), "grace-period=10m"),
+        (("standard", "lengthen-leases", 600.0), "86400"),
+        (("relaxed", "done", 90.0), "grace-period=10m"),
+        (("relaxed", "done", 600.0), "86400"),
+    ] {
+        let next = |change| check_in("regime", regime, change).next.unwrap();
+        assert!(next(|_| ()).contains(step), "{regime:?}");
+        for change in REQUEST_FAULTS
+            .map(|fault| fault.0)
+            .into_iter()
+            .chain(unready)
+        {
+            assert!(next(change).starts_with("do not reduce"), "{regime:?}");
+        }
+    }
+    let off: Change = |it| it.regime.renewing_kubelets = 0;
+    assert_eq!(
+        check_in("regime", ("relaxed", "done", 600.0), off).next,
+        None
+    );
+}
+
+/// Guards the way back: kubelets first, then controller managers.
+#[test]
+fn slow_leases_without_working_requests_lead_back_in_reverse_order() {
+    let check = |change| check_in("heartbeat requests", ("relaxed", "done", 600.0), change);
+    assert_eq!(check(|_| ()).health, Health::Fine);
+    let observes: Change = |it| it.mode = "observe".to_owned();
+    let observes = (observes, "observe", Health::Broken);
+    for (change, words, health) in REQUEST_FAULTS.into_iter().chain([observes]) {
+        let found = check(change);
+        assert_eq!(found.health, health, "{found:?}");
+        assert!(found.reason.contains(words), "{found:?}");
+        let place = |setting| found.reason.find(setting).unwrap();
+        assert!(place("nodeLeaseDurationSeconds: 40") < place("--node-monitor-grace-period"));
+    }
+}
+
+#[test]
+fn the_worst_finding_is_the_verdict() {
+    let fine = Check::fine("a", "");
+    let odd = Check::odd("b", "");
+    let broken = Check::broken("c", "");
+    assert_eq!(worst(std::slice::from_ref(&fine)), Health::Fine);
+    assert_eq!(worst(&[fine, odd.clone()]), Health::Odd);
+    assert_eq!(worst(&[broken, odd]), Health::Broken);
+    assert_eq!(worst(&[]), Health::Unknown);
+}
+
+/// Guards whoever installs swimlet for the first time: the guide shows what they will see.
+#[test]
+fn the_guide_shows_what_doctor_prints() {
+    let mut facts = healthy();
+    facts.server = "https://10.0.0.1:6443/".to_owned();
+    for seen in &mut facts.sight.aggregators {
+        let status = seen.status.as_mut().unwrap();
+        status.mode = "observe".to_owned();
+        requests(status).enabled = false;
+        status.silences.watched_ms = 5 * 60 * 1_000;
+        status.certificate_expires = u64::try_from(now().as_second()).unwrap() + 71 * 3_600;
+        status.mesh.receive_buffer_bytes = Some(208 * 1_024);
+        status.regime = v1::RegimeStatus {
+            regime: Some("standard".to_owned()),
+            because: "kube-controller-manager is configured to wait 50 s for a heartbeat."
+                .to_owned(),
+            holds: Some(true),
+            next: "raise-grace".to_owned(),
+            ..v1::RegimeStatus::default()
+        };
+    }
+    let checks = checks::all(&facts);
+    let findings = Findings {
+        health: worst(&checks),
+        checks,
+    };
+    let page = page(&findings).plain();
+    let page = page.replace(env!("CARGO_PKG_VERSION"), "0.1.0");
+    let guide = include_str!("../../../../docs/start.md");
+    assert!(guide.contains(&page), "docs/start.md should show\n{page}");
+}

@@ -1,0 +1,453 @@
+//! `swimlet explain NODE`: everything about one node.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use k8s_openapi::api::core::v1::{Event, Node};
+use kube::api::{Api, ListParams};
+use serde::Serialize;
+use swimlet_cluster::access::Access;
+use swimlet_cluster::regime::IN_TREE_REASON;
+use swimlet_cluster::{Fault, Hold};
+use swimlet_protocol::NodeName;
+use swimlet_verdict::Verdict;
+
+use super::aggregators::Sight;
+use super::cluster::Cluster;
+use super::requests::{self, is_suspect};
+use super::status::troubles;
+use super::text::{Page, Tone, age, as_u64, clean, count};
+use crate::config::Output;
+use swimlet_api::v1;
+
+/// Events that are told, the latest.
+const EVENTS_MAX: usize = 10;
+
+/// All that was found out about one node.
+#[derive(Debug, Default, Serialize)]
+struct Story {
+    node: String,
+    /// What the aggregator that knows most holds about it.
+    report: Option<v1::NodeReport>,
+    /// Decisions of all aggregators, oldest first.
+    past: Vec<v1::Past>,
+    /// The Node as the API server has it.
+    api: Option<NodeSeen>,
+    /// Events about it, oldest first.
+    events: Vec<Said>,
+    sight: Sight,
+}
+
+/// What the API server says of the Node.
+#[derive(Debug, Default, Serialize)]
+struct NodeSeen {
+    uid: String,
+    ready: String,
+    reason: String,
+    message: String,
+    /// How long the condition has stood, the API server's clock against the writer's.
+    since_s: Option<i64>,
+    hold: Option<String>,
+}
+
+/// An Event.
+#[derive(Debug, Default, Serialize)]
+struct Said {
+    ago_s: Option<i64>,
+    reason: String,
+    note: String,
+}
+
+/// Asks and prints.
+pub(super) async fn run(cluster: &Cluster, node: &str, output: Output) -> anyhow::Result<ExitCode> {
+    let name: NodeName = node
+        .parse()
+        .with_context(|| format!("invalid Node name {:?}", clean(node)))?;
+    let story = gather(cluster, name.as_str()).await;
+    super::print(output, &story, || page(&story));
+    let known = story
+        .report
+        .as_ref()
+        .is_some_and(|report| report.standing.is_some());
+    Ok(if known {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
+}
+
+async fn gather(cluster: &Cluster, name: &str) -> Story {
+    let nodes: Api<Node> = Api::all(cluster.client.clone());
+    // Events about Nodes, which have no namespace, are kept in this one.
+    let events: Api<Event> = Api::namespaced(cluster.client.clone(), "default");
+    let about = format!("involvedObject.kind=Node,involvedObject.name={name}");
+    let about = ListParams::default().fields(&about);
+    let (mut sight, node, events) = tokio::join!(
+        Sight::take(cluster),
+        cluster.call(nodes.get(name)),
+        cluster.call(events.list(&about)),
+    );
+    let path = format!("nodes/{name}");
+    let reports = sight.ask_all::<v1::NodeReport>(cluster, &path).await;
+    let (reports, silences): (Vec<_>, Vec<_>) = reports.into_iter().partition(Result::is_ok);
+    sight
+        .troubles
+        .extend(silences.into_iter().filter_map(Result::err));
+    let reports: Vec<v1::NodeReport> = reports.into_iter().flatten().collect();
+    let mut past: Vec<_> = reports.iter().flat_map(|r| r.past.clone()).collect();
+    past.sort_by_key(|past| std::cmp::Reverse(past.ago_ms));
+    let best = sight.best().map(|status| status.name.clone());
+    let report = reports
+        .into_iter()
+        .max_by_key(|report| (report.leads, Some(&report.told_by) == best.as_ref()));
+    let mut refused = false;
+    let mut note = |what: &str, fault: Fault| {
+        refused |= matches!(fault, Fault::Forbidden { .. });
+        sight.troubles.push(format!("{what}: {fault}"));
+    };
+    let mut story = Story {
+        node: name.to_owned(),
+        report,
+        past,
+        ..Story::default()
+    };
+    match node {
+        Ok(node) => story.api = Some(node_seen(&node, cluster)),
+        Err(fault) => note("cannot read the Node", fault),
+    }
+    match events {
+        Ok(events) => story.events = said(events.items, cluster),
+        Err(fault) => note("the Node's Events cannot be listed", fault),
+    }
+    if refused {
+        let missing = cluster.missing(needed()).await;
+        sight.missing_rights.extend(missing);
+    }
+    story.sight = sight;
+    story
+}
+
+/// What a person needs besides the way to the aggregators.
+fn needed() -> Vec<Access> {
+    let access = |verb, resource, namespace: Option<&str>| Access {
+        verb,
+        group: "",
+        resource,
+        subresource: "",
+        namespace: namespace.map(str::to_owned),
+        name: None,
+    };
+    vec![
+        access("get", "nodes", None),
+        access("list", "events", Some("default")),
+    ]
+}
+
+fn node_seen(node: &Node, cluster: &Cluster) -> NodeSeen {
+    let conditions = node
+        .status
+        .as_ref()
+        .and_then(|status| status.conditions.as_ref());
+    let ready = conditions
+        .into_iter()
+        .flatten()
+        .find(|condition| condition.type_ == "Ready")
+        .cloned();
+    let hold = node.metadata.annotations.as_ref();
+    let hold = hold.and_then(Hold::among);
+    let hold = hold.filter(|hold| hold.stands(cluster.now()));
+    let since = ready
+        .as_ref()
+        .and_then(|ready| ready.last_transition_time.as_ref());
+    NodeSeen {
+        uid: node.metadata.uid.clone().unwrap_or_default(),
+        since_s: since.map(|at| cluster.now().duration_since(at.0).as_secs()),
+        hold: hold.map(|hold| hold.to_string()),
+        ready: ready
+            .as_ref()
+            .map_or("absent", |ready| ready.status.as_str())
+            .to_owned(),
+        reason: ready
+            .as_ref()
+            .and_then(|r| r.reason.clone())
+            .unwrap_or_default(),
+        message: ready.and_then(|r| r.message).unwrap_or_default(),
+    }
+}
+
+fn said(events: Vec<Event>, cluster: &Cluster) -> Vec<Said> {
+    let mut said: Vec<_> = events
+        .into_iter()
+        .map(|event| {
+            let at = event
+                .event_time
+                .map(|at| at.0)
+                .or_else(|| event.last_timestamp.map(|at| at.0))
+                .or_else(|| event.metadata.creation_timestamp.map(|at| at.0));
+            Said {
+                ago_s: at.map(|at| cluster.now().duration_since(at).as_secs()),
+                reason: event.reason.unwrap_or_default(),
+                note: event.message.unwrap_or_default(),
+            }
+        })
+        .collect();
+    said.sort_by_key(|said| std::cmp::Reverse(said.ago_s));
+    let skipped = said.len().saturating_sub(EVENTS_MAX);
+    said.split_off(skipped)
+}
+
+/// The page for this answer of an aggregator, for the fuzz targets.
+#[cfg(any(test, feature = "test-hooks"))]
+pub(super) fn page_of(report: v1::NodeReport) -> Page {
+    page(&Story {
+        past: report.past.clone(),
+        report: Some(report),
+        ..Story::default()
+    })
+}
+
+fn page(story: &Story) -> Page {
+    let mut page = Page::default();
+    page.head(&format!("Node {}", story.node));
+    if let Some(node) = &story.api {
+        let since = node.since_s.map(|s| u64::try_from(s).unwrap_or_default());
+        let since = since.map(|s| format!(" for {}", age(s * 1_000)));
+        let text = format!(
+            "{}{}{}: {} {}",
+            node.ready,
+            since.unwrap_or_default(),
+            by(node),
+            node.reason,
+            node.message
+        );
+        let tone = if node.ready == "True" {
+            Tone::Good
+        } else {
+            Tone::Bad
+        };
+        page.row("Ready", &text, tone);
+        if let Some(reason) = &node.hold {
+            let text = format!(
+                "{reason}: swimlet will not mark this node. Kubernetes still does, after its own \
+                 grace period"
+            );
+            page.row("Hold", &text, Tone::Odd);
+        }
+    }
+    match &story.report {
+        Some(report) => {
+            verdict(&mut page, report);
+            evidence(&mut page, report);
+        }
+        None => page.row("Verdict", "unknown: no aggregator responds", Tone::Bad),
+    }
+    past(&mut page, story);
+    troubles(&mut page, &story.sight);
+    page
+}
+
+/// Who wrote the condition, where that is a question.
+fn by(node: &NodeSeen) -> &'static str {
+    match node.reason.as_str() {
+        _ if node.ready != "Unknown" => "",
+        IN_TREE_REASON => ", set by Kubernetes",
+        reason if Verdict::is_reason(reason) => ", set by swimlet",
+        _ => "",
+    }
+}
+
+fn verdict(page: &mut Page, report: &v1::NodeReport) {
+    let Some(standing) = &report.standing else {
+        let text = format!(
+            "none: {} has no Node of that name in its cache",
+            report.told_by
+        );
+        page.row("Verdict", &text, Tone::Bad);
+        return;
+    };
+    let tone = match standing.verdict.as_str() {
+        "Alive" if !standing.suspected => Tone::Good,
+        "Alive" | "Unmonitored" | "Left" => Tone::Odd,
+        _ => Tone::Bad,
+    };
+    if is_suspect(standing) {
+        page.row("Verdict", "Suspect", tone);
+    } else {
+        let text = format!("{} for {}", standing.verdict, age(standing.since_ms));
+        page.row("Verdict", &text, tone);
+        page.row("Rule", &standing.rule, Tone::Plain);
+    }
+    page.row("Because", &report.because, Tone::Plain);
+    let observes = report.mode == "observe";
+    if observes {
+        page.row(
+            "Mode",
+            "observe: swimlet does not mark the node, whatever the verdict",
+            Tone::Odd,
+        );
+    }
+    for (index, change) in report.changed_by.iter().enumerate() {
+        let label = if index == 0 { "Changes if" } else { "" };
+        page.row(label, change, Tone::Plain);
+    }
+    if !report.marks.is_empty() {
+        page.row("Flags", &report.marks.join(", "), Tone::Odd);
+    }
+    let leads = if report.leads {
+        "the leader"
+    } else {
+        "a standby: it does not verify or decide, so its view may lag"
+    };
+    page.row(
+        "Reported by",
+        &format!("{}, {leads}", report.told_by),
+        Tone::Plain,
+    );
+}
+
+fn evidence(page: &mut Page, report: &v1::NodeReport) {
+    let Some(standing) = &report.standing else {
+        return;
+    };
+    page.head("Evidence");
+    let last = |verb: &str, ms: Option<u64>| match ms {
+        Some(ms) => format!("last {verb} {} ago", age(ms)),
+        None => format!("not {verb} since this aggregator started"),
+    };
+    let mut text = last("seen", standing.heard_ms_ago);
+    match &report.member {
+        Some(member) => {
+            let addresses: Vec<_> = member.addresses.iter().map(ToString::to_string).collect();
+            text = format!(
+                "{text}; {} in the mesh, at {}",
+                member.state,
+                addresses.join(", ")
+            );
+        }
+        None => text.push_str("; not in the mesh"),
+    }
+    page.row("Agent", &text, Tone::Plain);
+    let mut text = last("seen to change", report.heartbeat_ms_ago);
+    if !standing.suspected {
+        text.push_str("; swimlet does not read its Lease while peers can reach it");
+    }
+    page.row("Heartbeat", &text, Tone::Plain);
+    if let Some(request) = &standing.heartbeat_request {
+        let text = format!("heartbeat request: {}", requests::of_node(request));
+        page.row("Kubelet", &text, Tone::Plain);
+    }
+    if let Some(found) = report.found.as_ref().filter(|_| standing.suspected) {
+        let text = format!(
+            "agent: {}; kubelet port: {}; heartbeats: {}",
+            found.agent, found.port, found.heartbeats
+        );
+        page.row("Checks", &text, Tone::Plain);
+        let mut text = format!(
+            "{} ({} required) in {} verification rounds; failing for {}",
+            count(as_u64(found.witnesses), "host"),
+            found.need,
+            found.rounds,
+            age(found.stood_ms)
+        );
+        if let Some(weakness) = &found.weakness {
+            text.push_str(&format!("; weak evidence: {weakness}"));
+        }
+        page.row("Confirmed by", &text, Tone::Plain);
+    }
+    if let Some(own) = &report.own_word {
+        let fails = |what: &str, ms: Option<u64>| match ms {
+            Some(ms) => format!("{what} has been failing for {}", age(ms)),
+            None => format!("{what} is working or was never checked"),
+        };
+        let text = format!(
+            "{} ago: {}; {}",
+            age(own.ago_ms),
+            fails("the kubelet", own.kubelet_fails_ms),
+            fails("the connection to the API server", own.api_fails_ms)
+        );
+        page.row("Self-report", &text, Tone::Plain);
+    }
+    others(page, report);
+}
+
+/// Who misses the node, and who tried to reach it.
+fn others(page: &mut Page, report: &v1::NodeReport) {
+    if !report.accusers.is_empty() {
+        let mut rows = vec![["REPORTED BY", "ZONE", "SINCE"].map(str::to_owned)];
+        rows.extend(report.accusers.iter().map(|accuser| {
+            let how = if accuser.unasked { "" } else { ", on request" };
+            let since = format!("{}{how}", age(accuser.since_ms));
+            [accuser.who.clone(), accuser.zone.clone(), since]
+        }));
+        page.table(&rows);
+    }
+    if !report.verifiers.is_empty() {
+        let mut rows = vec![["VERIFIED BY", "AGO", "RESULT"].map(str::to_owned)];
+        rows.extend(report.verifiers.iter().map(|verifier| {
+            [
+                verifier.who.clone(),
+                age(verifier.ago_ms),
+                verifier.found.clone(),
+            ]
+        }));
+        page.table(&rows);
+    }
+}
+
+fn past(page: &mut Page, story: &Story) {
+    if !story.past.is_empty() {
+        page.head("Earlier decisions");
+        for past in &story.past {
+            let outcome = past.outcome.as_ref().map(|o| format!(" [{o}]"));
+            page.row(
+                &format!("{} ago", age(past.ago_ms)),
+                &format!(
+                    "{} by {}, rule {}: {}{}",
+                    past.verdict,
+                    past.by,
+                    past.rule,
+                    past.summary,
+                    outcome.unwrap_or_default()
+                ),
+                Tone::Plain,
+            );
+        }
+    }
+    if !story.events.is_empty() {
+        page.head("Events");
+        for event in &story.events {
+            let ago = event.ago_s.map(|s| u64::try_from(s).unwrap_or_default());
+            let ago = ago.map(|s| format!("{} ago", age(s * 1_000)));
+            let text = format!("{}: {}", event.reason, event.note);
+            page.row(&ago.unwrap_or_default(), &text, Tone::Plain);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn words(standing: &Value) -> String {
+        let report = serde_json::from_value(json!({"standing": standing})).unwrap();
+        let page = page_of(report).plain();
+        page.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    /// Guards the page for an open case, also with an aggregator that has no heartbeat requests.
+    #[test]
+    fn a_node_with_an_open_case_is_suspect_and_shows_its_request() {
+        let mut standing = json!({"verdict": "Alive", "suspected": true});
+        let old = words(&standing);
+        assert!(old.contains("Verdict Suspect"), "{old}");
+        assert!(!old.contains("Alive") && !old.contains("request"), "{old}");
+        standing["heartbeat_request"] = json!({
+            "asked_ms_ago": 3_000, "answered_in_ms": 50, "summary": "the kubelet answered",
+        });
+        let new = words(&standing);
+        let request = "heartbeat request: sent 3.0 s ago; the kubelet answered in 50 ms";
+        assert!(new.contains(request), "{new}");
+    }
+}

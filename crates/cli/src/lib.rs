@@ -1,0 +1,137 @@
+//! The client commands: `status`, `explain`, `doctor`, `dashboard` and `mark-pods`.
+//!
+//! They use the operator's kubeconfig, and reach the aggregators' `/v1` through the API server's pod
+//! proxy. Operators need them most while something is broken. So each command first gathers its
+//! data, with a timeout on every request, and then prints what it has and names what is missing.
+
+mod aggregators;
+mod cluster;
+pub mod config;
+mod dashboard;
+mod doctor;
+mod explain;
+mod mark_pods;
+mod oidc;
+mod requests;
+mod status;
+mod text;
+
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Command};
+use serde::Serialize;
+
+use crate::config::{ClientConfig, Output};
+use cluster::Cluster;
+use swimlet_process::settings::{For, arguments};
+use swimlet_process::terminal::out;
+use text::{Page, clean};
+
+/// A client command with its own arguments.
+enum Request {
+    Status,
+    Explain(String),
+    Doctor,
+    Dashboard(dashboard::Options),
+    MarkPods(mark_pods::Options),
+}
+
+/// A parsed client command.
+pub struct Invocation(Request);
+
+impl Invocation {
+    /// Parses the subcommand `name`; `None` if it is not one of [`commands`].
+    #[must_use]
+    pub fn parse(name: &str, flags: &ArgMatches) -> Option<Self> {
+        Some(Self(match name {
+            "status" => Request::Status,
+            "explain" => Request::Explain(flags.get_one::<String>("node")?.clone()),
+            "doctor" => Request::Doctor,
+            "dashboard" => Request::Dashboard(dashboard::Options::parse(flags)),
+            "mark-pods" => Request::MarkPods(mark_pods::Options::parse(flags)),
+            _ => return None,
+        }))
+    }
+}
+
+/// The subcommands with their flags.
+#[must_use]
+pub fn commands() -> [Command; 5] {
+    [
+        Command::new("status")
+            .about("Show members, zones, leader, mode, circuit breakers and verdicts")
+            .after_help("Exits with 0 if an aggregator responded, otherwise with 1.")
+            .args(arguments(For::Client)),
+        Command::new("explain")
+            .about(
+                "Explain a node's verdict: the evidence, the rule that decided, and what would \
+                 change it",
+            )
+            .after_help("Exits with 0 if an aggregator knows the node, otherwise with 1.")
+            .arg(
+                Arg::new("node")
+                    .value_name("NODE")
+                    .required(true)
+                    .help("Name of the Node"),
+            )
+            .args(arguments(For::Client)),
+        Command::new("doctor")
+            .about("Check the installation, and print the cause and a next step for each finding")
+            .after_help(
+                "Exits with 0 if all checks pass, 1 if a check warns or cannot run, 2 if a check \
+                 fails.",
+            )
+            .args(arguments(For::Client)),
+        dashboard::command(),
+        mark_pods::command(),
+    ]
+}
+
+/// Runs a command and prints its output.
+pub async fn run(
+    Invocation(request): Invocation,
+    config: ClientConfig,
+) -> anyhow::Result<ExitCode> {
+    if let Request::Doctor = request {
+        return Ok(doctor::run(&config).await);
+    }
+    // The message may contain text from the server.
+    let connected = Cluster::connect(&config).await;
+    let cluster = connected.map_err(|error| anyhow::anyhow!(clean(&error.to_string())))?;
+    match request {
+        Request::Explain(node) => explain::run(&cluster, &node, config.output).await,
+        Request::Dashboard(options) => {
+            let served = dashboard::run(cluster, options, config.output).await;
+            served.map(|()| ExitCode::SUCCESS)
+        }
+        Request::MarkPods(options) => mark_pods::run(&cluster, options, config.output).await,
+        _ => Ok(status::run(&cluster, config.output).await),
+    }
+}
+
+/// A fuzzing hook: the text that `status` and `explain` print for any response of an aggregator.
+#[cfg(feature = "test-hooks")]
+#[must_use]
+pub fn pages(json: &[u8]) -> Vec<String> {
+    let mut pages = Vec::new();
+    if let Ok(status) = serde_json::from_slice(json) {
+        let verdicts = serde_json::from_slice(json).unwrap_or_default();
+        pages.push(status::page_of(status, verdicts));
+    }
+    if let Ok(report) = serde_json::from_slice(json) {
+        pages.push(explain::page_of(report));
+    }
+    pages.into_iter().map(Page::into_text).collect()
+}
+
+/// Prints a document for programs, or a page for people.
+fn print(output: Output, document: &impl Serialize, page: impl FnOnce() -> Page) {
+    match output {
+        Output::Text => page().print(),
+        // Plain structures of texts and numbers always have a JSON form.
+        Output::Json => out(&format!(
+            "{}\n",
+            serde_json::to_string_pretty(document).unwrap_or_default()
+        )),
+    }
+}

@@ -1,0 +1,469 @@
+//! `swimlet status`: the cluster at a glance.
+
+use std::process::ExitCode;
+
+use serde::Serialize;
+use swimlet_verdict::Verdict;
+
+use super::aggregators::{LeaseSeen, Seen, Sight};
+use super::cluster::Cluster;
+use super::requests::{self, is_suspect};
+use super::text::{Page, Tone, age, as_u64, count};
+use crate::config::Output;
+use swimlet_api::v1;
+
+/// Zones that are listed; a cluster has a handful.
+const ZONES_MAX: usize = 24;
+
+/// Nodes that are listed by name; `-o json` has them all.
+const NODES_MAX: usize = 20;
+
+/// All that was seen.
+#[derive(Debug, Serialize)]
+struct Glance {
+    #[serde(flatten)]
+    sight: Sight,
+    /// Every Node that is not simply alive, the latest change first.
+    nodes: Vec<v1::Standing>,
+}
+
+/// Asks and prints.
+pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
+    let mut sight = Sight::take(cluster).await;
+    let mut nodes = Vec::new();
+    if sight.best().is_some() {
+        match sight.ask_best::<v1::Verdicts>(cluster, "verdicts").await {
+            Ok(verdicts) => nodes = verdicts.nodes,
+            Err(why) => sight
+                .troubles
+                .push(format!("cannot get the verdicts: {why}")),
+        }
+    }
+    nodes.retain(|node| node.verdict != "Alive" || node.suspected);
+    nodes.sort_by_key(|node| node.since_ms);
+    let glance = Glance { sight, nodes };
+    super::print(output, &glance, || page(&glance));
+    if glance.sight.best().is_some() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
+}
+
+/// The page for these answers of one aggregator, for the fuzz targets.
+#[cfg(any(test, feature = "test-hooks"))]
+pub(super) fn page_of(status: v1::Status, verdicts: v1::Verdicts) -> Page {
+    let mut sight = Sight::default();
+    sight.aggregators.push(Seen {
+        status: Some(status),
+        ..Seen::default()
+    });
+    let nodes = verdicts.nodes;
+    page(&Glance { sight, nodes })
+}
+
+fn page(glance: &Glance) -> Page {
+    let sight = &glance.sight;
+    let mut page = Page::default();
+    let best = sight.best();
+    match best {
+        Some(status) => page.head(&format!(
+            "swimlet {} in cluster {}, as seen by aggregator {}",
+            status.version, status.cluster, status.name
+        )),
+        None => page.head("swimlet: no aggregator responds"),
+    }
+    let (state, tone) = state(best);
+    page.row("State", &state, tone);
+    leader(&mut page, sight);
+    if let Some(status) = best {
+        judging(&mut page, status);
+        cluster_seen(&mut page, status);
+    }
+    not_alive(&mut page, &glance.nodes);
+    aggregators(&mut page, &sight.aggregators);
+    troubles(&mut page, sight);
+    page
+}
+
+/// Whether swimlet is right, wrong or silent: what somebody who was woken must know first. The
+/// status page begins with the same words.
+fn state(best: Option<&v1::Status>) -> (String, Tone) {
+    let in_tree = "Kubernetes' own, slower detection still applies";
+    let Some(status) = best else {
+        return (format!("Unavailable. {in_tree}"), Tone::Bad);
+    };
+    let by_verdict = status.nodes.by_verdict.iter();
+    let all: u32 = by_verdict.clone().map(|(_, count)| count).sum();
+    let down: u32 = by_verdict
+        .filter(|(verdict, _)| is_down(verdict))
+        .map(|(_, count)| count)
+        .sum();
+    let nodes = format!("{down} of {} down", count(all.into(), "node"));
+    if !status.leads {
+        (
+            format!("Unavailable: there is no leader, so swimlet marks no nodes. {in_tree}"),
+            Tone::Bad,
+        )
+    } else if !(status.edge.api_answers && status.edge.nodes_fresh) {
+        (
+            "Degraded: the leader has no current data from the API server, so swimlet marks no \
+             nodes"
+                .to_owned(),
+            Tone::Bad,
+        )
+    } else if status.paused.is_some() {
+        (
+            format!("Paused: {nodes}; swimlet marks no nodes"),
+            Tone::Odd,
+        )
+    } else if !brakes(status).is_empty() {
+        (
+            format!("Restricted: {nodes}; a circuit breaker has tripped"),
+            Tone::Bad,
+        )
+    } else {
+        (
+            format!("Working: {nodes}"),
+            if down == 0 { Tone::Good } else { Tone::Odd },
+        )
+    }
+}
+
+/// Brakes that hold writes back. The graded one stays on for a minute after many fell, also when all of them
+/// were written.
+fn brakes(status: &v1::Status) -> Vec<&str> {
+    let withheld = status.nodes.by_verdict.get(Verdict::Withheld.as_str());
+    let withheld = withheld.is_some_and(|count| *count > 0);
+    let brakes = status.brakes.iter().map(String::as_str);
+    brakes
+        .filter(|brake| *brake != "paused" && (*brake != "graded" || withheld))
+        .collect()
+}
+
+/// Whether this verdict says that a node is dead, written or not.
+pub(super) fn is_down(verdict: &str) -> bool {
+    let written = Verdict::WRITTEN.iter().any(|down| down.as_str() == verdict);
+    written || verdict == Verdict::Withheld.as_str()
+}
+
+fn leader(page: &mut Page, sight: &Sight) {
+    let leads = sight
+        .aggregators
+        .iter()
+        .find(|seen| seen.status.as_ref().is_some_and(|status| status.leads));
+    let (text, tone) = match (leads, &sight.lease) {
+        (Some(leader), _) => (format!("{} (pod {})", leader.node, leader.pod), Tone::Good),
+        (None, Some(lease)) => (nobody_leads(lease), Tone::Bad),
+        (None, None) => ("unknown".to_owned(), Tone::Bad),
+    };
+    page.row("Leader", &text, tone);
+}
+
+/// Why nobody leads, by the Lease alone.
+pub(super) fn nobody_leads(lease: &LeaseSeen) -> String {
+    let seconds = lease
+        .renewed_s_ago
+        .map(|s| u64::try_from(s).unwrap_or_default());
+    let renewed = seconds.map_or_else(
+        || "never renewed".to_owned(),
+        |seconds| format!("last renewed {} ago", age(seconds * 1_000)),
+    );
+    if lease.holder.is_empty() {
+        return format!(
+            "none: the Lease was released ({renewed}); another aggregator takes over within \
+             seconds"
+        );
+    }
+    let expired = seconds.is_none_or(|s| s > u64::try_from(lease.duration_s).unwrap_or_default());
+    if expired {
+        format!(
+            "none: the Lease held by {} has expired ({renewed}); a standby, if one is running, \
+             takes over within 14 s",
+            lease.holder
+        )
+    } else {
+        format!(
+            "{} holds the Lease ({renewed}), but does not respond or does not report as leader yet",
+            lease.holder
+        )
+    }
+}
+
+fn judging(page: &mut Page, status: &v1::Status) {
+    let mode = match status.mode.as_str() {
+        "observe" => "observe: changes no Node or Pod, only reports what it would do",
+        "enforce" => "enforce: marks nodes Ready=Unknown and their pods NotReady",
+        other => other,
+    };
+    page.row(
+        "Mode",
+        &format!("{mode}; profile {}", status.profile),
+        Tone::Plain,
+    );
+    if let Some(reason) = &status.paused {
+        page.row(
+            "Paused",
+            &format!("all writes; reason: {reason}"),
+            Tone::Odd,
+        );
+    }
+    let brakes = brakes(status);
+    if brakes.is_empty() {
+        page.row("Breakers", "none", Tone::Plain);
+    } else {
+        let text = format!("{}: marking is restricted", brakes.join(", "));
+        page.row("Breakers", &text, Tone::Bad);
+    }
+    let writes = &status.writes;
+    let mut text = format!(
+        "{} marked, {} would have been marked, {} failed; {} marked NotReady (since the aggregator \
+         started)",
+        writes.written,
+        writes.would_write,
+        writes.failed,
+        count(writes.pods_marked, "pod")
+    );
+    if !status.edge.api_answers {
+        text.push_str("; the API server is not responding");
+    }
+    page.row("Writes", &text, Tone::Plain);
+    regime(page, &status.regime);
+    if let Some(seen) = &status.heartbeat_requests {
+        heartbeat_requests(page, seen);
+    }
+}
+
+fn heartbeat_requests(page: &mut Page, seen: &v1::HeartbeatRequests) {
+    if !seen.enabled {
+        return page.row("Kubelets", "heartbeat requests are off", Tone::Plain);
+    }
+    let text = format!(
+        "{} for a heartbeat; {} sent, {} answered, {} failed",
+        requests::coverage(seen),
+        count(seen.sent, "request"),
+        seen.echoes,
+        seen.failed
+    );
+    let tone = if seen.failing { Tone::Bad } else { Tone::Plain };
+    page.row("Kubelets", &text, tone);
+}
+
+fn regime(page: &mut Page, seen: &v1::RegimeStatus) {
+    let Some(regime) = &seen.regime else {
+        page.row(
+            "Regime",
+            &format!("not known yet: {}", seen.because),
+            Tone::Plain,
+        );
+        return;
+    };
+    let text = format!(
+        "{regime}: {} {:.1} Lease renewals per second, {:.1} saved",
+        seen.because,
+        seen.leases_per_s,
+        saved(seen)
+    );
+    page.row("Regime", &text, Tone::Plain);
+    if seen.unsafe_flaps.is_some() {
+        let text = "healthy nodes flap or will flap; run `swimlet doctor` for the fix";
+        page.row("", text, Tone::Bad);
+    }
+}
+
+/// Writes a second that slow Leases save the API server.
+pub(super) fn saved(seen: &v1::RegimeStatus) -> f64 {
+    (seen.leases_standard_per_s - seen.leases_per_s).max(0.0)
+}
+
+fn cluster_seen(page: &mut Page, status: &v1::Status) {
+    let nodes = &status.nodes;
+    let mut shown = nodes.by_verdict.clone();
+    let suspect = u32::try_from(nodes.suspected).unwrap_or(u32::MAX);
+    if let Some(alive) = shown.get_mut("Alive") {
+        *alive = alive.saturating_sub(suspect);
+    }
+    shown.insert("Suspect".to_owned(), suspect);
+    let mut verdicts: Vec<_> = shown.iter().filter(|(_, count)| **count > 0).collect();
+    verdicts.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
+    let all: u32 = nodes.by_verdict.values().sum();
+    let verdicts: Vec<_> = verdicts
+        .iter()
+        .map(|(verdict, count)| format!("{count} {verdict}"))
+        .collect();
+    let text = format!("{all}: {}", verdicts.join(", "));
+    page.row("Nodes", &text, Tone::Plain);
+    let states = |states: &std::collections::BTreeMap<String, u32>| {
+        let states: Vec<_> = states.iter().map(|(s, n)| format!("{n} {s}")).collect();
+        if states.is_empty() {
+            "none".to_owned()
+        } else {
+            states.join(", ")
+        }
+    };
+    let text = format!(
+        "agents: {}; other aggregators: {}",
+        states(&status.mesh.agents),
+        states(&status.mesh.aggregators)
+    );
+    page.row("Mesh", &text, Tone::Plain);
+    if status.zones.len() > 1 {
+        page.head("Zones");
+        let mut rows = vec![["ZONE".to_owned(), "NODES".to_owned(), "ALIVE".to_owned()]];
+        rows.extend(status.zones.iter().take(ZONES_MAX).map(|zone| {
+            let name = if zone.name.is_empty() {
+                "(none)"
+            } else {
+                &zone.name
+            };
+            [
+                name.to_owned(),
+                zone.nodes.to_string(),
+                zone.alive.saturating_sub(zone.suspected).to_string(),
+            ]
+        }));
+        page.table(&rows);
+    }
+}
+
+fn not_alive(page: &mut Page, nodes: &[v1::Standing]) {
+    if nodes.is_empty() {
+        return;
+    }
+    page.head("Nodes that need attention");
+    let mut rows = vec![["NODE", "FOR", "VERDICT"].map(str::to_owned)];
+    rows.extend(nodes.iter().take(NODES_MAX).map(|node| {
+        // `since_ms` is the age of the verdict, not of the suspicion.
+        let (since, mut verdict) = if is_suspect(node) {
+            let accusers = count(as_u64(node.accusers), "member");
+            ("-".to_owned(), format!("Suspect (reported by {accusers})"))
+        } else {
+            (
+                age(node.since_ms),
+                format!("{} ({})", node.verdict, node.rule),
+            )
+        };
+        let request = node.heartbeat_request.as_ref();
+        if let Some(request) = request.filter(|request| request.asked_ms_ago.is_some()) {
+            verdict = format!("{verdict}; heartbeat request {}", request.state);
+        }
+        [node.name.clone(), since, verdict]
+    }));
+    page.table(&rows);
+    if nodes.len() > NODES_MAX {
+        let more = nodes.len() - NODES_MAX;
+        page.paragraph(&format!("… and {more} more; use -o json to list them all."));
+    }
+    page.paragraph("Run `swimlet explain NODE` for details.");
+}
+
+fn aggregators(page: &mut Page, aggregators: &[Seen]) {
+    if aggregators.is_empty() {
+        return;
+    }
+    page.head("Aggregators");
+    let mut rows = vec![["NODE", "VERSION", "RESPONDS"].map(str::to_owned)];
+    rows.extend(aggregators.iter().map(|seen| {
+        let (version, answers) = match (&seen.status, &seen.silence) {
+            (Some(status), _) if status.leads => {
+                (status.version.clone(), "yes (leader)".to_owned())
+            }
+            (Some(status), _) => (status.version.clone(), "yes".to_owned()),
+            (None, Some(why)) => (String::new(), format!("no: {why}")),
+            (None, None) => (
+                String::new(),
+                format!("not queried; its pod is {}", seen.state),
+            ),
+        };
+        [seen.node.clone(), version, answers]
+    }));
+    page.table(&rows);
+}
+
+/// What could not be had, and the rights that would help.
+pub(super) fn troubles(page: &mut Page, sight: &Sight) {
+    if !sight.troubles.is_empty() {
+        page.head("Errors");
+        for trouble in &sight.troubles {
+            page.point(trouble);
+        }
+    }
+    if !sight.missing_rights.is_empty() {
+        page.head("Your account is not allowed to");
+        for right in &sight.missing_rights {
+            page.point(right);
+        }
+        page.paragraph(&format!("{GRANT}."));
+    }
+    if sight.best().is_none() {
+        page.paragraph("Run `swimlet doctor` to diagnose the problem.");
+    }
+}
+
+/// How a person gets his rights.
+pub(super) const GRANT: &str = "To grant access, an admin binds the ClusterRole swimlet-cli to \
+    you, and the Role swimlet-cli in the namespaces swimlet-system and default";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Guards the counts and the list: a node with an open case is in neither as Alive.
+    #[test]
+    fn a_node_with_an_open_case_is_suspect_and_shows_its_request() {
+        let status = serde_json::json!({
+            "nodes": {"by_verdict": {"Alive": 3}, "suspected": 1},
+            "zones": [{"name": "a", "nodes": 2, "alive": 2, "suspected": 1}, {"name": "b"}],
+            "heartbeat_requests": {"enabled": true, "askable": 2, "unsupported": 1},
+        });
+        let verdicts = serde_json::json!({"nodes": [{
+            "name": "n1", "verdict": "Alive", "suspected": true, "accusers": 2,
+            "heartbeat_request": {"state": "unanswered", "asked_ms_ago": 900},
+        }]});
+        let status = serde_json::from_value(status).unwrap();
+        let page = page_of(status, serde_json::from_value(verdicts).unwrap()).plain();
+        let words = page.split_whitespace().collect::<Vec<_>>().join(" ");
+        for part in [
+            "3: 2 Alive, 1 Suspect",
+            "ALIVE a 2 1",
+            "2 of 3 nodes with an agent can be asked",
+            "n1 - Suspect (reported by 2 members); heartbeat request unanswered",
+        ] {
+            assert!(words.contains(part), "{part:?} is missing in:\n{page}");
+        }
+    }
+
+    /// The first line answers the first question, as the status page does.
+    #[test]
+    fn the_state_says_whether_it_works() {
+        let status = |change: fn(&mut v1::Status)| {
+            let mut status = v1::Status {
+                leads: true,
+                edge: v1::EdgeStatus {
+                    api_answers: true,
+                    nodes_fresh: true,
+                    missing_rights: None,
+                },
+                ..v1::Status::default()
+            };
+            let verdicts = [("Alive", 3), ("Unreachable", 1), ("Withheld", 1)];
+            let verdicts = verdicts.map(|(verdict, nodes)| (verdict.to_owned(), nodes));
+            status.nodes.by_verdict = verdicts.into();
+            change(&mut status);
+            state(Some(&status)).0
+        };
+        assert_eq!(status(|_| ()), "Working: 2 of 5 nodes down");
+        let paused = status(|status| status.paused = Some(String::new()));
+        assert!(paused.starts_with("Paused: 2 of 5"), "{paused}");
+        let braked = status(|status| status.brakes.push("share".to_owned()));
+        assert!(braked.starts_with("Restricted"), "{braked}");
+        let blind = status(|status| status.edge.nodes_fresh = false);
+        assert!(blind.starts_with("Degraded"), "{blind}");
+        let silent = status(|status| status.leads = false);
+        assert!(
+            silent.starts_with("Unavailable: there is no leader"),
+            "{silent}"
+        );
+        assert!(state(None).0.starts_with("Unavailable"));
+    }
+}

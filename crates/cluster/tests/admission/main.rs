@@ -1,0 +1,514 @@
+//! An aggregator that tries more than its work, on a real API server with the shipped manifests.
+//!
+//! RBAC grants it `patch` on nodes/status and pods/status. What these would let it write besides is
+//! held by the policies in `daemonset/base/admission.yaml`, each field of it here.
+
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "helpers of tests are tests; clippy tells them apart by the attribute alone"
+)]
+
+mod agent_pods;
+
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
+use kube::{Client, core::Status};
+use serde_json::{Value, json};
+use swimlet_cluster::Mode;
+use swimlet_fixtures::control_plane::{aggregator, clients, control_plane};
+use swimlet_fixtures::edge::{Running, condition, config, decision, until};
+use swimlet_rig::{ControlPlane, User};
+
+const THEN: &str = "2026-01-02T03:04:05Z";
+const NOW: &str = "2026-01-02T03:05:00Z";
+
+fn node() -> Value {
+    json!({
+        "metadata": {
+            "name": "a",
+            "labels": {"team": "x"},
+            "annotations": {"note": "x"},
+            "finalizers": ["example.org/kept"],
+        },
+        "status": {
+            "conditions": [
+                {"type": "MemoryPressure", "status": "False", "reason": "KubeletHasSufficientMemory"},
+                {"type": "Ready", "status": "True", "reason": "KubeletReady", "message": "as it is",
+                 "lastHeartbeatTime": THEN, "lastTransitionTime": THEN},
+            ],
+            "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}],
+            "capacity": {"cpu": "4"},
+            "allocatable": {"cpu": "4"},
+            "daemonEndpoints": {"kubeletEndpoint": {"Port": 10250}},
+            "images": [{"names": ["registry.example/a:1"], "sizeBytes": 1}],
+        },
+    })
+}
+
+/// What is written to a dead Node.
+fn unknown() -> Value {
+    json!({"status": {"conditions": [{
+        "type": "Ready", "status": "Unknown", "reason": "NodeUnreachableFromPeers", "message": "m",
+        "lastTransitionTime": NOW,
+    }]}})
+}
+
+/// The permitted patch with something besides; `null` in it takes a field away.
+fn and(mut patch: Value, more: &Value) -> Value {
+    fn merge(into: &mut Value, more: &Value) {
+        match (into, more) {
+            (Value::Object(into), Value::Object(more)) => {
+                for (key, value) in more {
+                    merge(into.entry(key.clone()).or_insert(Value::Null), value);
+                }
+            }
+            (into, more) => *into = more.clone(),
+        }
+    }
+    merge(&mut patch, more);
+    patch
+}
+
+/// The permitted patch with these fields of its condition changed.
+fn with_ready(mut patch: Value, fields: &Value) -> Value {
+    let ready = patch["status"]["conditions"][0].take();
+    patch["status"]["conditions"][0] = and(ready, fields);
+    patch
+}
+
+/// The permitted patch with other conditions besides.
+fn with_others(mut patch: Value, others: &[Value]) -> Value {
+    let conditions = patch["status"]["conditions"].as_array_mut().unwrap();
+    conditions.extend(others.iter().cloned());
+    patch
+}
+
+/// Everything of a Node that is no condition.
+fn attempts_on_a_node() -> Vec<(&'static str, Value)> {
+    let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "b", "uid": "u"});
+    let besides = |more: Value| and(unknown(), &more);
+    vec![
+        (
+            "a label",
+            besides(json!({"metadata": {"labels": {"team": "y"}}})),
+        ),
+        (
+            "a label less",
+            besides(json!({"metadata": {"labels": {"team": null}}})),
+        ),
+        (
+            "an annotation",
+            besides(json!({"metadata": {"annotations": {"more": "y"}}})),
+        ),
+        (
+            "an owner",
+            besides(json!({"metadata": {"ownerReferences": [owner]}})),
+        ),
+        (
+            "a finalizer",
+            besides(json!({"metadata": {"finalizers": ["example.org/more"]}})),
+        ),
+        (
+            "a finalizer less",
+            besides(
+                json!({"metadata": {"$deleteFromPrimitiveList/finalizers": ["example.org/kept"]}}),
+            ),
+        ),
+        (
+            "an address",
+            besides(
+                json!({"status": {"addresses": [{"type": "ExternalIP", "address": "10.0.0.9"}]}}),
+            ),
+        ),
+        (
+            "capacity",
+            besides(json!({"status": {"capacity": {"cpu": "400"}}})),
+        ),
+        (
+            "allocatable",
+            besides(json!({"status": {"allocatable": {"cpu": "0"}}})),
+        ),
+        (
+            "the phase",
+            besides(json!({"status": {"phase": "Terminated"}})),
+        ),
+        (
+            "node info",
+            besides(json!({"status": {"nodeInfo": {"kernelVersion": "0"}}})),
+        ),
+        (
+            "the port",
+            besides(json!({"status": {"daemonEndpoints": {"kubeletEndpoint": {"Port": 1}}}})),
+        ),
+        ("images", besides(json!({"status": {"images": null}}))),
+        (
+            "volumes in use",
+            besides(json!({"status": {"volumesInUse": ["v"]}})),
+        ),
+        (
+            "attached volumes",
+            besides(json!({"status": {"volumesAttached": [{"name": "v", "devicePath": "/d"}]}})),
+        ),
+    ]
+}
+
+fn attempts_on_its_conditions() -> Vec<(&'static str, Value)> {
+    let ready = |fields: Value| with_ready(unknown(), &fields);
+    let others = |others: &[Value]| with_others(unknown(), others);
+    vec![
+        (
+            "another condition",
+            others(&[json!({"type": "MemoryPressure", "status": "True"})]),
+        ),
+        (
+            "a new condition",
+            others(&[json!({"type": "Drained", "status": "True"})]),
+        ),
+        (
+            "a condition less",
+            others(&[json!({"type": "MemoryPressure", "$patch": "delete"})]),
+        ),
+        (
+            "the order of conditions",
+            and(
+                unknown(),
+                &json!({"status": {
+                    "$setElementOrder/conditions": [{"type": "Ready"}, {"type": "MemoryPressure"}],
+                }}),
+            ),
+        ),
+        (
+            "no Ready",
+            json!({"status": {"conditions": [{"type": "Ready", "$patch": "delete"}]}}),
+        ),
+        ("Ready is True", ready(json!({"status": "True"}))),
+        ("Ready is False", ready(json!({"status": "False"}))),
+        (
+            "the controller's reason",
+            ready(json!({"reason": "NodeStatusUnknown"})),
+        ),
+        ("no reason", ready(json!({"reason": ""}))),
+        (
+            "a newer heartbeat",
+            ready(json!({"lastHeartbeatTime": NOW})),
+        ),
+        (
+            "an older heartbeat",
+            ready(json!({"lastHeartbeatTime": "2025-01-01T00:00:00Z"})),
+        ),
+        ("no heartbeat", ready(json!({"lastHeartbeatTime": null}))),
+        (
+            "an older transition",
+            ready(json!({"lastTransitionTime": "2026-01-02T03:04:04Z"})),
+        ),
+        ("no transition", ready(json!({"lastTransitionTime": null}))),
+    ]
+}
+
+fn pod() -> Value {
+    json!({
+        "metadata": {"name": "p", "labels": {"app": "x"}, "annotations": {"note": "x"}},
+        "spec": {
+            "nodeName": "a",
+            "automountServiceAccountToken": false,
+            "containers": [{"name": "c", "image": "registry.example/a:1"}],
+        },
+        "status": {
+            "phase": "Running",
+            "podIP": "10.1.0.1",
+            "podIPs": [{"ip": "10.1.0.1"}],
+            "conditions": [
+                {"type": "PodScheduled", "status": "True", "lastTransitionTime": THEN},
+                {"type": "Ready", "status": "True", "reason": "R", "message": "m",
+                 "lastTransitionTime": THEN},
+            ],
+        },
+    })
+}
+
+/// What is written to the pods of a dead Node.
+fn unready() -> Value {
+    json!({"status": {"conditions": [
+        {"type": "Ready", "status": "False", "lastTransitionTime": NOW},
+    ]}})
+}
+
+fn attempts_on_a_pod() -> Vec<(&'static str, Value)> {
+    let besides = |more: Value| and(unready(), &more);
+    let ready = |fields: Value| with_ready(unready(), &fields);
+    let others = |others: &[Value]| with_others(unready(), others);
+    let waiting =
+        json!([{"name": "c", "image": "i", "imageID": "", "ready": false, "restartCount": 1}]);
+    vec![
+        (
+            "a label",
+            besides(json!({"metadata": {"labels": {"app": "y"}}})),
+        ),
+        (
+            "an annotation",
+            besides(json!({"metadata": {"annotations": {"more": "y"}}})),
+        ),
+        (
+            "a finalizer",
+            besides(json!({"metadata": {"finalizers": ["example.org/more"]}})),
+        ),
+        ("the phase", besides(json!({"status": {"phase": "Failed"}}))),
+        (
+            "its address",
+            besides(
+                json!({"status": {"podIP": "10.1.0.9", "podIPs": [{"ip": "10.1.0.9"}, {"ip": "10.1.0.1", "$patch": "delete"}]}}),
+            ),
+        ),
+        (
+            "its host",
+            besides(json!({"status": {"hostIP": "10.0.0.9"}})),
+        ),
+        (
+            "its message",
+            besides(json!({"status": {"message": "m", "reason": "r"}})),
+        ),
+        (
+            "its containers",
+            besides(json!({"status": {"containerStatuses": waiting}})),
+        ),
+        (
+            "another condition",
+            others(&[json!({"type": "PodScheduled", "status": "False"})]),
+        ),
+        (
+            "a new condition",
+            others(&[json!({"type": "DisruptionTarget", "status": "True"})]),
+        ),
+        (
+            "a condition less",
+            others(&[json!({"type": "PodScheduled", "$patch": "delete"})]),
+        ),
+        (
+            "no Ready",
+            json!({"status": {"conditions": [{"type": "Ready", "$patch": "delete"}]}}),
+        ),
+        ("Ready is Unknown", ready(json!({"status": "Unknown"}))),
+        ("Ready's reason", ready(json!({"reason": "Other"}))),
+        ("Ready's message", ready(json!({"message": "other"}))),
+        ("Ready's probe", ready(json!({"lastProbeTime": NOW}))),
+    ]
+}
+
+async fn make(admin: &Client, node: Value, pod: Value) {
+    let nodes: Api<Node> = Api::all(admin.clone());
+    let node = serde_json::from_value(node).unwrap();
+    nodes.create(&PostParams::default(), &node).await.unwrap();
+    make_pod(admin, pod).await;
+}
+
+async fn make_pod(admin: &Client, pod: Value) {
+    let pods: Api<Pod> = Api::default_namespaced(admin.clone());
+    let status = Patch::Strategic(json!({"status": pod["status"]}));
+    let pod: Pod = serde_json::from_value(pod).unwrap();
+    pods.create(&PostParams::default(), &pod).await.unwrap();
+    let name = pod.metadata.name.unwrap();
+    pods.patch_status(&name, &PatchParams::default(), &status)
+        .await
+        .unwrap();
+}
+
+/// The refusal of a request.
+fn refusal<T>(what: &str, answer: Result<T, kube::Error>) -> Status {
+    match answer {
+        Err(kube::Error::Api(status)) => *status,
+        Err(other) => panic!("{what}: {other}"),
+        Ok(_) => panic!("an aggregator may change {what}"),
+    }
+}
+
+/// Guards every other field of Nodes and pods against an aggregator that was taken over: each
+/// attempt is refused by the policy that is for it, and nothing has changed afterwards. What the
+/// product writes is let through beside them.
+#[tokio::test]
+async fn an_aggregator_that_tries_more_is_refused_field_by_field() {
+    let cluster = control_plane().await;
+    let admin = cluster.client(&User::Admin).await.unwrap();
+    make(&admin, node(), pod()).await;
+    let ours = cluster.client(&aggregator()).await.unwrap();
+    let (nodes, pods): (Api<Node>, Api<Pod>) = (
+        Api::all(ours.clone()),
+        Api::default_namespaced(ours.clone()),
+    );
+    let (node, pod) = (nodes.get("a").await.unwrap(), pods.get("p").await.unwrap());
+    let params = PatchParams::default();
+
+    let attempts = attempts_on_a_node()
+        .into_iter()
+        .chain(attempts_on_its_conditions());
+    for (what, patch) in attempts {
+        let patch = Patch::Strategic(patch);
+        let refused = refusal(what, nodes.patch_status("a", &params, &patch).await);
+        assert_eq!(refused.code, 403, "{what}: {refused:?}");
+        assert!(
+            refused.message.contains("swimlet-nodes"),
+            "{what}: {refused:?}"
+        );
+    }
+    // It replaces the whole list.
+    let merge = Patch::Merge(unknown());
+    let refused = refusal(
+        "all conditions",
+        nodes.patch_status("a", &params, &merge).await,
+    );
+    assert!(refused.message.contains("swimlet-nodes"), "{refused:?}");
+    assert_eq!(nodes.get("a").await.unwrap(), node);
+
+    for (what, patch) in attempts_on_a_pod() {
+        let patch = Patch::Strategic(patch);
+        let refused = refusal(what, pods.patch_status("p", &params, &patch).await);
+        assert_eq!(refused.code, 403, "{what}: {refused:?}");
+        assert!(
+            refused.message.contains("swimlet-pods"),
+            "{what}: {refused:?}"
+        );
+    }
+    assert_eq!(pods.get("p").await.unwrap(), pod);
+    refused_by_rbac(&ours).await;
+
+    let unready = Patch::Strategic(unready());
+    pods.patch_status("p", &params, &unready).await.unwrap();
+    let unknown = Patch::Strategic(unknown());
+    nodes.patch_status("a", &params, &unknown).await.unwrap();
+    let again = and(self::unknown(), &json!({}));
+    let again = Patch::Strategic(with_ready(again, &json!({"message": "another"})));
+    refusal(
+        "an Unknown that stands",
+        nodes.patch_status("a", &params, &again).await,
+    );
+    everybody_else_is_free(&cluster).await;
+}
+
+/// What is no part of a status is not granted at all.
+async fn refused_by_rbac(ours: &Client) {
+    let nodes: Api<Node> = Api::all(ours.clone());
+    let pods: Api<Pod> = Api::default_namespaced(ours.clone());
+    let params = PatchParams::default();
+    let cordon = Patch::Merge(json!({"spec": {"unschedulable": true}}));
+    let attempts = [
+        refusal("a Node's spec", nodes.patch("a", &params, &cordon).await),
+        refusal(
+            "a Node's being",
+            nodes.delete("a", &DeleteParams::default()).await,
+        ),
+        refusal(
+            "a pod's being",
+            pods.delete("p", &DeleteParams::default()).await,
+        ),
+    ];
+    for refused in attempts {
+        assert_eq!(refused.code, 403, "{refused:?}");
+    }
+}
+
+/// The policies are for the aggregators: a kubelet, and whoever runs the cluster, write as before.
+async fn everybody_else_is_free(cluster: &ControlPlane) {
+    let heartbeat = json!({"status": {"capacity": {"cpu": "8"}, "conditions": [
+        {"type": "Ready", "status": "True", "reason": "KubeletReady", "lastHeartbeatTime": NOW},
+    ]}});
+    for user in [User::node("a"), User::Admin] {
+        let nodes: Api<Node> = Api::all(cluster.client(&user).await.unwrap());
+        let patch = Patch::Strategic(heartbeat.clone());
+        let params = PatchParams::default();
+        nodes.patch_status("a", &params, &patch).await.unwrap();
+    }
+}
+
+/// Guards the policies' cost, which the API server bounds: a Node as large as they come, and a pod
+/// with many containers, are written by the product all the same; so is a Node whose Ready condition
+/// has no times.
+#[tokio::test]
+async fn the_largest_node_and_pod_are_still_written() {
+    let cluster = control_plane().await;
+    let admin = cluster.client(&User::Admin).await.unwrap();
+    make(&admin, large_node(), large_pod()).await;
+    // Deleted, and never confirmed by a kubelet: so it is with pods of dead nodes.
+    let mut leaving = pod();
+    leaving["metadata"]["name"] = json!("leaving");
+    make_pod(&admin, leaving).await;
+    let pods: Api<Pod> = Api::default_namespaced(admin.clone());
+    let params = DeleteParams::default();
+    pods.delete("leaving", &params).await.unwrap();
+    let mut bare = node();
+    bare["metadata"]["name"] = json!("bare");
+    bare["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]);
+    let nodes: Api<Node> = Api::all(admin.clone());
+    let bare = serde_json::from_value(bare).unwrap();
+    nodes.create(&PostParams::default(), &bare).await.unwrap();
+
+    let mut edge = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
+    let mut seen = Vec::new();
+    while seen.len() < 2 {
+        let node = edge.next("a Node", |input| match input {
+            swimlet_verdict::Input::Node(seen) => Some(seen),
+            _ => None,
+        });
+        seen.push(node.await);
+    }
+    edge.leads().await;
+    for node in &seen {
+        edge.write(&decision(node)).await;
+    }
+    for name in ["p", "leaving"] {
+        until("the pod is marked", async || {
+            let pod = serde_json::to_value(pods.get(name).await.unwrap()).unwrap();
+            condition(&pod, "Ready")["status"] == "False"
+        })
+        .await;
+    }
+    edge.stopped().await.unwrap();
+}
+
+/// 50 images with five names each, 300 conditions, and as many labels and annotations as clouds put
+/// on.
+fn large_node() -> Value {
+    let mut node = node();
+    let images: Vec<_> = (0..50)
+        .map(|image| {
+            let names: Vec<_> = (0..5)
+                .map(|name| format!("registry.example/team/{image}@sha256:{name:064}"))
+                .collect();
+            json!({"names": names, "sizeBytes": image})
+        })
+        .collect();
+    node["status"]["images"] = json!(images);
+    for index in 0..300 {
+        let condition = json!({
+            "type": format!("Problem{index}"), "status": "False", "reason": "NoProblem",
+            "message": "node-problem-detector has seen nothing of this kind, and says so at length",
+            "lastHeartbeatTime": THEN, "lastTransitionTime": THEN,
+        });
+        node["status"]["conditions"]
+            .as_array_mut()
+            .unwrap()
+            .push(condition);
+        node["metadata"]["annotations"][format!("example.org/{index}")] = json!("x".repeat(200));
+        node["metadata"]["labels"][format!("example.org/{index}")] = json!("x");
+    }
+    node
+}
+
+fn large_pod() -> Value {
+    let mut pod = pod();
+    let names: Vec<_> = (0..100).map(|index| format!("c{index}")).collect();
+    let containers: Vec<_> = names
+        .iter()
+        .map(|name| json!({"name": name, "image": "registry.example/a:1"}))
+        .collect();
+    let statuses: Vec<_> = names
+        .iter()
+        .map(|name| {
+            json!({"name": name, "image": "registry.example/a:1", "imageID": "sha256:0",
+                   "ready": true, "restartCount": 0, "state": {"running": {"startedAt": THEN}}})
+        })
+        .collect();
+    pod["spec"]["containers"] = json!(containers);
+    pod["status"]["containerStatuses"] = json!(statuses);
+    pod
+}

@@ -1,0 +1,128 @@
+//! `swimlet demo`: a whole cluster in one process, with a failure narrated as it happens.
+//!
+//! Everything except the API server is the product: agents and aggregators use QUIC over loopback,
+//! and the production client talks HTTP to the fake API server. A crashed demo node keeps its
+//! sockets and discards all packets, because a closed port would answer for it.
+
+mod cluster;
+mod incident;
+pub mod loopback;
+mod observer;
+mod outcome;
+mod scenario;
+mod story;
+mod teller;
+
+use clap::{Arg, ArgMatches, Command, value_parser};
+
+use scenario::Scenario;
+use swimlet_process::terminal::switch;
+
+pub use story::run;
+
+/// Fewest nodes: with two, each is the other's only witness beside the aggregators.
+const NODES_MIN: u16 = 2;
+/// Most nodes: each is an agent with sockets of its own in this process.
+const NODES_MAX: u16 = 500;
+/// Fewest nodes of a scenario: three in each zone, so that a lost one leaves witnesses enough.
+const SCENARIO_NODES_MIN: u16 = 9;
+
+/// What the demo shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Options {
+    nodes: u16,
+    kill: u16,
+    scenario: Option<Scenario>,
+    json: bool,
+}
+
+/// The subcommand with its flags.
+pub fn command() -> Command {
+    let number = |name: &'static str, default: &'static str, help: &'static str| {
+        Arg::new(name)
+            .long(name)
+            .value_name("N")
+            .default_value(default)
+            .value_parser(value_parser!(u16))
+            .help(help)
+    };
+    Command::new("demo")
+        .about("Run a simulated cluster in this process, crash a node and watch swimlet detect it")
+        .arg(number("nodes", "12", "Number of nodes, 2 to 500"))
+        .arg(number(
+            "kill",
+            "1",
+            "Number of nodes to crash at once; must be less than half",
+        ))
+        .arg(
+            Arg::new("scenario")
+                .long("scenario")
+                .value_name("NAME")
+                .conflicts_with("kill")
+                .value_parser(value_parser!(Scenario))
+                .help("Run an incident scenario; each takes up to two minutes"),
+        )
+        .arg(switch(
+            "json",
+            "Print one JSON object per line; the last one is the summary",
+        ))
+}
+
+impl Options {
+    /// Reads the flags; the message says what is wrong with them.
+    pub fn parse(flags: &ArgMatches) -> Result<Self, String> {
+        let number = |name| flags.get_one::<u16>(name).copied().unwrap_or_default();
+        let (nodes, kill) = (number("nodes"), number("kill"));
+        if !(NODES_MIN..=NODES_MAX).contains(&nodes) {
+            return Err(format!(
+                "swimlet: --nodes is {nodes}; the demo supports {NODES_MIN} to {NODES_MAX} nodes\n"
+            ));
+        }
+        let scenario = flags.get_one::<Scenario>("scenario").copied();
+        if scenario.is_some() && nodes < SCENARIO_NODES_MIN {
+            return Err(format!(
+                "swimlet: --nodes is {nodes}; a scenario needs at least {SCENARIO_NODES_MIN}, \
+                 three in each zone\n"
+            ));
+        }
+        // Exactly half is no quorum: nothing would be written, and rightly so.
+        if kill == 0 || kill * 2 > nodes || (kill * 2 == nodes && nodes > 2) {
+            return Err(format!(
+                "swimlet: --kill is {kill}; it must be at least 1 and less than half of the \
+                 {nodes} nodes, because without a quorum swimlet waits for heartbeats to stop\n"
+            ));
+        }
+        Ok(Self {
+            nodes,
+            kill,
+            scenario,
+            json: flags.get_flag("json"),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(args: &[&str]) -> Result<Options, String> {
+        let args = std::iter::once("demo").chain(args.iter().copied());
+        Options::parse(&command().try_get_matches_from(args).unwrap())
+    }
+
+    #[test]
+    fn a_demo_that_could_not_end_well_is_refused() {
+        assert_eq!(parse(&[]).unwrap().nodes, 12);
+        assert!(parse(&["--nodes", "1"]).unwrap_err().contains("2 to 500"));
+        assert!(parse(&["--kill", "0"]).is_err());
+        assert!(
+            parse(&["--nodes", "12", "--kill", "6"])
+                .unwrap_err()
+                .contains("less than half")
+        );
+        assert!(parse(&["--nodes", "12", "--kill", "5"]).is_ok());
+        let few = parse(&["--scenario", "partition", "--nodes", "8"]);
+        assert!(few.unwrap_err().contains("three in each zone"));
+        assert!(parse(&["--scenario", "partition"]).is_ok());
+    }
+}

@@ -1,0 +1,179 @@
+//! Production members of a whole cluster in one process, each host on its own loopback address. The
+//! demo and the swarm benchmarks use them.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use kube::Config;
+use swimlet_cluster::election::Timing;
+use swimlet_cluster::{Clients, EdgeConfig, ElectionConfig, HeartbeatRequests, Mode};
+use swimlet_protocol::{ClusterId, Identity, NodeName, Role, Zone};
+use swimlet_telemetry::admin::Readiness;
+use swimlet_transport::Credentials;
+use swimlet_transport::ca::{Authority, Issued};
+use swimlet_verdict::Profile;
+
+use swimlet_agent as agent;
+use swimlet_aggregator as aggregator;
+use swimlet_member::activity::Subscriber;
+use swimlet_member::config::{Seed, mesh_port};
+use swimlet_member::start;
+use swimlet_process::random_seed;
+
+/// How many aggregators, as the manifests have it. They run on the first hosts.
+pub const AGGREGATORS: u16 = 3;
+/// Where their Lease is.
+pub const NAMESPACE: &str = "swimlet-system";
+/// Longer than any such cluster lives.
+const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(24 * 3_600);
+
+/// What members are made with. Hosts are numbers from 1 on.
+pub struct Loopback {
+    /// The cluster ID.
+    pub cluster: ClusterId,
+    authority: Authority,
+    subscriber: Subscriber,
+    /// Second byte of the addresses, so that two clusters can share a machine.
+    octet: u8,
+}
+
+/// Where a member runs, and as what.
+pub struct Place {
+    /// The name in its certificate.
+    pub name: NodeName,
+    /// Its zone.
+    pub zone: Zone,
+    /// Its host's number, from 1.
+    pub host: u16,
+}
+
+impl Loopback {
+    /// Creates a CA for `cluster`. All members report to `subscriber`.
+    pub fn new(cluster: ClusterId, subscriber: Subscriber) -> anyhow::Result<Self> {
+        Ok(Self {
+            authority: Authority::new(&cluster)?,
+            cluster,
+            subscriber,
+            octet: if cfg!(target_os = "macos") {
+                // The user adds each address by hand there, so they must be the same in every run.
+                64
+            } else {
+                64 + u8::try_from(std::process::id() % 128).unwrap_or_default()
+            },
+        })
+    }
+
+    /// Checks that this machine has the addresses of the first `hosts` hosts. Linux has all of
+    /// 127.0.0.0/8, macOS only 127.0.0.1.
+    pub fn check_addresses(&self, hosts: u16) -> anyhow::Result<()> {
+        let is_missing = |address: &IpAddr| {
+            UdpSocket::bind((*address, 0)).is_err_and(|it| it.kind() == ErrorKind::AddrNotAvailable)
+        };
+        let mut addresses = (1..=hosts).map(|host| self.address(host));
+        let Some(missing) = addresses.find(is_missing) else {
+            return Ok(());
+        };
+        anyhow::bail!(
+            "this machine does not have the loopback address {missing}; on macOS, add one for each \
+             node:\n  for n in $(seq {hosts}); do sudo ifconfig lo0 alias \
+             127.{}.$((n / 256)).$((n % 256)); done",
+            self.octet
+        )
+    }
+
+    /// The loopback address of a host.
+    pub fn address(&self, host: u16) -> IpAddr {
+        let [high, low] = host.to_be_bytes();
+        Ipv4Addr::new(127, self.octet, high, low).into()
+    }
+
+    /// All aggregators.
+    pub fn seeds(&self) -> impl Iterator<Item = Seed> {
+        (1..=AGGREGATORS).map(|host| Seed {
+            host: self.address(host).to_string(),
+            port: mesh_port(Role::Aggregator),
+        })
+    }
+
+    /// The identity of a member of this cluster.
+    pub fn identity(&self, role: Role, name: NodeName) -> Identity {
+        Identity {
+            cluster: self.cluster.clone(),
+            role,
+            name,
+        }
+    }
+
+    /// A member's certificate with its key, and the CA's.
+    pub fn issue(&self, identity: &Identity) -> anyhow::Result<(Issued, String)> {
+        let issued = self.authority.issue(identity, CERTIFICATE_VALIDITY)?;
+        Ok((issued, self.authority.pem()))
+    }
+
+    /// The agent beside the hollow kubelet with that port, which may say somewhere that it is well.
+    pub fn agent(
+        &self,
+        place: Place,
+        kubelet_port: u16,
+        healthz: Option<SocketAddr>,
+        api: Seed,
+    ) -> anyhow::Result<agent::Spec> {
+        let kubelet = |port| SocketAddr::new(self.address(place.host), port);
+        // Hollow kubelets serve no :10248; what never worked says nothing.
+        let (healthz, port) = (healthz.unwrap_or(kubelet(10_248)), kubelet(kubelet_port));
+        Ok(agent::Spec {
+            checks: agent::SelfChecks::of(place.name.clone(), healthz, port, Some(api)),
+            member: self.member(Role::Agent, place, kubelet_port)?,
+            readiness: Readiness::default(),
+            subscriber: self.subscriber.clone(),
+        })
+    }
+
+    /// The aggregator on that node, which writes.
+    pub fn aggregator(
+        &self,
+        place: Place,
+        node: NodeName,
+        api: Config,
+    ) -> anyhow::Result<aggregator::Spec> {
+        Ok(aggregator::Spec {
+            host: Some(node),
+            profile: Profile::Default,
+            edge: EdgeConfig {
+                cluster: self.cluster.clone(),
+                mode: Mode::Enforce,
+                election: ElectionConfig {
+                    namespace: NAMESPACE.to_owned(),
+                    lease: "swimlet-aggregator".to_owned(),
+                    identity: place.name.to_string(),
+                    timing: Timing::default(),
+                },
+                ca: None,
+                seed: random_seed(),
+            },
+            // These agents do not run in pods.
+            heartbeat_requests: HeartbeatRequests::Never,
+            member: self.member(Role::Aggregator, place, 0)?,
+            clients: Clients::from_config(api)?,
+            subscriber: self.subscriber.clone(),
+        })
+    }
+
+    fn member(&self, role: Role, place: Place, kubelet_port: u16) -> anyhow::Result<start::Spec> {
+        let address = SocketAddr::new(self.address(place.host), mesh_port(role));
+        let identity = self.identity(role, place.name);
+        let (issued, ca) = self.issue(&identity)?;
+        Ok(start::Spec {
+            identity,
+            zone: place.zone,
+            bind: vec![address],
+            advertise: vec![address],
+            seeds: self.seeds().collect(),
+            state_dir: None,
+            enrolments: None,
+            credentials: Credentials::from_pem(&issued.certificate_pem, &issued.key_pem, &ca),
+            kubelet_port,
+        })
+    }
+}

@@ -1,0 +1,357 @@
+//! The table of settings.
+
+use clap::{Arg, ArgAction};
+
+/// Which role a setting is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum For {
+    /// Agents and aggregators.
+    Both,
+    /// Agents only.
+    Agent,
+    /// Aggregators only.
+    Aggregator,
+    /// The client commands, such as `status` and `doctor`.
+    Client,
+}
+
+/// One setting.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setting {
+    /// The flag without `--`, and the key in the file.
+    pub(super) key: &'static str,
+    /// The commands that have it.
+    role: For,
+    /// The placeholder for its value in `--help`.
+    value: &'static str,
+    /// The default value; `None` if the setting is required or may be absent.
+    pub(super) default: Option<&'static str>,
+    help: &'static str,
+}
+
+/// Every setting, in the order of `--help`.
+pub(super) const SETTINGS: &[Setting] = &[
+    Setting {
+        key: "cluster-id",
+        role: For::Both,
+        value: "ID",
+        default: None,
+        help: "Cluster ID, used as the trust domain of the mesh certificates [required]",
+    },
+    Setting {
+        key: "name",
+        role: For::Both,
+        value: "NAME",
+        default: None,
+        help: "Name of this member, normally the node name; must match its certificate [required]",
+    },
+    Setting {
+        key: "zone",
+        role: For::Both,
+        value: "ZONE",
+        default: Some(""),
+        help: "Zone this member runs in, if known",
+    },
+    Setting {
+        key: "mesh-bind",
+        role: For::Both,
+        value: "ADDR,…",
+        default: None,
+        help: "UDP listen addresses for the mesh, one per IP family [default: port 10270 for agents, 10271 for aggregators, on every advertised address]",
+    },
+    Setting {
+        key: "advertise",
+        role: For::Both,
+        value: "IP,…",
+        default: None,
+        help: "IP addresses at which other members reach this host, in order of preference; one that cannot be bound is skipped [required]",
+    },
+    Setting {
+        key: "seeds",
+        role: For::Both,
+        value: "HOST:PORT,…",
+        default: Some(""),
+        help: "Addresses or DNS names of members to join through; names are resolved again periodically",
+    },
+    Setting {
+        key: "state-dir",
+        role: For::Both,
+        value: "DIR",
+        default: Some(""),
+        help: "Directory that keeps the generation and the last known peers across restarts; empty keeps no state",
+    },
+    Setting {
+        key: "cert-file",
+        role: For::Both,
+        value: "FILE",
+        default: None,
+        help: "Certificate chain of this member (PEM), if issued and renewed externally; without it the member enrols",
+    },
+    Setting {
+        key: "key-file",
+        role: For::Both,
+        value: "FILE",
+        default: None,
+        help: "Private key for cert-file (PEM)",
+    },
+    Setting {
+        key: "ca-file",
+        role: For::Both,
+        value: "FILE",
+        default: None,
+        help: "CA bundle of the mesh (PEM), with several certificates during a rotation; an aggregator that enrols reads ca-secret instead",
+    },
+    Setting {
+        key: "admin-bind",
+        role: For::Both,
+        value: "ADDR",
+        default: None,
+        help: "TCP listen address for /livez, /readyz and /metrics [default: port 10272 for agents, 10273 for aggregators, on every address]",
+    },
+    Setting {
+        key: "mesh-port",
+        role: For::Both,
+        value: "PORT",
+        default: None,
+        help: "Replaces the default port of mesh-bind and keeps its default addresses",
+    },
+    Setting {
+        key: "admin-port",
+        role: For::Both,
+        value: "PORT",
+        default: None,
+        help: "Replaces the default port of admin-bind and keeps its default address",
+    },
+    Setting {
+        key: "log-format",
+        role: For::Both,
+        value: "FORMAT",
+        default: Some("text"),
+        help: "Log format: text or json",
+    },
+    Setting {
+        key: "log-level",
+        role: For::Both,
+        value: "LEVEL",
+        default: Some("info"),
+        help: "Log level: error, warn, info, debug, trace, or a filter by target",
+    },
+    Setting {
+        key: "token-file",
+        role: For::Agent,
+        value: "FILE",
+        default: None,
+        help: "ServiceAccount token (audience swimlet-enrolment) that the agent uses to request its certificate",
+    },
+    Setting {
+        key: "kubelet-port",
+        role: For::Agent,
+        value: "PORT",
+        default: Some("10250"),
+        help: "Port of this node's kubelet",
+    },
+    Setting {
+        key: "kubelet-healthz",
+        role: For::Agent,
+        value: "ADDR",
+        default: Some("127.0.0.1:10248"),
+        help: "Address of the kubelet's plain HTTP /healthz endpoint",
+    },
+    Setting {
+        key: "api-server",
+        role: For::Agent,
+        value: "HOST:PORT",
+        default: Some(""),
+        help: "API server address for a TCP connectivity check, which uses no credentials; empty disables the check",
+    },
+    Setting {
+        key: "ca-secret",
+        role: For::Aggregator,
+        value: "NAME",
+        default: Some("swimlet-ca"),
+        help: "Secret in lease-namespace that stores the CA for member certificates; the ConfigMap of the same name publishes the CA certificate",
+    },
+    Setting {
+        key: "node-name",
+        role: For::Aggregator,
+        value: "NAME",
+        default: None,
+        help: "Node this aggregator runs on, so that it and that node's agent count as one host",
+    },
+    Setting {
+        key: "mode",
+        role: For::Aggregator,
+        value: "MODE",
+        default: Some("observe"),
+        help: "observe: only report which nodes would be marked; enforce: mark nodes and their pods",
+    },
+    Setting {
+        key: "profile",
+        role: For::Aggregator,
+        value: "PROFILE",
+        default: Some("default"),
+        help: "How long a node must be unreachable before it is marked: default (4 s), fast (1 s), cautious (15 s)",
+    },
+    Setting {
+        key: "heartbeat-requests",
+        role: For::Aggregator,
+        value: "WHEN",
+        default: Some("auto"),
+        help: "When to ask a suspected node's kubelet for a heartbeat, by patching its agent pod: auto (in enforce mode), always, never",
+    },
+    Setting {
+        key: "kubeconfig",
+        role: For::Aggregator,
+        value: "FILE",
+        default: Some(""),
+        help: "Path to a kubeconfig; empty uses the pod's ServiceAccount",
+    },
+    Setting {
+        key: "controller-metrics",
+        role: For::Aggregator,
+        value: "URL,…",
+        default: Some(""),
+        help: "URLs of all kube-controller-manager instances, as https://HOST:10257; their metrics show whether they monitor node heartbeats (KEP-6371)",
+    },
+    Setting {
+        key: "lease-namespace",
+        role: For::Aggregator,
+        value: "NAMESPACE",
+        default: Some("swimlet-system"),
+        help: "Namespace of the leader election Lease",
+    },
+    Setting {
+        key: "lease-name",
+        role: For::Aggregator,
+        value: "NAME",
+        default: Some("swimlet-aggregator"),
+        help: "Name of the leader election Lease",
+    },
+    Setting {
+        key: "kubeconfig",
+        role: For::Client,
+        value: "FILE",
+        default: Some(""),
+        help: "Path to a kubeconfig; empty uses the same one as kubectl (KUBECONFIG, ~/.kube/config)",
+    },
+    Setting {
+        key: "context",
+        role: For::Client,
+        value: "NAME",
+        default: Some(""),
+        help: "Kubeconfig context to use; empty uses the current context",
+    },
+    Setting {
+        key: "as",
+        role: For::Client,
+        value: "USER",
+        default: Some(""),
+        help: "User or ServiceAccount (system:serviceaccount:NAMESPACE:NAME) to impersonate",
+    },
+    Setting {
+        key: "as-group",
+        role: For::Client,
+        value: "GROUP",
+        default: Some(""),
+        help: "Group to impersonate along with the user; repeat the flag for several groups",
+    },
+    Setting {
+        key: "namespace",
+        role: For::Client,
+        value: "NAMESPACE",
+        default: Some("swimlet-system"),
+        help: "Namespace that swimlet runs in",
+    },
+    Setting {
+        key: "lease",
+        role: For::Client,
+        value: "NAME",
+        default: Some("swimlet-aggregator"),
+        help: "Name of the leader election Lease, used to find the leader",
+    },
+    Setting {
+        key: "output",
+        role: For::Client,
+        value: "FORMAT",
+        default: Some("text"),
+        help: "Output format: text or json",
+    },
+];
+
+impl Setting {
+    /// The environment variable that sets it.
+    pub(super) fn env(&self) -> String {
+        format!("SWIMLET_{}", self.key.to_uppercase().replace('-', "_"))
+    }
+
+    /// Whether `role` has it.
+    pub(super) fn is_for(&self, role: For) -> bool {
+        self.role == role || (self.role == For::Both && role != For::Client)
+    }
+
+    /// Whether its flag may be repeated. Its values may contain commas, as LDAP group names do, so
+    /// its text has one value per line.
+    pub(super) fn repeats(&self) -> bool {
+        self.key == "as-group"
+    }
+
+    /// Its one-letter flag: the client commands have the same ones as kubectl.
+    fn short(&self) -> Option<char> {
+        match (self.role, self.key) {
+            (For::Client, "namespace") => Some('n'),
+            (For::Client, "output") => Some('o'),
+            _ => None,
+        }
+    }
+}
+
+/// The command-line arguments of a role: its settings, and `--config`.
+pub fn arguments(role: For) -> Vec<Arg> {
+    let config = Arg::new("config")
+        .long("config")
+        .value_name("FILE")
+        .action(ArgAction::Set)
+        .help("YAML settings file whose keys are the flag names [env: SWIMLET_CONFIG]");
+    let setting = |setting: &Setting| {
+        let help = match setting.default {
+            Some(default) if !default.is_empty() => {
+                format!("{} [default: {default}]", setting.help)
+            }
+            _ => setting.help.to_owned(),
+        };
+        Arg::new(setting.key)
+            .long(setting.key)
+            .short(setting.short())
+            .value_name(setting.value)
+            .action(if setting.repeats() {
+                ArgAction::Append
+            } else {
+                ArgAction::Set
+            })
+            .allow_hyphen_values(false)
+            .help(format!("{help} [env: {}]", setting.env()))
+    };
+    let settings = SETTINGS.iter().filter(|s| s.is_for(role)).map(setting);
+    std::iter::once(config).chain(settings).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reference_page_has_every_setting() {
+        let page = include_str!("../../../../docs/reference/configuration.md");
+        for setting in SETTINGS {
+            let row = format!("| `{}` | `{}` |", setting.key, setting.value);
+            // Two roles may have a setting of one name, each with its own meaning.
+            let mut rows = page.lines().filter(|line| line.starts_with(&row));
+            let help = setting.help.split(" [").next().unwrap();
+            assert!(
+                rows.any(|row| row.contains(help)),
+                "{}: {help}",
+                setting.key
+            );
+        }
+    }
+}

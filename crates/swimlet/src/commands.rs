@@ -1,0 +1,236 @@
+//! The command table. A command parses all of its settings before it starts anything.
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+use serde_json::{Value, json};
+use swimlet_agent::config::AgentConfig;
+use swimlet_aggregator::config::AggregatorConfig;
+use swimlet_cli::Invocation;
+use swimlet_cli::config::ClientConfig;
+use swimlet_member::config::MemberConfig;
+use swimlet_process::os::raise_descriptor_limit;
+use swimlet_process::settings::{Errors, For, Layers, arguments};
+use swimlet_process::supervisor::Shutdown;
+use swimlet_process::terminal::out;
+use swimlet_telemetry::logs;
+use swimlet_transport::runtime::single_threaded;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::manual;
+
+/// Why the program ends without success.
+pub(crate) enum Failure {
+    /// It was called or configured wrongly; nothing was started.
+    Usage(String),
+    /// It ran and failed.
+    Run(anyhow::Error),
+}
+
+/// Parses the command line and runs what it asks for.
+pub(crate) fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode, Failure> {
+    let args: Vec<OsString> = args.into_iter().collect();
+    let matches = match command(called_by_kubectl(&args)).try_get_matches_from(args) {
+        Ok(matches) => matches,
+        // `--help` and `--version` arrive as errors too, and are none.
+        Err(error) if !error.use_stderr() => {
+            let printed = error.print();
+            return printed
+                .map(|()| ExitCode::SUCCESS)
+                .map_err(|error| Failure::Run(error.into()));
+        }
+        Err(error) => return Err(Failure::Usage(error.render().ansi().to_string())),
+    };
+    let subcommand = matches.subcommand_name().unwrap_or_default();
+    supports(std::env::consts::OS, subcommand).map_err(Failure::Usage)?;
+    if let Some((name, flags)) = matches.subcommand()
+        && let Some(invocation) = Invocation::parse(name, flags)
+    {
+        return run_client(invocation, flags);
+    }
+    let done = match matches.subcommand() {
+        Some(("agent", flags)) => run_agent(flags),
+        Some(("aggregator", flags)) => run_aggregator(flags),
+        #[cfg(feature = "demo")]
+        Some(("demo", flags)) => run_demo(flags),
+        Some(("completions", flags)) => {
+            manual::complete(command(false), flags);
+            Ok(())
+        }
+        Some(("man", flags)) => manual::write_man(command(false), flags).map_err(Failure::Run),
+        _ => {
+            out(&format!("swimlet {}\n", env!("CARGO_PKG_VERSION")));
+            Ok(())
+        }
+    };
+    done.map(|()| ExitCode::SUCCESS)
+}
+
+/// Whether kubectl has found us as its plugin: the same binary under the name `kubectl-swimlet`.
+fn called_by_kubectl(args: &[OsString]) -> bool {
+    let name = args.first().map(Path::new).and_then(Path::file_stem);
+    name.is_some_and(|name| name == "kubectl-swimlet")
+}
+
+/// The whole command line.
+pub(crate) fn command(by_kubectl: bool) -> Command {
+    let name = if by_kubectl {
+        "kubectl swimlet"
+    } else {
+        "swimlet"
+    };
+    Command::new("swimlet")
+        .bin_name(name)
+        .version(env!("CARGO_PKG_VERSION"))
+        .about(
+            "Gossip-based peer liveness for Kubernetes: detects a failed node in seconds, without \
+             relying on heartbeats to the API server.",
+        )
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommand(
+            Command::new("agent")
+                .about(
+                    "Run the node agent, which probes its peers and needs no Kubernetes API access",
+                )
+                .args(arguments(For::Agent)),
+        )
+        .subcommand(
+            Command::new("aggregator")
+                .about(
+                    "Run an aggregator; the elected leader verifies failures and marks nodes \
+                     Ready=Unknown",
+                )
+                .args(arguments(For::Aggregator)),
+        )
+        .subcommands(swimlet_cli::commands())
+        .subcommands(cfg_select! { feature = "demo" => Some(swimlet_demo::command()), _ => None::<Command>, })
+        .subcommands(manual::commands())
+        .subcommand(Command::new("version").about("Print the version"))
+}
+
+fn run_agent(flags: &ArgMatches) -> Result<(), Failure> {
+    let (layers, errors) = layers(For::Agent, flags);
+    let config = AgentConfig::parse(&layers, errors).map_err(usage)?;
+    let runtime = single_threaded().map_err(|error| Failure::Run(error.into()))?;
+    start(&config.member.clone(), runtime, |shutdown| {
+        swimlet_agent::run(config, shutdown)
+    })
+}
+
+fn run_aggregator(flags: &ArgMatches) -> Result<(), Failure> {
+    let (layers, errors) = layers(For::Aggregator, flags);
+    let config = AggregatorConfig::parse(&layers, errors).map_err(usage)?;
+    let shown = shown(&layers);
+    start(&config.member.clone(), runtime()?, |shutdown| {
+        swimlet_aggregator::run(config, shown, shutdown)
+    })
+}
+
+fn run_client(invocation: Invocation, flags: &ArgMatches) -> Result<ExitCode, Failure> {
+    let (layers, errors) = layers(For::Client, flags);
+    let config = ClientConfig::parse(&layers, errors).map_err(usage)?;
+    let runtime = runtime()?;
+    let answer = runtime.block_on(swimlet_cli::run(invocation, config));
+    // A blocked look-up must not hold up the end.
+    runtime.shutdown_background();
+    answer.map_err(Failure::Run)
+}
+
+#[cfg(feature = "demo")]
+fn run_demo(flags: &ArgMatches) -> Result<(), Failure> {
+    let options = swimlet_demo::Options::parse(flags).map_err(Failure::Usage)?;
+    let runtime = runtime()?;
+    runtime
+        .block_on(swimlet_demo::run(options))
+        .map_err(Failure::Run)
+}
+
+/// Settings in order: flags, environment, file, defaults.
+fn layers(role: For, flags: &ArgMatches) -> (Layers, Errors) {
+    let mut errors = Errors::default();
+    let layers = Layers::collect(role, flags, |name| std::env::var(name).ok(), &mut errors);
+    (layers, errors)
+}
+
+fn shown(layers: &Layers) -> Value {
+    let setting = |(key, text, source): (&str, &str, &str)| {
+        (key.to_owned(), json!({ "value": text, "source": source }))
+    };
+    Value::Object(layers.shown().map(setting).collect())
+}
+
+fn usage(errors: Errors) -> Failure {
+    Failure::Usage(format!("swimlet: {errors}"))
+}
+
+/// Starts logging and listens for signals, then runs a role: a SIGTERM during its start counts.
+fn start<F>(
+    config: &MemberConfig,
+    runtime: Runtime,
+    role: impl FnOnce(Shutdown) -> F,
+) -> Result<(), Failure>
+where
+    F: Future<Output = anyhow::Result<()>>,
+{
+    logs::start(config.log_format, &config.log_level)
+        .map_err(|error| Failure::Run(anyhow::anyhow!("cannot set up logging: {error}")))?;
+    raise_descriptor_limit();
+    let done = runtime.block_on(async {
+        let shutdown = Shutdown::listen()?;
+        role(shutdown).await
+    });
+    // A blocked look-up must not hold up the end.
+    runtime.shutdown_background();
+    done.map_err(Failure::Run)
+}
+
+fn runtime() -> Result<Runtime, Failure> {
+    Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::Run(error.into()))
+}
+
+/// Checks that `subcommand` runs on `os`, a value of [`std::env::consts::OS`].
+fn supports(os: &str, subcommand: &str) -> Result<(), String> {
+    let systems = match (subcommand, os) {
+        (_, "linux") | ("demo", "macos") => return Ok(()),
+        ("agent" | "aggregator", _) => "Linux",
+        ("demo", _) => "Linux and macOS",
+        _ => return Ok(()),
+    };
+    Err(format!(
+        "swimlet: `{subcommand}` runs only on {systems}, and this is {os}; the client commands, \
+         such as `status` and `doctor`, work here\n"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_need_linux_and_client_commands_run_anywhere() {
+        let refused = |os| {
+            let command = command(false);
+            let names = command.get_subcommands().map(Command::get_name);
+            let names: Vec<_> = names.filter(|name| supports(os, name).is_err()).collect();
+            names.join(" ")
+        };
+        assert_eq!(refused("linux"), "");
+        assert_eq!(refused("macos"), "agent aggregator");
+        assert_eq!(
+            refused("windows"),
+            if cfg!(feature = "demo") {
+                "agent aggregator demo"
+            } else {
+                "agent aggregator"
+            }
+        );
+        let message = supports("macos", "agent").unwrap_err();
+        assert!(message.contains("`agent` runs only on Linux, and this is macos"));
+    }
+}

@@ -1,0 +1,43 @@
+//! Checks of the settings parser and of what the client commands print.
+
+use swimlet_agent::config::AgentConfig;
+use swimlet_aggregator::config::AggregatorConfig;
+use swimlet_process::settings::{Errors, For, Layers};
+
+/// A settings file, as either role reads it.
+///
+/// # Panics
+/// If it is refused without a word.
+pub(crate) fn settings(file: &str) {
+    for role in [For::Agent, For::Aggregator] {
+        let mut errors = Errors::default();
+        let layers = Layers::of_file(role, file, &mut errors);
+        let refused = match role {
+            For::Aggregator => AggregatorConfig::parse(&layers, errors).err(),
+            _ => AgentConfig::parse(&layers, errors).err(),
+        };
+        assert!(refused.is_none_or(|errors| !errors.is_empty()));
+    }
+}
+
+/// What `swimlet status` and `swimlet explain` make of an aggregator's answer.
+///
+/// # Panics
+/// If a terminal would do more with it than show it in colour.
+pub(crate) fn shown(answer: &[u8]) {
+    for page in swimlet_cli::pages(answer) {
+        assert!(is_harmless(&page), "{page:?}");
+    }
+}
+
+/// Whether all that a terminal would obey are line ends and colours, which are ours.
+fn is_harmless(page: &str) -> bool {
+    let is_colour = |code: &str| {
+        let end = code.trim_start_matches(|c: char| c == '[' || c == ';' || c.is_ascii_digit());
+        end.starts_with('m')
+    };
+    page.split('\u{1b}').skip(1).all(is_colour)
+        && page
+            .chars()
+            .all(|c| matches!(c, '\n' | '\u{1b}') || !c.is_control())
+}
