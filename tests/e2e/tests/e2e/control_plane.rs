@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use jiff::Timestamp;
 use swimlet_e2e::{Ledger, Mode, SOON, Setup, World};
 use swimlet_rig::{DeadConnections, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -21,10 +22,10 @@ pub(crate) async fn of_three_nodes() -> World {
 }
 
 /// The node takes an API server, an etcd member and an aggregator with it, and clients of that API
-/// server hang. It becomes Unknown, and swimlet marks no other node.
+/// server hang. swimlet marks it before Kubernetes does, and marks no other node.
 pub(crate) async fn node_fails(mut world: World) -> World {
     let ledger = Ledger::open(&world);
-    let node = world.nodes[2].clone();
+    let (node, leader) = (world.nodes[2].clone(), world.leader().await);
     let mut connections = Vec::new();
     for _ in 0..CONNECTIONS {
         connections.push(
@@ -46,6 +47,7 @@ pub(crate) async fn node_fails(mut world: World) -> World {
     eventually(SOON, "the load balancer to notice", noticed)
         .await
         .unwrap();
+    let (rerouted, was_leader) = (Timestamp::now(), leader.name() == node.name());
     let checks: JoinSet<_> = connections.into_iter().map(hangs).collect();
     let hanging = checks.join_all().await.into_iter().filter(|it| *it).count();
     assert!(
@@ -55,11 +57,14 @@ pub(crate) async fn node_fails(mut world: World) -> World {
 
     // The test's own connections would hang too.
     world.reconnect().await;
-    eventually(2 * SOON, "the node to be Unknown", async || {
-        Ok((world.ready(node.name()).await?.status == "Unknown").then_some(()))
-    })
-    .await
-    .unwrap();
+    world.wait_unreachable(node.name()).await;
+    let writes = world.writes().into_iter();
+    let mut marks = writes.filter(|it| it.name == node.name() && it.code == 200);
+    let took = marks.next_back().unwrap().received.duration_since(rerouted);
+    eprintln!(
+        "a control-plane node (leader: {was_leader}) was marked {:.1} s after the load balancer dropped it",
+        took.as_secs_f64()
+    );
     world.revive(&node).await;
     ledger.check(&world, &[(node.name(), 1)]);
     world
