@@ -16,6 +16,7 @@
 //! | [`codec`] | the wire encoding: a version byte, then bincode |
 //! | [`backoff`] | exponential back-off with seeded jitter |
 //! | [`few`] | a small sorted map for per-neighbour state |
+//! | [`rate`] | a token bucket that takes the time as an argument |
 //! | [`time`] | the monotonic timestamps passed to the state machines |
 
 pub mod backoff;
@@ -27,6 +28,7 @@ pub mod frame;
 pub mod identity;
 pub mod member;
 pub mod name;
+pub mod rate;
 pub mod revocation;
 pub mod stream;
 pub mod time;
@@ -39,5 +41,6 @@ pub use frame::Frame;
 pub use identity::{Identity, MemberKey, Role};
 pub use member::{Generation, Incarnation, MemberRecord, MemberState};
 pub use name::{ClusterId, NodeName, Zone};
+pub use rate::RateLimiter;
 pub use stream::StreamMessage;
 pub use time::Moment;
