@@ -15,7 +15,7 @@ use k8s_openapi::api::authorization::v1::{
 use kube::api::{Api, PostParams};
 use swimlet_cluster::fault::timed;
 use swimlet_cluster::tokens::{self, TokenError};
-use swimlet_protocol::Moment;
+use swimlet_protocol::{Moment, RateLimiter};
 use swimlet_telemetry::Clock;
 use tokio::sync::Semaphore;
 
@@ -88,9 +88,7 @@ pub(super) struct Reviews {
 #[derive(Debug)]
 struct Gate {
     known: BTreeMap<String, Known>,
-    /// Reviews that may begin, as of `filled`.
-    allowance: u32,
-    filled: Moment,
+    limiter: RateLimiter,
 }
 
 #[derive(Clone, Debug)]
@@ -102,12 +100,11 @@ struct Known {
 impl Reviews {
     /// Reviews through `client`, for a permission in `namespace`.
     pub(super) fn new(client: kube::Client, namespace: String) -> Self {
-        let clock = Clock::start();
         Self {
             client,
             namespace,
-            clock,
-            gate: Mutex::new(Gate::new(clock.now())),
+            clock: Clock::start(),
+            gate: Mutex::new(Gate::new()),
             under_way: Semaphore::new(AT_ONCE),
         }
     }
@@ -193,11 +190,10 @@ impl Refusal {
 }
 
 impl Gate {
-    fn new(now: Moment) -> Self {
+    fn new() -> Self {
         Self {
             known: BTreeMap::new(),
-            allowance: BURST,
-            filled: now,
+            limiter: RateLimiter::new(Duration::from_secs(1) / REVIEWS_PER_SECOND, BURST),
         }
     }
 
@@ -206,18 +202,7 @@ impl Gate {
         if let Some(known) = self.known.get(token).filter(|known| known.until > now) {
             return Some(known.verdict.clone());
         }
-        let second = Duration::from_secs(1) / REVIEWS_PER_SECOND;
-        let earned = now.since(self.filled).as_micros() / second.as_micros();
-        let earned = u32::try_from(earned).unwrap_or(BURST).min(BURST);
-        self.allowance = (self.allowance + earned).min(BURST);
-        if earned > 0 {
-            self.filled = now;
-        }
-        if self.allowance == 0 {
-            return Some(Err(Refusal::Busy));
-        }
-        self.allowance -= 1;
-        None
+        (!self.limiter.try_take(now, 1)).then_some(Err(Refusal::Busy))
     }
 
     /// Remembers an answer. That there was none is no answer.
@@ -251,7 +236,7 @@ mod tests {
 
     #[test]
     fn an_answer_counts_for_a_while_and_a_failure_does_not() {
-        let mut gate = Gate::new(at(0));
+        let mut gate = Gate::new();
         assert_eq!(gate.look(at(0), "good"), None);
         gate.learn(at(0), "good", &Ok(()));
         gate.learn(at(0), "bad", &Err(Refusal::Unknown(TokenError::Unbound)));
@@ -266,7 +251,7 @@ mod tests {
     /// Guards the API server against a stranger who tries tokens, and the memory too.
     #[test]
     fn strangers_cost_a_bounded_number_of_reviews() {
-        let mut gate = Gate::new(at(0));
+        let mut gate = Gate::new();
         let mut reviewed = 0;
         for ms in 0..10_000 {
             let token = format!("t{ms}");

@@ -17,12 +17,14 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::{Api, PostParams};
+use swimlet_protocol::RateLimiter;
 use swimlet_verdict::NodeRef;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::notices::Announcer;
+use crate::clock::Clock;
 use crate::fault::{self, Fault};
 use crate::node::HOLD_ANNOTATION;
 
@@ -107,7 +109,6 @@ pub(crate) struct EventSender {
     second: mpsc::Receiver<Waiting>,
     nodes_first: NodesFirst,
     memory: Memory,
-    bucket: Bucket,
     stats: Arc<EventStats>,
 }
 
@@ -185,7 +186,6 @@ impl EventSink {
             second: second_waiting,
             nodes_first: NodesFirst::new(backlog),
             memory: Memory::default(),
-            bucket: Bucket::new(Instant::now()),
             stats: Arc::clone(&stats),
         };
         let sink = Self {
@@ -245,6 +245,8 @@ impl EventSender {
     }
 
     async fn send_for_ever(&mut self) {
+        let clock = Clock::new();
+        let mut limiter = RateLimiter::new(Duration::from_secs(1) / RATE_PER_SECOND, BURST);
         loop {
             let next = tokio::select! {
                 biased;
@@ -262,7 +264,7 @@ impl EventSender {
                 continue;
             }
             self.nodes_first.pass().await;
-            tokio::time::sleep(self.bucket.take(Instant::now())).await;
+            tokio::time::sleep(limiter.reserve(clock.now(), 1)).await;
             self.send(next).await;
         }
     }
@@ -392,27 +394,6 @@ impl Memory {
     }
 }
 
-/// A token bucket that answers with how long to wait.
-#[derive(Debug)]
-struct Bucket {
-    /// When the bucket would be full, were nothing more taken.
-    full_at: Instant,
-}
-
-impl Bucket {
-    fn new(now: Instant) -> Self {
-        Self { full_at: now }
-    }
-
-    fn take(&mut self, now: Instant) -> Duration {
-        let token = Duration::from_secs(1) / RATE_PER_SECOND;
-        self.full_at = self.full_at.max(now) + token;
-        self.full_at
-            .duration_since(now)
-            .saturating_sub(token * BURST)
-    }
-}
-
 /// The beginning of a text, at a character's boundary.
 fn cut(text: &str, bytes_max: usize) -> &str {
     let mut end = text.len().min(bytes_max);
@@ -491,17 +472,6 @@ mod tests {
         backlog.send_replace(7);
         nodes_first.pass().await;
         assert_eq!(start.elapsed(), PUT_OFF_MAX * 2 + QUIET);
-    }
-
-    #[test]
-    fn a_burst_goes_out_at_once_and_the_rest_at_the_rate() {
-        let now = Instant::now();
-        let mut bucket = Bucket::new(now);
-        for _ in 0..BURST {
-            assert_eq!(bucket.take(now), Duration::ZERO);
-        }
-        assert_eq!(bucket.take(now), Duration::from_millis(50));
-        assert_eq!(bucket.take(now + Duration::from_secs(60)), Duration::ZERO);
     }
 
     #[test]

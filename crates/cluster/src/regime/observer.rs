@@ -5,7 +5,7 @@ use std::hash::Hasher;
 use std::time::Duration;
 
 use siphasher::sip::SipHasher13;
-use swimlet_protocol::{Moment, NodeName};
+use swimlet_protocol::{Moment, NodeName, RateLimiter};
 use swimlet_verdict::{NodeRef, NodeSeen};
 
 use super::controller::Controller;
@@ -36,8 +36,17 @@ pub struct Observer {
     pub(super) reports: Reports,
     since: Option<Moment>,
     asked: Option<(NodeRef, Moment)>,
-    /// When the budget of looks will be whole again.
-    spent_until: Moment,
+    reads: ReadLimit,
+}
+
+/// The rate limit of Lease reads.
+#[derive(Clone, Copy, Debug)]
+struct ReadLimit(RateLimiter);
+
+impl Default for ReadLimit {
+    fn default() -> Self {
+        Self(RateLimiter::new(LOOK_INTERVAL, LOOKS_BURST))
+    }
 }
 
 /// The result of sampling a node's Lease.
@@ -133,16 +142,14 @@ impl Observer {
         let Some(since) = self.since else {
             return Action::Sleep(now + SETTLE);
         };
-        let debt = self.spent_until.since(now) + LOOK_INTERVAL;
-        let free = now + debt.saturating_sub(LOOK_INTERVAL * LOOKS_BURST);
-        let free = free.max(since + SETTLE);
+        let free = (now + self.reads.0.delay(now, 1)).max(since + SETTLE);
         if now < free {
             return Action::Sleep(free.min(tick));
         }
         let Some(node) = self.next(now) else {
             return Action::Sleep(tick);
         };
-        self.spent_until = self.spent_until.max(now) + LOOK_INTERVAL;
+        self.reads.0.reserve(now, 1);
         self.asked = Some((node.clone(), now));
         Action::Look(node)
     }
