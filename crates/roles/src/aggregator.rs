@@ -13,7 +13,7 @@ use swimlet_protocol::member::ADDRESSES_MAX;
 use swimlet_protocol::{Bounded, Frame, MemberKey, MemberRecord, Moment, NodeName};
 use swimlet_verdict::{
     Ask, Decision, HeartbeatRequest, Input as News, Judge, NodeRef, NodeSeen, Notice,
-    Output as Wish, SeenShare, StepDownReason, Switches, Verdict, WriteOutcome,
+    Output as Wish, Policy, SeenShare, StepDownReason, Switches, Verdict, WriteOutcome,
 };
 
 use crate::baseline::KubeletPort;
@@ -157,12 +157,7 @@ impl Aggregator {
     /// If the call is so late that the process must have been paused ([`Self::is_late`]), the judge
     /// learns of the pause first.
     pub fn handle(&mut self, now: Moment, input: Input) {
-        if self.is_late(now) {
-            self.stats.pauses += 1;
-            let missed = self.missed(now);
-            self.feed(now, News::Suspended { missed });
-        }
-        self.worked = Duration::ZERO;
+        self.detect_pause(now);
         match input {
             Input::Member(event) => self.on_event(now, event),
             Input::Edge(news) => self.on_edge(now, news),
@@ -171,6 +166,22 @@ impl Aggregator {
         if now >= self.view_due {
             self.show(now);
         }
+    }
+
+    /// Sets a node's policy, like [`Judge::set_policy`]. Drain the outputs afterwards.
+    /// [`Judge::policy`] returns the policy of a node or of a decision about it.
+    pub fn set_policy(&mut self, now: Moment, node: &NodeRef, policy: Option<Policy>) {
+        self.detect_pause(now);
+        self.judge.set_policy(now, node, policy);
+    }
+
+    fn detect_pause(&mut self, now: Moment) {
+        if self.is_late(now) {
+            self.stats.pauses += 1;
+            let missed = self.missed(now);
+            self.feed(now, News::Suspended { missed });
+        }
+        self.worked = Duration::ZERO;
     }
 
     /// Returns the next output, if any. Drain the outputs after each [`Self::handle`].

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use swimlet_protocol::{MemberKey, Moment, Zone};
 
-use crate::config::Profile;
 use crate::constants::{
     AGENT_MISSING_AFTER, BEGAN_CONFIRMED_BY, CAME_BACK_WITHIN, CO_OBSERVERS_COUNT_ABOVE,
     IN_TREE_GRACE, LEFT_GRACE, ROUNDS_MIN, UNVERIFIABLE_AFTER, WITNESSES_MIN,
@@ -36,7 +35,6 @@ pub(crate) struct Assessment {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     pub(crate) now: Moment,
-    pub(crate) profile: Profile,
     pub(crate) switches: Switches,
     pub(crate) world: &'a World,
     pub(crate) census: &'a Census,
@@ -200,7 +198,7 @@ impl View<'_> {
         if node.agent.left.is_some() {
             return Some(self.plain(node, Verdict::Left, Rule::SaidGoodbye));
         }
-        let patience = self.profile.persistence() + UNVERIFIABLE_AFTER;
+        let patience = node.profile.persistence() + UNVERIFIABLE_AFTER;
         (self.now.since(case.fast_since) >= patience)
             .then(|| self.plain(node, Verdict::Unverifiable, Rule::TooFewVerifiers))
     }
@@ -214,7 +212,7 @@ impl View<'_> {
         began_known: bool,
         found: &mut Assessment,
     ) {
-        let interval = self.profile.persistence() * node.damping(self.now);
+        let interval = node.profile.persistence() * node.damping(self.now);
         let full = found.evidence.rounds >= ROUNDS_MIN;
         let stood = found.evidence.stood;
         let silent_long = node.is_silent_enough(self.now);

@@ -10,7 +10,7 @@ use crate::constants;
 /// The configuration of a [`crate::Judge`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The detection profile, which sets the failure threshold.
+    /// The detection profile of nodes without a [`crate::Policy`] of their own.
     pub profile: Profile,
     /// The key of the aggregator that owns this judge. That aggregator is also a verifier.
     pub me: MemberKey,

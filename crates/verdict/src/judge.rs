@@ -13,6 +13,7 @@ mod mesh;
 mod news;
 mod orphans;
 mod pause;
+mod policy;
 mod pulse;
 mod requests;
 mod rounds;
@@ -33,6 +34,7 @@ use crate::constants::{
 use crate::echo::EchoHealth;
 use crate::input::{ApiHealth, Input, SeenShare, WatchHealth};
 use crate::output::{Brake, Brakes, Notice, Output};
+use crate::pools::Pools;
 use crate::regime::RegimeSeen;
 use crate::silences::Silences;
 use crate::standing::{Standing, Stats};
@@ -50,6 +52,7 @@ pub struct Judge {
     now: Moment,
     world: World,
     census: Census,
+    pools: Pools,
     /// Lease reads in flight, so that their bound costs no count.
     lease_reads: usize,
     asks: rounds::Asks,
@@ -71,12 +74,12 @@ pub struct Judge {
     watched: fallback::Watched,
     requests: requests::Requests,
     echoes: EchoHealth,
-    /// No write before this after a process pause.
-    write_from: Moment,
-    /// No write before this after an election or an API outage, unless the node's failure explains it.
-    settled_from: Moment,
-    /// No write before this after a partition healed, unless a missing echo lifts the breakers.
-    healed_from: Moment,
+    /// No write for one detection interval from this, after a process pause.
+    write_from: Option<Moment>,
+    /// No write for one detection interval from this, after an election or an API outage, unless the node's failure explains it.
+    settled_from: Option<Moment>,
+    /// No write for one detection interval from this, after a partition healed, unless a missing echo lifts the breakers.
+    healed_from: Option<Moment>,
     api_floor: Moment,
     /// When this process last ran again after a pause: no silence is counted from
     /// before.
@@ -163,6 +166,7 @@ impl Judge {
             now,
             world,
             census: Census::default(),
+            pools: Pools::default(),
             lease_reads: 0,
             asks: rounds::Asks::default(),
             round_id: 0,
@@ -179,9 +183,9 @@ impl Judge {
             watched: fallback::Watched::default(),
             requests: requests::Requests::default(),
             echoes: EchoHealth::default(),
-            write_from: now,
-            settled_from: now,
-            healed_from: now,
+            write_from: None,
+            settled_from: None,
+            healed_from: None,
             api_floor: now,
             resumed: now,
             brakes_on: BTreeSet::new(),
@@ -212,10 +216,20 @@ impl Judge {
 
     /// Handles one input. `now` must not go backwards; if it does, the latest time seen is used.
     pub fn handle(&mut self, now: Moment, input: Input) {
+        let missed = match input {
+            Input::Suspended { missed } => Some(missed),
+            _ => None,
+        };
+        self.step(now, missed, |judge| judge.take(input));
+    }
+
+    /// Advances the time, applies a change, and ticks if that is due. `missed` is the length of a
+    /// process pause that the caller reported.
+    fn step(&mut self, now: Moment, missed: Option<Duration>, apply: impl FnOnce(&mut Self)) {
         let before = self.now;
         self.now = self.now.max(now);
-        self.notice_pause(before, &input);
-        self.take(input);
+        self.notice_pause(before, missed);
+        apply(self);
         if self.now >= self.next_tick {
             self.tick();
         }
@@ -409,7 +423,6 @@ impl Judge {
     fn view(&self) -> View<'_> {
         View {
             now: self.now,
-            profile: self.config.profile,
             switches: self.switches,
             world: &self.world,
             census: &self.census,

@@ -39,9 +39,12 @@ mod fallback;
 mod heartbeat;
 pub mod input;
 pub mod judge;
+pub mod mode;
 pub mod node;
 mod nodes;
 pub mod output;
+pub mod policy;
+mod pools;
 pub mod regime;
 pub mod request;
 pub mod silences;
@@ -61,8 +64,10 @@ pub use input::{
     WriteOutcome,
 };
 pub use judge::Judge;
+pub use mode::Mode;
 pub use node::{Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus};
 pub use output::{Ask, Brake, Brakes, Decision, Notice, Output, StepDownReason};
+pub use policy::{Limit, Policy, Pool};
 pub use regime::{Regime, RegimeSeen};
 pub use request::{AgentPod, HeartbeatRequest, RequestStats, RequestStatus};
 pub use silences::Silences;

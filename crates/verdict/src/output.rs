@@ -181,7 +181,7 @@ pub enum Brake {
     /// The quorum breaker (brake 1): half or fewer of the nodes with an agent are seen alive.
     Minority,
     /// The max-unhealthy breaker (brake 2): more than [`crate::constants::BRAKE_SHARE_MAX`] of the
-    /// monitored nodes would be marked. No setting changes that limit.
+    /// monitored nodes would be marked, or more of a pool than its [`crate::Pool::max_marked`].
     Share,
     /// The zone-confirmation breaker (brake 3): many nodes failed within a minute, so every other
     /// zone must confirm.

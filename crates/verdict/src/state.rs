@@ -6,12 +6,14 @@ use std::time::Duration;
 use swimlet_protocol::frame::Check;
 use swimlet_protocol::{MemberKey, Moment};
 
+use crate::config::Profile;
 use crate::constants::{
     AGENT_MEMORY, DAMPING_FROM, DAMPING_POWER_MAX, DAMPING_WINDOW, HEARD_WITHIN, UNDER_WAY_MAX,
 };
 use crate::echo::EchoTrack;
 use crate::heartbeat::HeartbeatTrack;
 use crate::node::{NodeSeen, ReadyStatus};
+use crate::policy::{Policy, Pool};
 use crate::suspicion::Suspicion;
 use crate::verdict::{Rule, Verdict};
 
@@ -19,6 +21,10 @@ use crate::verdict::{Rule, Verdict};
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) seen: NodeSeen,
+    /// The node's own policy; `None` if the installation's default applies.
+    pub(crate) policy: Option<Box<Policy>>,
+    /// The profile of that policy, or the default one.
+    pub(crate) profile: Profile,
     /// When this object was first seen: no evidence about it is older.
     pub(crate) first_seen: Moment,
     pub(crate) agent: AgentMemory,
@@ -126,7 +132,7 @@ pub(crate) struct Said {
 }
 
 impl Node {
-    pub(crate) fn new(now: Moment, seen: NodeSeen, agent: AgentMemory) -> Self {
+    pub(crate) fn new(now: Moment, seen: NodeSeen, agent: AgentMemory, profile: Profile) -> Self {
         let (verdict, rule) = if agent.heard.is_some() {
             (Verdict::Alive, Rule::AgentAnswers)
         } else {
@@ -134,6 +140,8 @@ impl Node {
         };
         Self {
             seen,
+            policy: None,
+            profile,
             first_seen: now,
             agent,
             packet: None,
@@ -156,6 +164,10 @@ impl Node {
                 since: now,
             },
         }
+    }
+
+    pub(crate) fn pool(&self) -> Option<&Pool> {
+        self.policy.as_ref()?.pool.as_ref()
     }
 
     /// Whether it counts among the nodes that we watch: it had an agent, and is not

@@ -10,6 +10,7 @@ mod leader;
 mod mass;
 mod members;
 mod pause;
+mod policy;
 mod requests;
 mod switches;
 mod told;

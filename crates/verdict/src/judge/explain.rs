@@ -39,7 +39,7 @@ impl Judge {
             found,
             withheld,
             may_write: self.may_write(node),
-            persistence: self.config.profile.persistence() * node.damping(self.now),
+            persistence: node.profile.persistence() * node.damping(self.now),
             accusers: self.accusations(node),
             words: self.words(node),
             heartbeat: node.heartbeats.moved(),

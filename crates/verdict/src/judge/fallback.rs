@@ -93,6 +93,7 @@ impl Judge {
     ///
     /// Silent Leases do not lift the circuit breakers here, because they are the only evidence. A
     /// missing echo does, because control requests back it. Shares are counted on all Nodes.
+    /// A pool's limit does not apply: it must not block what Kubernetes alone would mark.
     pub(super) fn withheld_from_silent(&self, node: &Node, began: Moment) -> Option<Rule> {
         let [minority, beyond_share, _] = self.switches.brakes;
         let there = began.max(self.listed.unwrap_or(self.now));

@@ -56,7 +56,7 @@ impl Judge {
         let agent = self.world.members.remove(&seen.key).unwrap_or_default();
         self.world.add_sockets(seen.kubelets());
         let name = seen.node.name.clone();
-        let mut node = Node::new(self.now, seen, agent);
+        let mut node = Node::new(self.now, seen, agent, self.config.profile);
         node.writing = ours_shown(node.seen.ready.as_ref(), self.now);
         let left = agent.left.is_some() && agent.known.is_some();
         if left {
@@ -224,7 +224,7 @@ impl Judge {
             if self.listed.is_some() {
                 self.api_server_lost(self.now);
             }
-            self.settled_from = self.now + self.config.profile.detection();
+            self.settled_from = Some(self.now);
             for node in self.world.nodes.values_mut() {
                 node.requests.forget_failure();
             }
@@ -272,7 +272,7 @@ impl Judge {
             self.brakes_on.clear();
             self.unsafe_leases_told = false;
             self.echoes.elected = self.now;
-            self.settled_from = self.now + self.config.profile.detection();
+            self.settled_from = Some(self.now);
             let now = self.now;
             for node in self.world.nodes.values_mut() {
                 let case = node.suspicion.as_ref();

@@ -11,20 +11,19 @@ use swimlet_protocol::{Moment, NodeName};
 
 use super::Judge;
 use crate::constants::{LATE_LOOK, LATE_MAX, TICK_OPEN};
-use crate::input::Input;
 use crate::state::CutOff;
 
 impl Judge {
     /// Looks, before an input is taken, whether this process has just run again: the
     /// edge says so, or it calls much later than it was asked to. `before` is when it
     /// called last.
-    pub(super) fn notice_pause(&mut self, before: Moment, input: &Input) {
+    pub(super) fn notice_pause(&mut self, before: Moment, reported: Option<Duration>) {
         let behind = self.now.since(self.next_tick);
         let late = behind.saturating_sub(std::mem::take(&mut self.worked));
-        if let Input::Suspended { missed } = input {
+        if let Some(missed) = reported {
             // The edge may notice one pause at two places: only the time since the last
             // call can have been missed.
-            self.resume((*missed).min(self.now.since(before)));
+            self.resume(missed.min(self.now.since(before)));
         } else if late > LATE_MAX {
             self.resume(late);
         } else if behind > LATE_LOOK && self.put_off.is_none() {
@@ -41,7 +40,7 @@ impl Judge {
         self.stats.suspensions += 1;
         self.note_contradicted();
         self.resumed = now;
-        self.write_from = self.write_from.max(now + self.config.profile.detection());
+        self.write_from = Some(now);
         self.minority_since = None;
         let later = |at: Moment| (at + missed).min(now);
         for node in self.world.nodes.values_mut() {

@@ -86,8 +86,9 @@ impl Judge {
     fn count(&mut self) {
         let saw = self.census.seen;
         self.census = self.world.census(self.now, self.census.roll());
+        self.pools.recount(&self.world.nodes);
         if saw.of > 0 && !saw.is_majority() && self.census.seen.is_majority() {
-            self.healed_from = self.now + self.config.profile.detection();
+            self.healed_from = Some(self.now);
         }
     }
 

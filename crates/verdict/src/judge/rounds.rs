@@ -214,7 +214,7 @@ impl Judge {
                 .heard
                 .is_some_and(|at| self.now.since(at) <= HOST_MAY_FOLLOW_FOR);
         if !(lives || settled || ((long || unheard_of) && !waits)) {
-            self.config.profile.round_interval()
+            node.profile.round_interval()
         } else if (may_shut_down || may_follow) && !settled {
             LEFT_CHECK_INTERVAL
         } else {
@@ -420,7 +420,6 @@ impl Judge {
         let Some(name) = self.world.name_of(answer.subject).cloned() else {
             return;
         };
-        let interval = self.config.profile.round_interval();
         let Some(node) = self.world.nodes.get_mut(&name) else {
             return;
         };
@@ -467,7 +466,7 @@ impl Judge {
                 if !case.accuse(verifier, since) {
                     self.stats.accusers_overflow += 1;
                 }
-                if silent_again(case, asked_at, interval) {
+                if silent_again(case, asked_at, node.profile.round_interval()) {
                     // The Lease may have been renewed since it was read last, before
                     // this silence: it is read anew to be the measure for it.
                     node.heartbeats.begin();

@@ -95,6 +95,7 @@ impl Judge {
         let left_to_heartbeats = self.view().is_left_to_heartbeats(found.verdict);
         let measures_silence = found.needs_silence || found.evidence.agent == Agent::Answers;
         let needed = needs_lease(node, found, self.now);
+        let lease_watched = node.profile.lease_watched();
         if awaits_echo_alone(node) || (needed && measures_silence) {
             self.read_lease(name, LEASE_READ_INTERVAL);
         }
@@ -102,7 +103,7 @@ impl Judge {
             // One renewal weakens the evidence against all nodes that failed together. With more
             // nodes, the reads before their writes are enough to find one.
             let interval = if (2..=LEASE_READS_MAX).contains(&self.census.falling) {
-                self.config.profile.lease_watched()
+                lease_watched
             } else {
                 Duration::MAX
             };
@@ -166,7 +167,7 @@ impl Judge {
         if self.awaits_echo(node, found) {
             return Gate::Wait;
         }
-        let watched = self.config.profile.lease_watched();
+        let watched = node.profile.lease_watched();
         if node.heartbeats.fresh(self.now, watched) {
             Gate::Go
         } else {
@@ -182,13 +183,16 @@ impl Judge {
     /// Whether this process may mark the node now. A majority that comes and goes under packet
     /// loss must not postpone the mark for ever.
     pub(super) fn may_write(&self, node: &Node) -> bool {
+        let waited = |from: Option<Moment>| {
+            from.is_none_or(|from| self.now >= from + node.profile.detection())
+        };
         self.leader
             && self.listed.is_some()
             && self.watch == WatchHealth::Fresh
             && self.api == ApiHealth::Working
-            && self.now >= self.write_from
-            && (self.now >= self.settled_from || self.explains_disruption(node))
-            && (self.now >= self.healed_from || self.view().no_echo_lifts_breakers(node))
+            && waited(self.write_from)
+            && (waited(self.settled_from) || self.explains_disruption(node))
+            && (waited(self.healed_from) || self.view().no_echo_lifts_breakers(node))
     }
 
     /// After a refused write, only evidence that is newer than the refusal counts.
@@ -234,7 +238,11 @@ impl Judge {
             Some(Rule::BrakeCoveredByNone)
         } else if minority && !lifted && !seen().is_majority() {
             Some(Rule::BrakeMinority)
-        } else if beyond_share && !lifted && share.exceeded_by(unknown, self.census.monitored) {
+        } else if beyond_share
+            && !lifted
+            && (share.exceeded_by(unknown, self.census.monitored)
+                || self.pools.would_exceed_limit(node))
+        {
             Some(Rule::BrakeShare)
         } else if graded && unconfirmed() {
             Some(Rule::BrakeGraded)
@@ -280,6 +288,7 @@ impl Judge {
         self.stats.decisions_written += 1;
         self.census.unknown += 1;
         if let Some(node) = self.world.nodes.get_mut(name) {
+            self.pools.add_mark(node);
             node.writing = Some(Writing {
                 episode,
                 verdict: found.verdict,

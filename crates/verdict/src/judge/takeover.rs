@@ -67,7 +67,7 @@ impl Judge {
     pub(super) fn explains_disruption(&self, node: &Node) -> bool {
         node.suspicion.as_ref().is_some_and(|case| {
             (case.hosts_aggregator || node.control_plane)
-                && self.now.since(case.fast_since) >= self.config.profile.persistence()
+                && self.now.since(case.fast_since) >= node.profile.persistence()
         })
     }
 }

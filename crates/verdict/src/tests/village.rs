@@ -10,8 +10,8 @@ use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
 
 use crate::{
     AnswerSeen, Ask, Brakes, Config, Decision, Finding, Input, Judge, LeaseRead, MemberChange,
-    NodeRef, NodeSeen, Notice, Output, Profile, ReadyCondition, ReadyStatus, Rule, Switches,
-    Verdict, WatchHealth, WriteOutcome,
+    Mode, NodeRef, NodeSeen, Notice, Output, Policy, Profile, ReadyCondition, ReadyStatus, Rule,
+    Switches, Verdict, WatchHealth, WriteOutcome,
 };
 
 /// Steps of virtual time.
@@ -380,6 +380,14 @@ impl Village {
         self.feed(Input::Node(seen));
     }
 
+    pub(super) fn set_policy(&mut self, name: &str, policy: Option<Policy>) {
+        self.judge
+            .set_policy(self.now, &self.node_ref(name), policy);
+        while let Some(output) = self.judge.poll() {
+            self.carry_out(output);
+        }
+    }
+
     /// An agent says goodbye.
     pub(super) fn leave(&mut self, name: &str) {
         self.host(name).agent = AgentRuns::Left;
@@ -581,6 +589,8 @@ impl Village {
         };
         let name = decision.node.name.as_str().to_owned();
         let same_node = self.hosts.contains_key(&name) && self.node_ref(&name) == decision.node;
+        let policy = self.judge.policy(&decision.node);
+        let enforce = policy.map_or(self.enforce, |policy| policy.mode == Mode::Enforce);
         let outcome = if !same_node {
             WriteOutcome::Gone
         } else if !self.api_works {
@@ -589,7 +599,7 @@ impl Village {
             WriteOutcome::Superseded
         } else if let Some(refused) = self.api_refuses {
             refused
-        } else if !self.enforce {
+        } else if !enforce {
             WriteOutcome::WouldWrite
         } else {
             WriteOutcome::Written

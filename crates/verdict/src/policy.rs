@@ -1,0 +1,72 @@
+//! The policy of a pool of nodes: its mode, its profile and its limit on marked nodes.
+
+use std::sync::Arc;
+
+use crate::config::{Percent, Profile};
+use crate::mode::Mode;
+
+/// The settings that apply to one node, after selectors and defaults have been resolved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Policy {
+    /// Whether decisions about the node are written or only reported. The writer applies it.
+    pub mode: Mode,
+    /// The detection profile for the node.
+    pub profile: Profile,
+    /// The pool whose limit the node counts towards; `None` if there is no limit.
+    pub pool: Option<Pool>,
+}
+
+/// A group of nodes that share a limit on marked nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Pool {
+    /// Nodes whose policies have the same pool name are counted together.
+    pub name: Arc<str>,
+    /// How many of the pool's nodes may be marked at once.
+    ///
+    /// The limit is part of the max-unhealthy circuit breaker ([`crate::Brake::Share`]) and has the
+    /// same exception: a node whose heartbeats have stopped, or whose kubelet does not answer a
+    /// heartbeat request, is marked even above the limit. Kubernetes alone would mark it too.
+    pub max_marked: Limit,
+}
+
+/// A number of nodes, absolute or relative to the size of a pool.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limit {
+    /// This many nodes.
+    Count(u32),
+    /// This share of the pool's nodes, rounded up.
+    Percent(Percent),
+}
+
+impl Policy {
+    /// Creates a policy without a limit on marked nodes.
+    #[must_use]
+    pub const fn new(mode: Mode, profile: Profile) -> Self {
+        Self {
+            mode,
+            profile,
+            pool: None,
+        }
+    }
+
+    /// Puts the node in the pool `name`, of which at most `max_marked` nodes are marked at once.
+    #[must_use]
+    pub fn in_pool(mut self, name: &str, max_marked: Limit) -> Self {
+        let name = name.into();
+        self.pool = Some(Pool { name, max_marked });
+        self
+    }
+}
+
+impl Limit {
+    /// Returns the limit for a pool of `nodes` nodes.
+    #[must_use]
+    pub const fn of(self, nodes: usize) -> usize {
+        match self {
+            Self::Count(count) => count as usize,
+            Self::Percent(share) => nodes.saturating_mul(share.as_u8() as usize).div_ceil(100),
+        }
+    }
+}
