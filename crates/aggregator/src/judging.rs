@@ -10,7 +10,7 @@ use swimlet_roles::Aggregator;
 use swimlet_roles::aggregator::{Config, Input, Output};
 use swimlet_roles::member::{self, Event};
 use swimlet_telemetry::{Clock, catalogue, clock};
-use swimlet_verdict::{Decision, Input as News, WriteOutcome};
+use swimlet_verdict::{Decision, Input as News, NodeRef, WriteOutcome};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -102,6 +102,9 @@ impl Judging {
         // From taking something up to the end of what follows nothing is awaited.
         let mut began = clock::busy();
         loop {
+            for node in self.edge.take_policy_changes() {
+                self.copy_policy(&node);
+            }
             self.act();
             self.confirm_unreachable();
             self.aggregator.worked(clock::busy().saturating_sub(began));
@@ -159,7 +162,24 @@ impl Judging {
     }
 
     fn feed(&mut self, input: Input) {
+        let node = match &input {
+            Input::Edge(News::Node(seen)) => Some(seen.node.clone()),
+            _ => None,
+        };
         self.aggregator.handle(self.clock.now(), input);
+        if let Some(node) = node {
+            self.copy_policy(&node);
+        }
+    }
+
+    /// Gives the judge the policy that the Node store has resolved for a node.
+    fn copy_policy(&mut self, node: &NodeRef) {
+        let policy = self.edge.policy(node);
+        if self.aggregator.judge().policy(node) != policy.as_ref() {
+            // Decisions that are still queued were made under the old policy.
+            self.act();
+            self.aggregator.set_policy(self.clock.now(), node, policy);
+        }
     }
 
     /// Answers a question. Who asked may be gone.
@@ -273,7 +293,8 @@ impl Judging {
         }
         self.history.decided(self.clock.now(), &decision);
         self.follow(|| Activity::Decided(Box::new(decision.clone())));
-        if let Err(failed) = self.edge.decide(decision) {
+        let policy = self.aggregator.judge().policy(node).cloned();
+        if let Err(failed) = self.edge.decide_with_policy(decision, policy) {
             self.feed(Input::Edge(*failed));
         }
     }

@@ -4,17 +4,21 @@
 //! so a missing verb is reported before an incident needs it.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
 };
 use kube::api::{Api, PostParams};
+use tokio::sync::watch;
 
-use crate::edge::EdgeConfig;
+use crate::config::EdgeConfig;
+use crate::context::Context;
 use crate::fault::{self, Fault};
-use crate::leases::NODE_LEASE_NAMESPACE;
+use crate::lease::NODE_LEASE_NAMESPACE;
 use crate::mode::Mode;
+use swimlet_protocol::Backoff;
 
 /// Longest wait for one review.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -157,4 +161,56 @@ pub async fn missing(client: &kube::Client, needed: Vec<Access>) -> Result<Vec<A
         }
     }
     Ok(missing)
+}
+
+/// The missing permissions; `None` until the first check has finished.
+type Missing = Option<Arc<[Access]>>;
+
+/// Returns the result of the latest check, and the task that repeats it while anything is missing.
+pub(crate) fn task(
+    context: &Arc<Context>,
+) -> (watch::Receiver<Missing>, impl Future<Output = ()> + use<>) {
+    let (result, receiver) = watch::channel(None);
+    let context = Arc::clone(context);
+    let task = async move {
+        check_until_granted(&context, &result).await;
+        // A task that ends stops the process.
+        std::future::pending().await
+    };
+    (receiver, task)
+}
+
+async fn check_until_granted(context: &Context, result: &watch::Sender<Missing>) {
+    let (first, most) = (Duration::from_secs(1), Duration::from_secs(30));
+    let mut backoff = Backoff::new(first, most, context.seed(4));
+    loop {
+        let mut retry_after = None;
+        match missing(&context.clients.main, needed(&context.config)).await {
+            Ok(missing) => {
+                for access in &missing {
+                    tracing::error!(
+                        "the aggregator lacks RBAC permission to {access}; apply the ClusterRole \
+                         and Roles shipped with swimlet"
+                    );
+                }
+                let complete = missing.is_empty();
+                result.send_replace(Some(missing.into()));
+                if complete {
+                    return;
+                }
+            }
+            Err(Fault::NotFound) => {
+                tracing::warn!(
+                    "the API server does not support access reviews; skipping the permission check"
+                );
+                result.send_replace(Some(Arc::default()));
+                return;
+            }
+            Err(fault) => {
+                retry_after = fault.retry_after();
+                tracing::warn!("the permission check failed: {fault}");
+            }
+        }
+        tokio::time::sleep(backoff.next(retry_after)).await;
+    }
 }

@@ -18,6 +18,7 @@ use self::pool::{Generation, Pool};
 pub use self::surface::RETRY_AFTER_MAX;
 use self::surface::Surface;
 use crate::kubeconfig;
+use crate::limits::{NODES_AT_ONCE, PODS_AT_ONCE, READS_AT_ONCE, REQUESTS_AT_ONCE, WRITES_AT_ONCE};
 
 /// The maximum number of concurrent requests from all tasks: the sum of their limits, plus one each
 /// for the Node watch, Events, the permission check and regime detection. No request therefore
@@ -25,14 +26,11 @@ use crate::kubeconfig;
 ///
 /// Throughput was 660 patches per second with 16 in flight and no higher with 64, so each task
 /// has 16. The election has [a client of its own](Clients::election).
-pub const IN_FLIGHT_MAX: usize = crate::writer::schedule::WRITES_AT_ONCE
-    + crate::leases::READS_AT_ONCE
-    + crate::pods::NODES_AT_ONCE * crate::pods::PODS_AT_ONCE
-    + 4;
+pub const IN_FLIGHT_MAX: usize = WRITES_AT_ONCE + READS_AT_ONCE + NODES_AT_ONCE * PODS_AT_ONCE + 4;
 /// Requests under way of the election: it makes one at a time.
 const ELECTION_IN_FLIGHT_MAX: usize = 2;
 /// The concurrent heartbeat requests, plus one for the agent pod watch.
-const HEARTBEATS_IN_FLIGHT_MAX: usize = crate::heartbeats::REQUESTS_AT_ONCE + 1;
+const HEARTBEATS_IN_FLIGHT_MAX: usize = REQUESTS_AT_ONCE + 1;
 /// Time to a connection, TLS handshake included.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest silence on a connection. A watch of 30 s may be silent all the time.

@@ -28,3 +28,11 @@ impl Clock {
         self.origin + Duration::from_micros(moment.as_micros())
     }
 }
+
+/// Sleeps until `deadline`; for ever if there is none.
+pub(crate) async fn sleep_until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}

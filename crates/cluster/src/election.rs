@@ -75,7 +75,7 @@ impl Wish {
 }
 
 /// What the election makes known.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Notices {
     pub(crate) leadership: watch::Sender<Leadership>,
     /// The reason of a pause; `None` while writes go on.
@@ -87,6 +87,18 @@ pub(crate) struct Notices {
     /// Whether our calls are answered, by [`CallHealth`]: with one every 2 s or so, the
     /// election's show it first.
     pub(crate) api: watch::Sender<ApiHealth>,
+}
+
+impl Notices {
+    pub(crate) fn new() -> Self {
+        Self {
+            leadership: watch::Sender::default(),
+            pause: watch::Sender::default(),
+            holder: watch::Sender::default(),
+            uid: watch::Sender::default(),
+            api: watch::Sender::new(ApiHealth::Failing),
+        }
+    }
 }
 
 /// Counters of the election.

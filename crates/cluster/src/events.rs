@@ -21,12 +21,11 @@ use swimlet_protocol::RateLimiter;
 use swimlet_verdict::NodeRef;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::notices::Announcer;
 use crate::clock::Clock;
 use crate::fault::{self, Fault};
-use crate::node::HOLD_ANNOTATION;
+use crate::hold::HOLD_ANNOTATION;
 
 /// Events that wait, in each of the two queues: one for each pod of 40 Nodes with 100 pods, as a
 /// rack may lose; or one for each Node of four fifths of the largest cluster.
@@ -239,12 +238,8 @@ fn reference_to(node: &NodeRef) -> ObjectReference {
 }
 
 impl EventSender {
-    /// Sends until `stop`.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let _ = stop.run_until_cancelled(self.send_for_ever()).await;
-    }
-
-    async fn send_for_ever(&mut self) {
+    /// Sends until every sink is dropped.
+    pub(crate) async fn run(mut self) {
         let clock = Clock::new();
         let mut limiter = RateLimiter::new(Duration::from_secs(1) / RATE_PER_SECOND, BURST);
         loop {

@@ -9,7 +9,7 @@ use swimlet_protocol::ClusterId;
 
 use crate::fault::Fault;
 use crate::node::NodeView;
-use crate::{election, leases, tokens};
+use crate::{election, lease, tokens};
 
 /// Fuzzes the decoding of an API server response as each type that the client reads.
 ///
@@ -20,8 +20,8 @@ pub fn answer(json: &[u8]) {
         see(&node);
     }
     if let Ok(lease) = serde_json::from_slice::<Lease>(json) {
-        let _ = leases::renewed(&lease, Some(0));
-        let _ = leases::is_in_use(&lease, Some(0));
+        let _ = lease::renewed(&lease, Some(0));
+        let _ = lease::is_in_use(&lease, Some(0));
         let _ = election::record_of(&lease);
         let _ = election::pause_reason(&lease);
     }
@@ -36,7 +36,7 @@ pub fn answer(json: &[u8]) {
 
 fn see(node: &NodeView) {
     static CLUSTER: LazyLock<Option<ClusterId>> = LazyLock::new(|| "fuzzed".parse().ok());
-    let _ = node.hold().map(|hold| hold.to_string());
+    let _ = node.annotated_hold().map(|hold| hold.to_string());
     let _ = node.is_control_plane();
     if let Some(seen) = CLUSTER.as_ref().and_then(|cluster| node.seen(cluster).ok()) {
         assert!(!seen.node.name.as_str().is_empty());

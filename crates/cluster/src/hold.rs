@@ -1,23 +1,17 @@
-//! Holds: a person's word on a Node that nothing is to be written for it, for a while.
+//! Holds: an operator's request that swimlet does not mark a Node.
 //!
-//! `swimlet.dev/hold: [[until] TIME] [REASON]`, with a TIME as RFC 3339 has it. Without one it
-//! holds until it is taken away; `false` is no hold. What cannot be read holds too, because a write
-//! that somebody wanted to stop costs more than one that comes late, and it is said on the Node.
+//! The annotation is `swimlet.dev/hold: [[until] TIME] [REASON]`, with TIME in RFC 3339. A hold
+//! without a time lasts until it is removed; `false` is no hold. An invalid value is also a hold,
+//! because an unwanted mark costs more than a late one, and it is reported in an Event.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use jiff::Timestamp;
-use swimlet_protocol::NodeName;
-use swimlet_verdict::NodeRef;
-use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
-use crate::election::Leadership;
-use crate::events::{EventSink, Note};
-use crate::node::{HOLD_ANNOTATION, NodeView};
-
+/// The annotation that stops swimlet from marking one Node: `[[until] TIME] [REASON]`. There is no
+/// hold if it is absent, `false` or expired. A value that cannot be parsed is a hold.
+pub const HOLD_ANNOTATION: &str = "swimlet.dev/hold";
 /// Longest reason that is kept, in characters: an annotation may have 256 KiB.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -105,102 +99,6 @@ fn split_word(text: &str) -> (&str, &str) {
 
 fn short(text: &str) -> String {
     text.chars().take(REASON_CHARS_MAX).collect()
-}
-
-/// The Nodes that are held, as the watch last saw them. At most as many as it knows Nodes.
-#[derive(Debug, Default)]
-pub(crate) struct Holds {
-    nodes: Mutex<BTreeMap<NodeName, Held>>,
-}
-
-#[derive(Debug)]
-struct Held {
-    hold: Hold,
-    view: NodeView,
-    /// Whether it was said that its end cannot be read.
-    told: bool,
-}
-
-impl Holds {
-    /// Takes in what the watch saw.
-    pub(crate) fn see(&self, name: &NodeName, view: &NodeView) {
-        let Some(hold) = view.hold() else {
-            return self.forget(name);
-        };
-        let mut nodes = self.lock();
-        let told = nodes
-            .get(name)
-            .is_some_and(|held| held.told && held.hold == hold);
-        let view = view.clone();
-        nodes.insert(name.clone(), Held { hold, view, told });
-    }
-
-    /// The Node is gone, or held no more.
-    pub(crate) fn forget(&self, name: &NodeName) {
-        self.lock().remove(name);
-    }
-
-    /// What holds this Node.
-    pub(crate) fn find(&self, name: &NodeName) -> Option<Hold> {
-        self.lock().get(name).map(|held| held.hold.clone())
-    }
-
-    /// When the next hold ends.
-    pub(crate) fn next_end(&self) -> Option<Timestamp> {
-        let nodes = self.lock();
-        nodes.values().filter_map(|held| held.hold.until).min()
-    }
-
-    /// Takes out the Nodes whose hold has ended by `now`. Nothing on the Node changes at that
-    /// moment, so no watch tells of it.
-    pub(crate) fn take_ended(&self, now: Timestamp) -> Vec<NodeView> {
-        let mut nodes = self.lock();
-        let ended = nodes.extract_if(.., |_, held| !held.hold.stands(now));
-        ended.map(|(_, held)| held.view).collect()
-    }
-
-    /// The Nodes whose hold has an end that is no time, each once.
-    fn take_untold(&self) -> Vec<(NodeRef, String)> {
-        let mut nodes = self.lock();
-        let untold = nodes.values_mut().filter(|held| !held.told);
-        untold
-            .filter_map(|held| {
-                let word = held.hold.unreadable.clone()?;
-                held.told = true;
-                Some((held.view.node_ref().ok()?, word))
-            })
-            .collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeName, Held>> {
-        // Every critical section is a single map operation: a poisoned map is a whole one.
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Says on each Node whose hold has an unreadable end that it will not end by itself. The leader
-/// alone does, until `stop`.
-pub(crate) async fn tell_unreadable(
-    holds: Arc<Holds>,
-    events: EventSink,
-    mut leadership: watch::Receiver<Leadership>,
-    stop: CancellationToken,
-) {
-    let tell = async {
-        // Leadership is published anew with every renewal, so a leader looks every few seconds.
-        while leadership.changed().await.is_ok() {
-            if !leadership.borrow_and_update().leads() {
-                continue;
-            }
-            for (node, word) in holds.take_untold() {
-                tracing::warn!(%node, "invalid expiry {word:?} in the swimlet.dev/hold annotation; \
-                    the hold will not expire");
-                events.remark(&node, Note::hold_without_end(&word));
-            }
-        }
-        std::future::pending::<()>().await;
-    };
-    let _ = stop.run_until_cancelled(tell).await;
 }
 
 #[cfg(test)]

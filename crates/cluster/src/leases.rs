@@ -4,27 +4,24 @@
 //! bulk or written. Every request is answered within 3 s: with the Lease, with a failure, or with
 //! an immediate refusal because [`LEASE_READS_MAX`] others are pending.
 
-use std::hash::Hasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::Api;
-use siphasher::sip::SipHasher13;
-use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
 use swimlet_verdict::{Input, LeaseRead, NodeRef};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
+use crate::context::Context;
 use crate::fault::{self, Fault};
+pub use crate::lease::NODE_LEASE_NAMESPACE;
+use crate::lease::{is_in_use, renewed};
+pub use crate::limits::READS_AT_ONCE;
 use crate::regime::RegimeReport;
-use crate::roster::Roster;
 
-/// The namespace of the kubelets' Leases.
-pub const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 /// The maximum number of pending Lease reads. Another one fails at once with [`LeaseRead::Failed`],
 /// at no cost to the API server, and the judge retries a second later. The judge's own limit is no
 /// larger, so this should not happen.
@@ -32,9 +29,7 @@ pub const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 /// With many cases the judge evaluates every 50 ms and fills the limit each time, so 64 allow 1,280
 /// reads per second. If a third of 5,000 Nodes fail at once, their Leases are read in 1.3 s.
 pub const LEASE_READS_MAX: usize = 64;
-/// Reads that are under way at a time, as many as patches: a real API server does not do more in
-/// the same time for more in flight.
-pub const READS_AT_ONCE: usize = 16;
+const _: () = assert!(swimlet_verdict::constants::LEASE_READS_MAX <= LEASE_READS_MAX);
 /// Longest time from a question to its answer, the time in the queue included. A slower read
 /// counts as failed, and says nothing of the node.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -61,11 +56,9 @@ pub(crate) struct LeaseQuestions {
 }
 
 /// The task that reads.
-pub(crate) struct LeaseReader {
-    api: Api<Lease>,
+struct LeaseReader {
+    context: Arc<Context>,
     asked: mpsc::Receiver<Question>,
-    out: mpsc::Sender<Input>,
-    roster: Arc<Roster>,
     regime: watch::Receiver<Arc<RegimeReport>>,
     stats: Arc<LeaseStats>,
 }
@@ -101,43 +94,37 @@ impl LeaseQuestions {
     }
 }
 
+/// Returns the queue of reads, and the task that serves it.
+pub(crate) fn task(
+    context: &Arc<Context>,
+    regime: watch::Receiver<Arc<RegimeReport>>,
+    stats: &Arc<LeaseStats>,
+) -> (LeaseQuestions, impl Future<Output = ()> + use<>) {
+    let (queue, asked) = mpsc::channel(LEASE_READS_MAX);
+    let questions = LeaseQuestions {
+        places: Arc::new(Semaphore::new(LEASE_READS_MAX)),
+        queue,
+        stats: Arc::clone(stats),
+    };
+    let reader = LeaseReader {
+        context: Arc::clone(context),
+        asked,
+        regime,
+        stats: Arc::clone(stats),
+    };
+    (questions, reader.run())
+}
+
 impl LeaseReader {
-    pub(crate) fn new(
-        client: kube::Client,
-        out: mpsc::Sender<Input>,
-        roster: Arc<Roster>,
-        regime: watch::Receiver<Arc<RegimeReport>>,
-        stats: Arc<LeaseStats>,
-    ) -> (LeaseQuestions, Self) {
-        let (queue, asked) = mpsc::channel(LEASE_READS_MAX);
-        let questions = LeaseQuestions {
-            places: Arc::new(Semaphore::new(LEASE_READS_MAX)),
-            queue,
-            stats: Arc::clone(&stats),
-        };
-        let reader = Self {
-            api: Api::namespaced(client, NODE_LEASE_NAMESPACE),
-            asked,
-            out,
-            roster,
-            regime,
-            stats,
-        };
-        (questions, reader)
-    }
-
-    /// Reads until `stop`.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let _ = stop.run_until_cancelled(self.read_for_ever()).await;
-    }
-
-    async fn read_for_ever(&mut self) {
+    async fn run(mut self) {
+        let client = self.context.clients.main.clone();
+        let api: Api<Lease> = Api::namespaced(client, NODE_LEASE_NAMESPACE);
         let mut reads = JoinSet::new();
         loop {
             tokio::select! {
                 asked = self.asked.recv(), if reads.len() < READS_AT_ONCE => {
                     let Some(question) = asked else { return };
-                    let api = self.api.clone();
+                    let api = api.clone();
                     reads.spawn(async move {
                         let left = question.answer_by.saturating_duration_since(Instant::now());
                         let name = question.node.name.as_str();
@@ -153,7 +140,7 @@ impl LeaseReader {
                         read = LeaseRead::Failed;
                     }
                     drop(place);
-                    if self.out.send(Input::Lease { node, read }).await.is_err() {
+                    if self.context.send(Input::Lease { node, read }).await.is_err() {
                         return;
                     }
                 }
@@ -165,7 +152,7 @@ impl LeaseReader {
         match read {
             Ok(lease) => {
                 self.stats.read.fetch_add(1, Ordering::Relaxed);
-                let heartbeat = self.roster.heartbeat(node);
+                let heartbeat = self.context.store.heartbeat(node);
                 if is_in_use(&lease, heartbeat) {
                     let may_end = self.regime.borrow().renewals_may_end();
                     renewed(&lease, heartbeat.filter(|_| may_end))
@@ -194,54 +181,3 @@ impl LeaseReader {
         }
     }
 }
-
-/// Whether a kubelet renews this Lease. One with `enableNodeLease: false` leaves its old Lease
-/// behind, and reports its status all the same: its Node's `lastHeartbeatTime` then runs ahead of
-/// the Lease's `renewTime` by more than the Lease's duration, while a kubelet in order renews
-/// every quarter of that. Both are the node's own clock, and so comparable.
-pub(crate) fn is_in_use(lease: &Lease, heartbeat_us: Option<i64>) -> bool {
-    let Some(renewed) = lease
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.renew_time.as_ref())
-    else {
-        return false;
-    };
-    let duration = lease_duration(lease).unwrap_or(LEASE_DURATION_DEFAULT);
-    let duration = i64::try_from(duration.as_micros()).unwrap_or(i64::MAX);
-    let runs_out = renewed.0.as_microsecond().saturating_add(duration);
-    heartbeat_us.is_none_or(|heartbeat| heartbeat <= runs_out)
-}
-
-/// A fingerprint of `renewTime` alone: an annotation that someone puts on the Lease changes its
-/// resourceVersion, and is no heartbeat. The UID is in it because a Lease that was re-created
-/// was written by a living kubelet, even one whose clock stands still.
-///
-/// `heartbeat_us` is the Node's last status report where kubelets may be told to renew no more; it
-/// has whole seconds.
-pub(crate) fn renewed(lease: &Lease, heartbeat_us: Option<i64>) -> LeaseRead {
-    let mut hasher = SipHasher13::new_with_keys(0, 0);
-    hasher.write(lease.metadata.uid.as_deref().unwrap_or_default().as_bytes());
-    let renew_time = lease
-        .spec
-        .as_ref()
-        .and_then(|spec| spec.renew_time.as_ref());
-    if let Some(renewed) = renew_time {
-        hasher.write_i64(renewed.0.as_microsecond());
-    }
-    let second = renew_time.map(|renewed| renewed.0.as_second());
-    LeaseRead::Renewed {
-        fingerprint: hasher.finish(),
-        duration: lease_duration(lease),
-        may_have_ended: heartbeat_us.map(|heartbeat| heartbeat.div_euclid(1_000_000)) >= second,
-    }
-}
-
-/// `spec.leaseDurationSeconds`; a server lets no negative one in.
-pub(crate) fn lease_duration(lease: &Lease) -> Option<Duration> {
-    let seconds = lease.spec.as_ref()?.lease_duration_seconds?;
-    u64::try_from(seconds).ok().map(Duration::from_secs)
-}
-
-#[cfg(test)]
-mod tests;

@@ -7,7 +7,8 @@
 //! | module | responsibility |
 //! | --- | --- |
 //! | [`client`] | the API client: no automatic retries, a request limit, Retry-After exposed |
-//! | [`nodes`] | listing and watching Nodes |
+//! | [`nodes`] | the Node watch, which keeps the Node store that the other tasks read |
+//! | [`policy`] | resolving a Node's labels to its mode and profile |
 //! | [`election`] | leader election over a Lease, with the pause annotation |
 //! | [`writer`] | marking Nodes `Ready=Unknown`, following KEP-6371 |
 //! | [`pods`] | setting `Ready=False` on a marked Node's pods, as the in-tree controller would |
@@ -31,24 +32,29 @@ pub mod access;
 mod authority;
 pub mod client;
 mod clock;
+mod config;
+mod context;
 pub mod edge;
 pub mod election;
 pub mod events;
-mod fallen;
 pub mod fault;
-#[doc(hidden)]
+#[cfg(feature = "test-hooks")]
 pub mod fuzzing;
 pub mod health;
 pub mod heartbeats;
 mod hold;
 pub mod kubeconfig;
+mod lease;
 pub mod leases;
+mod limits;
+mod list_watch;
 pub mod mode;
 mod node;
 pub mod nodes;
 pub mod pods;
+pub mod policy;
 pub mod regime;
-mod roster;
+mod store;
 pub mod tokens;
 pub mod trust;
 pub mod writer;
@@ -58,10 +64,11 @@ pub use edge::{Edge, EdgeConfig, EdgeError, EdgeHandle, Readiness};
 pub use election::{ElectionConfig, Leadership, PAUSE_ANNOTATION};
 pub use fault::Fault;
 pub use heartbeats::HeartbeatRequests;
-pub use hold::Hold;
+pub use hold::{HOLD_ANNOTATION, Hold};
 pub use mode::Mode;
-pub use node::{AGENT_LABEL, HOLD_ANNOTATION, readable_time};
+pub use node::{AGENT_LABEL, readable_time};
 pub use nodes::{Fate, FateTeller};
+pub use policy::PolicyResolver;
 pub use regime::RegimeReport;
 pub use swimlet_protocol::Backoff;
 pub use trust::{KeptCa, TrustError, TrustStore};

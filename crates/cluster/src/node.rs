@@ -17,11 +17,10 @@ use swimlet_verdict::{
     Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus, Verdict,
 };
 
-use crate::hold::Hold;
+use crate::hold::{HOLD_ANNOTATION, Hold};
+use crate::list_watch::Watched;
+use crate::policy::Labels;
 
-/// The annotation that stops swimlet from marking one Node: `[[until] TIME] [REASON]`. There is no
-/// hold if it is absent, `false` or expired. A value that cannot be parsed is a hold.
-pub const HOLD_ANNOTATION: &str = "swimlet.dev/hold";
 /// The label that, with the value `false`, declares that a Node runs no agent, where swimlet cannot
 /// detect that itself.
 pub const AGENT_LABEL: &str = "swimlet.dev/agent";
@@ -169,41 +168,30 @@ impl NodeView {
             .find(|condition| condition.kind == "Ready")
     }
 
-    /// Whether the annotation stops writes for it now.
+    /// Returns whether a hold is in effect now.
     pub(crate) fn is_held(&self) -> bool {
-        self.hold().is_some()
+        let hold = self.annotated_hold();
+        hold.is_some_and(|hold| hold.stands(Timestamp::now()))
     }
 
-    /// What holds it now.
-    pub(crate) fn hold(&self) -> Option<Hold> {
-        let hold = Hold::among(self.metadata.annotations.as_ref()?)?;
-        hold.stands(Timestamp::now()).then_some(hold)
+    /// Returns the hold in the annotation, even if it has expired.
+    pub(crate) fn annotated_hold(&self) -> Option<Hold> {
+        Hold::among(self.metadata.annotations.as_ref()?)
     }
 
-    /// The resourceVersion; empty if the server sent none.
-    pub(crate) fn version(&self) -> &str {
-        self.metadata
-            .resource_version
-            .as_deref()
-            .unwrap_or_default()
+    pub(crate) fn labels(&self) -> &Labels {
+        static NONE: Labels = Labels::new();
+        self.metadata.labels.as_ref().unwrap_or(&NONE)
     }
 
     /// Whether the control plane runs there.
     pub(crate) fn is_control_plane(&self) -> bool {
-        let labels = self.metadata.labels.as_ref();
-        labels.is_some_and(|labels| {
-            CONTROL_PLANE_LABELS
-                .iter()
-                .any(|label| labels.contains_key(*label))
-        })
+        let has = |label: &&str| self.labels().contains_key(*label);
+        CONTROL_PLANE_LABELS.iter().any(has)
     }
 
     fn label(&self, key: &str) -> &str {
-        self.metadata
-            .labels
-            .as_ref()
-            .and_then(|labels| labels.get(key))
-            .map_or("", String::as_str)
+        self.labels().get(key).map_or("", String::as_str)
     }
 
     fn tainted(&self, key: &str) -> bool {
@@ -263,6 +251,13 @@ impl ConditionView {
             heartbeat: micros(self.last_heartbeat_time.as_ref()),
             transition: micros(self.last_transition_time.as_ref()),
         }
+    }
+}
+
+impl Watched for NodeView {
+    fn resource_version(&self) -> &str {
+        let version = self.metadata.resource_version.as_deref();
+        version.unwrap_or_default()
     }
 }
 

@@ -1,7 +1,4 @@
-//! The watch of Nodes.
-//!
-//! A loop of our own and not `kube::runtime::watcher`, because that one hides bookmarks and the
-//! reopening of a watch, which are what tells a quiet cluster from a dead connection.
+//! The Node watch, which keeps the Node store and reports each change to the judge.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,41 +7,23 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use jiff::Timestamp;
-use kube::api::{Api, ListParams, WatchEvent, WatchParams};
-use swimlet_protocol::{ClusterId, NodeName};
+use swimlet_protocol::NodeName;
 use swimlet_verdict::{Input, NodeRef, NodeUid, WatchHealth};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
-use crate::Backoff;
-use crate::fallen::Fallen;
-use crate::fault::{self, Fault};
-use crate::hold::Holds;
-use crate::node::NodeView;
-use crate::regime::RegimeBoard;
-use crate::roster::{Full, Roster};
+use crate::clock::sleep_until;
+use crate::context::{Closed, Context};
+use crate::fault::Fault;
+pub use crate::limits::NODES_MAX;
+pub use crate::list_watch::STALE_AFTER;
+use crate::list_watch::{Collection, Event, Failure, ListWatch};
+use crate::node::{NodeError, NodeView};
+pub use crate::store::Fate;
+use crate::store::Full;
 
-/// How long the server is asked to keep a watch open. Its cache sends a bookmark once a minute
-/// and 2 s before this timeout (`cacher.go`), so within it something always arrives.
-pub(crate) const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
-/// The silence after which the Node cache is stale: the watch timeout plus 5 s to reopen it.
-pub const STALE_AFTER: Duration = Duration::from_secs(35);
-/// Nodes a page of the list: about 5 MB of JSON in a cluster with many images.
-const PAGE_NODES: u32 = 500;
-/// The maximum number of Nodes tracked, equal to the judge's limit. Further Nodes are counted but
-/// not monitored.
-pub const NODES_MAX: usize = swimlet_verdict::constants::NODES_MAX;
-/// Longest wait for a page of the list.
-pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest pause that a server may ask for between two tries, before jitter: with that the
-/// picture is old for seconds and not for as long as a proxy likes, and one request in 20 s
-/// overloads nobody. Errors inside a watch reach us past the client's own limit.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(20);
-/// Pause before the Nodes are listed anew because of an event that cannot be read. The picture is fresh for longer.
-const UNREADABLE_PAUSE: Duration = Duration::from_secs(10);
-/// Longest wait for a watch's head.
-pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest sleep before the wall clock is read again, since it may be set meanwhile.
+const WALL_CLOCK_POLL: Duration = Duration::from_secs(60);
 
 /// Counters of the watch.
 #[derive(Debug, Default)]
@@ -65,280 +44,139 @@ pub struct WatchStats {
     pub stale: AtomicU64,
 }
 
-/// What the watch knows about the existence of the Node with a given UID.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
-    /// The Node exists.
-    There,
-    /// The Node was deleted: the watch reported it, or a list shows another Node with its name.
-    Deleted,
-    /// The Node is no longer listed. It may be deleted, or the list may be from another cluster.
-    OutOfSight,
-}
-
 /// A callback for each Node that is seen or disappears. It must not block.
 pub type FateTeller = Arc<dyn Fn(&NodeUid, Fate) + Send + Sync>;
 
-/// The watch's task.
-pub(crate) struct NodeWatch {
-    api: Api<NodeView>,
-    cluster: ClusterId,
-    out: mpsc::Sender<Input>,
-    fallen: Arc<Fallen>,
-    /// When something was last heard; `None` before the first list is complete.
-    heard: watch::Sender<Option<Instant>>,
-    roster: Arc<Roster>,
-    regime: Arc<RegimeBoard>,
-    holds: Arc<Holds>,
-    fates: Option<FateTeller>,
-    backoff: Backoff,
+struct NodeWatch {
+    context: Arc<Context>,
     stats: Arc<WatchStats>,
+    /// When the store was last known to be current; `None` before the first list is complete.
+    current_at: watch::Sender<Option<Instant>>,
+    list: List,
+    /// No hold expires before this time.
+    hold_expiry: Option<Timestamp>,
 }
 
-/// What the watch keeps for others.
-pub(crate) struct Boards {
-    pub(crate) fallen: Arc<Fallen>,
-    pub(crate) roster: Arc<Roster>,
-    pub(crate) holds: Arc<Holds>,
-    pub(crate) regime: Arc<RegimeBoard>,
+/// A list in progress.
+#[derive(Default)]
+struct List {
+    /// The Nodes that were stored when it began.
+    before: Vec<NodeRef>,
+    listed: BTreeMap<NodeName, NodeUid>,
 }
 
-/// Why a watch came to its end.
-enum End {
-    /// Its time was over, or the connection broke: go on from the last version.
-    Over,
-    /// The version is too old: list anew.
-    Expired,
-    /// The server has yet to reach the version, as after a restore of its storage: list anew.
-    Ahead,
-    /// Nobody takes our events any more.
-    Closed,
+/// Returns the task, which publishes whether the store is current in `health`.
+pub(crate) fn task(
+    context: &Arc<Context>,
+    health: watch::Sender<WatchHealth>,
+    stats: &Arc<WatchStats>,
+) -> impl Future<Output = ()> + use<> {
+    let (context, stats) = (Arc::clone(context), Arc::clone(stats));
+    async move {
+        let (current_at, updates) = watch::channel(None);
+        let watch = NodeWatch {
+            context: Arc::clone(&context),
+            stats: Arc::clone(&stats),
+            current_at,
+            list: List::default(),
+            hold_expiry: None,
+        };
+        tokio::select! {
+            _ = watch.run() => {}
+            _ = report_health(&context, updates, health, &stats) => {}
+        }
+    }
 }
-
-/// The receiver of events is gone; the process is on its way out.
-struct Closed;
 
 impl NodeWatch {
-    pub(crate) fn new(
-        client: kube::Client,
-        cluster: ClusterId,
-        out: mpsc::Sender<Input>,
-        boards: Boards,
-        stats: Arc<WatchStats>,
-        seed: u64,
-    ) -> Self {
-        let Boards {
-            fallen,
-            roster,
-            holds,
-            regime,
-        } = boards;
-        Self {
-            api: Api::all(client),
-            cluster,
-            out,
-            fallen,
-            heard: watch::Sender::new(None),
-            roster,
-            regime,
-            holds,
-            fates: None,
-            backoff: Backoff::new(Duration::from_millis(500), Duration::from_secs(10), seed),
-            stats,
-        }
-    }
-
-    /// Has somebody told of each Node's fate.
-    pub(crate) fn tell_fates(&mut self, teller: FateTeller) {
-        self.fates = Some(teller);
-    }
-
-    /// When something was last heard from the server.
-    pub(crate) fn heard(&self) -> watch::Receiver<Option<Instant>> {
-        self.heard.subscribe()
-    }
-
-    /// Watches until `stop`.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let _ = stop.run_until_cancelled(self.watch_for_ever()).await;
-    }
-
-    async fn watch_for_ever(&mut self) {
+    async fn run(mut self) -> Result<(), Closed> {
+        let nodes = Collection::nodes(self.context.clients.main.clone());
+        let mut events = ListWatch::new(nodes, self.context.seed(1)).events();
         loop {
-            let mut version = match self.list().await {
-                Ok(Ok(version)) => version,
-                Ok(Err(Closed)) => return,
-                Err(fault) => {
-                    self.back_off("list", &fault).await;
-                    continue;
-                }
-            };
-            loop {
-                let opened = Instant::now();
-                match self.watch(&mut version).await {
-                    Ok(End::Over) if opened.elapsed() >= Duration::from_secs(1) => {}
-                    // A server that closes watches at once is not asked in a busy loop.
-                    Ok(End::Over) => tokio::time::sleep(self.backoff.next(None)).await,
-                    Ok(End::Expired) => {
-                        self.stats.expired.fetch_add(1, Ordering::Relaxed);
-                        break;
-                    }
-                    Ok(End::Ahead) => {
-                        tracing::warn!(
-                            "the API server returned older data than before; listing Nodes again"
-                        );
-                        break;
-                    }
-                    Ok(End::Closed) => return,
-                    // From this version on the same event would come again and again.
-                    Err(fault @ Fault::Unusable(_)) => {
-                        self.back_off("watch", &fault).await;
-                        break;
-                    }
-                    Err(Fault::Expired) => {
-                        self.stats.expired.fetch_add(1, Ordering::Relaxed);
-                        break;
-                    }
-                    Err(fault) => self.back_off("watch", &fault).await,
-                }
+            tokio::select! {
+                Some(event) = events.next() => self.handle(event).await?,
+                () = wall_clock_reaches(self.hold_expiry) => self.expire_holds().await?,
             }
         }
     }
 
-    /// Reads every Node, drops what vanished, and returns the version to watch from.
-    async fn list(&mut self) -> Result<Result<String, Closed>, Fault> {
-        let before = self.roster.all();
-        let mut listed = BTreeMap::new();
-        let mut next = None;
-        let version = loop {
-            let mut params = ListParams::default().limit(PAGE_NODES);
-            params.continue_token = next;
-            let page = fault::timed(LIST_TIMEOUT, self.api.list(&params)).await?;
-            for node in page.items {
-                if self.apply(&node).await.is_err() {
-                    return Ok(Err(Closed));
-                }
-                if let Ok(node) = node.node_ref() {
-                    listed.insert(node.name, node.uid);
+    async fn handle(&mut self, event: Event<NodeView>) -> Result<(), Closed> {
+        let proves_current = matches!(
+            event,
+            Event::Listed | Event::Alive | Event::Applied(_) | Event::Deleted(_)
+        );
+        match event {
+            Event::ListStarted => {
+                self.list = List {
+                    before: self.context.store.all(),
+                    listed: BTreeMap::new(),
+                };
+            }
+            Event::Page(views) => {
+                for view in views {
+                    self.apply(&view).await?;
+                    if let Ok(node) = view.node_ref() {
+                        self.list.listed.insert(node.name, node.uid);
+                    }
                 }
             }
-            next = page.metadata.continue_.filter(|token| !token.is_empty());
-            if next.is_none() {
-                break page.metadata.resource_version.unwrap_or_default();
+            Event::Listed => self.finish_list().await?,
+            Event::Alive => {}
+            Event::Applied(view) => {
+                count(&self.stats.events);
+                self.apply(&view).await?;
             }
-        };
-        let mut vanished = self.roster.all();
-        vanished.retain(|node| listed.get(&node.name) != Some(&node.uid));
-        for node in vanished {
-            self.tell(&node.uid, Fate::OutOfSight);
-            if self.gone(&node).await.is_err() {
-                return Ok(Err(Closed));
+            Event::Deleted(view) => {
+                count(&self.stats.events);
+                match view.node_ref() {
+                    Ok(node) => self.remove(node, Fate::Deleted).await?,
+                    Err(error) => self.unusable(&error),
+                }
+            }
+            Event::Expired => count(&self.stats.expired),
+            Event::RolledBack => {
+                tracing::warn!(
+                    "the API server returned older data than before; listing Nodes again"
+                );
+            }
+            Event::Failed(failure) => self.failed(&failure),
+        }
+        if proves_current {
+            self.current_at.send_replace(Some(Instant::now()));
+        }
+        Ok(())
+    }
+
+    /// Removes the Nodes that the list did not contain.
+    async fn finish_list(&mut self) -> Result<(), Closed> {
+        let List { before, listed } = std::mem::take(&mut self.list);
+        for node in self.context.store.all() {
+            if listed.get(&node.name) != Some(&node.uid) {
+                self.remove(node, Fate::OutOfSight).await?;
             }
         }
         for node in replaced(&before, &listed) {
-            self.tell(&node.uid, Fate::Deleted);
+            self.context.store.remove(node, Fate::Deleted);
         }
-        self.stats.lists.fetch_add(1, Ordering::Relaxed);
-        self.backoff.reset();
-        let listed = self.out.send(Input::NodesListed).await;
-        self.hear();
-        Ok(listed.map(|()| version).map_err(|_| Closed))
+        count(&self.stats.lists);
+        self.context.send(Input::NodesListed).await
     }
 
-    async fn watch(&mut self, version: &mut String) -> Result<End, Fault> {
-        let began = Instant::now();
-        let mut is_mute = true;
-        let seconds = u32::try_from(WATCH_TIMEOUT.as_secs()).unwrap_or(u32::MAX);
-        let params = WatchParams::default().timeout(seconds);
-        let opened = fault::timed(OPEN_TIMEOUT, self.api.watch(&params, version)).await?;
-        let mut events = std::pin::pin!(opened);
-        self.hear();
-        loop {
-            // A black-holed connection says nothing, not even that it is broken.
-            let next = tokio::time::timeout(STALE_AFTER, events.next());
-            let event = tokio::select! {
-                event = next => event.map_err(|_| Fault::Timeout(STALE_AFTER))?,
-                () = hold_ends(&self.holds) => {
-                    if self.tell_ended_holds().await.is_err() {
-                        return Ok(End::Closed);
-                    }
-                    continue;
-                }
-            };
-            let event = match event {
-                // Most often nothing has changed.
-                None if is_mute && began.elapsed() >= WATCH_TIMEOUT => {
-                    let is_ahead = self.is_ahead(version).await?;
-                    return Ok(if is_ahead { End::Ahead } else { End::Over });
-                }
-                None => return Ok(End::Over),
-                Some(event) => event.map_err(broken)?,
-            };
-            is_mute = false;
-            self.backoff.reset();
-            let done = match event {
-                WatchEvent::Bookmark(bookmark) => {
-                    *version = bookmark.metadata.resource_version;
-                    Ok(())
-                }
-                WatchEvent::Added(node) | WatchEvent::Modified(node) => {
-                    self.stats.events.fetch_add(1, Ordering::Relaxed);
-                    node.version().clone_into(version);
-                    self.apply(&node).await
-                }
-                WatchEvent::Deleted(node) => {
-                    self.stats.events.fetch_add(1, Ordering::Relaxed);
-                    node.version().clone_into(version);
-                    match node.node_ref() {
-                        Ok(node) => {
-                            self.tell(&node.uid, Fate::Deleted);
-                            self.gone(&node).await
-                        }
-                        Err(error) => {
-                            self.unusable(&error.to_string());
-                            Ok(())
-                        }
-                    }
-                }
-                WatchEvent::Error(status) => match Fault::from(*status) {
-                    Fault::Expired => return Ok(End::Expired),
-                    fault => return Err(fault),
-                },
-            };
-            if done.is_err() {
-                return Ok(End::Closed);
-            }
-            self.hear();
-        }
-    }
-
-    /// Whether the server has yet to reach that version. It accepts a watch from it, and says nothing on it.
-    async fn is_ahead(&self, version: &str) -> Result<bool, Fault> {
-        let one = ListParams::default().limit(1);
-        let newest = fault::timed(LIST_TIMEOUT, self.api.list(&one)).await?;
-        let newest = newest.metadata.resource_version.unwrap_or_default();
-        // A version that is no number says nothing.
-        let versions = newest.parse::<u64>().ok().zip(version.parse::<u64>().ok());
-        Ok(versions.is_some_and(|(newest, version)| newest < version))
-    }
-
-    /// Passes a Node on; a re-created one only after the old one's end.
+    /// Stores a Node and reports it. A re-created Node is reported after the old one's removal.
     async fn apply(&mut self, view: &NodeView) -> Result<(), Closed> {
-        let seen = match view.seen(&self.cluster) {
+        let context = &self.context;
+        let seen = match view.seen(&context.config.cluster) {
             Ok(seen) => seen,
             Err(error) => {
-                self.unusable(&error.to_string());
+                self.unusable(&error);
                 return Ok(());
             }
         };
-        match self.roster.see(&seen) {
+        match context.store.apply(&seen, view) {
             Ok(None) => {}
-            Ok(Some(old)) => {
-                self.tell(&old.uid, Fate::OutOfSight);
-                self.gone(&old).await?;
-            }
+            Ok(Some(old)) => context.send(Input::NodeGone(old)).await?,
             Err(Full) => {
-                self.stats.overflow.fetch_add(1, Ordering::Relaxed);
+                count(&self.stats.overflow);
                 tracing::error!(
                     node = %seen.node.name,
                     "the cluster has more than {NODES_MAX} Nodes; this one is not monitored",
@@ -346,69 +184,49 @@ impl NodeWatch {
                 return Ok(());
             }
         }
-        self.tell(&seen.node.uid, Fate::There);
-        self.fallen.see(&seen);
-        self.regime.see(&seen, view.is_control_plane());
-        self.holds.see(&seen.node.name, view);
+        if let Some(until) = context.store.hold(&seen.node.name).and_then(|it| it.until) {
+            self.hold_expiry = Some(self.hold_expiry.map_or(until, |next| next.min(until)));
+        }
         let control_plane = view.is_control_plane().then(|| seen.node.clone());
-        self.out.send(Input::Node(seen)).await.map_err(|_| Closed)?;
+        context.send(Input::Node(seen)).await?;
         if let Some(node) = control_plane {
-            let input = Input::ControlPlaneNode(node);
-            self.out.send(input).await.map_err(|_| Closed)?;
+            context.send(Input::ControlPlaneNode(node)).await?;
         }
         Ok(())
     }
 
-    async fn gone(&mut self, node: &NodeRef) -> Result<(), Closed> {
-        self.roster.forget(node);
-        self.holds.forget(&node.name);
-        self.fallen.forget(&node.uid);
-        self.regime.forget(node);
-        self.out
-            .send(Input::NodeGone(node.clone()))
-            .await
-            .map_err(|_| Closed)
+    async fn remove(&self, node: NodeRef, fate: Fate) -> Result<(), Closed> {
+        self.context.store.remove(&node, fate);
+        self.context.send(Input::NodeGone(node)).await
     }
 
-    /// The end of a hold changes nothing on its Node: whoever waited for it is told here.
-    async fn tell_ended_holds(&mut self) -> Result<(), Closed> {
-        for view in self.holds.take_ended(Timestamp::now()) {
+    async fn expire_holds(&mut self) -> Result<(), Closed> {
+        for view in self.context.store.expired_holds(Timestamp::now()) {
             self.apply(&view).await?;
         }
+        self.hold_expiry = self.context.store.next_hold_expiry();
         Ok(())
     }
 
-    fn tell(&self, node: &NodeUid, fate: Fate) {
-        if let Some(teller) = &self.fates {
-            teller(node, fate);
-        }
-    }
-
-    fn hear(&self) {
-        self.heard.send_replace(Some(Instant::now()));
-    }
-
-    fn unusable(&self, error: &str) {
-        self.stats.unusable.fetch_add(1, Ordering::Relaxed);
+    fn unusable(&self, error: &NodeError) {
+        count(&self.stats.unusable);
         tracing::warn!("{error}");
     }
 
-    async fn back_off(&mut self, what: &str, fault: &Fault) {
-        self.stats.failures.fetch_add(1, Ordering::Relaxed);
-        let pause = self.backoff.next(asked_pause(fault));
-        if let Fault::Forbidden { message } = fault {
-            tracing::error!(
-                "the aggregator is forbidden to {what} Nodes; grant the permission: {message}"
-            );
-        } else {
-            tracing::warn!("cannot {what} Nodes, retrying in {pause:.1?}: {fault}");
+    fn failed(&self, failure: &Failure) {
+        count(&self.stats.failures);
+        let (verb, retry_in) = (failure.verb, failure.retry_in);
+        match &failure.fault {
+            Fault::Forbidden { message } => tracing::error!(
+                "the aggregator is forbidden to {verb} Nodes; grant the permission: {message}"
+            ),
+            fault => tracing::warn!("cannot {verb} Nodes, retrying in {retry_in:.1?}: {fault}"),
         }
-        tokio::time::sleep(pause).await;
     }
 }
 
-/// Nodes in whose place a list shows another one of the same name. None if that is so for most: then
-/// it is the list of another cluster, to which a proxy or a name leads by mistake.
+/// Returns the Nodes in whose place a list shows another of the same name. It returns none if that
+/// is true of most: then a proxy or a DNS name leads to another cluster by mistake.
 fn replaced<'a>(before: &'a [NodeRef], listed: &BTreeMap<NodeName, NodeUid>) -> Vec<&'a NodeRef> {
     let shown = before.iter().filter(|node| listed.contains_key(&node.name));
     let (same, others): (Vec<_>, Vec<_>) =
@@ -420,85 +238,47 @@ fn replaced<'a>(before: &'a [NodeRef], listed: &BTreeMap<NodeName, NodeUid>) -> 
     }
 }
 
-/// What is wrong with a watch that brought no event. An event that cannot be read, kube takes for a Status, which
-/// then has no code.
-fn broken(error: kube::Error) -> Fault {
-    match error {
-        kube::Error::SerdeError(error) => Fault::Unusable(error.to_string()),
-        kube::Error::Api(status) if status.code == 0 => {
-            Fault::Unusable("cannot decode a watch event".to_owned())
-        }
-        error => Fault::from(error),
-    }
-}
-
-/// How long the server is to be left alone: as it asks, as far as we heed it.
-pub(crate) fn asked_pause(fault: &Fault) -> Option<Duration> {
-    match fault {
-        Fault::Unusable(_) => Some(UNREADABLE_PAUSE),
-        fault => fault.retry_after().map(|asked| asked.min(RETRY_AFTER_MAX)),
-    }
-}
-
-/// Says when the picture becomes stale and when it is fresh again. The one task that does, so
-/// that the two cannot overtake each other.
-pub(crate) async fn tell_health(
-    mut heard: watch::Receiver<Option<Instant>>,
-    out: mpsc::Sender<Input>,
+/// Reports when the store becomes stale and when it is fresh again. Both come from here, so that
+/// they cannot overtake each other.
+async fn report_health(
+    context: &Context,
+    mut current_at: watch::Receiver<Option<Instant>>,
     health: watch::Sender<WatchHealth>,
-    stats: Arc<WatchStats>,
-    stop: CancellationToken,
-) {
+    stats: &WatchStats,
+) -> Result<(), Closed> {
     loop {
-        let last = *heard.borrow_and_update();
-        let now = if last.is_some_and(|last| last.elapsed() < STALE_AFTER) {
-            WatchHealth::Fresh
-        } else {
-            WatchHealth::Stale
-        };
+        let stale_at = current_at.borrow_and_update().map(|at| at + STALE_AFTER);
+        let stale_at = stale_at.filter(|at| Instant::now() < *at);
+        let now = stale_at.map_or(WatchHealth::Stale, |_| WatchHealth::Fresh);
         if health.send_replace(now) != now {
             if now == WatchHealth::Stale {
-                stats.stale.fetch_add(1, Ordering::Relaxed);
+                count(&stats.stale);
                 tracing::warn!(
                     "no updates from the Node watch for {STALE_AFTER:?}; no node is marked until \
                      it recovers"
                 );
             }
-            if out.send(Input::NodeWatch(now)).await.is_err() {
-                return;
-            }
+            context.send(Input::NodeWatch(now)).await?;
         }
-        let stale_at = last
-            .filter(|_| now == WatchHealth::Fresh)
-            .map(|last| last + STALE_AFTER);
         tokio::select! {
-            changed = heard.changed() => if changed.is_err() { return },
+            changed = current_at.changed() => changed.map_err(|_| Closed)?,
             () = sleep_until(stale_at) => {}
-            () = stop.cancelled() => return,
         }
     }
 }
 
-/// Returns when a hold has ended, by the wall clock, which may be set meanwhile: so it is looked at
-/// once a minute at least.
-async fn hold_ends(holds: &Holds) {
-    const LOOK: Duration = Duration::from_secs(60);
-    while let Some(end) = holds.next_end() {
-        let left = end.duration_since(Timestamp::now());
-        if !left.is_positive() {
-            return;
-        }
-        tokio::time::sleep(left.unsigned_abs().min(LOOK)).await;
+/// Returns once the wall clock shows `time`; never if there is none.
+async fn wall_clock_reaches(time: Option<Timestamp>) {
+    let Some(time) = time else {
+        return std::future::pending().await;
+    };
+    while let Ok(left) = Duration::try_from(time.duration_since(Timestamp::now())) {
+        tokio::time::sleep(left.min(WALL_CLOCK_POLL)).await;
     }
-    std::future::pending().await
 }
 
-/// Sleeps until then; for ever, if there is no such moment.
-async fn sleep_until(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => tokio::time::sleep_until(moment).await,
-        None => std::future::pending().await,
-    }
+fn count(counter: &AtomicU64) {
+    counter.fetch_add(1, Ordering::Relaxed);
 }
 
 #[cfg(test)]
@@ -523,21 +303,5 @@ mod tests {
         // What is not shown was not seen to go.
         assert!(replaced(&[("a", "a")]).is_empty() && replaced(&[]).is_empty());
         assert!(replaced(&[("a", "x"), ("b", "y"), ("c", "c")]).is_empty());
-    }
-
-    /// Scenario 24: a server, or a proxy before it, that asks for an hour must not blind the
-    /// judge for one.
-    #[test]
-    fn no_server_closes_the_watch_for_long() {
-        let fault = |asked: u32| Fault::Busy {
-            code: 429,
-            message: String::new(),
-            after: Some(Duration::from_secs(asked.into())),
-        };
-        assert_eq!(asked_pause(&fault(3)), Some(Duration::from_secs(3)));
-        assert_eq!(asked_pause(&fault(3_600)), Some(RETRY_AFTER_MAX));
-        let mut backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10), 1);
-        let pause = backoff.next(asked_pause(&fault(u32::MAX)));
-        assert!(pause < STALE_AFTER, "{pause:?}");
     }
 }

@@ -27,28 +27,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use swimlet_verdict::NodeUid;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
-use self::mark::{Marked, Pass};
-use crate::Backoff;
-use crate::authority::Authority;
+use self::mark::{Marked, Pass, may_mark};
 use crate::client::RETRY_AFTER_MAX;
-use crate::events::EventSink;
-use crate::fallen::{Fallen, FallenNode, Pods};
+use crate::clock::sleep_until;
+use crate::context::Context;
 use crate::fault::Fault;
-use crate::mode::Mode;
+pub use crate::limits::{NODES_AT_ONCE, PODS_AT_ONCE};
+pub use crate::store::SPARED_FOR;
+use crate::store::{Outage, Pods};
+use swimlet_protocol::Backoff;
 
-/// Nodes whose pods are marked at a time: as many as the in-tree controller takes.
-pub const NODES_AT_ONCE: usize = 8;
-/// Pods of one Node that are marked at a time. With 8 Nodes that makes 16 requests under way,
-/// beyond which the rate of a real API server does not grow.
-pub const PODS_AT_ONCE: usize = 2;
-/// How long a Node's pods are left alone after its agent answers again. A running kubelet reverts
-/// the Unknown within about 10 s.
-pub const SPARED_FOR: Duration = Duration::from_secs(30);
 /// The least delay between two lists of a blocked Node's pods, per unfinished Node. It limits these
 /// lists to ten per second, however many Nodes a pause blocks.
 const RELIST_SPACING: Duration = Duration::from_millis(100);
@@ -76,32 +67,13 @@ pub struct PodStats {
     pub failed: AtomicU64,
 }
 
-/// What the passes share.
-pub(crate) struct PodContext {
-    pub(crate) client: kube::Client,
-    pub(crate) mode: Mode,
-    pub(crate) authority: Authority,
-    pub(crate) fallen: Arc<Fallen>,
-    pub(crate) events: EventSink,
-    pub(crate) stats: Arc<PodStats>,
-}
-
-impl PodContext {
-    /// Returns whether this aggregator may patch the Node's pods right now.
-    fn may_mark(&self, fallen: &FallenNode) -> bool {
-        self.mode == Mode::Enforce
-            && self.authority.may_act()
-            && self.fallen.is_to_be_marked(fallen)
-    }
-}
-
 /// The pod marker's task.
-pub(crate) struct PodMarker {
-    context: Arc<PodContext>,
-    backlog: watch::Receiver<usize>,
+struct PodMarker {
+    context: Arc<Context>,
+    stats: Arc<PodStats>,
     /// The state of each failed Node that may still have Ready pods.
     progress: BTreeMap<NodeUid, Progress>,
-    passes: JoinSet<(FallenNode, Result<Marked, Fault>)>,
+    passes: JoinSet<(Outage, Result<Marked, Fault>)>,
     /// A server that asked for it is left alone until then.
     rests_until: Option<Instant>,
     seed: u64,
@@ -109,7 +81,7 @@ pub(crate) struct PodMarker {
 
 #[derive(Debug)]
 struct Progress {
-    fallen: FallenNode,
+    outage: Outage,
     stage: Stage,
     backoff: Backoff,
 }
@@ -122,45 +94,46 @@ enum Stage {
     Underway,
 }
 
+/// Returns the task. For a Node in observe mode it only lists pods.
+pub(crate) fn task(
+    context: &Arc<Context>,
+    stats: &Arc<PodStats>,
+) -> impl Future<Output = ()> + use<> {
+    let marker = PodMarker {
+        context: Arc::clone(context),
+        stats: Arc::clone(stats),
+        progress: BTreeMap::new(),
+        passes: JoinSet::new(),
+        rests_until: None,
+        seed: context.seed(3),
+    };
+    marker.run()
+}
+
 impl PodMarker {
-    pub(crate) fn new(context: PodContext, backlog: watch::Receiver<usize>, seed: u64) -> Self {
-        Self {
-            context: Arc::new(context),
-            backlog,
-            progress: BTreeMap::new(),
-            passes: JoinSet::new(),
-            rests_until: None,
-            seed,
-        }
-    }
-
-    /// Runs until `stop`. In `observe` it only lists pods.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let _ = stop.run_until_cancelled(self.mark_for_ever()).await;
-    }
-
-    async fn mark_for_ever(&mut self) {
+    async fn run(mut self) {
         let context = Arc::clone(&self.context);
+        let mut backlog = context.backlog.subscribe();
         let mut authority = context.authority.clone();
         let mut news = true;
         loop {
-            let may_begin = *self.backlog.borrow_and_update() == 0 && context.authority.leads();
+            let may_begin = *backlog.borrow_and_update() == 0 && context.authority.leads();
             let mut wake = None;
             if may_begin {
-                // Thousands may fall within seconds, and while they do nothing is begun: they
-                // are taken in together.
+                // Thousands may fail within seconds. No pass starts meanwhile, so they are
+                // read from the store together.
                 if std::mem::take(&mut news) {
-                    self.take_in(&context.fallen.all());
+                    self.take_in(&context.store.unfinished());
                 }
                 wake = self.begin(&context);
             }
             tokio::select! {
-                () = context.fallen.changed() => news = true,
+                () = context.store.outages_changed() => news = true,
                 () = authority.changed() => {}
-                Ok(()) = self.backlog.changed() => {}
-                () = wait_until(wake) => {}
+                Ok(()) = backlog.changed() => {}
+                () = sleep_until(wake) => {}
                 Some(joined) = self.passes.join_next() => match joined {
-                    Ok((fallen, result)) => self.finish(&fallen, result),
+                    Ok((outage, result)) => self.finish(&outage, result),
                     // A pass is never aborted, so it panicked: a fault of ours, which ends the
                     // process.
                     Err(error) => {
@@ -172,27 +145,27 @@ impl PodMarker {
         }
     }
 
-    /// Learns which Nodes have fallen, and forgets those that stand again.
-    fn take_in(&mut self, all: &BTreeMap<NodeUid, FallenNode>) {
-        for fallen in all.values() {
-            let known = self.progress.get(&fallen.node.uid);
-            if known.is_none_or(|progress| progress.fallen != *fallen) {
+    /// Adds the Nodes that have failed, and drops those that have recovered.
+    fn take_in(&mut self, all: &BTreeMap<NodeUid, Outage>) {
+        for outage in all.values() {
+            let known = self.progress.get(&outage.node.uid);
+            if known.is_none_or(|progress| progress.outage != *outage) {
                 self.seed = self.seed.wrapping_add(1);
                 let (first, most) = (Duration::from_secs(1), Duration::from_secs(30));
                 let progress = Progress {
-                    fallen: fallen.clone(),
+                    outage: outage.clone(),
                     stage: Stage::Waiting(Instant::now()),
                     backoff: Backoff::new(first, most, self.seed),
                 };
-                self.progress.insert(fallen.node.uid.clone(), progress);
+                self.progress.insert(outage.node.uid.clone(), progress);
             }
         }
-        // A pass that is under way ends by itself: it looks whether its Node is still fallen.
+        // A running pass ends by itself, because it checks that its Node is still failed.
         self.progress.retain(|uid, _| all.contains_key(uid));
     }
 
     /// Begins passes; returns when the next one is due.
-    fn begin(&mut self, context: &Arc<PodContext>) -> Option<Instant> {
+    fn begin(&mut self, context: &Arc<Context>) -> Option<Instant> {
         let now = Instant::now();
         if let Some(until) = self.rests_until.filter(|until| *until > now) {
             return Some(until);
@@ -204,7 +177,7 @@ impl PodMarker {
                 return None;
             }
             let due = match progress.stage {
-                Stage::Blocked(_) if context.may_mark(&progress.fallen) => {
+                Stage::Blocked(_) if may_mark(context, &progress.outage) => {
                     progress.backoff.reset();
                     now
                 }
@@ -215,34 +188,34 @@ impl PodMarker {
                 wake = Some(wake.map_or(due, |wake| wake.min(due)));
             } else {
                 progress.stage = Stage::Underway;
-                let context = Arc::clone(context);
-                let fallen = progress.fallen.clone();
+                let (context, stats) = (Arc::clone(context), Arc::clone(&self.stats));
+                let outage = progress.outage.clone();
                 self.passes.spawn(async move {
                     let pass = Pass {
-                        client: &context.client,
-                        fallen: &fallen,
-                        stats: &context.stats,
+                        client: &context.clients.main,
+                        outage: &outage,
+                        stats: &stats,
                         aggregator: Some(&context),
                     };
                     let result = pass.run().await;
-                    (fallen, result)
+                    (outage, result)
                 });
             }
         }
         wake
     }
 
-    fn finish(&mut self, fallen: &FallenNode, result: Result<Marked, Fault>) {
-        let stats = &self.context.stats;
+    fn finish(&mut self, outage: &Outage, result: Result<Marked, Fault>) {
+        let stats = &self.stats;
         let unfinished = u32::try_from(self.progress.len()).unwrap_or(u32::MAX);
         let progress = self
             .progress
-            .get_mut(&fallen.node.uid)
-            .filter(|progress| progress.fallen == *fallen);
-        let node = &fallen.node;
+            .get_mut(&outage.node.uid)
+            .filter(|progress| progress.outage == *outage);
+        let node = &outage.node;
         match result {
             Ok(Marked::All { pods }) => {
-                self.context.fallen.set_pods(fallen, Pods::Done);
+                self.context.store.set_pods(outage, Pods::Done);
                 if progress.is_some() {
                     self.progress.remove(&node.uid);
                 }
@@ -286,12 +259,5 @@ impl PodMarker {
                 }
             }
         }
-    }
-}
-
-async fn wait_until(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => tokio::time::sleep_until(moment).await,
-        None => std::future::pending().await,
     }
 }

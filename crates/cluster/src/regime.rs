@@ -24,12 +24,12 @@ mod task;
 use std::time::Duration;
 
 pub use self::controller::{Controller, Source};
-pub use self::kubelet::IN_TREE_REASON;
-pub use self::observer::{Action, Look, Observer};
+pub use self::kubelet::{IN_TREE_REASON, Look};
+pub use self::observer::{Action, Observer};
 pub use self::report::{
     InTree, LeaseShare, Next, RegimeReport, Rule, StatusReports, UnsafeLeases, Writes,
 };
-pub(crate) use self::task::{RegimeBoard, RegimeTask};
+pub(crate) use self::task::task;
 
 /// The interval between Lease samples once the initial burst is spent.
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(20);

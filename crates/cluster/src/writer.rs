@@ -5,6 +5,10 @@
 //! written, and the judge decides again with current evidence. That includes decisions that were
 //! queued while the server asked for a back-off.
 //!
+//! A decision carries the policy under which it was made, and that policy's mode applies to it. Just
+//! before the patch, the policy is resolved again from the live Node's labels. If it differs, the
+//! decision is returned. The patch's resourceVersion precondition covers a later change of labels.
+//!
 //! The rules do no I/O: [`schedule`] decides what to write and when, [`machine`] runs one attempt,
 //! and [`overtaken()`] checks a decision against a live read of its Node.
 
@@ -20,25 +24,17 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use k8s_openapi::api::coordination::v1::Lease;
-use swimlet_protocol::ClusterId;
 use swimlet_verdict::{Decision, Input, WriteOutcome};
-use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
-use tokio_util::sync::CancellationToken;
 
 use self::attempt::attempt;
 pub use self::overtaken::{overtaken, renewed};
 pub(crate) use self::queue::Queue;
 use self::schedule::{Ended, LOOK_EVERY};
-use crate::authority::Authority;
-use crate::events::EventSink;
-use crate::fallen::Fallen;
+use crate::clock::sleep_until;
+use crate::context::Context;
 use crate::fault::Fault;
-use crate::mode::Mode;
-use crate::node::NodeView;
-use crate::roster::Roster;
 
 /// Longest time for one patch or read. The election leaves 3 s between the moment a leader stops
 /// and the moment another can follow, so a patch begun at the last moment is over by then.
@@ -73,26 +69,10 @@ pub struct WriterStats {
     pub asked_anew: AtomicU64,
 }
 
-/// What the attempts share.
-pub(crate) struct WriterContext {
-    pub(crate) api: kube::Api<NodeView>,
-    /// The kubelets' Leases: read, never written.
-    pub(crate) leases: kube::Api<Lease>,
-    pub(crate) cluster: ClusterId,
-    pub(crate) mode: Mode,
-    pub(crate) authority: Authority,
-    pub(crate) fallen: Arc<Fallen>,
-    pub(crate) roster: Arc<Roster>,
-    pub(crate) events: EventSink,
-}
-
 /// The writer's task.
-pub(crate) struct Writer {
-    context: Arc<WriterContext>,
+struct Writer {
+    context: Arc<Context>,
     queue: Arc<Queue>,
-    out: mpsc::Sender<Input>,
-    /// How many Nodes wait or are being written: the pod marker lets them go first.
-    backlog: watch::Sender<usize>,
     attempts: JoinSet<Finished>,
 }
 
@@ -102,29 +82,23 @@ struct Finished {
     result: Result<WriteOutcome, Fault>,
 }
 
+/// Returns the queue of decisions, and the task that writes them. Dropping the task abandons its
+/// attempts; a patch that was already sent is guarded by its resourceVersion.
+pub(crate) fn task(
+    context: &Arc<Context>,
+    stats: &Arc<WriterStats>,
+) -> (Arc<Queue>, impl Future<Output = ()> + use<>) {
+    let queue = Arc::new(Queue::new(stats, context.seed(2)));
+    let writer = Writer {
+        context: Arc::clone(context),
+        queue: Arc::clone(&queue),
+        attempts: JoinSet::new(),
+    };
+    (queue, writer.run())
+}
+
 impl Writer {
-    pub(crate) fn new(
-        context: WriterContext,
-        queue: Arc<Queue>,
-        out: mpsc::Sender<Input>,
-        backlog: watch::Sender<usize>,
-    ) -> Self {
-        Self {
-            context: Arc::new(context),
-            queue,
-            out,
-            backlog,
-            attempts: JoinSet::new(),
-        }
-    }
-
-    /// Writes until `stop`. What is under way then is given up; a patch that the server has
-    /// already got is guarded by its resourceVersion.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
-        let _ = stop.run_until_cancelled(self.write_for_ever()).await;
-    }
-
-    async fn write_for_ever(&mut self) {
+    async fn run(mut self) {
         let queue = Arc::clone(&self.queue);
         let mut authority = self.context.authority.clone();
         let mut pulse = tokio::time::interval(LOOK_EVERY);
@@ -143,7 +117,7 @@ impl Writer {
                         return;
                     }
                 },
-                () = open_at(rests_until) => {}
+                () = sleep_until(rests_until) => {}
                 _ = pulse.tick() => {}
             }
         }
@@ -168,7 +142,8 @@ impl Writer {
                 }
             });
         }
-        self.backlog
+        self.context
+            .backlog
             .send_if_modified(|before| std::mem::replace(before, backlog) != backlog);
         for (decision, outcome) in due.back {
             self.report(&decision, outcome).await;
@@ -204,7 +179,7 @@ impl Writer {
             outcome,
         };
         // The receiver is gone only when the process is on its way out.
-        let _ = self.out.send(written).await;
+        let _ = self.context.send(written).await;
     }
 }
 
@@ -218,13 +193,5 @@ fn warn_of(decision: &Decision, fault: &Fault) {
         );
     } else {
         tracing::warn!(%node, "cannot mark the node Ready=Unknown: {fault}");
-    }
-}
-
-/// Resolves when the writer opens again; never, if it is open.
-async fn open_at(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => tokio::time::sleep_until(moment).await,
-        None => std::future::pending().await,
     }
 }

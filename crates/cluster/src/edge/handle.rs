@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use swimlet_verdict::{
-    ApiHealth, Decision, HeartbeatRequest, Input, LeaseRead, NodeRef, Notice, Verdict, WatchHealth,
-    WriteOutcome,
+    ApiHealth, Decision, HeartbeatRequest, Input, LeaseRead, NodeRef, Notice, Policy, Verdict,
+    WatchHealth, WriteOutcome,
 };
 use tokio::sync::watch;
 
@@ -13,19 +13,20 @@ use crate::access::Access;
 use crate::client::ClientStats;
 use crate::election::{ElectionStats, Leadership, Wish};
 use crate::events::{Announcer, EventStats};
-use crate::fallen::Fallen;
 use crate::heartbeats::{HeartbeatStats, RequestQueue};
 use crate::leases::{LeaseQuestions, LeaseStats};
 use crate::nodes::WatchStats;
 use crate::pods::PodStats;
+use crate::policy::PolicyResolver;
 use crate::regime::RegimeReport;
+use crate::store::NodeStore;
 use crate::writer::{Queue, WriterStats};
 
 /// A handle through which the rest of the process uses the Kubernetes client tasks. Cheap to clone.
 #[derive(Clone)]
 pub struct EdgeHandle {
     pub(super) decisions: Arc<Queue>,
-    pub(super) fallen: Arc<Fallen>,
+    pub(super) store: Arc<NodeStore>,
     pub(super) lease_reads: LeaseQuestions,
     pub(super) requests: RequestQueue,
     pub(super) announcer: Announcer,
@@ -75,17 +76,33 @@ impl EdgeHandle {
     /// the node withdraws an older one at once, even during its attempt, unless the patch was
     /// already sent. An `Alive` verdict also stops the marking of the Node's pods.
     ///
+    /// The decision counts as made under the Node's current policy.
+    ///
     /// # Errors
     /// If the queue already holds the maximum number of Nodes; the error is the input to pass to
     /// the judge.
     pub fn decide(&self, decision: Decision) -> Result<(), Box<Input>> {
+        let policy = self.policy(&decision.node);
+        self.decide_with_policy(decision, policy)
+    }
+
+    /// Like [`Self::decide`], for a decision that was made under `policy`. If the Node has a
+    /// different policy when its patch is due, the outcome is [`WriteOutcome::Superseded`].
+    ///
+    /// # Errors
+    /// As for [`Self::decide`].
+    pub fn decide_with_policy(
+        &self,
+        decision: Decision,
+        policy: Option<Policy>,
+    ) -> Result<(), Box<Input>> {
         if decision.verdict != Verdict::Unreachable {
-            self.fallen.refute(&decision.node.uid);
+            self.store.refute(&decision.node);
         }
         if decision.verdict == Verdict::Alive {
-            self.fallen.spare(&decision.node.uid);
+            self.store.spare(&decision.node);
         }
-        self.decisions.put(decision).map_err(|decision| {
+        self.decisions.put(decision, policy).map_err(|decision| {
             Box::new(Input::Written {
                 node: decision.node,
                 episode: decision.episode,
@@ -94,18 +111,37 @@ impl EdgeHandle {
         })
     }
 
+    /// Replaces the policy resolver, and resolves every Node again before it returns. Call it
+    /// before [`Edge::run`](crate::Edge::run) if no Node may ever be handled without its policy.
+    pub fn set_policy_resolver(&self, resolver: PolicyResolver) {
+        self.store.set_resolver(resolver);
+    }
+
+    /// Returns a Node's policy; `None` if the installation's mode and profile apply.
+    #[must_use]
+    pub fn policy(&self, node: &NodeRef) -> Option<Policy> {
+        self.store.policy(node)
+    }
+
+    /// Returns the Nodes whose policy changed since the last call on any handle. A Node may appear
+    /// here before its first [`Input::Node`], so read its policy after that input too.
+    #[must_use]
+    pub fn take_policy_changes(&self) -> Vec<NodeRef> {
+        self.store.take_policy_changes()
+    }
+
     /// Calls `is_unreachable` for each Node that another writer set to `Ready=Unknown` and that may
     /// have Ready pods. Its pods are marked only while the latest answer is `true`, so call this
     /// regularly.
     pub fn confirm_unreachable(&self, is_unreachable: impl FnMut(&NodeRef) -> bool) {
-        self.fallen.confirm(is_unreachable);
+        self.store.confirm(is_unreachable);
     }
 
     /// Returns the failed Nodes whose pods are still Ready; `None` unless this aggregator leads,
     /// because only the leader lists pods.
     #[must_use]
     pub fn pods_pending(&self) -> Option<Vec<NodeRef>> {
-        self.leadership().leads().then(|| self.fallen.pending())
+        self.leadership().leads().then(|| self.store.pending())
     }
 
     /// Requests a live read of a node's Lease. The result arrives as an [`Input::Lease`] within
@@ -127,7 +163,7 @@ impl EdgeHandle {
     /// [`Input::RequestFailed`] within 3 s.
     ///
     /// # Errors
-    /// If requests are off or [too many](crate::heartbeats::QUEUED_MAX) are queued; the error is
+    /// If requests to the node are off or [too many](crate::heartbeats::QUEUED_MAX) are queued; the error is
     /// the input to pass to the judge.
     pub fn request_heartbeat(&self, request: HeartbeatRequest) -> Result<(), Box<Input>> {
         let queued = self.requests.push(request);

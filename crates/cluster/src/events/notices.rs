@@ -8,9 +8,8 @@ use swimlet_verdict::{Brake, Notice, Rule};
 use tokio::sync::watch;
 
 use super::{EventSink, Note};
-use crate::election::ElectionConfig;
-use crate::hold::Holds;
-use crate::roster::Roster;
+use crate::election::{ElectionConfig, Leadership};
+use crate::store::NodeStore;
 
 /// Times that a brake's change is told within the time in which others are told once: it may
 /// well go on and off and on again, and the last word should be the true one. A brake that
@@ -28,8 +27,7 @@ const MEND_LEASES: &str = "Kubelets renew their Leases less often than kube-cont
 #[derive(Clone, Debug)]
 pub(crate) struct Announcer {
     sink: EventSink,
-    roster: Arc<Roster>,
-    holds: Arc<Holds>,
+    store: Arc<NodeStore>,
     namespace: Arc<str>,
     lease: Arc<str>,
     lease_uid: watch::Receiver<Option<Arc<str>>>,
@@ -45,15 +43,13 @@ enum About<'a> {
 impl Announcer {
     pub(crate) fn new(
         sink: EventSink,
-        roster: Arc<Roster>,
-        holds: Arc<Holds>,
+        store: Arc<NodeStore>,
         election: &ElectionConfig,
         lease_uid: watch::Receiver<Option<Arc<str>>>,
     ) -> Self {
         Self {
             sink,
-            roster,
-            holds,
+            store,
             namespace: Arc::from(election.namespace.as_str()),
             lease: Arc::from(election.lease.as_str()),
             lease_uid,
@@ -66,11 +62,27 @@ impl Announcer {
         match about {
             About::Cluster => self.sink.cluster(self.lease(), note),
             About::Node(name) => {
-                if let Some(node) = self.roster.find(name) {
+                if let Some(node) = self.store.find(name) {
                     self.sink.remark(&node, self.coloured(notice, note));
                 }
             }
         }
+    }
+
+    /// While this aggregator leads, records an Event on each Node whose hold has an invalid expiry.
+    pub(crate) async fn report_invalid_holds(self, mut leadership: watch::Receiver<Leadership>) {
+        // Leadership is published with every renewal, so a leader checks every few seconds.
+        while leadership.changed().await.is_ok() {
+            if !leadership.borrow_and_update().leads() {
+                continue;
+            }
+            for (node, expiry) in self.store.take_invalid_holds() {
+                tracing::warn!(%node, "invalid expiry {expiry:?} in the swimlet.dev/hold annotation; \
+                    the hold will not expire");
+                self.sink.remark(&node, Note::hold_without_end(&expiry));
+            }
+        }
+        std::future::pending().await
     }
 
     /// What is held is told with who holds it, and as no warning: somebody wants it so.
@@ -79,7 +91,7 @@ impl Announcer {
             Notice::Withheld {
                 node,
                 rule: Rule::Hold,
-            } => match self.holds.find(node) {
+            } => match self.store.hold(node) {
                 Some(hold) => Note {
                     kind: "Normal",
                     note: format!(

@@ -7,7 +7,8 @@ use swimlet_protocol::NodeName;
 use swimlet_verdict::AgentPod;
 
 use super::HEARTBEAT_TOLERATION;
-use crate::nodes::NODES_MAX;
+use crate::limits::NODES_MAX;
+use crate::list_watch::Watched;
 
 /// The maximum number of cached pods. A node has two only briefly, during a replacement.
 const PODS_MAX: usize = 2 * NODES_MAX;
@@ -16,16 +17,16 @@ const PODS_MAX: usize = 2 * NODES_MAX;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct PodView {
-    pub(super) metadata: Metadata,
+    metadata: Metadata,
     spec: Spec,
     status: Status,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Metadata {
-    pub(super) name: String,
-    pub(super) resource_version: String,
+struct Metadata {
+    name: String,
+    resource_version: String,
     uid: String,
     generation: i64,
     creation_timestamp: Option<String>,
@@ -62,6 +63,12 @@ pub(super) struct Target {
     pub(super) pod: AgentPod,
     /// `creationTimestamp`. The API server writes it in UTC, so the text sorts by time.
     created: Option<String>,
+}
+
+impl Watched for PodView {
+    fn resource_version(&self) -> &str {
+        &self.metadata.resource_version
+    }
 }
 
 impl PodView {

@@ -15,11 +15,13 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use super::gate::Gate;
 use super::pod::{PodCache, PodView};
-use super::{HEARTBEAT_TOLERATION, HeartbeatStats, PodApi, QUEUED_MAX, REQUESTS_AT_ONCE};
+use super::{HEARTBEAT_TOLERATION, HeartbeatStats, QUEUED_MAX, REQUESTS_AT_ONCE};
 use crate::FIELD_MANAGER;
-use crate::authority::Authority;
+use crate::context::Context;
 use crate::fault::{self, Fault};
+use crate::list_watch::Collection;
 
 /// The time limit of a request, including its wait in the queue.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,12 +35,16 @@ type Queued = (HeartbeatRequest, Instant);
 #[derive(Clone)]
 pub(crate) struct RequestQueue {
     sender: mpsc::Sender<Queued>,
+    gate: Gate,
     pub(crate) stats: Arc<HeartbeatStats>,
 }
 
 impl RequestQueue {
-    /// Queues a request. Returns its node if the queue is full or requests are off.
+    /// Queues a request. Returns its node if the queue is full or requests to it are off.
     pub(crate) fn push(&self, request: HeartbeatRequest) -> Result<(), NodeName> {
+        if !self.gate.allows(&request.node) {
+            return Err(request.node);
+        }
         let queued = self.sender.try_send((request, Instant::now() + TIMEOUT));
         queued.map_err(|error| {
             if matches!(error, TrySendError::Full(_)) {
@@ -53,19 +59,19 @@ impl RequestQueue {
 pub(super) struct Requester {
     queue: mpsc::Receiver<Queued>,
     patcher: Patcher,
-    out: mpsc::Sender<Input>,
 }
 
 struct Patcher {
-    api: PodApi,
+    context: Arc<Context>,
+    pods: Collection,
     cache: watch::Receiver<PodCache>,
-    authority: Authority,
+    gate: Gate,
 }
 
 /// The reason that a request could not be made.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
-    #[error("this aggregator is not the leader, or marking is paused")]
+    #[error("this aggregator is not the leader, marking is paused, or the node's mode has changed")]
     NoAuthority,
     #[error("the agent pod was replaced or is no longer running")]
     PodGone,
@@ -79,24 +85,27 @@ enum Failure {
 
 impl Requester {
     pub(super) fn new(
-        api: PodApi,
+        context: Arc<Context>,
+        pods: Collection,
         cache: watch::Receiver<PodCache>,
-        authority: Authority,
-        out: mpsc::Sender<Input>,
+        gate: Gate,
         stats: Arc<HeartbeatStats>,
     ) -> (RequestQueue, Self) {
         let (sender, queue) = mpsc::channel(QUEUED_MAX);
         let patcher = Patcher {
-            api,
+            context,
+            pods,
             cache,
-            authority,
+            gate: gate.clone(),
         };
-        let requester = Self {
-            queue,
-            patcher,
-            out,
-        };
-        (RequestQueue { sender, stats }, requester)
+        (
+            RequestQueue {
+                sender,
+                gate,
+                stats,
+            },
+            Self { queue, patcher },
+        )
     }
 
     /// Runs until the judge's input channel closes.
@@ -112,13 +121,18 @@ impl Requester {
         while let Some((node, result)) = results.next().await {
             if let Err(failure) = result {
                 log.record(&node, &failure);
-                if self.out.send(Input::RequestFailed(node)).await.is_err() {
+                if patcher
+                    .context
+                    .send(Input::RequestFailed(node))
+                    .await
+                    .is_err()
+                {
                     return;
                 }
             }
         }
         // Dropping every handle does not stop the other tasks either.
-        self.out.closed().await;
+        patcher.context.out.closed().await;
     }
 }
 
@@ -133,7 +147,7 @@ impl Patcher {
         };
         // kube's own JSON patch type needs another dependency; only the media type differs.
         let body = Patch::Merge(operations(request, target.toleration));
-        let patch = self.api.requests.patch(&target.name, &params, &body);
+        let patch = self.pods.requests.patch(&target.name, &params, &body);
         let mut patch = patch.map_err(|error| Fault::from(kube::Error::BuildRequest(error)))?;
         let media_type = HeaderValue::from_static("application/json-patch+json");
         patch.headers_mut().insert(CONTENT_TYPE, media_type);
@@ -142,10 +156,10 @@ impl Patcher {
         if left.is_zero() {
             return Err(Failure::Expired);
         }
-        if !self.authority.may_act() {
+        if !self.context.authority.may_act() || !self.gate.allows(&request.node) {
             return Err(Failure::NoAuthority);
         }
-        let patched: PodView = fault::timed(left, self.api.client.request(patch)).await?;
+        let patched: PodView = fault::timed(left, self.pods.client.request(patch)).await?;
         let (_, patched) = patched.target().ok_or(Failure::PodGone)?;
         let raised = request.generation.saturating_add(1);
         if patched.pod.generation == raised && patched.pod.requested == raised {

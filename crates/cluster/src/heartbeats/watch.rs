@@ -1,85 +1,51 @@
-//! The watch of agent pods. It uses the timeouts of the [Node watch](crate::nodes).
+//! The watch of agent pods.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::{AsyncBufRead, AsyncBufReadExt, StreamExt};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
-use kube::api::{ListParams, WatchEvent, WatchParams};
-use serde::Deserialize;
+use futures::{StreamExt, stream};
 use swimlet_protocol::NodeName;
 use swimlet_verdict::{AgentPod, Input};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::watch;
 
+use super::HeartbeatStats;
+use super::gate::Gate;
 use super::pod::{PodCache, PodView};
-use super::{HeartbeatStats, PodApi};
-use crate::Backoff;
-use crate::fault::{self, Fault};
-use crate::nodes::{LIST_TIMEOUT, OPEN_TIMEOUT, STALE_AFTER, WATCH_TIMEOUT, asked_pause};
+use crate::context::{Closed, Context};
+use crate::fault::Fault;
+use crate::list_watch::{Collection, Event, Failure, ListWatch};
+use swimlet_protocol::Backoff;
 
-/// The selector of the agent DaemonSet.
-const AGENTS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=agent";
-/// Pods per page of a list: about 5 MB of JSON.
-const PAGE_PODS: u32 = 500;
 /// The longest delay between retries while the list or the watch is forbidden.
 const FORBIDDEN_RETRY_MAX: Duration = Duration::from_secs(300);
+/// Changes of mode within this time are handled together, because each pass visits every pod.
+const MODE_DEBOUNCE: Duration = Duration::from_millis(200);
 
 /// The task that keeps the pod cache and reports its changes to the judge.
 pub(super) struct PodWatch {
-    api: PodApi,
-    out: mpsc::Sender<Input>,
+    context: Arc<Context>,
+    gate: Gate,
     cache: watch::Sender<PodCache>,
-    backoff: Backoff,
-    forbidden_backoff: Backoff,
+    /// The listed pods, until a watch opens. The ClusterRole grants `list` but not `watch`, and a
+    /// pod that cannot be watched would never show an echo.
+    listed: Option<PodCache>,
+    /// The nodes whose cached pod the judge does not see, because their mode allows no request. The
+    /// judge then relies on their Leases, and does not count refused requests as failures.
+    hidden: BTreeSet<NodeName>,
     is_forbidden: bool,
     stats: Arc<HeartbeatStats>,
 }
 
-/// The point from which the next watch continues.
-struct Position {
-    version: String,
-    /// The listed pods, until a watch opens. The ClusterRole grants `list` but not `watch`, and a
-    /// pod that cannot be watched would never show an echo.
-    listed: Option<PodCache>,
-}
-
-/// The reason that a list or watch stopped.
-enum Stop {
-    Fault(Fault),
-    /// The judge's input channel is closed.
-    Closed,
-}
-
-impl From<Fault> for Stop {
-    fn from(fault: Fault) -> Self {
-        Self::Fault(fault)
-    }
-}
-
-#[derive(Deserialize)]
-struct Page {
-    #[serde(default)]
-    metadata: ListMeta,
-    items: Option<Vec<PodView>>,
-}
-
 impl PodWatch {
-    pub(super) fn new(
-        api: PodApi,
-        out: mpsc::Sender<Input>,
-        stats: Arc<HeartbeatStats>,
-        seed: u64,
-    ) -> Self {
+    pub(super) fn new(context: Arc<Context>, gate: Gate, stats: Arc<HeartbeatStats>) -> Self {
         Self {
-            api,
-            out,
+            context,
+            gate,
             cache: watch::Sender::default(),
-            backoff: Backoff::new(Duration::from_millis(500), Duration::from_secs(10), seed),
-            forbidden_backoff: Backoff::new(Duration::from_secs(2), FORBIDDEN_RETRY_MAX, seed),
+            listed: None,
+            hidden: BTreeSet::new(),
             is_forbidden: false,
             stats,
         }
@@ -90,144 +56,69 @@ impl PodWatch {
     }
 
     /// Runs until the judge's input channel closes.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(mut self, pods: Collection) -> Result<(), Closed> {
+        let seed = self.context.seed(5);
+        let forbidden = Backoff::new(Duration::from_secs(2), FORBIDDEN_RETRY_MAX, seed);
+        let mut events = ListWatch::new(pods, seed)
+            .when_forbidden(forbidden)
+            .events();
+        let mode_changes = stream::unfold(self.context.store.modes(), |mut modes| async move {
+            modes.changed().await.ok()?;
+            tokio::time::sleep(MODE_DEBOUNCE).await;
+            modes.mark_unchanged();
+            Some(((), modes))
+        });
+        let mut mode_changes = std::pin::pin!(mode_changes.fuse());
         loop {
-            let Err(Stop::Fault(fault)) = self.list_and_watch().await else {
-                return;
-            };
-            match fault {
-                Fault::Expired => sleep(self.backoff.next(None)).await,
-                Fault::Forbidden { message } => {
-                    if self.replace(PodCache::default()).await.is_err() {
-                        return;
-                    }
-                    self.wait_for_permission(&message).await;
+            tokio::select! {
+                Some(event) = events.next() => self.handle(event).await?,
+                Some(()) = mode_changes.next() => self.apply_modes().await?,
+            }
+        }
+    }
+
+    async fn handle(&mut self, event: Event<PodView>) -> Result<(), Closed> {
+        match event {
+            Event::ListStarted => self.listed = Some(PodCache::default()),
+            Event::Page(pods) => {
+                let listed = self.listed.get_or_insert_default();
+                pods.iter().for_each(|pod| store(listed, pod, &self.stats));
+            }
+            Event::Alive => {
+                if std::mem::take(&mut self.is_forbidden) {
+                    tracing::info!(
+                        "agent pods can be watched now; heartbeat requests are available"
+                    );
                 }
-                fault => self.back_off(&fault).await,
-            }
-        }
-    }
-
-    /// Lists the pods and watches them until another list is needed.
-    async fn list_and_watch(&mut self) -> Result<Infallible, Stop> {
-        let mut position = self.list().await?;
-        loop {
-            let opened = Instant::now();
-            match self.watch(&mut position).await {
-                Ok(()) if opened.elapsed() >= Duration::from_secs(1) => {}
-                // Avoids a busy loop if the server closes each watch at once.
-                Ok(()) => sleep(self.backoff.next(None)).await,
-                Err(Stop::Fault(fault)) if fault.is_passing() => self.back_off(&fault).await,
-                Err(stop) => return Err(stop),
-            }
-        }
-    }
-
-    async fn list(&self) -> Result<Position, Fault> {
-        let mut listed = PodCache::default();
-        let mut params = ListParams::default().labels(AGENTS).limit(PAGE_PODS);
-        loop {
-            let page = self.page(&params).await?;
-            for pod in page.items.iter().flatten() {
-                self.store(&mut listed, pod);
-            }
-            params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-            if params.continue_token.is_none() {
-                return Ok(Position {
-                    version: page.metadata.resource_version.unwrap_or_default(),
-                    listed: Some(listed),
-                });
-            }
-        }
-    }
-
-    async fn page(&self, params: &ListParams) -> Result<Page, Fault> {
-        let request = self.api.requests.list(params);
-        let request = request.map_err(kube::Error::BuildRequest)?;
-        fault::timed(LIST_TIMEOUT, self.api.client.request(request)).await
-    }
-
-    async fn open(&self, version: &str) -> Result<impl AsyncBufRead + use<>, Fault> {
-        let seconds = u32::try_from(WATCH_TIMEOUT.as_secs()).unwrap_or(u32::MAX);
-        let params = WatchParams::default().labels(AGENTS).timeout(seconds);
-        let request = self.api.requests.watch(&params, version);
-        let request = request.map_err(kube::Error::BuildRequest)?;
-        fault::timed(OPEN_TIMEOUT, self.api.client.request_stream(request)).await
-    }
-
-    /// Follows one watch until the server ends it.
-    async fn watch(&mut self, position: &mut Position) -> Result<(), Stop> {
-        let began = Instant::now();
-        let mut lines = std::pin::pin!(self.open(&position.version).await?.lines());
-        if std::mem::take(&mut self.is_forbidden) {
-            tracing::info!("agent pods can be watched now; heartbeat requests are available");
-            self.forbidden_backoff.reset();
-        }
-        if let Some(listed) = position.listed.take() {
-            self.replace(listed).await?;
-        }
-        let mut is_empty = true;
-        let fault = loop {
-            match timeout(STALE_AFTER, lines.next()).await {
-                Ok(Some(Ok(line))) => self.apply(&line, &mut position.version).await?,
-                Ok(None) if is_empty && began.elapsed() >= WATCH_TIMEOUT => {
-                    self.backoff.reset();
-                    return Ok(self.check_version(&position.version).await?);
+                if let Some(listed) = self.listed.take() {
+                    self.replace(listed).await?;
                 }
-                Ok(None) => return Ok(()),
-                Ok(Some(Err(error))) => break Fault::Transport(error.to_string()),
-                Err(_) => break Fault::Timeout(STALE_AFTER),
             }
-            is_empty = false;
-            self.backoff.reset();
-        };
-        self.send(Input::ApiServerLost).await?;
-        Err(fault.into())
+            Event::Applied(pod) => self.apply(&pod, true).await?,
+            Event::Deleted(pod) => self.apply(&pod, false).await?,
+            Event::Failed(failure) => self.failed(failure).await?,
+            Event::Listed | Event::Expired | Event::RolledBack => {}
+        }
+        Ok(())
     }
 
-    /// Fails if the server has not reached `version`, as after a restore of etcd. The server
-    /// accepts a watch from such a version and sends nothing on it.
-    async fn check_version(&self, version: &str) -> Result<(), Fault> {
-        let page = self.page(&ListParams::default().limit(1)).await?;
-        let newest = page.metadata.resource_version.unwrap_or_default();
-        match (newest.parse::<u64>(), version.parse::<u64>()) {
-            (Ok(newest), Ok(version)) if newest < version => Err(Fault::Expired),
-            _ => Ok(()),
-        }
-    }
-
-    /// Applies one watch event.
-    async fn apply(&self, line: &str, version: &mut String) -> Result<(), Stop> {
-        if line.trim().is_empty() {
-            return Ok(());
-        }
-        let event = serde_json::from_str::<WatchEvent<PodView>>(line);
-        let (pod, exists) = match event.map_err(|error| Fault::Unusable(error.to_string()))? {
-            WatchEvent::Added(pod) | WatchEvent::Modified(pod) => (pod, true),
-            WatchEvent::Deleted(pod) => (pod, false),
-            WatchEvent::Bookmark(bookmark) => {
-                *version = bookmark.metadata.resource_version;
-                return Ok(());
-            }
-            WatchEvent::Error(status) => return Err(Fault::from(*status).into()),
-        };
-        version.clone_from(&pod.metadata.resource_version);
+    async fn apply(&mut self, pod: &PodView, exists: bool) -> Result<(), Closed> {
         let Some(node) = pod.node() else {
             return Ok(());
         };
         let before = self.current(&node);
         self.cache.send_modify(|cache| {
             if exists {
-                self.store(cache, &pod);
+                store(cache, pod, &self.stats);
             } else {
-                cache.remove(&pod);
+                cache.remove(pod);
             }
         });
         self.report(node, before.as_ref()).await
     }
 
     /// Replaces the cache, and reports each node whose pod changed.
-    async fn replace(&self, cache: PodCache) -> Result<(), Stop> {
+    async fn replace(&mut self, cache: PodCache) -> Result<(), Closed> {
         let mut nodes: BTreeSet<_> = cache.nodes().cloned().collect();
         let old = self.cache.send_replace(cache);
         nodes.extend(old.nodes().cloned());
@@ -238,12 +129,14 @@ impl PodWatch {
         Ok(())
     }
 
-    fn store(&self, cache: &mut PodCache, pod: &PodView) {
-        if cache.update(pod).is_err()
-            && self.stats.pods_overflow.fetch_add(1, Ordering::Relaxed) == 0
-        {
-            tracing::error!("too many agent pods; some nodes cannot be asked for a heartbeat");
+    /// Hides or shows the pods of the nodes whose mode has changed.
+    async fn apply_modes(&mut self) -> Result<(), Closed> {
+        let nodes: Vec<_> = self.cache.borrow().nodes().cloned().collect();
+        for node in nodes {
+            let pod = self.current(&node);
+            self.report(node, pod.as_ref()).await?;
         }
+        Ok(())
     }
 
     fn current(&self, node: &NodeName) -> Option<AgentPod> {
@@ -251,33 +144,42 @@ impl PodWatch {
         cache.newest(node).map(|target| target.pod.clone())
     }
 
-    async fn report(&self, node: NodeName, before: Option<&AgentPod>) -> Result<(), Stop> {
-        let pod = self.current(&node);
-        if pod.as_ref() == before {
+    /// Reports the node's pod if the judge knows a different one. `before` was cached until now.
+    async fn report(&mut self, node: NodeName, before: Option<&AgentPod>) -> Result<(), Closed> {
+        let was_hidden = self.hidden.remove(&node);
+        let mut pod = self.current(&node);
+        if pod.take_if(|_| !self.gate.allows(&node)).is_some() {
+            self.hidden.insert(node.clone());
+        }
+        if pod.as_ref() == before.filter(|_| !was_hidden) {
             return Ok(());
         }
-        self.send(Input::AgentPod { node, pod }).await
+        self.context.send(Input::AgentPod { node, pod }).await
     }
 
-    async fn send(&self, input: Input) -> Result<(), Stop> {
-        self.out.send(input).await.map_err(|_| Stop::Closed)
-    }
-
-    async fn back_off(&mut self, fault: &Fault) {
+    async fn failed(&mut self, failure: Failure) -> Result<(), Closed> {
+        if failure.disconnected {
+            self.context.send(Input::ApiServerLost).await?;
+        }
         self.stats.watch_failures.fetch_add(1, Ordering::Relaxed);
-        let pause = self.backoff.next(asked_pause(fault));
-        tracing::warn!("cannot watch agent pods, retrying in {pause:.1?}: {fault}");
-        sleep(pause).await;
-    }
-
-    async fn wait_for_permission(&mut self, message: &str) {
-        self.stats.watch_failures.fetch_add(1, Ordering::Relaxed);
+        let Fault::Forbidden { message } = &failure.fault else {
+            let (retry_in, fault) = (failure.retry_in, failure.fault);
+            tracing::warn!("cannot watch agent pods, retrying in {retry_in:.1?}: {fault}");
+            return Ok(());
+        };
         if !std::mem::replace(&mut self.is_forbidden, true) {
             tracing::warn!(
                 "the aggregator may not watch agent pods, so it sends no heartbeat requests and \
                  relies on node Leases; apply the Role shipped with this version: {message}"
             );
         }
-        sleep(self.forbidden_backoff.next(None)).await;
+        self.listed = None;
+        self.replace(PodCache::default()).await
+    }
+}
+
+fn store(cache: &mut PodCache, pod: &PodView, stats: &HeartbeatStats) {
+    if cache.update(pod).is_err() && stats.pods_overflow.fetch_add(1, Ordering::Relaxed) == 0 {
+        tracing::error!("too many agent pods; some nodes cannot be asked for a heartbeat");
     }
 }

@@ -1,7 +1,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::fallen::FallenNode;
+use crate::store::Outage;
 
 fn node(patch: &serde_json::Value) -> NodeView {
     let mut value = json!({
@@ -183,7 +183,7 @@ fn our_unknown_is_told_from_the_controllers() {
     let condition = |reason: &str| {
         let patch = json!({"status": {"conditions": [
             {"type": "Ready", "status": "Unknown", "reason": reason}]}});
-        FallenNode::of(&node(&patch)).is_some_and(|unknown| unknown.ours)
+        Outage::of(&node(&patch)).is_some_and(|unknown| unknown.ours)
     };
     assert!(condition("NodeUnreachableFromPeers"));
     assert!(condition("KubeletUnresponsive"));

@@ -8,15 +8,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kube::Client;
-use kube::api::{Api, ListParams};
 use swimlet_verdict::NodeRef;
 
 use super::PodStats;
 use super::mark::{Marked, Pass, ready_pods};
-use crate::fallen::FallenNode;
-use crate::fault::{self, Fault};
-use crate::node::NodeView;
-use crate::nodes::NODES_MAX;
+use crate::fault::Fault;
+use crate::limits::NODES_MAX;
+use crate::list_watch::Collection;
+use crate::store::Outage;
 
 /// Nodes per page: about 10 MB with their image lists.
 const PAGE: u16 = 250;
@@ -25,7 +24,7 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A Node that was `Ready=Unknown` when it was listed.
 #[derive(Clone, Debug)]
-pub struct UnknownNode(FallenNode);
+pub struct UnknownNode(Outage);
 
 /// The result of marking one Node's pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,15 +40,14 @@ pub struct Outcome {
 /// # Errors
 /// If a request fails, or the cluster has more than [`NODES_MAX`] Nodes.
 pub async fn unknown_nodes(client: &Client) -> Result<Vec<UnknownNode>, Fault> {
-    let api: Api<NodeView> = Api::all(client.clone());
-    let mut params = ListParams::default().limit(PAGE.into());
-    let mut unknown = Vec::new();
+    let nodes = Collection::nodes(client.clone());
+    let (mut unknown, mut token) = (Vec::new(), None);
     for _ in 0..=NODES_MAX / usize::from(PAGE) {
-        let page = fault::timed(PAGE_TIMEOUT, api.list(&params)).await?;
-        let fallen = page.items.iter().filter_map(FallenNode::of);
-        unknown.extend(fallen.map(UnknownNode));
-        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
-        if params.continue_token.is_none() {
+        let page = nodes.page(PAGE.into(), PAGE_TIMEOUT, token).await?;
+        let views;
+        (views, token) = page.into_parts();
+        unknown.extend(views.iter().filter_map(Outage::of).map(UnknownNode));
+        if token.is_none() {
             return Ok(unknown);
         }
     }
@@ -85,7 +83,7 @@ impl UnknownNode {
         let stats = PodStats::default();
         let pass = Pass {
             client,
-            fallen: &self.0,
+            outage: &self.0,
             stats: &stats,
             aggregator: None,
         };

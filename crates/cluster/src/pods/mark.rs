@@ -15,12 +15,14 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{PODS_AT_ONCE, PodContext, PodStats};
+use super::{PODS_AT_ONCE, PodStats};
 use crate::FIELD_MANAGER;
+use crate::context::Context;
 use crate::events::Note;
-use crate::fallen::{FallenNode, Pods};
 use crate::fault::{self, Fault};
+use crate::mode::Mode;
 use crate::node::{NodeView, slim_metadata};
+use crate::store::{Outage, Pods};
 
 /// Longest time from a look at the Node to a pod's patch on the strength of it. A live kubelet
 /// that takes our Unknown back is believed within this time, also while the watch lags.
@@ -47,10 +49,10 @@ pub(super) enum Marked {
 /// One pass over the pods of one Node.
 pub(super) struct Pass<'a> {
     pub(super) client: &'a Client,
-    pub(super) fallen: &'a FallenNode,
+    pub(super) outage: &'a Outage,
     pub(super) stats: &'a PodStats,
     /// The aggregator that runs the pass; `None` for an operator, whom no pause or hold stops.
-    pub(super) aggregator: Option<&'a PodContext>,
+    pub(super) aggregator: Option<&'a Context>,
 }
 
 /// A pod with the fields that are used.
@@ -94,10 +96,15 @@ enum Pod {
     Late(Box<PodView>),
 }
 
+/// Returns whether this aggregator may patch the Node's pods right now.
+pub(super) fn may_mark(context: &Context, outage: &Outage) -> bool {
+    context.authority.may_act() && context.store.may_mark_pods(outage)
+}
+
 /// Lists the Node's pods that have a Ready condition that is not False.
 pub(super) async fn ready_pods(
     client: &Client,
-    fallen: &FallenNode,
+    outage: &Outage,
     stats: &PodStats,
 ) -> Result<Vec<PodView>, Fault> {
     // From the API server's cache, whole: for the most recent state, and for pages, Kubernetes 1.30 and servers
@@ -106,14 +113,14 @@ pub(super) async fn ready_pods(
     let params = ListParams::default()
         .fields(&format!(
             "spec.nodeName={},status.phase!=Succeeded,status.phase!=Failed",
-            fallen.node.name
+            outage.node.name
         ))
         .at("0")
         .matching(VersionMatch::NotOlderThan);
     let pods: Api<PodView> = Api::all(client.clone());
     let mut pods = fault::timed(CALL_TIMEOUT, pods.list(&params)).await?.items;
     let listed = pods.len();
-    pods.retain(|pod| pod.needs_mark(fallen));
+    pods.retain(|pod| pod.needs_mark(outage));
     let unmarked = (listed - pods.len()) as u64;
     stats.unmarked.fetch_add(unmarked, Ordering::Relaxed);
     Ok(pods)
@@ -123,12 +130,12 @@ impl Pass<'_> {
     /// Marks the pods. An aggregator that may not write only checks whether any is Ready.
     pub(super) async fn run(&self) -> Result<Marked, Fault> {
         let may_write = self.may_write();
-        let pods = ready_pods(self.client, self.fallen, self.stats).await?;
+        let pods = ready_pods(self.client, self.outage, self.stats).await?;
         if pods.is_empty() {
             return Ok(Marked::All { pods: 0 });
         }
         if let Some(aggregator) = self.aggregator {
-            aggregator.fallen.set_pods(self.fallen, Pods::Pending);
+            aggregator.store.set_pods(self.outage, Pods::Pending);
         }
         if may_write {
             self.mark_all(pods).await
@@ -138,7 +145,7 @@ impl Pass<'_> {
     }
 
     fn may_write(&self) -> bool {
-        self.aggregator.is_none_or(|it| it.may_mark(self.fallen))
+        self.aggregator.is_none_or(|it| may_mark(it, self.outage))
     }
 
     /// Marks these pods, each within [`CHECK_AGE_MAX`] of a live read of the Node.
@@ -146,7 +153,7 @@ impl Pass<'_> {
         let mut marked = 0;
         let mut failed = None;
         while !pods.is_empty() {
-            let Some(checked) = self.still_fallen().await? else {
+            let Some(checked) = self.still_failed().await? else {
                 return Ok(Marked::Overtaken);
             };
             let before = pods.len();
@@ -178,20 +185,23 @@ impl Pass<'_> {
         failed.map_or(Ok(Marked::All { pods: marked }), Err)
     }
 
-    /// Reads the Node live. Returns when the read began, if the same Node has the same Unknown and no
-    /// hold applies.
-    async fn still_fallen(&self) -> Result<Option<Instant>, Fault> {
+    /// Reads the Node live. Returns when the read began, if the same Node has the same Unknown and
+    /// neither a hold nor observe mode applies.
+    async fn still_failed(&self) -> Result<Option<Instant>, Fault> {
         let nodes: Api<NodeView> = Api::all(self.client.clone());
-        let name = self.fallen.node.name.as_str();
+        let name = self.outage.node.name.as_str();
         let asked = Instant::now();
         let view = match fault::timed(CALL_TIMEOUT, nodes.get(name)).await {
             Ok(view) => view,
             Err(Fault::NotFound) => return Ok(None),
             Err(fault) => return Err(fault),
         };
-        let held = self.aggregator.is_some() && view.is_held();
-        let same = FallenNode::of(&view).as_ref() == Some(self.fallen);
-        Ok((same && !held).then_some(asked))
+        let blocked = self.aggregator.is_some_and(|Context { store, .. }| {
+            let policy = store.resolve(view.labels());
+            view.is_held() || store.mode_of(policy.as_ref()) != Mode::Enforce
+        });
+        let same = Outage::of(&view).as_ref() == Some(self.outage);
+        Ok((same && !blocked).then_some(asked))
     }
 
     async fn mark_pod(&self, checked: Instant, mut pod: PodView) -> Result<Pod, Fault> {
@@ -201,7 +211,7 @@ impl Pass<'_> {
         let uid = pod.uid();
         let mut last = Fault::Conflict;
         for _ in 0..TRIES {
-            if uid.is_none() || pod.uid() != uid || !pod.needs_mark(self.fallen) {
+            if uid.is_none() || pod.uid() != uid || !pod.needs_mark(self.outage) {
                 self.stats.unmarked.fetch_add(1, Ordering::Relaxed);
                 return Ok(Pod::NothingToMark);
             }
@@ -255,8 +265,8 @@ impl Pass<'_> {
 
 impl PodView {
     /// Whether it is on that Node and has a Ready condition that is not False.
-    fn needs_mark(&self, fallen: &FallenNode) -> bool {
-        self.spec.node_name == fallen.node.name.as_str()
+    fn needs_mark(&self, outage: &Outage) -> bool {
+        self.spec.node_name == outage.node.name.as_str()
             && self
                 .status
                 .conditions

@@ -11,13 +11,28 @@ use swimlet_verdict::constants::{
 };
 use swimlet_verdict::{NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
 
-use super::observer::Look;
 use super::{
     ABSENT_AGAIN, EAGER_REPORTS, EAGER_REPORTS_MIN, LOOK_KEPT, REPORT_FREQUENCY, TAKEN_BACK_WITHIN,
 };
 
 /// The reason of an Unknown that the in-tree controller wrote; nobody else may write it.
 pub const IN_TREE_REASON: &str = "NodeStatusUnknown";
+
+/// The result of sampling a node's Lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Look {
+    /// The node has a Lease that has been renewed.
+    Lease {
+        /// `renewTime` in µs since the Unix epoch, by the node's clock.
+        renewed: i64,
+        /// The Lease's `leaseDurationSeconds`, if set.
+        duration: Option<Duration>,
+    },
+    /// The node has no Lease, or one that was never renewed.
+    None,
+    /// The read failed.
+    Failed,
+}
 
 /// One kubelet: under 200 bytes.
 #[derive(Clone, Debug)]

@@ -9,12 +9,12 @@ use swimlet_protocol::{Moment, NodeName, RateLimiter};
 use swimlet_verdict::{NodeRef, NodeSeen};
 
 use super::controller::Controller;
-use super::kubelet::{Kubelet, News};
+use super::kubelet::{Kubelet, Look, News};
 use super::{
     FLAPS_KEPT, FLAPS_WITHIN, LOOK_AGAIN, LOOK_AGAIN_FLAPPED, LOOK_INTERVAL, LOOKS_BURST,
     SECOND_LOOKS_MAX, SETTLE, TICK,
 };
-use crate::nodes::NODES_MAX;
+use crate::limits::NODES_MAX;
 
 /// A look that is not answered within this time is given up: twice what its reader has.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,22 +47,6 @@ impl Default for ReadLimit {
     fn default() -> Self {
         Self(RateLimiter::new(LOOK_INTERVAL, LOOKS_BURST))
     }
-}
-
-/// The result of sampling a node's Lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
-    /// The node has a Lease that has been renewed.
-    Lease {
-        /// `renewTime` in µs since the Unix epoch, by the node's clock.
-        renewed: i64,
-        /// The Lease's `leaseDurationSeconds`, if set.
-        duration: Option<Duration>,
-    },
-    /// The node has no Lease, or one that was never renewed.
-    None,
-    /// The read failed.
-    Failed,
 }
 
 /// The next action for the observer's caller to perform.

@@ -7,17 +7,19 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, GetParams, ListParams};
 use swimlet_protocol::Moment;
-use swimlet_verdict::{Input, NodeRef, NodeSeen, RegimeSeen};
-use tokio::sync::{mpsc, watch};
-use tokio_util::sync::CancellationToken;
+use swimlet_verdict::{Input, NodeRef, RegimeSeen};
+use tokio::sync::watch;
 
 use super::controller::Controller;
 use super::gauge;
-use super::observer::{Action, Look, Observer};
+use super::kubelet::Look;
+use super::observer::{Action, Observer};
 use super::report::RegimeReport;
 use crate::clock::Clock;
+use crate::context::{Closed, Context};
 use crate::fault::{self, Fault};
-use crate::leases::{NODE_LEASE_NAMESPACE, lease_duration};
+use crate::lease::{NODE_LEASE_NAMESPACE, lease_duration};
+use crate::store::Change;
 
 /// Longest time for a read.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -29,89 +31,80 @@ const CONTROLLERS_MAX: u32 = 16;
 const CONTROLLER_NAMESPACE: &str = "kube-system";
 const CONTROLLER_LABEL: &str = "component=kube-controller-manager";
 
-/// The observer, shared between the watch that feeds it and the task that reads for it.
-#[derive(Debug)]
-pub(crate) struct RegimeBoard {
-    observer: Mutex<Observer>,
+struct RegimeTask {
+    context: Arc<Context>,
+    /// Shared with the subscription to the Node store.
+    observer: Arc<Mutex<Observer>>,
     clock: Clock,
+    report: watch::Sender<Arc<RegimeReport>>,
 }
 
-/// The task.
-pub(crate) struct RegimeTask {
-    pub(crate) client: kube::Client,
-    /// The controller managers' `/metrics`.
-    pub(crate) controllers: Vec<kube::Client>,
-    pub(crate) board: Arc<RegimeBoard>,
-    pub(crate) report: watch::Sender<Arc<RegimeReport>>,
-    pub(crate) out: mpsc::Sender<Input>,
+/// Subscribes an observer to the Node store. Returns its report, and the task that samples Leases
+/// for it.
+pub(crate) fn task(
+    context: &Arc<Context>,
+) -> (
+    watch::Receiver<Arc<RegimeReport>>,
+    impl Future<Output = ()> + use<>,
+) {
+    let task = RegimeTask {
+        context: Arc::clone(context),
+        observer: Arc::default(),
+        clock: Clock::new(),
+        report: watch::Sender::default(),
+    };
+    let (observer, clock) = (Arc::clone(&task.observer), task.clock);
+    context.store.subscribe(move |change| match change {
+        Change::Applied {
+            seen,
+            control_plane,
+        } => lock(&observer).see(clock.now(), seen, control_plane),
+        Change::Removed(node, _) => lock(&observer).forget(node),
+    });
+    (task.report.subscribe(), task.run())
 }
 
-impl RegimeBoard {
-    pub(crate) fn new() -> Self {
-        Self {
-            observer: Mutex::default(),
-            clock: Clock::new(),
-        }
-    }
-
-    /// Takes in what the watch saw.
-    pub(crate) fn see(&self, seen: &NodeSeen, control_plane: bool) {
-        let now = self.clock.now();
-        self.lock().see(now, seen, control_plane);
-    }
-
-    /// The Node is gone.
-    pub(crate) fn forget(&self, node: &NodeRef) {
-        self.lock().forget(node);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Observer> {
-        // What is held is evidence for people and for a fallback that has its own caution: a
-        // half-taken word does less harm than a watch that dies of another task's panic.
-        self.observer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock(observer: &Mutex<Observer>) -> MutexGuard<'_, Observer> {
+    // A half-applied update does less harm than a Node watch that dies of another task's panic.
+    observer.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl RegimeTask {
-    /// Observes until `stop`.
-    pub(crate) async fn run(self, stop: CancellationToken) {
-        let _ = stop.run_until_cancelled(self.observe()).await;
-    }
-
-    async fn observe(self) {
-        let leases: Api<Lease> = Api::namespaced(self.client.clone(), NODE_LEASE_NAMESPACE);
+    async fn run(self) {
+        let leases: Api<Lease> =
+            Api::namespaced(self.context.clients.main.clone(), NODE_LEASE_NAMESPACE);
         let mut controller_due = Moment::ORIGIN;
         let mut told = RegimeSeen::default();
         loop {
-            let now = self.board.clock.now();
+            let now = self.clock.now();
             if now >= controller_due {
                 controller_due = now + CONTROLLER_EVERY;
                 let controller = self.read_controller().await;
-                self.board.lock().controller(controller);
+                lock(&self.observer).controller(controller);
             }
-            let next = self.board.lock().poll(self.board.clock.now());
+            let next = lock(&self.observer).poll(self.clock.now());
             match next {
                 Action::Look(node) => {
                     // From the server's cache: what is a little old will do, and costs etcd nothing.
                     let cached = GetParams::any();
                     let read = leases.get_with(node.name.as_str(), &cached);
                     let read = fault::timed(TIMEOUT, read).await;
-                    let now = self.board.clock.now();
-                    self.board.lock().looked(now, &node, sort(&node, read));
+                    let now = self.clock.now();
+                    lock(&self.observer).looked(now, &node, sort(&node, read));
                 }
                 Action::Sleep(until) => {
                     if self.tell(&mut told).await.is_err() {
                         return;
                     }
-                    tokio::time::sleep_until(self.board.clock.instant(until)).await;
+                    tokio::time::sleep_until(self.clock.instant(until)).await;
                 }
             }
         }
     }
 
     /// Shows the report, and tells the judge what changed for it.
-    async fn tell(&self, told: &mut RegimeSeen) -> Result<(), mpsc::error::SendError<Input>> {
-        let report = self.board.lock().report(self.board.clock.now());
+    async fn tell(&self, told: &mut RegimeSeen) -> Result<(), Closed> {
+        let report = lock(&self.observer).report(self.clock.now());
         let seen = report.seen();
         if seen != *told {
             tracing::info!(
@@ -123,7 +116,7 @@ impl RegimeTask {
                 report.because,
             );
             *told = seen;
-            self.out.send(Input::Regime(seen)).await?;
+            self.context.send(Input::Regime(seen)).await?;
         }
         self.report.send_if_modified(|shown| {
             let new = **shown != report;
@@ -138,7 +131,8 @@ impl RegimeTask {
     /// What cannot be read is not known, which is no fault: the pods are there on some control
     /// planes only, and `observe` runs without the right to read them.
     async fn read_controller(&self) -> Controller {
-        let pods: Api<Pod> = Api::namespaced(self.client.clone(), CONTROLLER_NAMESPACE);
+        let pods: Api<Pod> =
+            Api::namespaced(self.context.clients.main.clone(), CONTROLLER_NAMESPACE);
         let params = ListParams::default()
             .labels(CONTROLLER_LABEL)
             .limit(CONTROLLERS_MAX);
@@ -151,7 +145,9 @@ impl RegimeTask {
         };
         Controller {
             // Their own word comes before that of their command lines.
-            source: gauge::read(&self.controllers).await.or(by_flags.source),
+            source: gauge::read(&self.context.clients.controllers)
+                .await
+                .or(by_flags.source),
             ..by_flags
         }
     }

@@ -1,57 +1,71 @@
 //! The API calls, logs and Events of one write attempt. [`super::machine`] makes the decisions.
 
 use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Patch, PatchParams};
+use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 use swimlet_verdict::{NodeRef, NodeSeen, WriteOutcome};
 
+use super::CALL_TIMEOUT;
 use super::machine::{self, End, Now, Step, Stored};
 use super::schedule::Begun;
-use super::{CALL_TIMEOUT, WriterContext};
 use crate::FIELD_MANAGER;
 use crate::clock::Clock;
+use crate::context::Context;
 use crate::events::Note;
-use crate::fallen::Fallen;
 use crate::fault::{self, Fault};
-use crate::leases;
+use crate::lease::{self, NODE_LEASE_NAMESPACE};
+use crate::list_watch::Watched;
 use crate::node::{NodeView, micros};
-use crate::roster::Roster;
+use crate::policy::Labels;
 
 /// Runs one attempt to its end.
 ///
 /// `Ok(Failed)` means that this aggregator may not write now; a fault means that a call failed.
 pub(super) async fn attempt(
-    context: &WriterContext,
+    context: &Context,
     begun: &Begun,
     clock: Clock,
 ) -> Result<WriteOutcome, Fault> {
     let node = &begun.decision.node;
     let name = node.name.as_str();
+    let nodes: Api<NodeView> = Api::all(context.clients.main.clone());
+    let leases: Api<Lease> = Api::namespaced(context.clients.main.clone(), NODE_LEASE_NAMESPACE);
+    let mut labels = Labels::new();
     let now = || Now {
         moment: clock.now(),
         wall_us: Timestamp::now().as_microsecond(),
         may_act: context.authority.may_act(),
-        mode: context.mode,
+        mode: context.store.mode_of(begun.policy.as_ref()),
     };
     let mut next = Step::start(&begun.decision, context.authority.may_act());
     loop {
         next = match next {
             Step::ReadNode(step) => {
-                let read = read_node(context, name).await;
+                let read = fault::timed(CALL_TIMEOUT, nodes.get(name)).await;
+                let read = read.and_then(|view| {
+                    labels.clone_from(view.labels());
+                    summarize(context, &view)
+                });
                 step.answer(begun, now(), read)
             }
             Step::ReadLease(step) => {
-                let read = fault::timed(CALL_TIMEOUT, context.leases.get(name)).await;
-                let read = read.map(|lease| leases::renewed(&lease, None));
+                let read = fault::timed(CALL_TIMEOUT, leases.get(name)).await;
+                let read = read.map(|lease| lease::renewed(&lease, None));
                 step.answer(begun, now(), read)
             }
+            Step::Patch(_) | Step::Done(End::WouldWrite(_))
+                if context.store.resolve(&labels) != begun.policy =>
+            {
+                Step::Done(End::NotWritten(WriteOutcome::Superseded))
+            }
             Step::Patch(step) => {
-                let response = patch(context, node, &step).await;
+                let response = patch(&nodes, node, &step).await;
                 step.answer(response)
             }
             Step::ReadBack(step) => {
-                let read = fault::timed(CALL_TIMEOUT, context.api.get(name)).await;
+                let read = fault::timed(CALL_TIMEOUT, nodes.get(name)).await;
                 step.answer(begun, read.as_ref().ok().and_then(stored))
             }
             Step::Done(end) => {
@@ -62,15 +76,12 @@ pub(super) async fn attempt(
     }
 }
 
-async fn read_node(
-    context: &WriterContext,
-    name: &str,
-) -> Result<(NodeSeen, Option<String>), Fault> {
-    let view = fault::timed(CALL_TIMEOUT, context.api.get(name)).await?;
+/// Returns the Node as the judge sees it, and its resourceVersion.
+fn summarize(context: &Context, view: &NodeView) -> Result<(NodeSeen, Option<String>), Fault> {
     let seen = view
-        .seen(&context.cluster)
+        .seen(&context.config.cluster)
         .map_err(|error| Fault::Unusable(error.to_string()))?;
-    let version = Some(view.version().to_owned()).filter(|version| !version.is_empty());
+    let version = Some(view.resource_version().to_owned()).filter(|version| !version.is_empty());
     Ok((seen, version))
 }
 
@@ -78,7 +89,7 @@ async fn read_node(
 /// unchanged. The patch omits `lastHeartbeatTime`, because any change of it would restart the node
 /// lifecycle controller's clock.
 async fn patch(
-    context: &WriterContext,
+    nodes: &Api<NodeView>,
     node: &NodeRef,
     step: &machine::Patch<String>,
 ) -> Result<(), Fault> {
@@ -103,9 +114,7 @@ async fn patch(
         field_manager: Some(FIELD_MANAGER.to_owned()),
         ..PatchParams::default()
     };
-    let patched = context
-        .api
-        .patch_status(node.name.as_str(), &params, &patch);
+    let patched = nodes.patch_status(node.name.as_str(), &params, &patch);
     fault::timed(CALL_TIMEOUT, patched).await.map(drop)
 }
 
@@ -121,7 +130,7 @@ fn stored(view: &NodeView) -> Option<Stored<'_>> {
 }
 
 /// Logs a write, records its Event and passes the Node to the pod marker.
-fn announce(context: &WriterContext, begun: &Begun, end: &End) {
+fn announce(context: &Context, begun: &Begun, end: &End) {
     let (node, episode) = (&begun.decision.node, begun.decision.episode);
     let name = node.name.as_str();
     match end {
@@ -149,29 +158,13 @@ fn announce(context: &WriterContext, begun: &Begun, end: &End) {
                 episode,
                 "marked the node Ready=Unknown, reason {reason}: {message}",
             );
-            let transition = Some(unknown.transition_us);
-            fell(&context.fallen, &context.roster, node, transition);
+            context.store.marked(node, Some(unknown.transition_us));
             if begun.is_withdrawn() {
                 // The node's agent answered while the patch was in flight.
-                context.fallen.spare(&node.uid);
+                context.store.spare(node);
             }
             context.events.node(node, Note::written(reason, message));
         }
         End::NotWritten(_) | End::Fault(_) => {}
     }
 }
-
-/// Takes the Node in for the pod marker, unless it is gone by now.
-///
-/// The watch may have shown the deletion before our patch was answered. It drops the Node from
-/// the roster and then from the fallen, so to look at the roster after the entry is made leaves
-/// no entry that nobody takes out, whoever comes first.
-fn fell(fallen: &Fallen, roster: &Roster, node: &NodeRef, transition: Option<i64>) {
-    fallen.fell(node, transition);
-    if roster.find(&node.name).as_ref() != Some(node) {
-        fallen.forget(&node.uid);
-    }
-}
-
-#[cfg(test)]
-mod tests;

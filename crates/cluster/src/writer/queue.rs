@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use swimlet_verdict::Decision;
+use swimlet_verdict::{Decision, Policy};
 use tokio::sync::Notify;
 
 use super::WriterStats;
@@ -39,9 +39,13 @@ impl Queue {
     ///
     /// # Errors
     /// If too many wait: the decision comes back.
-    pub(crate) fn put(&self, decision: Decision) -> Result<(), Box<Decision>> {
+    pub(crate) fn put(
+        &self,
+        decision: Decision,
+        policy: Option<Policy>,
+    ) -> Result<(), Box<Decision>> {
         let now = self.clock.now();
-        self.schedule().put(now, decision)?;
+        self.schedule().put_with_policy(now, decision, policy)?;
         self.changed.notify_one();
         Ok(())
     }

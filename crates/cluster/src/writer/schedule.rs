@@ -10,18 +10,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use swimlet_protocol::Moment;
-use swimlet_verdict::{Decision, NodeUid, WriteOutcome};
+use swimlet_verdict::{Decision, NodeUid, Policy, WriteOutcome};
 
 use super::WriterStats;
-use crate::Backoff;
 use crate::fault::Fault;
+use crate::limits::NODES_MAX;
+pub use crate::limits::WRITES_AT_ONCE;
+use swimlet_protocol::Backoff;
 
-/// Nodes that are written at a time: the rate of a real API server stops growing at 16 in flight
-/// (305 patches/s with 1, 560 with 4, 660 with 16 and with 64).
-pub const WRITES_AT_ONCE: usize = 16;
 /// Decisions that wait, one per Node: as many as there can be Nodes, because a judge may find
 /// them all dead in one look.
-const PENDING_MAX: usize = crate::nodes::NODES_MAX;
+const PENDING_MAX: usize = NODES_MAX;
 /// Longest time from the moment at which a decision is handed in to the begin of its attempt.
 ///
 /// The node may be alive again by then without a trace on its Node object, and the judge, whose
@@ -62,6 +61,7 @@ pub struct Schedule {
 #[derive(Debug)]
 struct Waiting {
     decision: Decision,
+    policy: Option<Policy>,
     since: Moment,
 }
 
@@ -70,6 +70,8 @@ struct Waiting {
 pub struct Begun {
     /// The decision to write.
     pub decision: Decision,
+    /// The policy under which it was made.
+    pub(super) policy: Option<Policy>,
     began: Moment,
     /// Set when the decision is withdrawn meanwhile.
     withdrawn: Arc<AtomicBool>,
@@ -135,6 +137,16 @@ impl Schedule {
     /// Returns the decision if the queue already holds the maximum number of Nodes. A withdrawal
     /// always succeeds.
     pub fn put(&mut self, now: Moment, decision: Decision) -> Result<(), Box<Decision>> {
+        self.put_with_policy(now, decision, None)
+    }
+
+    /// Like [`Self::put`], for a decision that was made under `policy`.
+    pub(super) fn put_with_policy(
+        &mut self,
+        now: Moment,
+        decision: Decision,
+        policy: Option<Policy>,
+    ) -> Result<(), Box<Decision>> {
         add_one(&self.stats.decisions);
         let writes = decision.verdict.reason().is_some();
         if !writes && let Some(withdrawn) = self.busy.get(&decision.node.uid) {
@@ -148,7 +160,7 @@ impl Schedule {
                 add_one(&self.stats.overflow);
                 return Err(Box::new(decision));
             }
-            self.push(now, decision);
+            self.push(now, decision, policy);
         }
         Ok(())
     }
@@ -217,7 +229,8 @@ impl Schedule {
                     return Ended::Tell(Box::new(decision), WriteOutcome::Failed);
                 };
                 if !self.places.contains_key(&decision.node.uid) {
-                    self.push(now, decision);
+                    // It needs no policy: it is returned to the judge when the back-off ends.
+                    self.push(now, decision, None);
                 }
                 Ended::Rests(until)
             }
@@ -289,11 +302,14 @@ impl Schedule {
             .map(|waiting| &waiting.decision.node.uid)
             .find(|uid| !self.busy.contains_key(*uid))?
             .clone();
-        let decision = self.remove(&uid)?;
+        let Waiting {
+            decision, policy, ..
+        } = self.remove(&uid)?;
         let withdrawn = Arc::new(AtomicBool::new(false));
         self.busy.insert(uid, Arc::clone(&withdrawn));
         Some(Begun {
             decision,
+            policy,
             began: now,
             withdrawn,
         })
@@ -307,7 +323,7 @@ impl Schedule {
         }
         let uid = oldest.get().decision.node.uid.clone();
         add_one(&self.stats.aged);
-        self.remove(&uid)
+        Some(self.remove(&uid)?.decision)
     }
 
     /// Everything that waits, the oldest first.
@@ -325,18 +341,24 @@ impl Schedule {
         }
     }
 
-    fn push(&mut self, now: Moment, decision: Decision) {
+    fn push(&mut self, now: Moment, decision: Decision, policy: Option<Policy>) {
         let place = self.next_place;
         self.next_place += 1;
         self.places.insert(decision.node.uid.clone(), place);
         let since = now;
-        self.waiting.insert(place, Waiting { decision, since });
+        self.waiting.insert(
+            place,
+            Waiting {
+                decision,
+                policy,
+                since,
+            },
+        );
     }
 
-    fn remove(&mut self, uid: &NodeUid) -> Option<Decision> {
+    fn remove(&mut self, uid: &NodeUid) -> Option<Waiting> {
         let place = self.places.remove(uid)?;
-        let waiting = self.waiting.remove(&place)?;
-        Some(waiting.decision)
+        self.waiting.remove(&place)
     }
 }
 

@@ -33,7 +33,7 @@ async fn leader(server: &Server) -> (Running, AgentPod) {
 }
 
 /// Returns the next pod change, which must be on `expected`. No request may fail before it.
-async fn next_pod(edge: &mut Running, expected: &str) -> Option<AgentPod> {
+pub(crate) async fn next_pod(edge: &mut Running, expected: &str) -> Option<AgentPod> {
     let change = edge.next("an agent pod", |input| match input {
         Input::AgentPod { node, pod } => Some((node, pod)),
         Input::RequestFailed(node) => panic!("the request to {node} failed"),

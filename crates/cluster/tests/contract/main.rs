@@ -23,6 +23,7 @@ mod odd;
 mod pending;
 mod plain;
 mod pods;
+mod policies;
 mod regime;
 mod requests;
 mod server;
@@ -138,6 +139,13 @@ const CASES: &[Case] = cases! {
         pods_are_listed_from_the_api_servers_cache,
         a_hold_stops_the_marking_of_pods,
         in_the_external_regime_pods_are_marked_at_once,
+    }
+    policies {
+        each_node_is_handled_in_its_own_mode,
+        a_new_policy_voids_a_decision_that_is_being_written,
+        a_label_that_the_watch_has_not_seen_stops_the_write,
+        a_label_that_the_watch_has_not_seen_stops_the_marking_of_pods,
+        heartbeat_requests_follow_each_nodes_mode,
     }
     regime {
         the_regime_follows_the_kubelets_leases,

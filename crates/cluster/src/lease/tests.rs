@@ -80,6 +80,3 @@ fn a_lease_that_the_heartbeat_left_behind_is_not_in_use() {
     never.spec.as_mut().unwrap().renew_time = None;
     assert!(!is_in_use(&never, None));
 }
-
-/// The agreement of two bounds: a judge that asked for more would be refused.
-const _: () = assert!(swimlet_verdict::constants::LEASE_READS_MAX <= LEASE_READS_MAX);

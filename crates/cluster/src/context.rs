@@ -1,0 +1,41 @@
+//! What the Kubernetes client tasks share.
+
+use std::sync::Arc;
+
+use swimlet_verdict::Input;
+use tokio::sync::{mpsc, watch};
+
+use crate::authority::Authority;
+use crate::client::Clients;
+use crate::config::EdgeConfig;
+use crate::events::EventSink;
+use crate::store::NodeStore;
+
+/// The context that each module's `task` function builds its task from.
+pub(crate) struct Context {
+    pub(crate) clients: Clients,
+    /// Its mode is only the default. A Node's mode comes from `store`.
+    pub(crate) config: EdgeConfig,
+    pub(crate) store: Arc<NodeStore>,
+    pub(crate) authority: Authority,
+    pub(crate) events: EventSink,
+    /// The number of Nodes that wait for the writer. Pods and Events yield to them.
+    pub(crate) backlog: watch::Sender<usize>,
+    /// The judge's inputs. The channel closes only when the process is stopping.
+    pub(crate) out: mpsc::Sender<Input>,
+}
+
+/// The judge's input channel is closed.
+pub(crate) struct Closed;
+
+impl Context {
+    /// Sends an input to the judge, waiting while its queue is full.
+    pub(crate) async fn send(&self, input: Input) -> Result<(), Closed> {
+        self.out.send(input).await.map_err(|_| Closed)
+    }
+
+    /// Returns the seed for one task's jitter; each task passes its own `offset`.
+    pub(crate) const fn seed(&self, offset: u64) -> u64 {
+        self.config.seed.wrapping_add(offset)
+    }
+}

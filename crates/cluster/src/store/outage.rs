@@ -1,0 +1,95 @@
+//! A Node's `Ready=Unknown` condition, and the state of its pods.
+//!
+//! A Node is *failed* if swimlet set its Unknown, or if another writer did and the judge currently
+//! finds the node unreachable. Only the pods of failed Nodes are marked.
+
+use std::time::Duration;
+
+use swimlet_verdict::{NodeRef, ReadyCondition, ReadyStatus};
+use tokio::time::Instant;
+
+use crate::node::NodeView;
+
+/// How long a Node's pods are left alone after its agent answers again. A running kubelet reverts
+/// the Unknown within about 10 s.
+pub const SPARED_FOR: Duration = Duration::from_secs(30);
+
+/// One `Ready=Unknown` condition of one Node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Outage {
+    pub(crate) node: NodeRef,
+    /// The condition's `lastTransitionTime`, which distinguishes one outage from the next.
+    pub(crate) transition: Option<i64>,
+    /// Whether swimlet set the condition.
+    pub(crate) ours: bool,
+}
+
+/// What is known about the pods of an Unknown Node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pods {
+    /// Another writer set the Unknown, and may have marked the pods too.
+    Unlisted,
+    /// Some are Ready, or are assumed to be because swimlet set the Unknown.
+    Pending,
+    /// None is Ready.
+    Done,
+}
+
+/// An outage, and what this aggregator has learnt during it.
+#[derive(Debug)]
+pub(super) struct OutageState {
+    pub(super) outage: Outage,
+    /// Whether the judge finds the node unreachable. Used only for another writer's Unknown.
+    pub(super) unreachable: bool,
+    pub(super) pods: Pods,
+    spared_until: Option<Instant>,
+}
+
+impl Outage {
+    /// Returns the Node's condition if it is Unknown.
+    pub(crate) fn of(view: &NodeView) -> Option<Self> {
+        Self::new(&view.node_ref().ok()?, &view.ready()?.ready())
+    }
+
+    pub(super) fn new(node: &NodeRef, ready: &ReadyCondition) -> Option<Self> {
+        (ready.status == ReadyStatus::Unknown).then(|| Self {
+            node: node.clone(),
+            transition: ready.transition,
+            ours: ready.ours,
+        })
+    }
+}
+
+impl OutageState {
+    pub(super) fn new(outage: Outage) -> Self {
+        Self {
+            pods: if outage.ours {
+                Pods::Pending
+            } else {
+                Pods::Unlisted
+            },
+            outage,
+            unreachable: false,
+            spared_until: None,
+        }
+    }
+
+    pub(super) const fn is_failed(&self) -> bool {
+        self.outage.ours || self.unreachable
+    }
+
+    pub(super) fn awaits_verdict(&self) -> bool {
+        !self.outage.ours && self.pods != Pods::Done
+    }
+
+    /// Leaves the pods alone for [`SPARED_FOR`], once per outage.
+    pub(super) fn spare(&mut self) {
+        self.spared_until
+            .get_or_insert_with(|| Instant::now() + SPARED_FOR);
+    }
+
+    pub(super) fn is_spared(&self) -> bool {
+        self.spared_until
+            .is_some_and(|until| Instant::now() < until)
+    }
+}

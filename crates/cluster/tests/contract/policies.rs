@@ -1,0 +1,196 @@
+//! Nodes whose policies give them different modes.
+
+use k8s_openapi::api::core::v1::Pod;
+use kube::Client;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+use swimlet_cluster::{Clients, HeartbeatRequests, Mode, PolicyResolver};
+use swimlet_standin::Verb;
+use swimlet_verdict::{AgentPod, HeartbeatRequest, NodeSeen, Policy, Profile, WriteOutcome};
+
+use crate::heartbeats::next_pod;
+use crate::server::Server;
+use crate::support::{
+    Scene, dead, events, objects, ours, ready_status, start, status_patch, to, unknown, value,
+};
+use swimlet_fixtures::control_plane::{agent_pod, make_running};
+use swimlet_fixtures::edge::{PATIENCE, Running, config, decision, until};
+
+const LABEL: &str = "example.com/mode";
+
+fn policy(mode: Mode) -> Option<Policy> {
+    Some(Policy::new(mode, Profile::Default))
+}
+
+/// Gives a Node the mode that its label names.
+fn by_label() -> PolicyResolver {
+    PolicyResolver::new(|labels| policy(labels.get(LABEL)?.parse().ok()?))
+}
+
+fn for_all(mode: Mode) -> PolicyResolver {
+    PolicyResolver::new(move |_| policy(mode))
+}
+
+async fn label(client: &Client, node: &str, mode: Mode) {
+    let patch = Patch::Merge(json!({"metadata": {"labels": {LABEL: mode.as_str()}}}));
+    let (nodes, params) = (
+        objects(client, "Node", "nodes", false),
+        PatchParams::default(),
+    );
+    nodes.patch(node, &params, &patch).await.unwrap();
+}
+
+pub(crate) async fn each_node_is_handled_in_its_own_mode(server: Server) {
+    let client = server.client().unwrap();
+    dead(&server, "a", &["web-a"]).await;
+    dead(&server, "b", &["web-b"]).await;
+    label(&client, "a", Mode::Enforce).await;
+    let mut edge = start(&server, Mode::Observe);
+    let (a, b) = (edge.last_seen("a").await, edge.last_seen("b").await);
+    edge.leads().await;
+    edge.handle.set_policy_resolver(by_label());
+    assert_eq!(
+        edge.handle.take_policy_changes(),
+        std::slice::from_ref(&a.node)
+    );
+    assert_eq!(edge.handle.policy(&a.node), policy(Mode::Enforce));
+    assert_eq!(edge.handle.policy(&b.node), None);
+
+    edge.handle.decide(decision(&b)).unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::WouldWrite);
+    edge.write(&decision(&a)).await;
+    until("both Nodes and one pod have an Event", async || {
+        let events = events(&client).await;
+        let expected = [
+            ("a", "NodeUnreachableFromPeers"),
+            ("web-a", "NodeNotReady"),
+            ("b", "WouldSetReadyUnknown"),
+        ];
+        expected.iter().all(|(name, reason)| {
+            let mut events = events.iter();
+            events.any(|it| it["involvedObject"]["name"] == *name && it["reason"] == *reason)
+        })
+    })
+    .await;
+    for (kind, name, status) in [
+        ("Node", "a", "Unknown"),
+        ("Pod", "web-a", "False"),
+        ("Node", "b", "True"),
+        ("Pod", "web-b", "True"),
+    ] {
+        assert_eq!(ready_status(&client, kind, name).await, status, "{name}");
+    }
+}
+
+/// Guards both directions: a decision made in observe mode is not written in enforce mode either.
+pub(crate) async fn a_new_policy_voids_a_decision_that_is_being_written(server: Server) {
+    let Scene {
+        server,
+        mut edge,
+        seen,
+        ..
+    } = Scene::of(server, Mode::Enforce, &[]).await;
+    for mode in [Mode::Observe, Mode::Enforce] {
+        let mut read = server.hold(to(Verb::Get, "nodes"));
+        edge.handle.decide(decision(&seen)).unwrap();
+        read.reached().await.unwrap();
+        edge.handle.set_policy_resolver(for_all(mode));
+        read.release();
+        assert_eq!(edge.outcome().await, WriteOutcome::Superseded, "{mode}");
+    }
+    // The judge has not learnt of the policy yet.
+    edge.handle
+        .decide_with_policy(decision(&seen), None)
+        .unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    assert!(ours(&server, "nodes", "status", Verb::Patch).is_empty());
+    edge.write(&decision(&seen)).await;
+}
+
+/// Guards a Node that is moved to observe mode while the watch lags.
+pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_write(server: Server) {
+    let client = server.client().unwrap();
+    dead(&server, "a", &[]).await;
+    server.delay_all(to(Verb::Watch, "nodes"), PATIENCE);
+    let (mut edge, seen) = enforcing_leader(&server).await;
+
+    let mut patch = server.hold(status_patch());
+    edge.handle.decide(decision(&seen)).unwrap();
+    patch.reached().await.unwrap();
+    label(&client, "a", Mode::Observe).await;
+    patch.release();
+    assert_eq!(edge.outcome().await, WriteOutcome::Conflict);
+
+    edge.handle.decide(decision(&seen)).unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    assert_eq!(edge.handle.policy(&seen.node), None, "the watch saw it");
+    assert_eq!(ready_status(&client, "Node", "a").await, "True");
+}
+
+pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_marking_of_pods(server: Server) {
+    let client = server.client().unwrap();
+    dead(&server, "a", &["web"]).await;
+    unknown(&client, "a", "NodeStatusUnknown").await;
+    server.delay_all(to(Verb::Watch, "nodes"), PATIENCE);
+    let (edge, seen) = enforcing_leader(&server).await;
+    label(&client, "a", Mode::Observe).await;
+    edge.handle.confirm_unreachable(|_| true);
+    let stats = &edge.handle.stats().pods;
+    until("a pass has ended", async || {
+        value(&stats.overtaken) + value(&stats.nodes) > 0
+    })
+    .await;
+    assert_eq!(edge.handle.policy(&seen.node), None, "the watch saw it");
+    assert_eq!(ready_status(&client, "Pod", "web").await, "True");
+
+    edge.handle.set_policy_resolver(for_all(Mode::Enforce));
+    until("the pod is marked", async || {
+        ready_status(&client, "Pod", "web").await == "False"
+    })
+    .await;
+}
+
+/// The judge sees only the pods that it may send a request to.
+pub(crate) async fn heartbeat_requests_follow_each_nodes_mode(server: Server) {
+    let client = server.client().unwrap();
+    let pods: Api<Pod> = Api::namespaced(client.clone(), "swimlet-system");
+    for node in ["a", "b"] {
+        dead(&server, node, &[]).await;
+        make_running(&pods, agent_pod(&format!("agent-{node}"), node)).await;
+    }
+    let clients = Clients::from_config(server.config()).unwrap();
+    let config = config("agg-0", Mode::Observe);
+    let mut edge = Running::with_heartbeats(clients, config, HeartbeatRequests::Auto);
+    edge.handle.set_policy_resolver(by_label());
+    edge.leads().await;
+
+    label(&client, "b", Mode::Enforce).await;
+    let b = next_pod(&mut edge, "b").await.unwrap();
+    edge.handle.request_heartbeat(request("b", &b)).unwrap();
+    let b = next_pod(&mut edge, "b").await.unwrap();
+    assert_eq!(b.requested, 2);
+
+    label(&client, "b", Mode::Observe).await;
+    assert_eq!(next_pod(&mut edge, "b").await, None);
+    label(&client, "a", Mode::Enforce).await;
+    assert!(next_pod(&mut edge, "a").await.is_some());
+    assert!(edge.handle.request_heartbeat(request("b", &b)).is_err());
+    assert_eq!(ours(&server, "pods", "", Verb::Patch).len(), 1);
+}
+
+/// Starts a leader whose default is enforce mode, and returns it with Node "a".
+async fn enforcing_leader(server: &Server) -> (Running, NodeSeen) {
+    let mut edge = start(server, Mode::Enforce);
+    edge.handle.set_policy_resolver(by_label());
+    let seen = edge.node("a").await;
+    edge.leads().await;
+    (edge, seen)
+}
+
+fn request(node: &str, pod: &AgentPod) -> HeartbeatRequest {
+    HeartbeatRequest {
+        node: node.parse().unwrap(),
+        pod: pod.uid.clone(),
+        generation: pod.generation,
+    }
+}
