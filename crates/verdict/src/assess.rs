@@ -1,5 +1,8 @@
 //! From what is known of one node to what the rules say of it, before any brake.
 
+mod echo;
+mod fallback;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -9,8 +12,9 @@ use crate::constants::{
     AGENT_MISSING_AFTER, BEGAN_CONFIRMED_BY, CAME_BACK_WITHIN, CO_OBSERVERS_COUNT_ABOVE,
     IN_TREE_GRACE, LEFT_GRACE, ROUNDS_MIN, UNVERIFIABLE_AFTER, WITNESSES_MIN,
 };
-use crate::echo::EchoHealth;
+use crate::echo_health::EchoHealth;
 use crate::evidence::{Evidence, Weakness, Witness};
+use crate::input::SeenShare;
 use crate::regime::Regime;
 use crate::state::Node;
 use crate::suspicion::{Findings, Round, Suspicion};
@@ -35,12 +39,16 @@ pub(crate) struct Assessment {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     pub(crate) now: Moment,
+    /// Whether this aggregator is the leader.
+    pub(crate) leader: bool,
+    /// When the first list of Nodes finished.
+    pub(crate) listed: Option<Moment>,
     pub(crate) switches: Switches,
     pub(crate) world: &'a World,
     pub(crate) census: &'a Census,
     pub(crate) echoes: &'a EchoHealth,
-    /// Two of our Unknowns were taken back lately.
-    pub(crate) taken_back_lately: bool,
+    /// Whether kubelets have recently reverted several marks.
+    pub(crate) frequent_reverts: bool,
     /// The API server failed for many until then.
     pub(crate) api_floor: Moment,
     /// This process did not run until then: nothing is counted from before.
@@ -53,6 +61,28 @@ pub(crate) struct View<'a> {
 type Words = BTreeMap<Host, (MemberKey, Findings)>;
 
 impl View<'_> {
+    /// Whether this aggregator runs verification rounds for the case.
+    pub(crate) const fn verifies(&self, case: &Suspicion) -> bool {
+        case.is_verified(self.leader)
+    }
+
+    /// Whether most of the cluster has answered since `began`, and does now.
+    pub(crate) fn majority_is_there(&self, began: Moment) -> bool {
+        self.census
+            .most_are_there(self.joined_after(began), self.now)
+    }
+
+    /// The share of live nodes among those that existed at `began`.
+    pub(crate) fn seen_since(&self, began: Moment) -> SeenShare {
+        self.census.seen_of_those_at(self.joined_after(began))
+    }
+
+    /// The time after which a node counts as newer than evidence from `began`. The nodes of the first
+    /// list never do.
+    fn joined_after(&self, began: Moment) -> Moment {
+        began.max(self.listed.unwrap_or(self.now))
+    }
+
     /// What the rules say; `None` while a suspicion is too young to say anything.
     pub(crate) fn assess(&self, node: &Node) -> Option<Assessment> {
         if !node.had_agent(self.now) {
@@ -163,12 +193,7 @@ impl View<'_> {
         let row = table::row(agent, port, heartbeats);
         let dead_port = matches!(port, Port::Refuses | Port::AcceptsOnly);
         let (rounds, witnesses) = self.full_rounds(node, case, dead_port);
-        let few = row.verdict == Verdict::Unreachable
-            && self.switches.verification
-            && rounds > 0
-            && witnesses.len() < self.need(node);
-        let weakness = self.weakness(node, &witnesses, row.verdict, case.one_of_many);
-        let weakness = weakness.or(few.then_some(Weakness::FewWitnesses));
+        let weakness = self.weakness(node, case, row.verdict, rounds, &witnesses);
         let began_known = began.is_some();
         let began = began.unwrap_or(case.opened);
         let evidence = Evidence {
@@ -427,9 +452,10 @@ impl View<'_> {
     fn weakness(
         &self,
         node: &Node,
-        witnesses: &Words,
+        case: &Suspicion,
         verdict: Verdict,
-        one_of_many: bool,
+        rounds: u32,
+        witnesses: &Words,
     ) -> Option<Weakness> {
         if verdict != Verdict::Unreachable || !self.switches.verification {
             return None;
@@ -446,7 +472,7 @@ impl View<'_> {
             if self.zones_of(witnesses).len() < 2 {
                 return Some(Weakness::OneZone);
             }
-        } else if one_of_many {
+        } else if case.one_of_many {
             return Some(Weakness::ManyAtOnce);
         }
         if self.census.renewed > 0 {
@@ -458,7 +484,10 @@ impl View<'_> {
         {
             return Some(Weakness::CameBack);
         }
-        self.taken_back_lately.then_some(Weakness::TakenBackLately)
+        if self.frequent_reverts {
+            return Some(Weakness::TakenBackLately);
+        }
+        (rounds > 0 && witnesses.len() < self.need(node)).then_some(Weakness::FewWitnesses)
     }
 
     fn zones_of(&self, witnesses: &Words) -> BTreeSet<Zone> {

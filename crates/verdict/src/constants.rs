@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::Percent;
+use crate::percent::Percent;
 
 // ---- when a silence is a death -------------------------------------------------
 

@@ -1,45 +1,46 @@
 //! The judge's state machine, with one method for input and one for output.
 //!
-//! [`Judge::handle`] takes an input and, when a tick is due, evaluates every open case;
-//! [`Judge::poll`] returns the outputs. [`mesh`] handles members' reports and [`news`] updates from
-//! the API server. [`rounds`] runs verification, [`settle`] decides, and [`withdraw`] withdraws
-//! decisions. [`pulse`] runs the tick, the circuit breakers and the sweep. [`pause`] handles
-//! process pauses, [`fallback`] the regime, and [`orphans`] hosts that outlive their Node.
-//! [`requests`] asks kubelets for heartbeats, and [`takeover`] watches the leader's host.
+//! [`Judge`] coordinates parts that each own their state. [`reports`] handles what mesh members
+//! report, and [`updates`] what the API server reports. [`tick`] runs the parts in order, [`settle`]
+//! decides about one node, and [`withdraw`] withdraws a decision.
 
 mod explain;
-mod fallback;
-mod mesh;
-mod news;
-mod orphans;
 mod pause;
 mod policy;
-mod pulse;
-mod requests;
-mod rounds;
+mod reports;
 mod settle;
-mod takeover;
+mod tick;
+mod updates;
 mod withdraw;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use swimlet_protocol::{MemberKey, Moment, NodeName};
+use swimlet_protocol::{Moment, NodeName};
 
+use crate::api::Api;
 use crate::assess::View;
+use crate::breakers::Breakers;
 use crate::config::Config;
-use crate::constants::{
-    FEW_CASES_MAX, OUTPUTS_MAX, TICK_AWAITED, TICK_GAP_FACTOR, TICK_MIN, UNREPORTED_AFTER,
-};
-use crate::echo::EchoHealth;
-use crate::input::{ApiHealth, Input, SeenShare, WatchHealth};
-use crate::output::{Brake, Brakes, Notice, Output};
-use crate::pools::Pools;
-use crate::regime::RegimeSeen;
+use crate::constants::UNREPORTED_AFTER;
+use crate::echo_health::EchoHealth;
+use crate::input::{Input, SeenShare};
+use crate::leadership::Leadership;
+use crate::leases::LeaseReads;
+use crate::orphans::Orphans;
+use crate::outbox::Outbox;
+use crate::output::{Brakes, Notice, Output};
+use crate::pauses::Pauses;
+use crate::refutations::Refutations;
+use crate::request::{RequestStats, RequestStatus};
+use crate::requester::Requester;
+use crate::reverts::Reverts;
+use crate::rounds::Rounds;
+use crate::scheduler::Scheduler;
 use crate::silences::Silences;
 use crate::standing::{Standing, Stats};
 use crate::state::Node;
 use crate::switches::Switches;
+use crate::takeover::Takeover;
 use crate::verdict::Verdict;
 use crate::world::{Aggregator, Census, World};
 
@@ -48,169 +49,75 @@ use crate::world::{Aggregator, Census, World};
 pub struct Judge {
     config: Config,
     switches: Switches,
-    started: Moment,
     now: Moment,
+
+    // What is known.
     world: World,
     census: Census,
-    pools: Pools,
-    /// Lease reads in flight, so that their bound costs no count.
-    lease_reads: usize,
-    asks: rounds::Asks,
-    round_id: u32,
-    /// Rounds so far: whose turn it is, among zones, verifiers, and Leases to be read.
-    turn: usize,
-    next_episode: u64,
-
-    leader: bool,
-    paused: bool,
-    /// When all Nodes had been listed for the first time.
-    listed: Option<Moment>,
-    watch: WatchHealth,
-    /// When the watch became stale, the last time.
-    stale_since: Moment,
-    api: ApiHealth,
-    regime: RegimeSeen,
-    unsafe_leases_told: bool,
-    watched: fallback::Watched,
-    requests: requests::Requests,
+    api: Api,
     echoes: EchoHealth,
-    /// No write for one detection interval from this, after a process pause.
-    write_from: Option<Moment>,
-    /// No write for one detection interval from this, after an election or an API outage, unless the node's failure explains it.
-    settled_from: Option<Moment>,
-    /// No write for one detection interval from this, after a partition healed, unless a missing echo lifts the breakers.
-    healed_from: Option<Moment>,
-    api_floor: Moment,
-    /// When this process last ran again after a pause: no silence is counted from
-    /// before.
-    resumed: Moment,
+    refutations: Refutations,
+    reverts: Reverts,
+    orphans: Orphans,
 
-    /// Brakes that are on, for saying once that they went on or off.
-    brakes_on: BTreeSet<Brake>,
-    covered_by_none: bool,
-    api_fails_for_many: bool,
-    minority_since: Option<Moment>,
-    stands_aside: StandsAside,
-    peer_views: BTreeMap<MemberKey, (SeenShare, Moment)>,
-    /// When the mesh last lost an aggregator that had said no goodbye.
-    aggregator_lost: Option<Moment>,
-    /// The hosts of the aggregators that the mesh lost, and when; at most one per Node.
-    lost_hosts: BTreeMap<NodeName, Moment>,
-    /// When the zone-confirmation circuit breaker was last reported as tripped.
-    graded_since: Moment,
-    /// The latest [`Output::SilentHosts`].
-    silent_hosts: Vec<NodeName>,
+    // Gathering evidence.
+    rounds: Rounds,
+    leases: LeaseReads,
+    requester: Requester,
 
-    taken_back: VecDeque<TakenBack>,
-    refuted: BTreeMap<MemberKey, Refuted>,
-    /// Agents whose Node was deleted lately.
-    orphans: BTreeMap<MemberKey, orphans::Orphan>,
+    // Whether to act.
+    breakers: Breakers,
+    leadership: Leadership,
+    takeover: Takeover,
+    pauses: Pauses,
 
-    last_tick: Moment,
-    next_tick: Moment,
-    /// The look that is due was put off until then, because the call came late.
-    put_off: Option<Moment>,
-    /// What the last look took of the processor.
-    tick_took: Duration,
-    next_sweep: Moment,
-    next_roll_call: Moment,
-    outputs: VecDeque<Output>,
-    /// What this process did itself since the last call.
-    worked: Duration,
+    scheduler: Scheduler,
+    outbox: Outbox,
+    next_episode: u64,
+    /// The counters that no part owns.
     stats: Stats,
     silences: Silences,
-}
-
-/// Whether this aggregator leaves the Lease to others.
-#[derive(Clone, Copy, Debug, Default)]
-struct StandsAside {
-    /// It made way because it saw no other aggregator; once per minority.
-    isolated_at: Option<Moment>,
-    /// When it last said so.
-    told_at: Option<Moment>,
-}
-
-/// An Unknown of ours that a kubelet took back before any peer reached its node.
-#[derive(Clone, Debug)]
-struct TakenBack {
-    at: Moment,
-    node: NodeName,
-    /// Whether people were told, by whoever led then.
-    told: bool,
-}
-
-/// About whom an accuser's word was refuted by an answer, and when last. At most
-/// [`REFUTED_MAX`](crate::constants::REFUTED_MAX) and one more, which is one too many.
-#[derive(Clone, Debug, Default)]
-struct Refuted {
-    about: Vec<(MemberKey, Moment)>,
 }
 
 impl Judge {
     /// Creates a judge with no known nodes.
     #[must_use]
     pub fn new(now: Moment, config: Config) -> Self {
-        Self::with_switches(now, config, Switches::default())
-    }
-
-    /// Creates a judge with some safeguards disabled, for tests that show what each one prevents.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_switches(now: Moment, config: Config, switches: Switches) -> Self {
         let mut world = World::default();
         world.aggregators.insert(config.me, Aggregator::default());
         Self {
             config,
-            switches,
-            started: now,
+            switches: Switches::default(),
             now,
             world,
             census: Census::default(),
-            pools: Pools::default(),
-            lease_reads: 0,
-            asks: rounds::Asks::default(),
-            round_id: 0,
-            turn: 0,
-            next_episode: 1,
-            leader: false,
-            paused: false,
-            listed: None,
-            watch: WatchHealth::Stale,
-            stale_since: now,
-            api: ApiHealth::Working,
-            regime: RegimeSeen::default(),
-            unsafe_leases_told: false,
-            watched: fallback::Watched::default(),
-            requests: requests::Requests::default(),
+            api: Api::new(now),
             echoes: EchoHealth::default(),
-            write_from: None,
-            settled_from: None,
-            healed_from: None,
-            api_floor: now,
-            resumed: now,
-            brakes_on: BTreeSet::new(),
-            covered_by_none: false,
-            api_fails_for_many: false,
-            minority_since: None,
-            stands_aside: StandsAside::default(),
-            peer_views: BTreeMap::new(),
-            aggregator_lost: None,
-            lost_hosts: BTreeMap::new(),
-            graded_since: now,
-            silent_hosts: Vec::new(),
-            taken_back: VecDeque::new(),
-            refuted: BTreeMap::new(),
-            orphans: BTreeMap::new(),
-            last_tick: now,
-            next_tick: now,
-            put_off: None,
-            tick_took: Duration::ZERO,
-            next_sweep: now,
-            next_roll_call: now,
-            outputs: VecDeque::new(),
-            worked: Duration::ZERO,
+            refutations: Refutations::default(),
+            reverts: Reverts::default(),
+            orphans: Orphans::default(),
+            rounds: Rounds::default(),
+            leases: LeaseReads::default(),
+            requester: Requester::default(),
+            breakers: Breakers::new(now, config.brake_share_max),
+            leadership: Leadership::new(config.me),
+            takeover: Takeover::default(),
+            pauses: Pauses::new(now),
+            scheduler: Scheduler::new(now),
+            outbox: Outbox::default(),
+            next_episode: 1,
             stats: Stats::default(),
             silences: Silences::new(now),
+        }
+    }
+
+    /// Creates a judge with some safeguards disabled, for tests that show what each one prevents.
+    #[cfg(any(test, feature = "test-hooks"))]
+    #[must_use]
+    pub fn with_switches(now: Moment, config: Config, switches: Switches) -> Self {
+        Self {
+            switches,
+            ..Self::new(now, config)
         }
     }
 
@@ -228,9 +135,11 @@ impl Judge {
     fn step(&mut self, now: Moment, missed: Option<Duration>, apply: impl FnOnce(&mut Self)) {
         let before = self.now;
         self.now = self.now.max(now);
-        self.notice_pause(before, missed);
+        if let Some(missed) = self.scheduler.detect_pause(before, self.now, missed) {
+            self.resume(missed);
+        }
         apply(self);
-        if self.now >= self.next_tick {
+        if self.now >= self.scheduler.next_tick() {
             self.tick();
         }
     }
@@ -241,21 +150,18 @@ impl Judge {
     /// thousands of dead nodes on a slow machine would invalidate the evidence against all of them,
     /// every time. Do not include time in which the process did not run.
     pub fn worked(&mut self, took: Duration) {
-        self.worked += took;
-        if self.now == self.last_tick {
-            self.tick_took += took;
-        }
+        self.scheduler.record_work(self.now, took);
     }
 
     /// Returns the next output, if any. Drain the outputs after each [`Self::handle`].
     pub fn poll(&mut self) -> Option<Output> {
-        self.outputs.pop_front()
+        self.outbox.pop()
     }
 
     /// Returns the latest time at which to send [`Input::Wake`].
     #[must_use]
     pub fn next_wake(&self) -> Option<Moment> {
-        Some(self.next_tick)
+        Some(self.scheduler.next_tick())
     }
 
     /// Returns the current verdict and status of a node; `None` if it is unknown.
@@ -274,10 +180,7 @@ impl Judge {
     /// Time stops counting while the watch is stale.
     #[must_use]
     pub fn unreported(&self) -> usize {
-        let seen_until = match self.watch {
-            WatchHealth::Fresh => self.now,
-            WatchHealth::Stale => self.stale_since,
-        };
+        let seen_until = self.api.stale_since().unwrap_or(self.now);
         let is_one = |node: &Node| {
             node.can_become_unknown()
                 && node.heartbeats.unreported_for(seen_until) >= UNREPORTED_AFTER
@@ -292,17 +195,14 @@ impl Judge {
     /// Returns the state of the circuit breakers and their inputs, as of the last evaluation.
     #[must_use]
     pub fn brakes(&self) -> Brakes {
-        Brakes {
-            minority: self.brakes_on.contains(&Brake::Minority),
-            share: self.brakes_on.contains(&Brake::Share),
-            graded: self.brakes_on.contains(&Brake::Graded),
-            covered_by_none: self.brakes_on.contains(&Brake::CoveredByNone),
-            paused: self.paused,
-            seen: self.census.seen,
-            unknown: self.census.unknown,
-            monitored: self.census.monitored,
-            fell: self.census.fell,
-        }
+        self.breakers.status(&self.census)
+    }
+
+    /// Returns whether this aggregator may run for leader. It may not while it sees no majority and
+    /// another aggregator sees more, nor just after it stepped down because it was isolated.
+    #[must_use]
+    pub fn may_stand(&self) -> bool {
+        self.leadership.may_stand(self.now, self.census.seen)
     }
 
     /// Returns the share of nodes that this aggregator sees alive, to be sent to the other
@@ -315,12 +215,33 @@ impl Judge {
     /// Returns a snapshot of the judge's counters and gauges.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        Stats {
+        let mut stats = Stats {
             nodes: self.world.nodes.len(),
             open_cases: self.census.open,
-            asks_open: self.asks.len(),
+            orphans_overflow: self.orphans.dropped(),
+            outputs_overflow: self.outbox.dropped(),
+            suspensions: self.pauses.count(),
             ..self.stats
-        }
+        };
+        self.rounds.add_to(&mut stats);
+        self.leases.add_to(&mut stats);
+        stats
+    }
+
+    /// Returns the state of a node's latest heartbeat request.
+    #[must_use]
+    pub fn request_status(&self, node: &NodeName) -> RequestStatus {
+        let status = |node: &Node| node.requests.status(self.view().no_echo_confirms(node));
+        self.world
+            .nodes
+            .get(node)
+            .map_or(RequestStatus::NoPod, status)
+    }
+
+    /// Returns the counters and gauges of heartbeat requests.
+    #[must_use]
+    pub fn request_stats(&self) -> RequestStats {
+        self.requester.stats(&self.world.nodes)
     }
 
     /// Returns statistics of transient outages.
@@ -366,14 +287,8 @@ impl Judge {
             } => self.verified(verifier, round, health, &answers),
             Input::Lease { node, read } => self.lease(&node, read),
             Input::Api(health) => self.api_health(health),
-            Input::Leadership(leads) => self.leadership(leads),
-            Input::Paused(paused) => {
-                if self.leader && self.paused != paused {
-                    self.notice(Notice::Pause { on: paused });
-                }
-                self.paused = paused;
-                self.settle_waiting();
-            }
+            Input::Leadership(leads) => self.election(leads),
+            Input::Paused(paused) => self.operator_pause(paused),
             Input::Regime(seen) => self.regime_seen(seen),
             Input::Written {
                 node,
@@ -382,10 +297,12 @@ impl Judge {
             } => self.written(&node, episode, outcome),
             Input::PeerView { aggregator, seen } => self.peer_view(aggregator, seen),
             Input::AgentPod { node, pod } => self.agent_pod(node, pod),
-            Input::RequestFailed(node) => self.request_failed(&node),
+            Input::RequestFailed(node) => self
+                .requester
+                .record_failure(self.world.nodes.get_mut(&node)),
             Input::ControlPlaneNode(node) => self.control_plane_node(&node),
-            Input::ApiServerLost => self.api_server_lost(self.now),
-            // Taken before everything else.
+            Input::ApiServerLost => self.echoes.lose_api_server(self.now),
+            // `step` has handled the pause and the time.
             Input::Suspended { .. } | Input::Wake => {}
         }
     }
@@ -427,46 +344,21 @@ impl Judge {
             world: &self.world,
             census: &self.census,
             echoes: &self.echoes,
-            taken_back_lately: self.taken_back_lately(),
-            api_floor: self.api_floor,
-            resumed: self.resumed,
-            regime: self.regime.regime,
+            leader: self.leadership.is_leader(),
+            listed: self.api.listed(),
+            frequent_reverts: self.reverts.are_frequent(self.now),
+            api_floor: self.api.floor(),
+            resumed: self.pauses.running_since(),
+            regime: self.api.regime(),
         }
     }
 
-    /// Queues an output; whether there was room.
-    fn put(&mut self, output: Output) -> bool {
-        let room = self.outputs.len() < OUTPUTS_MAX;
-        if room {
-            self.outputs.push_back(output);
-        } else {
-            self.stats.outputs_overflow += 1;
+    /// Emits notices if this aggregator leads; a follower drops them.
+    fn announce(&mut self, notices: impl IntoIterator<Item = Notice>) {
+        if self.leadership.is_leader() {
+            for notice in notices {
+                self.outbox.notice(notice);
+            }
         }
-        room
-    }
-
-    fn notice(&mut self, notice: Notice) {
-        self.put(Output::Notice(notice));
-    }
-
-    /// News that may settle something: look soon.
-    fn hurry(&mut self) {
-        self.look_within(TICK_MIN);
-    }
-
-    /// How soon after a look there may be another one for what a case waits for.
-    fn look_gap(&self) -> Duration {
-        if self.census.open <= FEW_CASES_MAX {
-            (self.tick_took * TICK_GAP_FACTOR).clamp(TICK_AWAITED, TICK_MIN)
-        } else {
-            TICK_MIN
-        }
-    }
-
-    /// Has the next look come so long after the last one at the latest.
-    fn look_within(&mut self, gap: Duration) {
-        let soonest = self.last_tick + gap;
-        let soonest = soonest.max(self.now).max(self.put_off.unwrap_or(self.now));
-        self.next_tick = self.next_tick.min(soonest);
     }
 }

@@ -29,31 +29,46 @@
 //! ([`Regime`]) the judge watches them, and also those of nodes that too few verifiers reach:
 //! [`Verdict::HeartbeatSilent`].
 
+mod api;
 mod assess;
+mod breakers;
 pub mod config;
 pub mod constants;
 mod echo;
+mod echo_health;
 pub mod evidence;
 pub mod explain;
-mod fallback;
 mod heartbeat;
 pub mod input;
 pub mod judge;
+mod leadership;
+mod leases;
 pub mod mode;
 pub mod node;
 mod nodes;
+mod orphans;
+mod outbox;
 pub mod output;
+mod pauses;
+mod percent;
 pub mod policy;
 mod pools;
+mod refutations;
 pub mod regime;
 pub mod request;
+mod requester;
+mod reverts;
+mod rounds;
+mod scheduler;
 pub mod silences;
 pub mod standing;
 mod state;
 mod suspicion;
 mod switches;
 pub mod table;
+mod takeover;
 pub mod verdict;
+mod verifiers;
 mod world;
 
 pub use config::{Config, Percent, Profile};
@@ -72,7 +87,7 @@ pub use regime::{Regime, RegimeSeen};
 pub use request::{AgentPod, HeartbeatRequest, RequestStats, RequestStatus};
 pub use silences::Silences;
 pub use standing::{Standing, Stats};
-#[doc(hidden)]
+#[cfg(any(test, feature = "test-hooks"))]
 pub use switches::Switches;
 pub use verdict::{Rule, Verdict};
 

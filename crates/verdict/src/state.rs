@@ -8,7 +8,8 @@ use swimlet_protocol::{MemberKey, Moment};
 
 use crate::config::Profile;
 use crate::constants::{
-    AGENT_MEMORY, DAMPING_FROM, DAMPING_POWER_MAX, DAMPING_WINDOW, HEARD_WITHIN, UNDER_WAY_MAX,
+    AGENT_MEMORY, DAMPING_FROM, DAMPING_POWER_MAX, DAMPING_WINDOW, ECHO_WITHIN, HEARD_WITHIN,
+    LEASE_READ_INTERVAL, UNDER_WAY_MAX,
 };
 use crate::echo::EchoTrack;
 use crate::heartbeat::HeartbeatTrack;
@@ -365,6 +366,29 @@ impl Node {
             None => 1,
             Some(beyond) => 1 << (beyond + 1).min(DAMPING_POWER_MAX),
         }
+    }
+
+    /// Since when a request has been unanswered. `None` if the kubelet has sent another heartbeat
+    /// since, because it then runs and merely does not echo.
+    pub(crate) fn unanswered_since(&self) -> Option<Moment> {
+        let made = self.requests.open?;
+        let moved = self.heartbeats.moved().unwrap_or(made);
+        // A renewal may be older than the read that shows it, by up to the interval between reads.
+        let polled = self.heartbeats.renewed() == Some(moved);
+        let lag = ECHO_WITHIN + LEASE_READ_INTERVAL * u32::from(polled);
+        // A request from before peers lost the node is no evidence for that loss. The case's own age
+        // would not do: a new leader may open it later than its predecessor did.
+        let case = self.suspicion.as_ref();
+        let reached = case.and_then(|case| self.agent.heard.max(case.tls));
+        (moved <= made + lag).then(|| made.max(moved).max(reached.unwrap_or(made)))
+    }
+
+    /// Returns the node's case, which is opened if there is none.
+    pub(crate) fn open_case(&mut self, now: Moment) -> &mut Suspicion {
+        if self.suspicion.is_none() {
+            self.heartbeats.begin();
+        }
+        self.suspicion.get_or_insert_with(|| Suspicion::new(now))
     }
 
     pub(crate) fn note_episode(&mut self, now: Moment) {

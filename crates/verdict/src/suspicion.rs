@@ -122,6 +122,11 @@ impl Suspicion {
             .map(|(key, _)| *key)
     }
 
+    /// Whether an aggregator verifies this case. A follower verifies only other aggregators' hosts.
+    pub(crate) const fn is_verified(&self, leader: bool) -> bool {
+        leader || self.hosts_aggregator
+    }
+
     pub(crate) fn accusers_len(&self) -> usize {
         self.accusers.len()
     }

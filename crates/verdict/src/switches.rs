@@ -1,9 +1,12 @@
-//! Parts of the judge that a test may switch off, to show what they guard.
+//! Safeguards that a test may turn off, to show what each one prevents.
 //!
-//! Only [`crate::Judge::with_switches`] takes them: no configuration reaches them.
+//! Without the `test-hooks` feature the type is private, and its default is its only value.
 
 /// The judge's safeguards. All are enabled, except in tests that show what each one prevents.
-#[doc(hidden)]
+#[cfg_attr(
+    not(any(test, feature = "test-hooks")),
+    expect(unreachable_pub, reason = "exported only as a test hook")
+)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Switches {
     /// Whether verifiers must confirm that a node is unreachable. If not, observers' reports

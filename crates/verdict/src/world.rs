@@ -148,6 +148,13 @@ impl World {
         self.by_key(member).or_else(host)
     }
 
+    /// The hosts of the other aggregators, except the host of `me`.
+    pub(crate) fn other_aggregator_hosts(&self, me: MemberKey) -> impl Iterator<Item = &NodeName> {
+        let own = self.aggregators.get(&me).and_then(|me| me.host.as_ref());
+        let hosts = self.aggregators.values().filter_map(|it| it.host.as_ref());
+        hosts.filter(move |host| Some(*host) != own)
+    }
+
     pub(crate) fn zone_of(&self, host: &Host) -> Zone {
         match host {
             Host::Node(name) => self

@@ -3,6 +3,7 @@
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
 use super::Judge;
+use crate::breakers::quorum_confirms;
 use crate::evidence::Witness;
 use crate::explain::{Accusation, Explanation, Found, OwnWord, Word};
 use crate::state::Node;
@@ -22,9 +23,9 @@ impl Judge {
             .filter(|found| found.verdict.reason().is_some())
             .filter(|_| node.can_become_unknown() && !node.bears_ours())
             .and_then(|found| {
-                let waits = found.ripe && !self.majority_confirms(node, found);
+                let waits = found.ripe && !quorum_confirms(&view, node, found);
                 let braked = waits.then_some(Rule::BrakeMinority);
-                self.withheld(node, found).or(braked)
+                self.suppressed_by(node, found).or(braked)
             });
         let found = assessed.map(|found| Found {
             verdict: found.verdict,

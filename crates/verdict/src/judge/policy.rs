@@ -46,16 +46,16 @@ impl Judge {
             .map_or(self.config.profile, |policy| policy.profile);
         known.policy = policy.map(Box::new);
         if let Some(pool) = known.pool() {
-            self.pools.register(pool);
+            self.breakers.register_pool(pool);
         }
         if let Some(writing) = &mut known.writing
             && writing.state == WriteState::WouldWrite
             && mode_changed
         {
             writing.state = WriteState::Anew(self.now);
-            self.decide_anew(&node.name);
+            self.collect_again(&node.name);
         }
         self.withdraw(&node.name, Rule::Overtaken, None);
-        self.hurry();
+        self.scheduler.tick_soon(self.now);
     }
 }

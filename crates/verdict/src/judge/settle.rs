@@ -6,14 +6,15 @@ use swimlet_protocol::{Moment, NodeName};
 
 use super::Judge;
 use crate::assess::Assessment;
+use crate::breakers::quorum_confirms;
 use crate::constants::{
     DECIDE_ANEW_AFTER, LEASE_FRESH, LEASE_READ_INTERVAL, LEASE_READS_MAX, WRITE_OUTCOME_WITHIN,
 };
 use crate::evidence::Evidence;
-use crate::input::{ApiHealth, WatchHealth};
 use crate::output::{Decision, Notice, Output};
 use crate::state::{CutOff, Node, Said, WriteState, Writing};
 use crate::table::{Agent, Port};
+use crate::takeover::explains_disruption;
 use crate::verdict::{Rule, Verdict};
 
 /// What stands between a ripe verdict and its write.
@@ -24,19 +25,19 @@ enum Gate {
     /// It is only a matter of time.
     Wait,
     /// The Node says it already, or has no Ready condition to change.
-    Stands,
+    Unchanged,
     /// The Lease must be read first.
     ReadLease,
     /// Most of the cluster must be known to be there first, or the node's heartbeats silent.
     AwaitMajority,
     /// Something that people should know.
-    Withhold(Rule),
+    Suppress(Rule),
 }
 
 impl Judge {
     /// Applies the rules to a node and does what follows.
     pub(super) fn settle(&mut self, name: &NodeName) {
-        self.lose(name);
+        self.expire_pending(name);
         let Some(node) = self.world.nodes.get(name) else {
             return;
         };
@@ -71,7 +72,7 @@ impl Judge {
         match self.gate(node, &found) {
             Gate::Go => self.decide(name, found),
             Gate::Wait => {}
-            Gate::Stands => self.note(name, found.verdict, found.rule),
+            Gate::Unchanged => self.note(name, found.verdict, found.rule),
             Gate::ReadLease => self.read_lease(name, LEASE_FRESH),
             Gate::AwaitMajority => {
                 self.read_lease(name, LEASE_READ_INTERVAL);
@@ -80,9 +81,9 @@ impl Judge {
                     case.await_majority(self.now);
                 }
             }
-            Gate::Withhold(rule) => {
+            Gate::Suppress(rule) => {
                 self.read_lease(name, LEASE_READ_INTERVAL);
-                self.say(name, Verdict::Withheld, rule, found.evidence);
+                self.publish(name, Verdict::Withheld, rule, found.evidence);
             }
         }
     }
@@ -115,14 +116,12 @@ impl Judge {
     }
 
     /// Gives up what was never answered: a Lease read, a write.
-    fn lose(&mut self, name: &NodeName) {
+    fn expire_pending(&mut self, name: &NodeName) {
         let now = self.now;
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
         };
-        if node.heartbeats.expire(now) {
-            self.lease_reads = self.lease_reads.saturating_sub(1);
-        }
+        self.leases.expire(now, node);
         node.word.expire(now);
         let Some(writing) = node.writing else {
             return;
@@ -138,7 +137,7 @@ impl Judge {
                     ..writing
                 });
                 self.stats.outcomes_lost += 1;
-                self.decide_anew(name);
+                self.collect_again(name);
             }
             // The watch never showed it: what it shows instead counts.
             WriteState::Written => node.writing = None,
@@ -148,7 +147,7 @@ impl Judge {
 
     fn gate(&self, node: &Node, found: &Assessment) -> Gate {
         if !node.can_become_unknown() {
-            return Gate::Stands;
+            return Gate::Unchanged;
         }
         if let Some(writing) = node.writing
             && !self.may_decide_again(node, writing, found)
@@ -158,10 +157,10 @@ impl Judge {
         if !self.may_write(node) {
             return Gate::Wait;
         }
-        if let Some(rule) = self.withheld(node, found) {
-            return Gate::Withhold(rule);
+        if let Some(rule) = self.suppressed_by(node, found) {
+            return Gate::Suppress(rule);
         }
-        if !self.majority_confirms(node, found) {
+        if !quorum_confirms(&self.view(), node, found) {
             return Gate::AwaitMajority;
         }
         if self.awaits_echo(node, found) {
@@ -186,13 +185,12 @@ impl Judge {
         let waited = |from: Option<Moment>| {
             from.is_none_or(|from| self.now >= from + node.profile.detection())
         };
-        self.leader
-            && self.listed.is_some()
-            && self.watch == WatchHealth::Fresh
-            && self.api == ApiHealth::Working
-            && waited(self.write_from)
-            && (waited(self.settled_from) || self.explains_disruption(node))
-            && (waited(self.healed_from) || self.view().no_echo_lifts_breakers(node))
+        self.leadership.is_leader()
+            && self.api.is_current()
+            && waited(self.pauses.resumed())
+            && (waited(self.leadership.elected().max(self.api.recovered()))
+                || explains_disruption(self.now, node))
+            && (waited(self.breakers.quorum_regained()) || self.view().no_echo_lifts_breakers(node))
     }
 
     /// After a refused write, only evidence that is newer than the refusal counts.
@@ -206,63 +204,10 @@ impl Judge {
         }
     }
 
-    /// Why a write is withheld. Brakes 1 and 2 are lifted for a node whose own
-    /// heartbeats have been silent for two observed periods: then it is not our view
-    /// that is broken. A missing echo lifts every circuit breaker.
-    pub(super) fn withheld(&self, node: &Node, found: &Assessment) -> Option<Rule> {
-        if found.verdict == Verdict::HeartbeatSilent {
-            return self.withheld_from_silent(node, found.evidence.began);
-        }
-        let lifted = node.heartbeats.silent_long(self.now);
-        let share = self.config.brake_share_max;
-        let unknown = self.census.unknown + usize::from(!node.bears_ours());
-        let [minority, beyond_share, graded] = self.switches.brakes;
-        let unconfirmed = || {
-            let case = node.suspicion.as_ref();
-            found.verdict == Verdict::Unreachable
-                && self.census.several_zones
-                && case.is_some_and(|case| {
-                    let zones = || self.zones_with_a_say(node);
-                    case.one_of_many && !self.view().zones_confirm(node, case, &zones())
-                })
-        };
-        let there = self.counted_from(found.evidence.began);
-        let seen = || self.census.seen_of_those_at(there);
-        if node.seen.hold {
-            Some(Rule::Hold)
-        } else if self.paused {
-            Some(Rule::Paused)
-        } else if self.view().no_echo_lifts_breakers(node) {
-            None
-        } else if self.covered_by_none && node.agent.left.is_some() {
-            Some(Rule::BrakeCoveredByNone)
-        } else if minority && !lifted && !seen().is_majority() {
-            Some(Rule::BrakeMinority)
-        } else if beyond_share
-            && !lifted
-            && (share.exceeded_by(unknown, self.census.monitored)
-                || self.pools.would_exceed_limit(node))
-        {
-            Some(Rule::BrakeShare)
-        } else if graded && unconfirmed() {
-            Some(Rule::BrakeGraded)
-        } else {
-            None
-        }
-    }
-
-    /// Brake 1 before it sees a minority: whether most of the cluster is there, and was when the node was
-    /// found silent last. Else the first moments of a partition look like deaths, and those in which
-    /// it heals like a majority.
-    pub(super) fn majority_confirms(&self, node: &Node, found: &Assessment) -> bool {
-        let [minority, ..] = self.switches.brakes;
-        let are_there = || self.majority_is_there(found.evidence.began);
-        let confirms = |case| self.view().majority_confirms(node, case) && are_there();
-        !(minority && self.switches.verification)
-            || found.verdict != Verdict::Unreachable
-            || node.heartbeats.silent_long(self.now)
-            || self.view().no_echo_lifts_breakers(node)
-            || node.suspicion.as_ref().is_some_and(confirms)
+    /// Returns the rule that suppresses the node's mark, if any.
+    pub(super) fn suppressed_by(&self, node: &Node, found: &Assessment) -> Option<Rule> {
+        self.breakers
+            .suppresses(&self.view(), &self.leadership, node, found)
     }
 
     /// A verdict that is written.
@@ -281,14 +226,14 @@ impl Judge {
             evidence: found.evidence,
             rule: found.rule,
         };
-        if !self.put(Output::Decide(Box::new(decision))) {
+        if !self.outbox.push(Output::Decide(Box::new(decision))) {
             return;
         }
         self.next_episode += 1;
         self.stats.decisions_written += 1;
         self.census.unknown += 1;
         if let Some(node) = self.world.nodes.get_mut(name) {
-            self.pools.add_mark(node);
+            self.breakers.add_mark(node);
             node.writing = Some(Writing {
                 episode,
                 verdict: found.verdict,
@@ -311,11 +256,11 @@ impl Judge {
                 node.cut_off = Some(CutOff { taken_back: false });
             }
         }
-        self.say(name, found.verdict, found.rule, found.evidence);
+        self.publish(name, found.verdict, found.rule, found.evidence);
     }
 
     /// Hands a changed verdict out, and tells people where they should know.
-    fn say(&mut self, name: &NodeName, verdict: Verdict, rule: Rule, evidence: Evidence) {
+    fn publish(&mut self, name: &NodeName, verdict: Verdict, rule: Rule, evidence: Evidence) {
         let Some(node) = self.world.nodes.get(name) else {
             return;
         };
@@ -326,7 +271,7 @@ impl Judge {
         }
         // Nodes come up unmonitored; their first answer is no news.
         let comes_up = said.verdict == Verdict::Unmonitored && verdict == Verdict::Alive;
-        if self.leader && !comes_up {
+        if self.leadership.is_leader() && !comes_up {
             let decision = Decision {
                 node: node.seen.node.clone(),
                 episode: node.writing.map_or(0, |writing| writing.episode),
@@ -336,9 +281,9 @@ impl Judge {
             };
             // The failure of a Node that is being removed needs no operator.
             if let Some(notice) = notice(name, &decision).filter(|_| !node.seen.deleting) {
-                self.notice(notice);
+                self.outbox.notice(notice);
             }
-            if !self.put(Output::Decide(Box::new(decision))) {
+            if !self.outbox.push(Output::Decide(Box::new(decision))) {
                 return;
             }
         }
@@ -361,33 +306,38 @@ impl Judge {
         }
     }
 
-    /// Has the Lease read if the last read is older than `interval`.
-    pub(super) fn read_lease(&mut self, name: &NodeName, interval: Duration) {
-        let now = self.now;
-        let Some(node) = self.world.nodes.get(name) else {
-            return;
-        };
-        let case = node.suspicion.as_ref();
-        let wanted = (self.leader || case.is_some_and(|case| self.verifies(case)))
-            && self.api == ApiHealth::Working
-            && !node.bears_ours()
-            && node.heartbeats.due(now, interval);
-        if !wanted {
-            return;
-        }
-        if self.lease_reads >= LEASE_READS_MAX {
-            self.stats.lease_reads_put_off += 1;
-            return;
-        }
-        let node = node.seen.node.clone();
-        if self.put(Output::ReadLease(node))
-            && let Some(node) = self.world.nodes.get_mut(name)
-        {
-            node.heartbeats.ask(now);
-            self.lease_reads += 1;
-            self.stats.lease_reads += 1;
+    /// Requests a read of the node's Lease if the last one is older than `interval`.
+    fn read_lease(&mut self, name: &NodeName, interval: Duration) {
+        let (leader, api_works) = (self.leadership.is_leader(), self.api.works());
+        let node = self.world.nodes.get_mut(name);
+        if let Some(node) = node.filter(|node| api_works && reads_lease(leader, node)) {
+            self.leases
+                .request(self.now, node, interval, &mut self.outbox);
         }
     }
+
+    /// Requests a read for a node that is monitored by its heartbeats alone.
+    fn watch_heartbeats(&mut self, name: &NodeName) {
+        let (leader, api_works) = (self.leadership.is_leader(), self.api.works());
+        let node = self.world.nodes.get_mut(name);
+        if let Some(node) = node.filter(|node| api_works && reads_lease(leader, node))
+            && self
+                .leases
+                .request_for_fallback(self.now, node, &mut self.outbox)
+        {
+            // The nodes that were over the budget come first in the next tick.
+            self.rounds.advance_turn();
+        }
+    }
+}
+
+/// The leader reads any node's Lease; a follower reads only those of the nodes that it verifies.
+fn reads_lease(leader: bool, node: &Node) -> bool {
+    leader
+        || node
+            .suspicion
+            .as_ref()
+            .is_some_and(|case| case.is_verified(leader))
 }
 
 /// Whether a missing echo may become the only evidence, so that a Lease renewal must not be missed.

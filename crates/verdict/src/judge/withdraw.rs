@@ -49,7 +49,7 @@ impl Judge {
             return;
         };
         if let Some(found) = found
-            && self.leader
+            && self.leadership.is_leader()
             && found.ripe
             && found.verdict.reason().is_none()
         {
@@ -75,7 +75,7 @@ impl Judge {
         };
         let overtaken =
             !node.can_become_unknown() || !self.may_write(node) || self.awaits_echo(node, found);
-        self.withheld(node, found)
+        self.suppressed_by(node, found)
             .or_else(|| overtaken.then_some(Rule::Overtaken))
     }
 
@@ -97,11 +97,11 @@ impl Judge {
             rule,
         };
         let told = notice(name, &decision);
-        if !self.put(Output::Decide(Box::new(decision))) {
+        if !self.outbox.push(Output::Decide(Box::new(decision))) {
             return;
         }
         if let Some(told) = told {
-            self.notice(told);
+            self.outbox.notice(told);
         }
         self.stats.voided += 1;
         if let Some(node) = self.world.nodes.get_mut(name) {

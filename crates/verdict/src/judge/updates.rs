@@ -1,24 +1,22 @@
-//! What the API server says: Nodes, Leases, the election, and what became of writes.
+//! Inputs from the API server: Nodes, Leases, agent pods, the election and the outcomes of writes.
 
 use std::time::Duration;
 
 use swimlet_protocol::{Moment, NodeName};
 
-use super::mesh::open;
-use super::{Judge, TakenBack};
-use crate::constants::{
-    ADDRESSES_MAX, DECIDE_ANEW_AFTER, NODES_MAX, TAKEN_BACK_EXCUSED_WITHIN, TAKEN_BACK_KEPT,
-    TAKEN_BACK_MAX, TAKEN_BACK_WINDOW,
-};
+use super::Judge;
+use crate::constants::{ADDRESSES_MAX, DECIDE_ANEW_AFTER, NODES_MAX};
 use crate::input::{ApiHealth, LeaseRead, WatchHealth, WriteOutcome};
 use crate::node::{NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
 use crate::output::Notice;
+use crate::regime::RegimeSeen;
+use crate::request::AgentPod;
 use crate::state::{CutOff, Node, WriteState, Writing};
 use crate::verdict::{Rule, Verdict};
 
 /// What a new Ready condition says, beside the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ReadyNews {
+enum ReadyChange {
     Same,
     /// The kubelet wrote: a heartbeat.
     Kubelet {
@@ -61,10 +59,12 @@ impl Judge {
         let left = agent.left.is_some() && agent.known.is_some();
         if left {
             // It said goodbye before its Node was listed: checked directly, as any other.
-            open(&mut node, self.now);
+            node.open_case(self.now);
         }
         self.world.nodes.insert(name.clone(), node);
-        self.place_pod(&name);
+        if let Some(pod) = self.requester.take_unplaced(&name) {
+            self.agent_pod(name.clone(), Some(pod));
+        }
         if left {
             self.opened(&name);
         }
@@ -75,30 +75,30 @@ impl Judge {
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
         };
-        let news = ready_news(node.seen.ready.as_ref(), seen.ready.as_ref());
+        let news = ready_change(node.seen.ready.as_ref(), seen.ready.as_ref());
         let before = std::mem::replace(&mut node.seen, seen);
         let kubelets: Vec<_> = node.seen.kubelets().collect();
         match news {
-            ReadyNews::Same => {}
-            ReadyNews::OursShown => match &mut node.writing {
+            ReadyChange::Same => {}
+            ReadyChange::OursShown => match &mut node.writing {
                 Some(writing) => writing.state = WriteState::Shown,
                 None => node.writing = ours_shown(node.seen.ready.as_ref(), now),
             },
-            ReadyNews::OthersUnknown => {
+            ReadyChange::OthersUnknown => {
                 self.withdraw(name, Rule::Overtaken, None);
                 if let Some(node) = self.world.nodes.get_mut(name) {
                     node.writing = None;
                 }
             }
-            ReadyNews::Kubelet { speaks } => {
+            ReadyChange::Kubelet { speaks } => {
                 node.heartbeats.status_written(now);
                 if node.suspicion.is_some() {
                     self.stats.voided += 1;
                 }
                 if speaks {
-                    self.kubelet_spoke(name);
+                    self.kubelet_reported(name);
                 }
-                self.hurry();
+                self.scheduler.tick_soon(self.now);
             }
         }
         self.world.remove_sockets(before.kubelets());
@@ -109,7 +109,7 @@ impl Judge {
 
     /// The kubelet wrote True or False. If our Unknown stood it is taken back, and
     /// whatever happens next is a new episode that needs new evidence.
-    fn kubelet_spoke(&mut self, name: &NodeName) {
+    fn kubelet_reported(&mut self, name: &NodeName) {
         let now = self.now;
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
@@ -128,7 +128,9 @@ impl Judge {
                 }
                 let reached = node.packet.is_some_and(|packet| packet > writing.at);
                 if !reached && writing.verdict == Verdict::Unreachable {
-                    self.taken_back(name);
+                    node.cut_off = Some(CutOff { taken_back: true });
+                    self.reverts.record(now, name.clone());
+                    self.stats.taken_back += 1;
                 }
             }
             WriteState::WouldWrite => {
@@ -141,44 +143,6 @@ impl Judge {
         }
     }
 
-    /// Our Unknown was taken back by a kubelet that no peer has reached since.
-    fn taken_back(&mut self, name: &NodeName) {
-        let now = self.now;
-        if let Some(node) = self.world.nodes.get_mut(name) {
-            node.cut_off = Some(CutOff { taken_back: true });
-        }
-        if self.taken_back.len() >= TAKEN_BACK_KEPT {
-            self.taken_back.pop_front();
-        }
-        self.taken_back.push_back(TakenBack {
-            at: now,
-            node: name.clone(),
-            told: false,
-        });
-        self.stats.taken_back += 1;
-    }
-
-    /// Tells people of Unknowns that were taken back, once a peer would have reached a node
-    /// that had merely rebooted: its kubelet is often quicker than its agent.
-    pub(super) fn tell_taken_back(&mut self) {
-        let now = self.now;
-        let due =
-            |taken: &&mut TakenBack| !taken.told && now.since(taken.at) > TAKEN_BACK_EXCUSED_WITHIN;
-        let mut unexcused = Vec::new();
-        for taken in self.taken_back.iter_mut().filter(due) {
-            taken.told = true;
-            unexcused.push(taken.node.clone());
-        }
-        for node in unexcused {
-            self.tell(Notice::TakenBack { node });
-        }
-    }
-
-    pub(super) fn taken_back_lately(&self) -> bool {
-        let lately = |taken: &&TakenBack| self.now.since(taken.at) <= TAKEN_BACK_WINDOW;
-        self.taken_back.iter().filter(lately).count() >= TAKEN_BACK_MAX
-    }
-
     pub(super) fn node_gone(&mut self, gone: &NodeRef) {
         let known = self.world.nodes.get(&gone.name);
         if known.is_none_or(|node| node.seen.node != *gone) {
@@ -188,49 +152,72 @@ impl Judge {
         if let Some(node) = self.world.nodes.remove(&gone.name) {
             self.world.remove_sockets(node.seen.kubelets());
             self.world.members.remove(&node.seen.key);
-            if node.heartbeats.in_flight() {
-                self.lease_reads = self.lease_reads.saturating_sub(1);
-            }
-            self.taken_back.retain(|taken| taken.node != gone.name);
-            self.orphaned(&node);
+            self.leases.release(&node);
+            self.reverts.forget(&gone.name);
+            self.orphans.watch(self.now, &node);
             self.agent_pod(gone.name.clone(), node.requests.into_pod());
         }
     }
 
     pub(super) fn nodes_listed(&mut self) {
-        self.listed.get_or_insert(self.now);
+        self.api.finish_list(self.now);
         self.heartbeats_interrupted(Duration::ZERO);
-        self.hurry();
+        self.scheduler.tick_soon(self.now);
     }
 
     pub(super) fn watch_health(&mut self, health: WatchHealth) {
-        match (self.watch, health) {
-            (WatchHealth::Fresh, WatchHealth::Stale) => self.stale_since = self.now,
-            (WatchHealth::Stale, WatchHealth::Fresh) => {
-                self.heartbeats_interrupted(self.now.since(self.stale_since));
-            }
-            _ => {}
+        if let Some(stale_for) = self.api.set_watch(self.now, health) {
+            self.heartbeats_interrupted(stale_for);
         }
-        self.watch = health;
         self.settle_waiting();
     }
 
-    /// An API server that is back is watched for one full detection before a write:
-    /// what stood still while it was away says nothing.
+    /// Heartbeats that were missing during an outage are no evidence, so their silence restarts.
     pub(super) fn api_health(&mut self, health: ApiHealth) {
-        if self.api == ApiHealth::Failing && health == ApiHealth::Working {
+        if self.api.set_health(self.now, health) {
             self.heartbeats_interrupted(Duration::ZERO);
-            self.api_floor = self.now;
-            if self.listed.is_some() {
-                self.api_server_lost(self.now);
+            if self.api.listed().is_some() {
+                self.echoes.lose_api_server(self.now);
             }
-            self.settled_from = Some(self.now);
             for node in self.world.nodes.values_mut() {
                 node.requests.forget_failure();
             }
         }
-        self.api = health;
         self.settle_waiting();
+    }
+
+    pub(super) fn regime_seen(&mut self, seen: RegimeSeen) {
+        self.api.set_regime(seen);
+        self.settle_waiting();
+        self.scheduler.tick_soon(self.now);
+    }
+
+    pub(super) fn operator_pause(&mut self, paused: bool) {
+        if self.breakers.set_paused(paused) {
+            self.announce([Notice::Pause { on: paused }]);
+        }
+        self.settle_waiting();
+    }
+
+    pub(super) fn agent_pod(&mut self, name: NodeName, pod: Option<AgentPod>) {
+        let Some(node) = self.world.nodes.get_mut(&name) else {
+            self.requester.store_unplaced(name, pod);
+            return;
+        };
+        if let Some(echo) = self.requester.see_pod(self.now, node, pod) {
+            if node.is_missed() && !self.census.seen.is_majority() {
+                self.echoes.note_partition(self.now);
+            }
+            self.echoes.confirm(echo);
+            self.scheduler.tick_soon(self.now);
+        }
+        self.settle_if_waiting(&name);
+    }
+
+    pub(super) fn control_plane_node(&mut self, node: &NodeRef) {
+        if let Some(known) = self.world.nodes.get_mut(&node.name) {
+            known.control_plane |= known.seen.node == *node;
+        }
     }
 
     fn heartbeats_interrupted(&mut self, unseen: Duration) {
@@ -248,31 +235,25 @@ impl Judge {
         if known.seen.node != *node {
             return;
         }
-        if known.heartbeats.in_flight() {
-            self.lease_reads = self.lease_reads.saturating_sub(1);
-        }
-        known.heartbeats.lease_read(now, read);
+        self.leases.complete(now, known, read);
         if known.suspicion.is_some() {
-            self.look_within(self.look_gap());
+            self.scheduler.tick_for_awaited(now, self.census.open);
         } else {
-            self.hurry();
+            self.scheduler.tick_soon(self.now);
         }
     }
 
     /// A new leader waits one detection interval before its first write, and restarts the cases that
     /// it did not verify as a follower.
-    pub(super) fn leadership(&mut self, leads: bool) {
-        if leads == self.leader {
+    pub(super) fn election(&mut self, leads: bool) {
+        if !self.leadership.set_leader(self.now, leads) {
             return;
         }
-        self.leader = leads;
-        self.minority_since = None;
         if leads {
-            // What it found as a follower it told nobody: which brakes are on is news.
-            self.brakes_on.clear();
-            self.unsafe_leases_told = false;
-            self.echoes.elected = self.now;
-            self.settled_from = Some(self.now);
+            // As a follower it emitted no notices, so it reports the current state now.
+            self.breakers.forget_notices();
+            self.api.forget_warning();
+            self.echoes.note_election(self.now);
             let now = self.now;
             for node in self.world.nodes.values_mut() {
                 let case = node.suspicion.as_ref();
@@ -286,9 +267,9 @@ impl Judge {
                     case.restart_rounds(now);
                 }
             }
-            self.hurry();
+            self.scheduler.tick_soon(self.now);
         } else {
-            self.asks.clear();
+            self.rounds.cancel();
             self.settle_waiting();
             for node in self.world.nodes.values_mut() {
                 let ends = |writing: &mut Writing| {
@@ -345,13 +326,13 @@ impl Judge {
             self.stats.episodes += 1;
         }
         if anew {
-            self.decide_anew(&node.name);
+            self.collect_again(&node.name);
         }
     }
 
     /// A decision was not carried out. It is never replayed: rounds are asked anew,
     /// the Lease is read anew, and the rules are applied anew.
-    pub(super) fn decide_anew(&mut self, name: &NodeName) {
+    pub(super) fn collect_again(&mut self, name: &NodeName) {
         let now = self.now;
         self.stats.voided += 1;
         if let Some(node) = self.world.nodes.get_mut(name)
@@ -378,22 +359,22 @@ fn ours_shown(ready: Option<&ReadyCondition>, now: Moment) -> Option<Writing> {
 }
 
 /// A change of status or heartbeat counts, not of the object's version.
-fn ready_news(before: Option<&ReadyCondition>, after: Option<&ReadyCondition>) -> ReadyNews {
+fn ready_change(before: Option<&ReadyCondition>, after: Option<&ReadyCondition>) -> ReadyChange {
     let Some(after) = after else {
-        return ReadyNews::Same;
+        return ReadyChange::Same;
     };
     let heartbeat_moved = before.is_none_or(|before| before.heartbeat != after.heartbeat);
     let status_changed = before.is_none_or(|before| before.status != after.status);
     match after.status {
         // The kubelet alone writes True and False.
         ReadyStatus::True | ReadyStatus::False if heartbeat_moved || status_changed => {
-            ReadyNews::Kubelet { speaks: true }
+            ReadyChange::Kubelet { speaks: true }
         }
-        ReadyStatus::True | ReadyStatus::False => ReadyNews::Same,
-        ReadyStatus::Unknown if status_changed && after.ours => ReadyNews::OursShown,
-        ReadyStatus::Unknown if status_changed => ReadyNews::OthersUnknown,
+        ReadyStatus::True | ReadyStatus::False => ReadyChange::Same,
+        ReadyStatus::Unknown if status_changed && after.ours => ReadyChange::OursShown,
+        ReadyStatus::Unknown if status_changed => ReadyChange::OthersUnknown,
         // A kubelet with a stalled watch bumps its heartbeat and leaves the Unknown.
-        ReadyStatus::Unknown if heartbeat_moved => ReadyNews::Kubelet { speaks: false },
-        ReadyStatus::Unknown => ReadyNews::Same,
+        ReadyStatus::Unknown if heartbeat_moved => ReadyChange::Kubelet { speaks: false },
+        ReadyStatus::Unknown => ReadyChange::Same,
     }
 }

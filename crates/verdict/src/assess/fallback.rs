@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-use crate::assess::{Assessment, View};
+use super::{Assessment, View};
 use crate::constants::{IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS};
 use crate::evidence::Evidence;
 use crate::node::ReadyStatus;
@@ -80,6 +80,13 @@ impl View<'_> {
     /// Whether nobody but us watches this node's heartbeats, and the mesh cannot judge it.
     pub(crate) fn is_left_to_heartbeats(&self, verdict: Verdict) -> bool {
         self.watches_heartbeats() && is_unjudged(verdict)
+    }
+
+    /// Whether the node must be evaluated between two sweeps, because the Lease read that a decision
+    /// needs is fresh for only a second.
+    pub(crate) fn may_expire(&self, node: &Node) -> bool {
+        (self.watches_heartbeats() && node.heartbeats.silent_long(self.now))
+            || (node.requests.open.is_some() && self.no_echo_suffices(node))
     }
 
     /// Whether nobody but us acts on heartbeats within a minute.

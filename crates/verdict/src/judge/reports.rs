@@ -1,22 +1,22 @@
-//! What members say: claims, reports, answers, comings and goings.
+//! Inputs from the mesh: failure reports, self-checks, verifiers' answers and membership changes.
 
 use std::time::Duration;
 
-use swimlet_protocol::frame::Check;
+use swimlet_protocol::frame::{AgentAnswer, Check, SUBJECTS_MAX};
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
-use super::{Judge, Refuted};
+use super::Judge;
 use crate::constants::{
     AGGREGATORS_MAX, CLAIM_AGE_MAX, HEALTH_COUNTED_MAX, MEMBERS_MAX, OBSERVERS_MAX,
-    REFUTED_ACCUSERS_MAX, REFUTED_MAX, REFUTED_WINDOW, TAKEN_BACK_EXCUSED_WITHIN,
 };
-use crate::input::{Finding, MemberChange, SeenShare};
+use crate::input::{AnswerSeen, Finding, MemberChange, SeenShare};
 use crate::output::Output;
+use crate::rounds::{self, Request};
 use crate::state::{AgentMemory, Node};
 use crate::suspicion::Suspicion;
 
 /// A last word may be on its way when a member says goodbye.
-const GOODBYE_OVERTAKEN: Duration = Duration::from_secs(1);
+const LEAVE_REORDERING: Duration = Duration::from_secs(1);
 
 impl Judge {
     pub(super) fn claim(
@@ -44,7 +44,12 @@ impl Judge {
                 }
             }
             Finding::Missed { silent } => {
-                if accuser == subject || health > HEALTH_COUNTED_MAX || self.is_refuted(accuser) {
+                if accuser == subject
+                    || health > HEALTH_COUNTED_MAX
+                    || self
+                        .refutations
+                        .distrusts(self.now, accuser, self.census.monitored)
+                {
                     self.stats.claims_discredited += 1;
                 } else if self.world.host_of(accuser).is_none() {
                     self.stats.claims_unknown += 1;
@@ -72,7 +77,7 @@ impl Judge {
         }
         let since = at.before(silent).max(node.silence_floor());
         let opens = node.suspicion.is_none();
-        let case = open(node, now);
+        let case = node.open_case(now);
         if case.host_answered() {
             // Its agent is known to be away beside a living host: that nobody hears
             // the agent says nothing more. Only verifiers try the host itself.
@@ -92,10 +97,15 @@ impl Judge {
             return;
         };
         let subject = node.seen.key;
-        if self.leader || self.other_aggregator_hosts().any(|host| host == name) {
-            self.put(Output::Observe { subject });
+        if self.leadership.is_leader()
+            || self
+                .world
+                .other_aggregator_hosts(self.config.me)
+                .any(|host| host == name)
+        {
+            self.outbox.push(Output::Observe { subject });
         }
-        self.hurry();
+        self.scheduler.tick_soon(self.now);
     }
 
     pub(super) fn report(
@@ -135,7 +145,7 @@ impl Judge {
     /// Notes that an agent was heard, if nothing else follows from it: as
     /// [`Self::answered`], where neither silence, goodbye nor write is to be ended by it.
     fn heard_as_usual(&mut self, agent: MemberKey, at: Moment) -> bool {
-        if !self.taken_back.is_empty() {
+        if !self.reverts.is_empty() {
             return false;
         }
         let Some(node) = self.world.by_key_mut(agent) else {
@@ -166,7 +176,7 @@ impl Judge {
             return;
         };
         if let Some(left) = node.agent.left {
-            if at <= left + GOODBYE_OVERTAKEN {
+            if at <= left + LEAVE_REORDERING {
                 return;
             }
             node.agent.left = None;
@@ -181,7 +191,7 @@ impl Judge {
         }
         let newly_missed = |case: &Suspicion| case.accusers_len() > 0;
         if node.suspicion.as_ref().is_some_and(newly_missed) {
-            self.refute(&refuted, subject);
+            self.refutations.record(now, &refuted, subject);
             return;
         }
         let closes = node.suspicion.take().is_some();
@@ -190,15 +200,14 @@ impl Judge {
         }
         node.cut_off = None;
         let waits = node.decision_waits();
-        self.refute(&refuted, subject);
+        self.refutations.record(now, &refuted, subject);
         if closes {
-            self.hurry();
+            self.scheduler.tick_soon(self.now);
             if let Some(silent) = silent {
                 self.silences.note(name, silent);
             }
         }
-        self.taken_back
-            .retain(|taken| taken.node != *name || now.since(taken.at) > TAKEN_BACK_EXCUSED_WITHIN);
+        self.reverts.excuse(now, name);
         if waits {
             self.settle(name);
         }
@@ -251,7 +260,7 @@ impl Judge {
                     node.agent.left = Some(now);
                     node.suspicion = None;
                     node.fell = None;
-                    open(node, now);
+                    node.open_case(now);
                     self.opened(&name);
                 }
             }
@@ -298,12 +307,11 @@ impl Judge {
             MemberChange::Left | MemberChange::Gone => {
                 if key != self.config.me {
                     let known = self.world.aggregators.remove(&key);
-                    self.peer_views.remove(&key);
+                    self.leadership.forget_view(key);
                     if let Some(known) = known
                         && change == MemberChange::Gone
                     {
-                        self.lost_hosts.extend(known.host.map(|host| (host, now)));
-                        self.aggregator_lost = Some(now);
+                        self.leadership.lose_peer(now, known.host);
                     }
                 }
             }
@@ -322,8 +330,8 @@ impl Judge {
     }
 
     pub(super) fn peer_view(&mut self, aggregator: MemberKey, seen: SeenShare) {
-        if self.world.aggregators.contains_key(&aggregator) && aggregator != self.config.me {
-            self.peer_views.insert(aggregator, (seen, self.now));
+        if self.world.aggregators.contains_key(&aggregator) {
+            self.leadership.record_view(self.now, aggregator, seen);
         }
     }
 
@@ -337,50 +345,46 @@ impl Judge {
         Some(self.world.members.entry(key).or_default())
     }
 
-    fn is_refuted(&self, accuser: MemberKey) -> bool {
-        let most = REFUTED_MAX.min(self.census.monitored / 2);
-        let lately = |at: Moment| self.now.since(at) <= REFUTED_WINDOW;
-        self.refuted.get(&accuser).is_some_and(|refuted| {
-            let about = refuted.about.iter().filter(|(_, at)| lately(*at));
-            about.count() > most
-        })
-    }
-
-    /// An answer of `subject` refuted these accusers at once: a member that accuses
-    /// everybody must neither hold the brake nor keep the verifiers busy.
-    pub(super) fn refute(&mut self, accusers: &[MemberKey], subject: MemberKey) {
-        let now = self.now;
-        for accuser in accusers {
-            if !self.refuted.contains_key(accuser) && self.refuted.len() >= REFUTED_ACCUSERS_MAX {
-                let oldest = self.refuted.iter().min_by_key(|(_, held)| held.last());
-                if let Some(oldest) = oldest.map(|(key, _)| *key) {
-                    self.refuted.remove(&oldest);
-                }
-            }
-            self.refuted.entry(*accuser).or_default().note(subject, now);
+    pub(super) fn verified(
+        &mut self,
+        verifier: MemberKey,
+        round: u32,
+        health: u8,
+        answers: &[AnswerSeen],
+    ) {
+        let Some(request) = self.rounds.complete(round, verifier, &mut self.world.nodes) else {
+            return;
+        };
+        for answer in answers.iter().take(SUBJECTS_MAX) {
+            self.verified_subject(&request, health, answer);
+        }
+        if answers.is_empty() {
+            // One of hundreds of replies to a quorum check.
+            self.scheduler.tick_soon(self.now);
+        } else {
+            self.scheduler.tick_for_awaited(self.now, self.census.open);
         }
     }
-}
 
-impl Refuted {
-    fn note(&mut self, subject: MemberKey, now: Moment) {
-        self.about.retain(|(about, _)| *about != subject);
-        if self.about.len() > REFUTED_MAX {
-            self.about.remove(0);
+    fn verified_subject(&mut self, request: &Request, health: u8, answer: &AnswerSeen) {
+        let Some(kubelet) = self.rounds.address_of(request, answer) else {
+            return;
+        };
+        let check = rounds::Check {
+            answer,
+            health,
+            own_address: self.world.is_unique(kubelet),
+            needs_baseline: self.switches.baseline,
+        };
+        let node = self.world.by_key_mut(answer.subject);
+        let Some(node) = node.filter(|node| node.suspicion.is_some()) else {
+            return;
+        };
+        if answer.agent == AgentAnswer::Answers {
+            let name = node.seen.node.name.clone();
+            self.answered(&name, self.now);
+        } else {
+            self.rounds.record(self.now, node, request, check);
         }
-        self.about.push((subject, now));
     }
-
-    /// The latest is the last.
-    fn last(&self) -> Option<Moment> {
-        self.about.last().map(|(_, at)| *at)
-    }
-}
-
-/// The node's case, opened if there was none.
-pub(super) fn open(node: &mut Node, now: Moment) -> &mut Suspicion {
-    if node.suspicion.is_none() {
-        node.heartbeats.begin();
-    }
-    node.suspicion.get_or_insert_with(|| Suspicion::new(now))
 }

@@ -1,0 +1,122 @@
+//! The state of the control plane: the Node watch, API server outages and the heartbeat regime.
+
+use std::time::Duration;
+
+use swimlet_protocol::Moment;
+
+use crate::input::{ApiHealth, WatchHealth};
+use crate::regime::{Regime, RegimeSeen};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Api {
+    /// When the first list of Nodes finished.
+    listed: Option<Moment>,
+    /// Since when the Node watch has been stale; `None` while it is fresh.
+    stale_since: Option<Moment>,
+    health: ApiHealth,
+    /// When this aggregator's last API outage ended.
+    recovered: Option<Moment>,
+    /// Whether many nodes report that they cannot reach the API server.
+    fails_for_many: bool,
+    floor: Moment,
+    regime: RegimeSeen,
+    unsafe_leases_reported: bool,
+}
+
+impl Api {
+    pub(crate) fn new(now: Moment) -> Self {
+        Self {
+            listed: None,
+            stale_since: Some(now),
+            health: ApiHealth::Working,
+            recovered: None,
+            fails_for_many: false,
+            floor: now,
+            regime: RegimeSeen::default(),
+            unsafe_leases_reported: false,
+        }
+    }
+
+    pub(crate) fn finish_list(&mut self, now: Moment) {
+        self.listed.get_or_insert(now);
+    }
+
+    /// Records the watch's health. If the watch has just recovered, returns how long it was stale.
+    pub(crate) fn set_watch(&mut self, now: Moment, health: WatchHealth) -> Option<Duration> {
+        match health {
+            WatchHealth::Fresh => self.stale_since.take().map(|since| now.since(since)),
+            WatchHealth::Stale => {
+                self.stale_since.get_or_insert(now);
+                None
+            }
+        }
+    }
+
+    /// Records whether API calls succeed, and returns whether an outage has just ended.
+    pub(crate) fn set_health(&mut self, now: Moment, health: ApiHealth) -> bool {
+        let recovers = self.health == ApiHealth::Failing && health == ApiHealth::Working;
+        self.health = health;
+        if recovers {
+            self.floor = now;
+            self.recovered = Some(now);
+        }
+        recovers
+    }
+
+    /// Records whether many nodes cannot reach the API server, and returns whether that has just
+    /// begun. The control plane is then at fault, so the nodes' timers restart.
+    pub(crate) fn set_fails_for_many(&mut self, now: Moment, many: bool) -> bool {
+        if many {
+            self.floor = now;
+        }
+        !std::mem::replace(&mut self.fails_for_many, many) && many
+    }
+
+    pub(crate) fn set_regime(&mut self, seen: RegimeSeen) {
+        self.regime = seen;
+    }
+
+    /// Returns whether to warn now that Leases are slower than the in-tree controller expects. Each
+    /// leader warns once.
+    pub(crate) fn take_unsafe_leases_warning(&mut self, leader: bool) -> bool {
+        let warns = self.regime.unsafe_leases && !self.unsafe_leases_reported && leader;
+        self.unsafe_leases_reported &= self.regime.unsafe_leases;
+        self.unsafe_leases_reported |= warns;
+        warns
+    }
+
+    pub(crate) fn forget_warning(&mut self) {
+        self.unsafe_leases_reported = false;
+    }
+
+    pub(crate) const fn listed(&self) -> Option<Moment> {
+        self.listed
+    }
+
+    pub(crate) const fn stale_since(&self) -> Option<Moment> {
+        self.stale_since
+    }
+
+    pub(crate) fn works(&self) -> bool {
+        self.health == ApiHealth::Working
+    }
+
+    /// Whether the Node cache is complete and fresh, and API calls succeed.
+    pub(crate) fn is_current(&self) -> bool {
+        self.listed.is_some() && self.stale_since.is_none() && self.works()
+    }
+
+    pub(crate) const fn recovered(&self) -> Option<Moment> {
+        self.recovered
+    }
+
+    /// The last time that the API server failed for this aggregator or for many nodes. Missing
+    /// heartbeats from before it are no evidence.
+    pub(crate) const fn floor(&self) -> Moment {
+        self.floor
+    }
+
+    pub(crate) const fn regime(&self) -> Option<Regime> {
+        self.regime.regime
+    }
+}

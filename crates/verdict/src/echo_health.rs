@@ -1,0 +1,175 @@
+//! Whether missing echoes can be trusted (ADR 39).
+//!
+//! A missing echo is weaker than a missed Lease renewal, so it is measured only up to the latest
+//! request that another kubelet echoed promptly.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use swimlet_protocol::{Moment, Zone};
+
+use crate::constants::{
+    API_SERVER_LOST_FOR, ECHO_GAP_ELECTION, ECHO_GAP_MAX, ECHO_WITHIN, GRADED_WITHIN, HEARD_WITHIN,
+    SAMPLE_MIN,
+};
+use crate::echo::Echo;
+use crate::nodes::Nodes;
+use crate::state::Node;
+
+/// Whether missing echoes can be trusted, across the cluster.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EchoHealth {
+    /// When the latest request was made that a kubelet echoed promptly.
+    confirmed: Moment,
+    /// The latest long stretch without a prompt echo, and the latest that an election explains.
+    gaps: [Range<Moment>; 2],
+    /// When this aggregator last became the leader.
+    elected: Moment,
+    /// Whether several reachable nodes leave their control requests unanswered.
+    blocked: bool,
+    /// When that was last certain. Every silence restarts there.
+    doubted: Moment,
+    /// The latest sign that an API server was lost.
+    api_server_lost: Option<Moment>,
+    /// When a suspect last echoed while this aggregator saw no majority.
+    partitioned: Option<Moment>,
+    samples: BTreeMap<Zone, Sample>,
+}
+
+/// The requests to one zone's suspects, which stand in for those that the rate limit postpones.
+#[derive(Clone, Debug, Default)]
+struct Sample {
+    /// When the requests were sent that failed or are unanswered, in order.
+    attempted: Vec<Moment>,
+    /// When the unanswered ones were made, in order.
+    unanswered: Vec<Moment>,
+    /// When the latest case was opened whose kubelet has echoed since.
+    alive: Option<Moment>,
+}
+
+impl EchoHealth {
+    /// Notes an echo. A prompt one shows that requests worked when it was asked for.
+    pub(crate) fn confirm(&mut self, echo: Echo) {
+        if echo.seen.since(echo.asked) > ECHO_WITHIN {
+            return;
+        }
+        if echo.asked.since(self.confirmed) > ECHO_GAP_MAX {
+            let election = echo.asked.since(self.elected) <= ECHO_GAP_MAX;
+            self.gaps[usize::from(election)] = self.confirmed..echo.asked;
+        }
+        self.confirmed = self.confirmed.max(echo.asked);
+    }
+
+    pub(crate) fn note_election(&mut self, now: Moment) {
+        self.elected = now;
+    }
+
+    /// Records that a suspect echoed while this aggregator saw no majority.
+    pub(crate) fn note_partition(&mut self, now: Moment) {
+        self.partitioned = Some(now);
+    }
+
+    pub(crate) fn is_partitioned(&self, now: Moment) -> bool {
+        self.partitioned
+            .is_some_and(|at| now.since(at) <= HEARD_WITHIN)
+    }
+
+    pub(crate) fn set_blocked(&mut self, blocked: bool) {
+        self.blocked = blocked;
+    }
+
+    pub(crate) const fn is_blocked(&self) -> bool {
+        self.blocked
+    }
+
+    pub(crate) fn restart_silences(&mut self, now: Moment) {
+        self.doubted = now;
+    }
+
+    pub(crate) fn lose_api_server(&mut self, at: Moment) {
+        self.api_server_lost = self.api_server_lost.max(Some(at));
+    }
+
+    pub(crate) fn api_server_was_lost(&self, now: Moment) -> bool {
+        self.api_server_lost
+            .is_some_and(|at| now.since(at) < API_SERVER_LOST_FOR)
+    }
+
+    /// A control plane node that fell silent and does not echo took its API server with it.
+    pub(crate) fn check_control_plane(&mut self, now: Moment, nodes: &Nodes) {
+        let nodes = nodes.values().filter(|node| node.control_plane);
+        let lost = nodes.filter_map(|node| {
+            let fell = node.fell.filter(|at| now.since(*at) > ECHO_WITHIN)?;
+            let since = node.unanswered_since().unwrap_or(fell).max(fell);
+            let opened = node.suspicion.as_ref()?.opened;
+            let overdue = node.requests.open.is_some() && now.since(since) > ECHO_WITHIN;
+            (overdue || !node.requests.echoed_since(opened)).then_some(since)
+        });
+        if let Some(at) = lost.max() {
+            self.lose_api_server(at);
+        }
+    }
+
+    /// For how long requests are known to have worked since `since`. After a gap the count
+    /// restarts, because the first kubelet to recover says nothing about the others.
+    pub(crate) fn worked_for(&self, since: Moment) -> Duration {
+        if self.blocked {
+            return Duration::ZERO;
+        }
+        let since = since.max(self.doubted);
+        let gaps = self.gaps.iter().zip([ECHO_GAP_MAX, ECHO_GAP_ELECTION]);
+        let breaks = gaps.filter(|(gap, most)| gap.end.since(gap.start.max(since)) > *most);
+        let restart = breaks.map(|(gap, _)| gap.end).max();
+        self.confirmed.since(restart.unwrap_or(since))
+    }
+
+    /// Collects each zone's sample from the open cases.
+    pub(crate) fn take_samples(&mut self, nodes: &Nodes) {
+        self.samples.clear();
+        for node in nodes.values() {
+            let Some(case) = &node.suspicion else {
+                continue;
+            };
+            let Some(asked) = node.requests.asked().filter(|at| *at >= case.opened) else {
+                continue;
+            };
+            let sample = self.samples.entry(node.seen.zone.clone()).or_default();
+            if node.requests.echoed_since(case.opened) {
+                sample.alive = sample.alive.max(Some(case.opened));
+            } else {
+                sample.attempted.push(asked);
+                sample.unanswered.extend(node.unanswered_since());
+            }
+        }
+        for sample in self.samples.values_mut() {
+            sample.attempted.sort_unstable();
+            sample.unanswered.sort_unstable();
+        }
+    }
+
+    /// When the requests to the sample that stands in for the node were sent.
+    pub(crate) fn sample_attempted(&self, node: &Node) -> Option<Moment> {
+        self.sampled(node, |sample| &sample.attempted)
+    }
+
+    /// Since when the sample that stands in for the node has left its requests unanswered.
+    pub(crate) fn sample_unanswered(&self, node: &Node) -> Option<Moment> {
+        self.sampled(node, |sample| &sample.unanswered)
+    }
+
+    /// For a suspect that was not asked, the time by which [`SAMPLE_MIN`] others of its zone were.
+    /// `None` if any that failed with it has echoed.
+    fn sampled(&self, node: &Node, times: fn(&Sample) -> &[Moment]) -> Option<Moment> {
+        let opened = node.suspicion.as_ref()?.opened;
+        let asked = node.requests.asked().is_some_and(|at| at >= opened);
+        let sample = self.samples.get(&node.seen.zone)?;
+        let alive = sample.alive.is_some_and(|at| at + GRADED_WITHIN >= opened);
+        if asked || alive || !node.requests.is_askable() {
+            return None;
+        }
+        let times = times(sample);
+        let first = times.partition_point(|at| *at < opened);
+        times.get(first + SAMPLE_MIN - 1).copied()
+    }
+}

@@ -1,0 +1,164 @@
+//! Whether this aggregator leads, what the other aggregators see, and when to step down.
+
+use std::collections::BTreeMap;
+
+use swimlet_protocol::{MemberKey, Moment, NodeName};
+
+use crate::constants::{
+    AGGREGATOR_REMEMBERED, HEARD_WITHIN, PEER_VIEW_FRESH, STAND_ASIDE, STEP_DOWN_AFTER,
+};
+use crate::input::SeenShare;
+use crate::nodes::Nodes;
+use crate::output::StepDownReason;
+use crate::world::World;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Leadership {
+    me: MemberKey,
+    /// When this aggregator became the leader; `None` while it is a follower.
+    elected: Option<Moment>,
+    /// Since when this leader has seen only a minority of the nodes.
+    minority_since: Option<Moment>,
+    /// When it stepped down because it heard no other aggregator; once per minority.
+    isolated_at: Option<Moment>,
+    /// When it last stepped down, for any reason.
+    stepped_down: Option<Moment>,
+    /// The share of nodes that each other aggregator sees, and when it said so.
+    peer_views: BTreeMap<MemberKey, (SeenShare, Moment)>,
+    /// When the mesh last lost an aggregator. It also covers one whose host is unknown or reachable,
+    /// which `lost_hosts` does not keep.
+    peer_lost: Option<Moment>,
+    /// The hosts of the lost aggregators, and when they were lost; at most one entry per Node.
+    lost_hosts: BTreeMap<NodeName, Moment>,
+}
+
+impl Leadership {
+    pub(crate) const fn new(me: MemberKey) -> Self {
+        Self {
+            me,
+            elected: None,
+            minority_since: None,
+            isolated_at: None,
+            stepped_down: None,
+            peer_views: BTreeMap::new(),
+            peer_lost: None,
+            lost_hosts: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) const fn is_leader(&self) -> bool {
+        self.elected.is_some()
+    }
+
+    pub(crate) const fn elected(&self) -> Option<Moment> {
+        self.elected
+    }
+
+    /// Records the election's result, and returns whether it is a change.
+    pub(crate) fn set_leader(&mut self, now: Moment, leads: bool) -> bool {
+        let changes = leads != self.is_leader();
+        if changes {
+            self.elected = leads.then_some(now);
+            self.minority_since = None;
+        }
+        changes
+    }
+
+    /// Restarts the wait before stepping down, after a process pause.
+    pub(crate) fn restart_minority_timer(&mut self) {
+        self.minority_since = None;
+    }
+
+    pub(crate) fn record_view(&mut self, now: Moment, peer: MemberKey, seen: SeenShare) {
+        if peer != self.me {
+            self.peer_views.insert(peer, (seen, now));
+        }
+    }
+
+    pub(crate) fn forget_view(&mut self, peer: MemberKey) {
+        self.peer_views.remove(&peer);
+    }
+
+    /// Records that the mesh lost an aggregator that did not leave gracefully.
+    pub(crate) fn lose_peer(&mut self, now: Moment, host: Option<NodeName>) {
+        self.lost_hosts.extend(host.map(|host| (host, now)));
+        self.peer_lost = Some(now);
+    }
+
+    /// Keeps a lost host while it is unreachable, because it may be beyond a partition.
+    pub(crate) fn expire_lost_hosts(&mut self, now: Moment, nodes: &Nodes) {
+        self.lost_hosts.retain(|name, lost| {
+            let host = nodes.get(name);
+            host.is_some_and(|host| host.is_missed() || now.since(*lost) <= HEARD_WITHIN)
+        });
+    }
+
+    pub(crate) fn lost_hosts(&self) -> impl Iterator<Item = &NodeName> {
+        self.lost_hosts.keys()
+    }
+
+    /// Whether this aggregator, which sees the share `mine`, may run for leader.
+    pub(crate) fn may_stand(&self, now: Moment, mine: SeenShare) -> bool {
+        let outdone = !mine.is_majority() && self.better_view(now, mine).is_some();
+        let waits = self
+            .isolated_at
+            .is_some_and(|at| now.since(at) < STAND_ASIDE);
+        !outdone && !waits
+    }
+
+    /// Returns the reason to step down now, if the leader has seen a minority for long enough and
+    /// another aggregator may see more.
+    ///
+    /// If none sees more, a failover would only lose time: half of the nodes may really be dead.
+    pub(crate) fn check_step_down(
+        &mut self,
+        now: Moment,
+        mine: SeenShare,
+        warmed_up: bool,
+        world: &World,
+    ) -> Option<StepDownReason> {
+        if mine.of == 0 || mine.is_majority() {
+            self.minority_since = None;
+            self.isolated_at = None;
+            return None;
+        }
+        if !self.is_leader() || !warmed_up {
+            return None;
+        }
+        let recent = |at: Moment| now.since(at) < STEP_DOWN_AFTER;
+        if recent(*self.minority_since.get_or_insert(now)) || self.stepped_down.is_some_and(recent)
+        {
+            return None;
+        }
+        let reason = if let Some(other) = self.better_view(now, mine) {
+            StepDownReason::AnotherSeesMore { mine, other }
+        } else if self.is_isolated(now, world) && self.isolated_at.is_none() {
+            self.isolated_at = Some(now);
+            StepDownReason::Isolated { mine }
+        } else {
+            return None;
+        };
+        self.stepped_down = Some(now);
+        Some(reason)
+    }
+
+    /// The largest share that another aggregator sees, if it exceeds `mine`.
+    fn better_view(&self, now: Moment, mine: SeenShare) -> Option<SeenShare> {
+        self.peer_views
+            .values()
+            .filter(|(seen, at)| now.since(*at) <= PEER_VIEW_FRESH && seen.exceeds(mine))
+            .map(|(seen, _)| *seen)
+            .reduce(|best, seen| if seen.exceeds(best) { seen } else { best })
+    }
+
+    /// Whether other aggregators exist, or did until the mesh lost them, and none was heard recently.
+    fn is_isolated(&self, now: Moment, world: &World) -> bool {
+        let lost = self
+            .peer_lost
+            .is_some_and(|at| now.since(at) <= AGGREGATOR_REMEMBERED);
+        let aggregators = world.aggregators.iter();
+        let mut others = aggregators.filter(|(key, _)| **key != self.me).peekable();
+        (lost || others.peek().is_some())
+            && others.all(|(_, other)| other.heard.is_none_or(|at| now.since(at) > HEARD_WITHIN))
+    }
+}

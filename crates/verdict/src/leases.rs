@@ -1,0 +1,111 @@
+//! Live reads of node Leases: the limit on reads in flight, and the heartbeat fallback's budget.
+
+use std::time::Duration;
+
+use swimlet_protocol::Moment;
+
+use crate::constants::{
+    HEARTBEAT_LOOK, HEARTBEAT_LOOK_FIRST, HEARTBEAT_LOOKS_PER_SECOND, HEARTBEAT_READS_MAX,
+    LEASE_READ_INTERVAL, LEASE_READS_MAX,
+};
+use crate::input::LeaseRead;
+use crate::nodes::Nodes;
+use crate::outbox::Outbox;
+use crate::output::Output;
+use crate::standing::Stats;
+use crate::state::Node;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LeaseReads {
+    in_flight: usize,
+    /// The number of nodes without an agent, which only the fallback monitors.
+    fallback_nodes: u32,
+    /// The reads that the fallback may still request before the next sweep.
+    fallback_budget: u32,
+    requested: u64,
+    postponed: u64,
+}
+
+impl LeaseReads {
+    /// Requests a read if the last one is older than `interval`, and returns whether it did.
+    pub(crate) fn request(
+        &mut self,
+        now: Moment,
+        node: &mut Node,
+        interval: Duration,
+        outbox: &mut Outbox,
+    ) -> bool {
+        if node.bears_ours() || !node.heartbeats.due(now, interval) {
+            return false;
+        }
+        if self.in_flight >= LEASE_READS_MAX {
+            self.postponed += 1;
+            return false;
+        }
+        let queued = outbox.push(Output::ReadLease(node.seen.node.clone()));
+        if queued {
+            node.heartbeats.ask(now);
+            self.in_flight += 1;
+            self.requested += 1;
+        }
+        queued
+    }
+
+    /// Like [`Self::request`], for a node that is monitored by its heartbeats alone. A Lease that has
+    /// stopped is read often enough to measure the silence; the others share the budget.
+    pub(crate) fn request_for_fallback(
+        &mut self,
+        now: Moment,
+        node: &mut Node,
+        outbox: &mut Outbox,
+    ) -> bool {
+        if self.fallback_budget == 0 || self.in_flight >= HEARTBEAT_READS_MAX {
+            return false;
+        }
+        let interval = if node.heartbeats.silent_long(now) {
+            LEASE_READ_INTERVAL
+        } else {
+            let turn = Duration::from_secs(1) * self.fallback_nodes / HEARTBEAT_LOOKS_PER_SECOND;
+            turn.max(if node.heartbeats.pace_is_known() {
+                HEARTBEAT_LOOK
+            } else {
+                HEARTBEAT_LOOK_FIRST
+            })
+        };
+        let requested = self.request(now, node, interval, outbox);
+        self.fallback_budget -= u32::from(requested);
+        requested
+    }
+
+    /// Gives the fallback its budget for the next second.
+    pub(crate) fn renew_budget(&mut self, now: Moment, nodes: &Nodes) {
+        let agentless = nodes.values().filter(|node| !node.had_agent(now)).count();
+        self.fallback_nodes = u32::try_from(agentless).unwrap_or(u32::MAX);
+        self.fallback_budget = 2 * HEARTBEAT_LOOKS_PER_SECOND;
+    }
+
+    /// Records the result of a read.
+    pub(crate) fn complete(&mut self, now: Moment, node: &mut Node, read: LeaseRead) {
+        self.release(node);
+        node.heartbeats.lease_read(now, read);
+    }
+
+    /// Gives up the node's read if it has timed out.
+    pub(crate) fn expire(&mut self, now: Moment, node: &mut Node) {
+        if node.heartbeats.expire(now) {
+            self.in_flight = self.in_flight.saturating_sub(1);
+        }
+    }
+
+    /// Stops counting the node's read, if it has one in flight.
+    pub(crate) fn release(&mut self, node: &Node) {
+        if node.heartbeats.in_flight() {
+            self.in_flight = self.in_flight.saturating_sub(1);
+        }
+    }
+
+    pub(crate) fn add_to(&self, stats: &mut Stats) {
+        stats.lease_reads += self.requested;
+        stats.lease_reads_put_off += self.postponed;
+    }
+}

@@ -1,0 +1,269 @@
+//! Heartbeat requests: which kubelets to ask and when, the control requests, and the rate limit.
+
+use std::collections::BTreeMap;
+
+use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
+
+use crate::assess::View;
+use crate::constants::{
+    API_SERVER_LOST_FOR, ASK_AFTER, ASK_AGAIN_AFTER, ASK_GAP_MIN, ASK_UNHEARD_AFTER,
+    CONTROL_INTERVAL, CONTROLS_UNANSWERED_MAX, ECHO_WITHIN, HEARD_WITHIN, NODES_MAX, REQUEST_BURST,
+    REQUEST_INTERVAL,
+};
+use crate::echo::Echo;
+use crate::echo_health::EchoHealth;
+use crate::nodes::Nodes;
+use crate::outbox::Outbox;
+use crate::output::Output;
+use crate::request::{AgentPod, RequestStats};
+use crate::state::Node;
+use crate::verdict::Verdict;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Requester {
+    /// Pods whose Node is not known; at most [`NODES_MAX`].
+    unplaced: BTreeMap<NodeName, AgentPod>,
+    /// The control requests of the last [`API_SERVER_LOST_FOR`], one per [`CONTROL_INTERVAL`].
+    controls: Vec<(NodeName, Moment)>,
+    /// When the rate limit allows the next request (the generic cell rate algorithm).
+    allowed: Moment,
+    stats: RequestStats,
+}
+
+/// Why a kubelet is to be asked, the most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Reason {
+    /// It has not been asked since its peers lost it.
+    NewSilence,
+    /// Its latest answer is too old.
+    Again,
+}
+
+impl Requester {
+    pub(crate) fn stats(&self, nodes: &Nodes) -> RequestStats {
+        RequestStats {
+            askable: nodes
+                .values()
+                .filter(|node| node.requests.is_askable())
+                .count(),
+            ..self.stats
+        }
+    }
+
+    /// Keeps a pod until its Node is listed.
+    pub(crate) fn store_unplaced(&mut self, name: NodeName, pod: Option<AgentPod>) {
+        self.unplaced.remove(&name);
+        if self.unplaced.len() >= NODES_MAX {
+            self.stats.pods_overflow += 1;
+        } else if let Some(pod) = pod {
+            self.unplaced.insert(name, pod);
+        }
+    }
+
+    pub(crate) fn take_unplaced(&mut self, name: &NodeName) -> Option<AgentPod> {
+        self.unplaced.remove(name)
+    }
+
+    /// Records what the pod watch saw, and returns the echo if there is a new one.
+    pub(crate) fn see_pod(
+        &mut self,
+        now: Moment,
+        node: &mut Node,
+        pod: Option<AgentPod>,
+    ) -> Option<Echo> {
+        let echo = node.requests.see(now, pod)?;
+        node.heartbeats.echoed(echo.asked);
+        self.stats.echoes += 1;
+        Some(echo)
+    }
+
+    pub(crate) fn record_failure(&mut self, node: Option<&mut Node>) {
+        self.stats.failed += 1;
+        if let Some(node) = node {
+            node.requests.fail();
+        }
+    }
+
+    /// A reachable node that does not echo may have lost its API server, and so may the suspects.
+    pub(crate) fn check_controls(&mut self, now: Moment, nodes: &Nodes, echoes: &mut EchoHealth) {
+        self.controls
+            .retain(|(_, at)| now.since(*at) < API_SERVER_LOST_FOR);
+        let (mut overdue, mut proven, mut lost) = (0, 0, None);
+        for (name, at) in &self.controls {
+            let Some(node) = nodes.get(name) else {
+                continue;
+            };
+            let due = *at + ECHO_WITHIN;
+            let unanswered = node.requests.open.is_some() && !node.requests.echoed_since(*at);
+            if unanswered && now > due && is_healthy(node, now) {
+                overdue += 1;
+                // Otherwise it may have died just now, and no peer has missed it yet.
+                if node.proven() > Some(due) {
+                    proven += 1;
+                    lost = Some(*at);
+                }
+            }
+        }
+        echoes.set_blocked(overdue > CONTROLS_UNANSWERED_MAX);
+        if proven > CONTROLS_UNANSWERED_MAX {
+            echoes.restart_silences(now);
+        }
+        if let Some(at) = lost {
+            echoes.lose_api_server(at);
+        }
+    }
+
+    /// The node to send a control request to, if one is due. While a suspect's silence is being
+    /// measured, one other node is asked per interval, in turn.
+    pub(crate) fn next_control(&self, view: &View<'_>) -> Option<NodeName> {
+        let now = view.now;
+        let last = self.controls.last().map(|(_, at)| *at);
+        if view.echoes.is_blocked() || last.is_some_and(|at| now.since(at) < CONTROL_INTERVAL) {
+            return None;
+        }
+        let is_measured = |node: &Node| {
+            let waits = node.unanswered_since();
+            waits.is_some_and(|since| now.since(since) >= ASK_GAP_MIN)
+                && is_in_doubt(view, node)
+                && !view.no_echo_for_long(node)
+        };
+        if !view.world.nodes.values().any(is_measured) {
+            return None;
+        }
+        let echoed_recently = now.before(HEARD_WITHIN);
+        let candidates = view.world.nodes.values().filter(|node| {
+            let answers = is_healthy(node, now) || node.requests.echoed_since(echoed_recently);
+            answers && may_ask(node) && node.requests.open.is_none()
+        });
+        let turn = |node: &&Node| (!is_healthy(node, now), node.requests.asked(), node.seen.key);
+        candidates
+            .min_by_key(turn)
+            .map(|node| node.seen.node.name.clone())
+    }
+
+    pub(crate) fn send_control(
+        &mut self,
+        now: Moment,
+        name: NodeName,
+        nodes: &mut Nodes,
+        outbox: &mut Outbox,
+    ) {
+        if self.send(now, &name, nodes, outbox) {
+            self.stats.controls += 1;
+            self.controls.retain(|(known, _)| *known != name);
+            self.controls.push((name, now));
+        }
+    }
+
+    /// Sends requests to the suspects, in order, until the rate limit is reached.
+    pub(crate) fn send_to_suspects(
+        &mut self,
+        now: Moment,
+        suspects: &[NodeName],
+        nodes: &mut Nodes,
+        outbox: &mut Outbox,
+    ) {
+        for name in suspects {
+            // The last request of the budget is kept for the next control.
+            if self.allowed + REQUEST_INTERVAL > now || !self.send(now, name, nodes, outbox) {
+                self.stats.postponed += 1;
+                return;
+            }
+            self.stats.sent += 1;
+        }
+    }
+
+    /// Sends a request if the rate limit allows it.
+    fn send(
+        &mut self,
+        now: Moment,
+        name: &NodeName,
+        nodes: &mut Nodes,
+        outbox: &mut Outbox,
+    ) -> bool {
+        let slot = self
+            .allowed
+            .max(now.before(REQUEST_INTERVAL * REQUEST_BURST));
+        let node = nodes.get_mut(name).filter(|_| slot <= now);
+        let Some(request) = node.and_then(|node| node.requests.request(now, name)) else {
+            return false;
+        };
+        self.allowed = slot + REQUEST_INTERVAL;
+        outbox.push(Output::RequestHeartbeat(request))
+    }
+}
+
+/// The nodes whose kubelet should be asked now, the most urgent first. Zones take turns, and member
+/// keys shuffle the nodes within each, so the requests within the rate limit are a fair sample.
+pub(crate) fn suspects(view: &View<'_>) -> Vec<NodeName> {
+    let nodes = view.world.nodes.values();
+    let mut due: Vec<(Reason, Option<Moment>, MemberKey, &Node)> = nodes
+        .filter_map(|node| {
+            let reason = reason_to_ask(view, node)?;
+            let asked = node.requests.asked().filter(|_| reason == Reason::Again);
+            Some((reason, asked, node.seen.key, node))
+        })
+        .collect();
+    due.sort_unstable_by_key(|(reason, asked, key, _)| (*reason, *asked, *key));
+    let mut turns: BTreeMap<&Zone, usize> = BTreeMap::new();
+    let mut due: Vec<(Reason, usize, &NodeName)> = due
+        .into_iter()
+        .map(|(reason, _, _, node)| {
+            let turn = turns.entry(&node.seen.zone).or_default();
+            *turn += 1;
+            (reason, *turn, &node.seen.node.name)
+        })
+        .collect();
+    due.sort_unstable();
+    due.into_iter().map(|(_, _, name)| name.clone()).collect()
+}
+
+fn reason_to_ask(view: &View<'_>, node: &Node) -> Option<Reason> {
+    if node.requests.open.is_some() || !is_in_doubt(view, node) {
+        return None;
+    }
+    let asked = node.requests.asked();
+    let waited = |gap| asked.is_none_or(|at| view.now.since(at) >= gap);
+    if waited(ASK_GAP_MIN) && missed_since(view, node) >= asked.or(Some(Moment::ORIGIN)) {
+        Some(Reason::NewSilence)
+    } else {
+        waited(ASK_AGAIN_AFTER).then_some(Reason::Again)
+    }
+}
+
+/// Since when peers have missed the host. A case that the first verifiers close never counts.
+fn missed_since(view: &View<'_>, node: &Node) -> Option<Moment> {
+    let case = node.suspicion.as_ref()?;
+    let lasts = node.is_missed() && view.now.since(case.opened) >= ASK_AFTER;
+    view.silence_began(node, case)
+        .or(lasts.then_some(case.opened))
+}
+
+/// Whether only a heartbeat can show that the kubelet runs, and a mark could follow without one.
+fn is_in_doubt(view: &View<'_>, node: &Node) -> bool {
+    if !may_ask(node) {
+        return false;
+    }
+    let case = node.suspicion.as_ref();
+    let reached = node.agent.heard.max(case.and_then(|case| case.tls));
+    let listening = view.resumed.max(node.first_seen);
+    // The sweep opens a case at `HEARD_WITHIN`; its verifiers come first.
+    let patience = reached.map_or(ASK_UNHEARD_AFTER, |_| HEARD_WITHIN + ECHO_WITHIN);
+    view.now.since(reached.unwrap_or(listening).max(listening)) > patience
+        || node.said.verdict == Verdict::Unverifiable
+        || (node.word.says_failing() && !view.census.api_fails_for_many())
+        || case.is_some_and(|case| case.dead_port_since.is_some())
+        || missed_since(view, node).is_some()
+}
+
+/// Whether the node can be asked, and an answer would matter. A hold stops requests too.
+fn may_ask(node: &Node) -> bool {
+    node.requests.is_askable()
+        && node.can_become_unknown()
+        && !(node.seen.hold || node.seen.agentless || node.bears_ours())
+}
+
+/// Whether the node is reachable and its kubelet should echo.
+fn is_healthy(node: &Node, now: Moment) -> bool {
+    node.is_alive(now) && node.is_ready() && !node.word.says_failing()
+}

@@ -1,0 +1,114 @@
+//! The tick scheduler: when the judge next evaluates its nodes, and whether it was called late.
+
+use std::time::Duration;
+
+use swimlet_protocol::Moment;
+
+use crate::constants::{
+    FEW_CASES_MAX, LATE_LOOK, LATE_MAX, TICK_AWAITED, TICK_GAP_FACTOR, TICK_IDLE, TICK_MIN,
+    TICK_OPEN,
+};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Scheduler {
+    last_tick: Moment,
+    next_tick: Moment,
+    /// The time to which the due tick was postponed because the call came late.
+    postponed: Option<Moment>,
+    next_sweep: Moment,
+    /// The CPU time of the last tick.
+    tick_took: Duration,
+    /// The CPU time that this process has spent since the last call.
+    worked: Duration,
+}
+
+impl Scheduler {
+    pub(crate) const fn new(now: Moment) -> Self {
+        Self {
+            last_tick: now,
+            next_tick: now,
+            postponed: None,
+            next_sweep: now,
+            tick_took: Duration::ZERO,
+            worked: Duration::ZERO,
+        }
+    }
+
+    pub(crate) const fn next_tick(&self) -> Moment {
+        self.next_tick
+    }
+
+    /// Records CPU time spent on the call at `now`, which must not be mistaken for a pause.
+    pub(crate) fn record_work(&mut self, now: Moment, took: Duration) {
+        self.worked += took;
+        if now == self.last_tick {
+            self.tick_took += took;
+        }
+    }
+
+    /// Returns the length of the process pause that ends with the call at `now`, if there was one:
+    /// the caller `reported` it, or the call is very late. `before` is the time of the last call.
+    pub(crate) fn detect_pause(
+        &mut self,
+        before: Moment,
+        now: Moment,
+        reported: Option<Duration>,
+    ) -> Option<Duration> {
+        let behind = now.since(self.next_tick);
+        let late = behind.saturating_sub(std::mem::take(&mut self.worked));
+        if let Some(missed) = reported {
+            // One pause may be reported twice. Only the time since the last call can be new.
+            return Some(missed.min(now.since(before)));
+        }
+        if late > LATE_MAX {
+            return Some(late);
+        }
+        if behind > LATE_LOOK && self.postponed.is_none() {
+            // Handle the queued inputs first. Postpone only once, or a coarse clock never ticks.
+            self.next_tick = now + TICK_OPEN;
+            self.postponed = Some(self.next_tick);
+        }
+        None
+    }
+
+    /// Starts a tick, and returns whether it includes the sweep over all nodes.
+    pub(crate) fn begin_tick(&mut self, now: Moment) -> bool {
+        self.last_tick = now;
+        self.tick_took = Duration::ZERO;
+        self.postponed = None;
+        let sweeps = now >= self.next_sweep;
+        if sweeps {
+            self.next_sweep = now + TICK_IDLE;
+        }
+        sweeps
+    }
+
+    /// Ends a tick, and schedules the next one as close to `wanted` as the minimum gap allows.
+    pub(crate) fn end_tick(&mut self, wanted: Moment, open_cases: usize) {
+        self.next_tick = wanted.max(self.last_tick + self.min_gap(open_cases));
+    }
+
+    /// Brings the next tick forward, because an input may change a verdict.
+    pub(crate) fn tick_soon(&mut self, now: Moment) {
+        self.tick_within(now, TICK_MIN);
+    }
+
+    /// Brings the next tick as far forward as possible, because a case was waiting for an input.
+    pub(crate) fn tick_for_awaited(&mut self, now: Moment, open_cases: usize) {
+        self.tick_within(now, self.min_gap(open_cases));
+    }
+
+    fn min_gap(&self, open_cases: usize) -> Duration {
+        if open_cases <= FEW_CASES_MAX {
+            (self.tick_took * TICK_GAP_FACTOR).clamp(TICK_AWAITED, TICK_MIN)
+        } else {
+            TICK_MIN
+        }
+    }
+
+    fn tick_within(&mut self, now: Moment, gap: Duration) {
+        let soonest = (self.last_tick + gap).max(now);
+        let soonest = soonest.max(self.postponed.unwrap_or(now));
+        self.next_tick = self.next_tick.min(soonest);
+    }
+}

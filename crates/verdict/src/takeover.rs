@@ -1,0 +1,88 @@
+//! Early takeover: a follower verifies the hosts of the other aggregators, because the leader cannot
+//! report its own failure (ADR 6).
+
+use std::collections::BTreeSet;
+
+use swimlet_protocol::{MemberKey, Moment, NodeName};
+
+use crate::assess::View;
+use crate::outbox::Outbox;
+use crate::output::Output;
+use crate::state::Node;
+use crate::verdict::Verdict;
+use crate::world::World;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Takeover {
+    /// The nodes whose open case is flagged as that of an aggregator's host, as of the last tick.
+    suspects: BTreeSet<NodeName>,
+    /// The latest [`Output::SilentHosts`].
+    reported: Vec<NodeName>,
+}
+
+impl Takeover {
+    /// Flags the cases of other aggregators' hosts. The flag outlasts the aggregator's membership,
+    /// which ends within seconds of its host's failure.
+    pub(crate) fn flag_hosts(
+        &mut self,
+        now: Moment,
+        me: MemberKey,
+        leader: bool,
+        world: &mut World,
+    ) {
+        self.suspects.retain(|name| {
+            let case = world
+                .nodes
+                .get(name)
+                .and_then(|node| node.suspicion.as_ref());
+            case.is_some_and(|case| case.hosts_aggregator)
+        });
+        let hosts: Vec<NodeName> = world.other_aggregator_hosts(me).cloned().collect();
+        for name in hosts {
+            let node = world.nodes.get_mut(&name);
+            if let Some(case) = node.and_then(|node| node.suspicion.as_mut())
+                && !std::mem::replace(&mut case.hosts_aggregator, true)
+            {
+                if !leader {
+                    case.restart_rounds(now);
+                }
+                self.suspects.insert(name);
+            }
+        }
+    }
+
+    /// Whether a follower has any case to verify.
+    pub(crate) fn has_suspects(&self) -> bool {
+        !self.suspects.is_empty()
+    }
+
+    /// The aggregators' hosts that a quorum finds silent, by name. The leader reports none.
+    pub(crate) fn silent_hosts(&self, view: &View<'_>) -> Vec<NodeName> {
+        let is_silent = |node: &Node| {
+            view.assess(node).is_some_and(|found| {
+                found.verdict == Verdict::Unreachable
+                    && found.evidence.rounds > 0
+                    && view.majority_is_there(found.evidence.began)
+            })
+        };
+        let silent =
+            |name: &&NodeName| !view.leader && view.world.nodes.get(name).is_some_and(is_silent);
+        self.suspects.iter().filter(silent).cloned().collect()
+    }
+
+    /// Sends the list of silent hosts to the election if it has changed.
+    pub(crate) fn report(&mut self, silent: Vec<NodeName>, outbox: &mut Outbox) {
+        if silent != self.reported && outbox.push(Output::SilentHosts(silent.clone())) {
+            self.reported = silent;
+        }
+    }
+}
+
+/// Whether the node's own failure can explain an election or an API outage, so that neither delays
+/// its mark. This aggregator must have verified it for the whole failure threshold.
+pub(crate) fn explains_disruption(now: Moment, node: &Node) -> bool {
+    node.suspicion.as_ref().is_some_and(|case| {
+        (case.hosts_aggregator || node.control_plane)
+            && now.since(case.fast_since) >= node.profile.persistence()
+    })
+}
