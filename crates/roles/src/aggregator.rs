@@ -13,7 +13,7 @@ use swimlet_protocol::member::ADDRESSES_MAX;
 use swimlet_protocol::{Bounded, Frame, MemberKey, MemberRecord, Moment, NodeName};
 use swimlet_verdict::{
     Ask, Decision, HeartbeatRequest, Input as News, Judge, NodeRef, NodeSeen, Notice,
-    Output as Wish, Policy, SeenShare, StepDownReason, Switches, Verdict, WriteOutcome,
+    Output as Wish, Policy, SeenShare, StepDownReason, Verdict, WriteOutcome,
 };
 
 use crate::baseline::KubeletPort;
@@ -127,17 +127,23 @@ impl Aggregator {
     /// Creates an aggregator that knows only itself.
     #[must_use]
     pub fn new(now: Moment, config: Config) -> Self {
-        Self::with_switches(now, config, Switches::default())
+        let judge = Judge::new(now, config.judge);
+        Self::with_judge(now, config, judge)
     }
 
     /// Creates an aggregator with some of the judge's safeguards disabled, for tests.
-    #[doc(hidden)]
+    #[cfg(feature = "test-hooks")]
     #[must_use]
-    pub fn with_switches(now: Moment, config: Config, switches: Switches) -> Self {
+    pub fn with_switches(now: Moment, config: Config, switches: swimlet_verdict::Switches) -> Self {
+        let judge = Judge::with_switches(now, config.judge, switches);
+        Self::with_judge(now, config, judge)
+    }
+
+    fn with_judge(now: Moment, config: Config, judge: Judge) -> Self {
         let mut aggregator = Self {
             me: config.judge.me,
             host: config.host,
-            judge: Judge::with_switches(now, config.judge, switches),
+            judge,
             nodes: BTreeMap::new(),
             aggregators: BTreeMap::new(),
             advertised: BTreeMap::new(),

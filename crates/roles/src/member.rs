@@ -1,29 +1,22 @@
 //! A member's process without its I/O: the SWIM member, frames waiting for a link, verification,
 //! and the authorization of verification requests.
 
+mod messages;
+mod unsent;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
 
-use swimlet_mesh::{
-    Commons, Event as MeshEvent, Input as MeshInput, Mesh, Output as MeshOutput, Roster,
-};
-use swimlet_protocol::frame::{Finding, PortAnswer, ProbeOutcome, Verified, Verify, View};
-use swimlet_protocol::stream::{SyncPart, SyncRequest};
-use swimlet_protocol::{
-    ClusterId, Few, Frame, Identity, MemberKey, MemberRecord, MemberState, Moment, NodeName, Role,
-};
+use swimlet_mesh::{Commons, Input as MeshInput, Mesh, Output as MeshOutput};
+use swimlet_protocol::frame::{PortAnswer, ProbeOutcome, Verified};
+use swimlet_protocol::{ClusterId, Few, Frame, Identity, MemberKey, MemberRecord, Moment, Role};
 
 use crate::baseline::KubeletPort;
 use crate::verifier::{self, Subject, Verifier};
+pub use messages::{Event, Input, Output, Stats};
+use unsent::Unsent;
+pub use unsent::{UNSENT_AGE_MAX, UNSENT_MAX};
 
-/// The maximum number of peers with a frame waiting for a link; it equals the dial queue of an
-/// aggregator's transport. Only the newest frame per peer is kept, because older verification
-/// requests are obsolete.
-pub const UNSENT_MAX: usize = 4_096;
-/// The maximum time that a frame waits for a link; after that its round is over.
-pub const UNSENT_AGE_MAX: Duration = Duration::from_secs(2);
 /// Probes for verification under way: one of each subject of all requests that an
 /// aggregator works on at once.
 const PROBES_MAX: usize = verifier::REQUESTS_MAX_AGGREGATOR * swimlet_protocol::frame::SUBJECTS_MAX;
@@ -38,201 +31,36 @@ pub struct Member {
     role: Role,
     mesh: Mesh,
     verifier: Verifier,
-    /// When the verifier wakes next, as of its last word; `None` while it may have more to say.
+    /// The verifier's cached wake-up time; `None` while it may have outputs.
     verifier_wake: Option<Moment>,
-    /// Members to which a link stands, with the role in their certificate.
+    /// The members with an established link, and the role in their certificate.
     links: Few<MemberKey, Role>,
-    unsent: BTreeMap<MemberKey, (Moment, Frame)>,
-    /// When the subject of each probe under way had answered last before it.
+    unsent: Unsent,
+    /// For each running probe, when its subject had last answered before it.
     contacts: BTreeMap<u64, Option<Moment>>,
-    /// That of the mesh when the verifier was last told whom we watch.
+    /// The version of the mesh's subject list that the verifier last received.
     subjects_version: u64,
     outputs: VecDeque<Output>,
     stats: Stats,
-}
-
-/// An input to a member.
-#[derive(Clone, Debug)]
-pub enum Input {
-    /// An input for the mesh: packets, links, seeds, self-reports or a graceful leave. Send
-    /// verdicts with [`Input::Verdict`] instead; [`MeshInput::ProbeNow`] is for this state
-    /// machine's internal use.
-    Mesh(MeshInput),
-    /// Send a frame, over a new link if there is none.
-    Send {
-        /// The member to send the frame to.
-        to: MemberKey,
-        /// The frame to send.
-        frame: Frame,
-    },
-    /// On aggregators: gossip the judge's verdict about a member, for its currently known
-    /// generation.
-    Verdict {
-        /// The member that the verdict is about.
-        subject: MemberKey,
-        /// Whether the subject is down; false means that it is alive again.
-        down: bool,
-    },
-    /// On aggregators: request a member's observers. Answered by [`Event::Observers`].
-    Observers {
-        /// The member whose observers are requested.
-        subject: MemberKey,
-    },
-    /// On aggregators: run a verification request of the local judge. Answered by
-    /// [`Event::Verified`] from this member.
-    Verify(Verify),
-    /// On aggregators: all kubelet ports in the cluster, to be checked periodically for the
-    /// baseline.
-    Sweep(Vec<KubeletPort>),
-    /// The answer to [`Output::CheckPort`].
-    Checked {
-        /// The token of the check.
-        token: u64,
-        /// The result of the port check.
-        answer: PortAnswer,
-    },
-    /// Time passed. Due at [`Member::next_wake`].
-    Wake,
-}
-
-/// An action for the member's caller to perform.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Output {
-    /// Establish a link to a member, as in [`MeshOutput::Dial`]. Nothing happens if one exists or
-    /// is being established.
-    Dial {
-        /// The member to dial; the peer's certificate must match it.
-        peer: Identity,
-        /// The addresses to try, best first.
-        addresses: Vec<SocketAddr>,
-    },
-    /// Close a link that is no longer needed.
-    Close {
-        /// The peer whose link to close.
-        peer: MemberKey,
-    },
-    /// Send a datagram over the link to this member; without one it is lost.
-    Send {
-        /// The member to send the frame to.
-        to: MemberKey,
-        /// The frame to send.
-        frame: Frame,
-    },
-    /// Dial an address and sync with the member there, as in [`MeshOutput::Join`].
-    Join {
-        /// The address to dial.
-        address: SocketAddr,
-        /// The sync request to send once connected.
-        request: SyncRequest,
-    },
-    /// Open a sync stream to a member, as in [`MeshOutput::Sync`].
-    Sync {
-        /// The member to sync with.
-        to: MemberKey,
-        /// The sync request to send.
-        request: SyncRequest,
-    },
-    /// Respond to a sync request, as in [`MeshOutput::SyncReply`].
-    SyncReply {
-        /// The ID of the stream that the request arrived on.
-        token: u64,
-        /// The parts of the response, in order.
-        parts: Vec<SyncPart>,
-    },
-    /// Complete a TLS handshake with a kubelet port and request its health endpoint. Answered by
-    /// [`Input::Checked`].
-    CheckPort {
-        /// The check's ID, to be echoed in the answer.
-        token: u64,
-        /// The kubelet address to check.
-        port: SocketAddr,
-        /// Which Node the served certificate should name; `None` if it is not known.
-        node: Option<NodeName>,
-        /// The timeout, measured from now. If it expires without an answer, the port is silent.
-        limit: Duration,
-    },
-    /// An event for the member's owner.
-    Event(Event),
-}
-
-/// An event that a member reports to its owner. An agent treats most as a sign that the mesh is
-/// running; [`crate::Aggregator`] consumes all of them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
-    /// An event from the mesh.
-    Mesh(MeshEvent),
-    /// A verifier answered.
-    Verified {
-        /// The verifier that answered.
-        by: MemberKey,
-        /// The verifier's results.
-        answers: Verified,
-    },
-    /// A link to this member was established. Aggregators also get this event for its probes and
-    /// acks.
-    Heard(MemberKey),
-    /// Another aggregator says how much of the cluster it sees.
-    View {
-        /// The aggregator that sent its view.
-        by: MemberKey,
-        /// The share of the cluster that it sees alive.
-        view: View,
-    },
-    /// The answer to [`Input::Observers`].
-    Observers {
-        /// The member whose observers were requested.
-        subject: MemberKey,
-        /// The member's observers.
-        observers: Vec<MemberKey>,
-    },
-    /// A verification request from a non-aggregator was refused. Only aggregators may make other
-    /// members connect to ports.
-    Refused {
-        /// The member that sent the request.
-        by: MemberKey,
-    },
-    /// A snapshot of all members from [`Member::census`], for an owner that lost events.
-    Members(Vec<(Arc<MemberRecord>, MemberKey, MemberState)>),
-}
-
-/// The member's counters, in addition to [`swimlet_mesh::Stats`] and [`verifier::Stats`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stats {
-    /// Frames dropped because too many were waiting for a link.
-    pub unsent_dropped: u64,
-    /// Outputs dropped because the queue was full.
-    pub outputs_dropped: u64,
-    /// Requested port checks that were refused because no known kubelet serves there. Agents check
-    /// no other ports, so a compromised aggregator cannot use them as port scanners.
-    pub ports_refused: u64,
-}
-
-impl Event {
-    /// Returns whether this is a failure report. Observers repeat those every second, so dropping
-    /// one costs only that second.
-    #[must_use]
-    pub const fn is_repeated(&self) -> bool {
-        matches!(self, Self::Mesh(MeshEvent::Claim(claim)) if matches!(claim.finding, Finding::Missed { .. }))
-    }
 }
 
 impl Member {
     /// Creates a member that knows no peers yet.
     #[must_use]
     pub fn new(now: Moment, config: swimlet_mesh::Config) -> Self {
-        Self::around(now, config, Mesh::new)
+        Self::with_mesh(now, config, Mesh::new)
     }
 
     /// Creates one of many members in this process, like [`Mesh::sharing`].
     #[must_use]
     pub fn sharing(now: Moment, config: swimlet_mesh::Config, commons: &Commons) -> Self {
-        Self::around(now, config, |now, config| {
+        Self::with_mesh(now, config, |now, config| {
             Mesh::sharing(now, config, commons)
         })
     }
 
     /// Like [`Member::sharing`], with some of the mesh's safeguards disabled, for tests.
-    #[doc(hidden)]
+    #[cfg(feature = "test-hooks")]
     #[must_use]
     pub fn switched(
         now: Moment,
@@ -240,26 +68,26 @@ impl Member {
         commons: &Commons,
         switches: swimlet_mesh::Switches,
     ) -> Self {
-        Self::around(now, config, |now, config| {
+        Self::with_mesh(now, config, |now, config| {
             Mesh::sharing(now, config, commons).with_switches(switches)
         })
     }
 
     /// Like [`Member::switched`], but starts in a formed mesh, like [`Mesh::with_members`].
-    #[doc(hidden)]
+    #[cfg(feature = "test-hooks")]
     #[must_use]
     pub fn with_members(
         now: Moment,
         config: swimlet_mesh::Config,
-        members: &Roster,
+        members: &swimlet_mesh::Roster,
         switches: swimlet_mesh::Switches,
     ) -> Self {
-        Self::around(now, config, |now, config| {
+        Self::with_mesh(now, config, |now, config| {
             Mesh::with_members(now, config, members).with_switches(switches)
         })
     }
 
-    fn around(
+    fn with_mesh(
         now: Moment,
         config: swimlet_mesh::Config,
         mesh: impl FnOnce(Moment, swimlet_mesh::Config) -> Mesh,
@@ -274,7 +102,7 @@ impl Member {
             verifier_wake: Some(verifier.next_wake()),
             verifier,
             links: Few::new(),
-            unsent: BTreeMap::new(),
+            unsent: Unsent::default(),
             contacts: BTreeMap::new(),
             subjects_version: 0,
             outputs: VecDeque::new(),
@@ -300,7 +128,7 @@ impl Member {
             }
             Input::Observers { subject } => {
                 let observers = self.mesh.observers_of(subject);
-                self.tell(Event::Observers { subject, observers });
+                self.emit(Event::Observers { subject, observers });
             }
             Input::Verify(request) => {
                 let by = self.key();
@@ -314,7 +142,7 @@ impl Member {
             }
             Input::Wake => self.wake(now),
         }
-        self.settle(now);
+        self.drain(now);
     }
 
     /// Returns the next output, if any. Drain the outputs after each [`Self::handle`].
@@ -362,7 +190,10 @@ impl Member {
     /// Returns a snapshot of the member's counters.
     #[must_use]
     pub const fn stats(&self) -> Stats {
-        self.stats
+        Stats {
+            unsent_dropped: self.unsent.dropped(),
+            ..self.stats
+        }
     }
 
     fn take(&mut self, now: Moment, input: MeshInput) {
@@ -377,7 +208,7 @@ impl Member {
                 self.mesh.handle(now, MeshInput::LinkDown { peer });
             }
             MeshInput::DialFailed { peer } => {
-                self.unsent.remove(&peer);
+                self.unsent.discard(peer);
                 self.mesh.handle(now, MeshInput::DialFailed { peer });
             }
             other => self.mesh.handle(now, other),
@@ -387,17 +218,15 @@ impl Member {
     fn on_link_up(&mut self, now: Moment, peer: Identity, addresses_seen: SocketAddr) {
         let key = peer.key();
         self.links.insert(key, peer.role);
-        self.tell(Event::Heard(key));
+        self.emit(Event::Heard(key));
         let up = MeshInput::LinkUp {
             peer,
             addresses_seen,
         };
         self.mesh.handle(now, up);
         // The core introduces us first.
-        self.settle(now);
-        if let Some((since, frame)) = self.unsent.remove(&key)
-            && now.since(since) <= UNSENT_AGE_MAX
-        {
+        self.drain(now);
+        if let Some(frame) = self.unsent.take(now, key) {
             self.put(Output::Send { to: key, frame });
         }
     }
@@ -411,17 +240,17 @@ impl Member {
                 let asked = verifier::Input::Asked { by, request };
                 self.verify(now, asked);
             }
-            Frame::Verify(_) => self.tell(Event::Refused { by }),
-            Frame::Verified(answers) => self.tell(Event::Verified { by, answers }),
+            Frame::Verify(_) => self.emit(Event::Refused { by }),
+            Frame::Verified(answers) => self.emit(Event::Verified { by, answers }),
             Frame::View(view) => {
                 if by_aggregator() {
-                    self.tell(Event::View { by, view });
+                    self.emit(Event::View { by, view });
                 }
             }
             frame => {
                 let answers = matches!(frame, Frame::Ack(_) | Frame::Probe(_));
                 if answers && self.role == Role::Aggregator {
-                    self.tell(Event::Heard(from));
+                    self.emit(Event::Heard(from));
                 }
                 self.mesh.handle(now, MeshInput::Frame { from, frame });
             }
@@ -431,8 +260,8 @@ impl Member {
     fn wake(&mut self, now: Moment) {
         if self.mesh.next_wake().is_some_and(|wake| wake <= now) {
             self.mesh.handle(now, MeshInput::Wake);
-            // What the mesh found is told before the verifier gives up waiting for it.
-            self.settle(now);
+            // Deliver the mesh's probe results before the verifier times them out.
+            self.drain(now);
             let version = self.mesh.subjects_version();
             if std::mem::replace(&mut self.subjects_version, version) != version {
                 self.verify(now, verifier::Input::OtherSubjects);
@@ -451,21 +280,11 @@ impl Member {
         let Some(known) = self.mesh.member(to) else {
             return;
         };
-        if asks_about_nobody(&frame)
-            && let Some((_, waiting)) = self.unsent.get(&to)
-            && !asks_about_nobody(waiting)
-        {
-            // What waits for the link will bring a sign of life too.
-            return;
+        if self.unsent.queue(now, to, frame) {
+            let peer = self.identity(&known.record);
+            let addresses = known.record.addresses.to_vec();
+            self.put(Output::Dial { peer, addresses });
         }
-        if self.unsent.len() >= UNSENT_MAX && !self.unsent.contains_key(&to) {
-            self.stats.unsent_dropped += 1;
-            return;
-        }
-        let peer = self.identity(&known.record);
-        let addresses = known.record.addresses.to_vec();
-        self.unsent.insert(to, (now, frame));
-        self.put(Output::Dial { peer, addresses });
     }
 
     fn identity(&self, record: &MemberRecord) -> Identity {
@@ -476,13 +295,13 @@ impl Member {
         }
     }
 
-    /// Lets both cores have what they ask of each other, until they ask nothing more.
-    fn settle(&mut self, now: Moment) {
+    /// Handles the outputs of the mesh and the verifier until both have none left.
+    fn drain(&mut self, now: Moment) {
         loop {
             if let Some(output) = self.mesh.poll() {
-                self.of_mesh(now, output);
+                self.on_mesh_output(now, output);
             } else if let Some(output) = self.poll_verifier() {
-                self.of_verifier(now, output);
+                self.on_verifier_output(now, output);
             } else {
                 return;
             }
@@ -494,8 +313,7 @@ impl Member {
         self.verifier.handle(now, input);
     }
 
-    /// The verifier rests most of the time, and is not looked at then: each look would be
-    /// another fetch from memory for each packet.
+    /// The verifier is idle most of the time. Polling it then would cost a cache miss per packet.
     fn poll_verifier(&mut self) -> Option<verifier::Output> {
         if self.verifier_wake.is_some() {
             return None;
@@ -512,7 +330,7 @@ impl Member {
             .unwrap_or_else(|| self.verifier.next_wake())
     }
 
-    fn of_mesh(&mut self, now: Moment, output: MeshOutput) {
+    fn on_mesh_output(&mut self, now: Moment, output: MeshOutput) {
         let output = match output {
             MeshOutput::Dial { peer, addresses } => {
                 let Some(known) = self.mesh.member(peer) else {
@@ -536,7 +354,7 @@ impl Member {
         self.put(output);
     }
 
-    fn of_verifier(&mut self, now: Moment, output: verifier::Output) {
+    fn on_verifier_output(&mut self, now: Moment, output: verifier::Output) {
         match output {
             verifier::Output::ProbeAgent { token, subject } => {
                 if self.mesh.member(subject).is_none() {
@@ -596,7 +414,7 @@ impl Member {
                     answers,
                 };
                 if to == self.key() {
-                    self.tell(Event::Verified { by: to, answers });
+                    self.emit(Event::Verified { by: to, answers });
                 } else {
                     self.send_or_dial(now, to, Frame::Verified(answers));
                 }
@@ -619,7 +437,7 @@ impl Member {
         self.verify(now, probed);
     }
 
-    fn tell(&mut self, event: Event) {
+    fn emit(&mut self, event: Event) {
         self.put(Output::Event(event));
     }
 
@@ -630,11 +448,6 @@ impl Member {
             self.stats.outputs_dropped += 1;
         }
     }
-}
-
-/// Whether a frame asks for a sign of life alone.
-fn asks_about_nobody(frame: &Frame) -> bool {
-    matches!(frame, Frame::Verify(ask) if ask.subjects.is_empty())
 }
 
 #[cfg(test)]

@@ -1,4 +1,7 @@
-use swimlet_protocol::frame::{AgentAnswer, VerifySubject};
+use std::time::Duration;
+
+use swimlet_protocol::frame::{AgentAnswer, Verify, VerifySubject, View};
+use swimlet_protocol::stream::SyncRequest;
 use swimlet_protocol::{Bounded, Generation, Incarnation};
 
 use super::*;
