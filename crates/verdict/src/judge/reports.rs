@@ -15,7 +15,7 @@ use crate::rounds::{self, Request};
 use crate::state::{AgentMemory, Node};
 use crate::suspicion::Suspicion;
 
-/// A last word may be on its way when a member says goodbye.
+/// How long after a graceful leave an earlier message from the agent may still arrive.
 const LEAVE_REORDERING: Duration = Duration::from_secs(1);
 
 impl Judge {
@@ -65,8 +65,7 @@ impl Judge {
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
         };
-        // A goodbye is no accusation, and of a node that never had an agent the mesh
-        // knows nothing.
+        // Failure reports do not count for an agent that left gracefully or never existed.
         if node.agent.left.is_some() || !node.had_agent(now) {
             self.stats.claims_unknown += 1;
             return;
@@ -79,8 +78,8 @@ impl Judge {
         let opens = node.suspicion.is_none();
         let case = node.open_case(now);
         if case.host_answered() {
-            // Its agent is known to be away beside a living host: that nobody hears
-            // the agent says nothing more. Only verifiers try the host itself.
+            // The host is known to be up without its agent, so the report adds nothing. Only
+            // verifiers check the host itself.
             return;
         }
         if !case.claim(accuser, since) {
@@ -91,7 +90,7 @@ impl Judge {
         }
     }
 
-    /// A case was opened: ask at once who watches the node, verify, and read its Lease.
+    /// Starts work on a new case: requests the node's observers and brings the next tick forward.
     pub(super) fn opened(&mut self, name: &NodeName) {
         let Some(node) = self.world.nodes.get(name) else {
             return;
@@ -134,7 +133,7 @@ impl Judge {
         if let Some(aggregator) = self.world.aggregators.get_mut(&member) {
             aggregator.heard = aggregator.heard.max(Some(at));
         } else if self.heard_as_usual(member, at) {
-            // Nearly all that is ever said.
+            // The fast path, which nearly all inputs take.
         } else if let Some(name) = self.world.name_of(member).cloned() {
             self.answered(&name, at);
         } else if let Some(memory) = self.remember(member) {
@@ -142,8 +141,8 @@ impl Judge {
         }
     }
 
-    /// Notes that an agent was heard, if nothing else follows from it: as
-    /// [`Self::answered`], where neither silence, goodbye nor write is to be ended by it.
+    /// Records that an agent was heard, and returns true, unless that may end a case, a graceful
+    /// leave or a queued decision. [`Self::answered`] handles those.
     fn heard_as_usual(&mut self, agent: MemberKey, at: Moment) -> bool {
         if !self.reverts.is_empty() {
             return false;
@@ -162,7 +161,7 @@ impl Judge {
         usual
     }
 
-    /// A node's agent answered someone at `at`: every silence before it is history.
+    /// Records that the node's agent answered a member at `at`, which ends every earlier silence.
     pub(super) fn answered(&mut self, name: &NodeName, at: Moment) {
         let now = self.now;
         let Some(node) = self.world.nodes.get_mut(name) else {
@@ -186,7 +185,7 @@ impl Judge {
         let case = node.suspicion.as_mut();
         let mut refuted = case.map(|case| case.acquit(at)).unwrap_or_default();
         if node.fell.is_some() {
-            // Two hosts found it silent: it was, and whoever said so was right.
+            // Two hosts confirmed the silence, so its accusers were right.
             refuted.clear();
         }
         let newly_missed = |case: &Suspicion| case.accusers_len() > 0;
@@ -233,7 +232,7 @@ impl Judge {
             return;
         }
         if change == MemberChange::Joined && self.census.open > 0 {
-            // It may watch, and reach, whom nobody else does.
+            // The new member may be the only observer that reaches a suspect.
             let missed = |node: &&mut Node| node.suspicion.is_some();
             let missed = self.world.nodes.values_mut().filter(missed);
             missed.for_each(|node| node.observers_old = true);
@@ -251,7 +250,7 @@ impl Judge {
             MemberChange::Joined => {
                 node.agent.known = node.agent.known.max(known);
                 if node.agent.left.take().is_some() {
-                    // Back by the mesh's word; direct checks go on until it is heard.
+                    // The mesh reports the agent as back. Direct checks continue until it is heard.
                     node.agent.known = node.agent.known.max(Some(now));
                 }
             }
@@ -264,16 +263,15 @@ impl Judge {
                     self.opened(&name);
                 }
             }
-            // The mesh's conclusion is no evidence: silence is judged here, and the
-            // sweep finds whoever is not heard.
+            // The mesh's conclusion is no evidence. The sweep opens a case for an agent that is not
+            // heard.
             MemberChange::Gone => {}
         }
     }
 
     fn member_without_node(&mut self, key: MemberKey, change: MemberChange, known: Option<Moment>) {
         if change == MemberChange::Gone {
-            // Of one that nobody heard there is nothing to remember: else each deleted
-            // Node would leave a trace.
+            // Forget a member that was never heard, or each deleted Node would leave an entry.
             let unheard = |memory: &AgentMemory| memory.known.is_none();
             if self.world.members.get(&key).is_some_and(unheard) {
                 self.world.members.remove(&key);

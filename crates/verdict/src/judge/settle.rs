@@ -17,20 +17,20 @@ use crate::table::{Agent, Port};
 use crate::takeover::explains_disruption;
 use crate::verdict::{Rule, Verdict};
 
-/// What stands between a ripe verdict and its write.
+/// What must happen before a confirmed failure is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gate {
-    /// Nothing.
+    /// Nothing: the node can be marked.
     Go,
-    /// It is only a matter of time.
+    /// A wait has not ended yet.
     Wait,
-    /// The Node says it already, or has no Ready condition to change.
+    /// The Node is Unknown already, or has no Ready condition to change.
     Unchanged,
     /// The Lease must be read first.
     ReadLease,
-    /// Most of the cluster must be known to be there first, or the node's heartbeats silent.
+    /// The quorum check must succeed first, or the node's heartbeats must stop.
     AwaitMajority,
-    /// Something that people should know.
+    /// A circuit breaker, hold or pause suppresses the mark, and operators are notified.
     Suppress(Rule),
 }
 
@@ -55,9 +55,8 @@ impl Judge {
             return;
         };
         if found.verdict == Verdict::Unverifiable && node.bears_ours() {
-            // It was found dead, and is verified at leisure since: that too few say so at the
-            // moment, after a pause of ours or to a new leader, is no news of it. But who never found it
-            // dead himself says what the last leader wrote.
+            // A marked node is verified slowly, so too few witnesses after a pause or a failover
+            // mean nothing. A new leader reports the verdict that its predecessor wrote.
             if let Some(writing) = node.writing
                 && node.said.verdict.reason().is_none()
             {
@@ -115,7 +114,7 @@ impl Judge {
         }
     }
 
-    /// Gives up what was never answered: a Lease read, a write.
+    /// Gives up a Lease read or a write whose result never arrived.
     fn expire_pending(&mut self, name: &NodeName) {
         let now = self.now;
         let Some(node) = self.world.nodes.get_mut(name) else {
@@ -139,7 +138,7 @@ impl Judge {
                 self.stats.outcomes_lost += 1;
                 self.collect_again(name);
             }
-            // The watch never showed it: what it shows instead counts.
+            // The watch never showed the mark, so the condition that it shows counts.
             WriteState::Written => node.writing = None,
             WriteState::Shown | WriteState::WouldWrite | WriteState::Anew(_) => {}
         }
@@ -210,14 +209,14 @@ impl Judge {
             .suppresses(&self.view(), &self.leadership, node, found)
     }
 
-    /// A verdict that is written.
+    /// Emits a decision to mark the node.
     fn decide(&mut self, name: &NodeName, found: Assessment) {
         let now = self.now;
         let Some(node) = self.world.nodes.get(name) else {
             return;
         };
-        // A number of its own even after a withdrawal: what becomes of the withdrawn one
-        // must not be taken for what became of this.
+        // Each decision gets a new number, so that the outcome of a withdrawn one is not taken for
+        // its own.
         let episode = self.next_episode;
         let decision = Decision {
             node: node.seen.node.clone(),
@@ -244,7 +243,7 @@ impl Judge {
         self.note(name, found.verdict, found.rule);
     }
 
-    /// A verdict that is not written.
+    /// Records and publishes a verdict that does not mark the node.
     fn conclude(&mut self, name: &NodeName, found: Assessment) {
         if let Some(node) = self.world.nodes.get_mut(name) {
             // In observe mode nothing but the end of the evidence ends an episode.
@@ -259,7 +258,7 @@ impl Judge {
         self.publish(name, found.verdict, found.rule, found.evidence);
     }
 
-    /// Hands a changed verdict out, and tells people where they should know.
+    /// Emits a changed verdict, with a notice if operators need one.
     fn publish(&mut self, name: &NodeName, verdict: Verdict, rule: Rule, evidence: Evidence) {
         let Some(node) = self.world.nodes.get(name) else {
             return;
@@ -269,7 +268,7 @@ impl Judge {
         if same {
             return;
         }
-        // Nodes come up unmonitored; their first answer is no news.
+        // Every node starts as unmonitored, so its first answer is not reported.
         let comes_up = said.verdict == Verdict::Unmonitored && verdict == Verdict::Alive;
         if self.leadership.is_leader() && !comes_up {
             let decision = Decision {
@@ -349,8 +348,8 @@ fn awaits_echo_alone(node: &Node) -> bool {
     unverified && node.can_become_unknown() && node.unanswered_since().is_some()
 }
 
-/// Whether a node's heartbeats matter to its case: not to one whose kubelet
-/// answers, and not to a goodbye that nothing followed.
+/// Whether the node's heartbeats matter to its case. They do not if its kubelet answers, or if its
+/// agent only left gracefully.
 fn needs_lease(node: &Node, found: &Assessment, now: Moment) -> bool {
     if node.agent.heard.is_none() && node.suspicion.is_none() {
         return false;

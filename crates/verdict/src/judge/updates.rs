@@ -14,18 +14,18 @@ use crate::request::AgentPod;
 use crate::state::{CutOff, Node, WriteState, Writing};
 use crate::verdict::{Rule, Verdict};
 
-/// What a new Ready condition says, beside the one before it.
+/// How a Ready condition differs from the previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReadyChange {
     Same,
-    /// The kubelet wrote: a heartbeat.
+    /// The kubelet wrote the condition, which is a heartbeat.
     Kubelet {
-        /// Whether it says True or False: it took an Unknown back, if there was one.
+        /// Whether the status is True or False, which reverts a mark.
         speaks: bool,
     },
-    /// Our Unknown appeared.
+    /// swimlet's mark appeared.
     OursShown,
-    /// Somebody else's Unknown appeared.
+    /// Another controller set the status to Unknown.
     OthersUnknown,
 }
 
@@ -58,7 +58,7 @@ impl Judge {
         node.writing = ours_shown(node.seen.ready.as_ref(), self.now);
         let left = agent.left.is_some() && agent.known.is_some();
         if left {
-            // It said goodbye before its Node was listed: checked directly, as any other.
+            // The agent left before its Node was listed, so the kubelet is checked directly.
             node.open_case(self.now);
         }
         self.world.nodes.insert(name.clone(), node);
@@ -103,12 +103,12 @@ impl Judge {
         }
         self.world.remove_sockets(before.kubelets());
         self.world.add_sockets(kubelets.into_iter());
-        // A hold, a removal or a heartbeat must not wait for the next look.
+        // A hold, a removal or a heartbeat must not wait for the next tick.
         self.settle_if_waiting(name);
     }
 
-    /// The kubelet wrote True or False. If our Unknown stood it is taken back, and
-    /// whatever happens next is a new episode that needs new evidence.
+    /// Handles a status of True or False. It reverts a mark, and the next episode needs new
+    /// evidence.
     fn kubelet_reported(&mut self, name: &NodeName) {
         let now = self.now;
         let Some(node) = self.world.nodes.get_mut(name) else {
@@ -261,7 +261,7 @@ impl Judge {
                     continue;
                 }
                 node.heartbeats.begin();
-                // Whoever watched it when we led before, if we did: asked with the next round.
+                // The observers from an earlier term are stale; the next round requests them.
                 node.observers.clear();
                 if let Some(case) = &mut node.suspicion {
                     case.restart_rounds(now);
@@ -297,7 +297,7 @@ impl Judge {
             known.note_episode(now);
             self.stats.episodes += 1;
         }
-        // One that was withdrawn may have been written before the writer heard of it.
+        // A withdrawn decision may have been written before the writer saw the withdrawal.
         let awaited = |state: WriteState| match state {
             WriteState::Pending => true,
             WriteState::Anew(_) => outcome == WriteOutcome::Written,
@@ -330,8 +330,7 @@ impl Judge {
         }
     }
 
-    /// A decision was not carried out. It is never replayed: rounds are asked anew,
-    /// the Lease is read anew, and the rules are applied anew.
+    /// Restarts verification after a decision was not written. A decision is never replayed.
     pub(super) fn collect_again(&mut self, name: &NodeName) {
         let now = self.now;
         self.stats.voided += 1;
@@ -343,8 +342,7 @@ impl Judge {
     }
 }
 
-/// A previous leader's Unknown, or our own of before a restart: to know that it is
-/// taken back, should it be.
+/// The state for a mark that an earlier leader wrote, so that a revert is noticed.
 fn ours_shown(ready: Option<&ReadyCondition>, now: Moment) -> Option<Writing> {
     let ready = ready.filter(|ready| ready.ours && ready.status == ReadyStatus::Unknown)?;
     let verdict = Verdict::WRITTEN

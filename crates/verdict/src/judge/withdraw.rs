@@ -1,8 +1,6 @@
-//! Taking back a decision that waits at the writer.
-//!
-//! Between a decision and its patch lies a queue, and whatever forbids a decision
-//! forbids its write there as well. The newest decision about a node wins at the
-//! writer, so the judge takes one back by a decision that writes nothing.
+//! Withdrawing a decision that is queued at the writer. Whatever forbids a decision also forbids
+//! its write. The writer keeps the newest decision about a node, so the judge withdraws one by
+//! sending a decision that writes nothing.
 
 use swimlet_protocol::{Moment, NodeName};
 
@@ -16,8 +14,7 @@ use crate::state::{Node, WriteState, Writing};
 use crate::verdict::{Rule, Verdict};
 
 impl Judge {
-    /// Looks at once at every node whose decision waits at the writer: something that
-    /// concerns all of them has changed.
+    /// Evaluates every node with a queued decision, after a change that concerns all of them.
     pub(super) fn settle_waiting(&mut self) {
         let waiting: Vec<NodeName> = self
             .world
@@ -31,7 +28,7 @@ impl Judge {
         }
     }
 
-    /// The same for one node, if a decision about it waits.
+    /// Evaluates one node if a decision about it is queued.
     pub(super) fn settle_if_waiting(&mut self, name: &NodeName) {
         let waits = self.world.nodes.get(name).is_some_and(Node::decision_waits);
         if waits {
@@ -39,7 +36,7 @@ impl Judge {
         }
     }
 
-    /// Takes the decision that waits at the writer back, if it would not be taken now.
+    /// Withdraws the node's queued decision if the judge would not make it now.
     pub(super) fn reconsider(&mut self, name: &NodeName, found: Option<&Assessment>) {
         let now = self.now;
         let Some(node) = self.world.nodes.get_mut(name) else {
@@ -53,7 +50,7 @@ impl Judge {
             && found.ripe
             && found.verdict.reason().is_none()
         {
-            // What follows says so, and that takes it back; a follower says nothing more.
+            // The leader publishes the new verdict next, which replaces the queued decision.
             node.writing = Some(withdrawn(writing, now));
             return;
         }
@@ -66,7 +63,7 @@ impl Judge {
         }
     }
 
-    /// What speaks against a decision that waits.
+    /// Returns the rule that forbids a queued decision, if any.
     fn against(&self, node: &Node, writing: Writing, found: Option<&Assessment>) -> Option<Rule> {
         let stands =
             found.filter(|found| found.ripe && found.verdict.reason() == writing.verdict.reason());
@@ -79,8 +76,7 @@ impl Judge {
             .or_else(|| overtaken.then_some(Rule::Overtaken))
     }
 
-    /// Takes back what waits at the writer. Without room for the word it is tried again
-    /// with the next look.
+    /// Withdraws the node's queued decision. If the outbox is full, the next tick tries again.
     pub(super) fn withdraw(&mut self, name: &NodeName, rule: Rule, evidence: Option<Evidence>) {
         let now = self.now;
         let Some(node) = self.world.nodes.get(name) else {
@@ -107,7 +103,7 @@ impl Judge {
         if let Some(node) = self.world.nodes.get_mut(name) {
             node.writing = Some(withdrawn(writing, now));
             if let Some(case) = &mut node.suspicion {
-                // It was asked about at leisure while the decision waited.
+                // The node was verified at the slow rate while the decision was queued.
                 case.next_round = case.next_round.min(now);
             }
         }
@@ -115,7 +111,7 @@ impl Judge {
     }
 }
 
-/// Its patch may have been sent before: an outcome is awaited still.
+/// The patch may already have been sent, so its outcome is still awaited.
 fn withdrawn(writing: Writing, now: Moment) -> Writing {
     Writing {
         at: now,
