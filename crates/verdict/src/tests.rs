@@ -4,6 +4,7 @@
 mod chaos;
 mod crash;
 mod doubt;
+mod fake_cluster;
 mod fallback;
 mod kubelet;
 mod leader;
@@ -15,6 +16,5 @@ mod requests;
 mod switches;
 mod told;
 mod trust;
-mod village;
 mod voiding;
 mod withdraw;

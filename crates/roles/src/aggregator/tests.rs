@@ -441,3 +441,15 @@ fn a_census_makes_up_for_lost_events() {
     wanted.sort_unstable();
     assert_eq!(here, wanted);
 }
+
+#[test]
+fn a_policy_reaches_the_judge_and_survives_node_updates() {
+    use swimlet_verdict::{Mode, Profile};
+
+    let (mut me, node) = (aggregator(), node(4, 4));
+    let policy = Policy::new(Mode::Enforce, Profile::Cautious);
+    hand(&mut me, START, seen(node.clone()));
+    me.set_policy(START, &node.node, Some(policy.clone()));
+    hand(&mut me, START, seen(node.clone()));
+    assert_eq!(me.judge().policy(&node.node), Some(&policy));
+}

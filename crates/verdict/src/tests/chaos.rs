@@ -4,7 +4,7 @@ use proptest::prelude::{ProptestConfig, Strategy, any, prop, proptest};
 use swimlet_protocol::Role;
 use swimlet_protocol::frame::{AgentAnswer, Check, PortAnswer, SUBJECTS_MAX};
 
-use super::village::{Kubelet, Village, key, secs};
+use super::fake_cluster::{FakeCluster, Kubelet, key, secs};
 use crate::{
     AnswerSeen, ApiHealth, Finding, Input, LeaseRead, MemberChange, Profile, WatchHealth,
     WriteOutcome,
@@ -33,33 +33,33 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
 }
 
 /// Carries an event out.
-fn inject(village: &mut Village, event: Event) {
+fn inject(cluster: &mut FakeCluster, event: Event) {
     let name = format!("n{}", event.node);
     match event.kind % 12 {
         0..=2 => {
             let input = of_members(&name, event);
-            village.feed(input);
+            cluster.feed(input);
         }
         3..=7 => {
-            let input = of_the_edge(village, &name, event);
-            village.feed(input);
+            let input = of_the_edge(cluster, &name, event);
+            cluster.feed(input);
         }
-        8 => village.feed(Input::Report {
+        8 => cluster.feed(Input::Report {
             node: key(Role::Agent, &name),
             age: secs(u64::from(event.other)),
             kubelet_healthz: Check::Failing,
             kubelet_port: Check::Failing,
             api: Check::Failing,
         }),
-        9 => village.host(&name).mesh_blocked = event.flag,
+        9 => cluster.host(&name).mesh_blocked = event.flag,
         10 => {
-            village.host(&name).kubelet = if event.flag {
+            cluster.host(&name).kubelet = if event.flag {
                 Kubelet::Works
             } else {
                 Kubelet::Hung
             };
         }
-        _ => village.feed(Input::NodesListed),
+        _ => cluster.feed(Input::NodesListed),
     }
 }
 
@@ -110,8 +110,8 @@ fn of_members(name: &str, event: Event) -> Input {
 }
 
 /// What the API server and the election say.
-fn of_the_edge(village: &Village, name: &str, event: Event) -> Input {
-    let node = village.node_ref(name);
+fn of_the_edge(cluster: &FakeCluster, name: &str, event: Event) -> Input {
+    let node = cluster.node_ref(name);
     match event.kind % 12 {
         3 => Input::Written {
             node,
@@ -147,16 +147,16 @@ proptest! {
     /// elections and the API server do meanwhile; and the judge never panics.
     #[test]
     fn a_host_that_answers_is_never_unreachable(events in events()) {
-        let mut village = Village::of(8, &["a", "b"], Profile::Fast);
+        let mut cluster = FakeCluster::of(8, &["a", "b"], Profile::Fast);
         for event in events {
-            inject(&mut village, event);
-            village.run(std::time::Duration::from_millis(u64::from(event.other) * 200));
+            inject(&mut cluster, event);
+            cluster.run(std::time::Duration::from_millis(u64::from(event.other) * 200));
         }
-        village.run(secs(20));
-        let unreachable = village
+        cluster.run(secs(20));
+        let unreachable = cluster
             .decisions
             .iter()
             .any(|(_, decision)| decision.verdict == crate::Verdict::Unreachable);
-        assert!(!unreachable, "{:?}", village.decisions);
+        assert!(!unreachable, "{:?}", cluster.decisions);
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-use super::village::{Village, millis, node_name, secs};
+use super::fake_cluster::{FakeCluster, millis, node_name, secs};
 use crate::constants::{REQUEST_BURST, REQUEST_INTERVAL};
 use crate::echo::EchoTrack;
 use crate::{AgentPod, Input, Profile, ReadyStatus, RequestStatus, Rule, Verdict};
@@ -21,48 +21,48 @@ fn pod(generation: u64, requested: u64, observed: u64) -> AgentPod {
 
 /// A cluster without Leases whose kubelets echo while their hosts have power.
 struct Cluster {
-    village: Village,
+    fake: FakeCluster,
     deaf: Vec<String>,
     asked: BTreeMap<String, usize>,
 }
 
 impl Cluster {
     fn new(nodes: usize, zones: &[&'static str]) -> Self {
-        let mut village = Village::of(nodes, zones, Profile::Default);
+        let mut fake = FakeCluster::of(nodes, zones, Profile::Default);
         for name in (0..nodes).map(|index| format!("n{index}")) {
-            village.host(&name).lease = None;
+            fake.host(&name).lease = None;
             let (node, pod) = (node_name(&name), Some(pod(1, 0, 1)));
-            village.feed(Input::AgentPod { node, pod });
+            fake.feed(Input::AgentPod { node, pod });
         }
         Self {
-            village,
+            fake,
             deaf: Vec::new(),
             asked: BTreeMap::new(),
         }
     }
 
     fn run(&mut self, time: Duration) {
-        let end = self.village.now + time;
-        while self.village.now < end {
-            self.village.run(millis(100));
-            for request in std::mem::take(&mut self.village.requests) {
+        let end = self.fake.now + time;
+        while self.fake.now < end {
+            self.fake.run(millis(100));
+            for request in std::mem::take(&mut self.fake.requests) {
                 let (node, name) = (request.node.clone(), request.node.to_string());
                 let raised = request.generation + 1;
-                let echoes = self.village.host(&name).power && !self.deaf.contains(&name);
+                let echoes = self.fake.host(&name).power && !self.deaf.contains(&name);
                 let observed = if echoes { raised } else { request.generation };
                 let pod = Some(pod(raised, raised, observed));
-                self.village.feed(Input::AgentPod { node, pod });
+                self.fake.feed(Input::AgentPod { node, pod });
                 *self.asked.entry(name).or_default() += 1;
             }
         }
     }
 
     fn kill(&mut self, nodes: std::ops::Range<usize>) {
-        nodes.for_each(|index| self.village.kill(&format!("n{index}")));
+        nodes.for_each(|index| self.fake.kill(&format!("n{index}")));
     }
 
     fn status(&self, name: &str) -> RequestStatus {
-        self.village.judge.request_status(&node_name(name))
+        self.fake.judge.request_status(&node_name(name))
     }
 }
 
@@ -101,7 +101,7 @@ fn a_missing_echo_completes_weak_evidence() {
     let mut cluster = Cluster::new(20, &["a"]);
     cluster.kill(15..19);
     cluster.run(secs(15));
-    let rules: Vec<_> = cluster.village.writes.iter().map(|write| write.3).collect();
+    let rules: Vec<_> = cluster.fake.writes.iter().map(|write| write.3).collect();
     assert_eq!(rules, [Rule::NoPacketAndNoEcho; 4]);
 }
 
@@ -111,7 +111,7 @@ fn a_missing_echo_does_not_count_while_controls_go_unanswered() {
     cluster.deaf = (0..20).map(|index| format!("n{index}")).collect();
     cluster.kill(15..19);
     cluster.run(secs(120));
-    assert_eq!(cluster.village.writes, []);
+    assert_eq!(cluster.fake.writes, []);
     let status = cluster.status("n15");
     assert!(
         matches!(status, RequestStatus::Unanswered { counts: false, .. }),
@@ -127,24 +127,24 @@ fn an_old_kubelet_is_not_asked() {
         ..pod(1, 0, 1)
     };
     let (node, pod) = (node_name("n15"), Some(old));
-    cluster.village.feed(Input::AgentPod { node, pod });
+    cluster.fake.feed(Input::AgentPod { node, pod });
     cluster.kill(15..19);
     cluster.run(secs(60));
     assert_eq!(cluster.status("n15"), RequestStatus::Unsupported);
-    assert_eq!(cluster.village.written("n15"), []);
-    assert_eq!(cluster.village.written("n16"), [Verdict::Unreachable]);
+    assert_eq!(cluster.fake.written("n15"), []);
+    assert_eq!(cluster.fake.written("n16"), [Verdict::Unreachable]);
 }
 
 #[test]
 fn a_kubelet_that_sends_other_heartbeats_is_not_judged_by_its_echo() {
     let mut cluster = Cluster::new(20, &["a", "b", "c"]);
     cluster.deaf.push("n15".to_owned());
-    cluster.village.host("n15").side = 1;
+    cluster.fake.host("n15").side = 1;
     cluster.run(secs(8));
-    cluster.village.kubelet_writes("n15", ReadyStatus::True);
+    cluster.fake.kubelet_writes("n15", ReadyStatus::True);
     cluster.run(secs(120));
-    assert_eq!(cluster.village.written("n15").len(), 1);
-    assert_eq!(cluster.village.verdict("n15"), Verdict::MeshCutOff);
+    assert_eq!(cluster.fake.written("n15").len(), 1);
+    assert_eq!(cluster.fake.verdict("n15"), Verdict::MeshCutOff);
 }
 
 #[test]
@@ -152,11 +152,11 @@ fn no_circuit_breaker_is_lifted_for_50_s_after_an_api_server_was_lost() {
     let marked = |lost: bool, after: u64| {
         let mut cluster = Cluster::new(20, &["a", "b", "c"]);
         if lost {
-            cluster.village.feed(Input::ApiServerLost);
+            cluster.fake.feed(Input::ApiServerLost);
         }
         cluster.kill(7..20);
         cluster.run(secs(after));
-        cluster.village.writes.len()
+        cluster.fake.writes.len()
     };
     assert_eq!((marked(false, 14), marked(false, 35)), (0, 13));
     assert_eq!((marked(true, 49), marked(true, 60)), (0, 13));
@@ -165,13 +165,13 @@ fn no_circuit_breaker_is_lifted_for_50_s_after_an_api_server_was_lost() {
 #[test]
 fn a_pause_and_a_hold_stop_requests() {
     let mut cluster = Cluster::new(20, &["a", "b", "c"]);
-    cluster.village.feed(Input::Paused(true));
-    cluster.village.host("n15").hold = true;
-    cluster.village.show("n15");
+    cluster.fake.feed(Input::Paused(true));
+    cluster.fake.host("n15").hold = true;
+    cluster.fake.show("n15");
     cluster.kill(15..17);
     cluster.run(secs(20));
     assert_eq!(cluster.asked, BTreeMap::new());
-    cluster.village.feed(Input::Paused(false));
+    cluster.fake.feed(Input::Paused(false));
     cluster.run(secs(20));
     assert_eq!(cluster.asked.get("n15"), None);
     assert_eq!(cluster.asked.get("n16"), Some(&1));
@@ -181,7 +181,7 @@ fn a_pause_and_a_hold_stop_requests() {
 fn requests_keep_to_the_rate_limit() {
     let mut cluster = Cluster::new(700, &["a", "b", "c"]);
     for index in 400..700 {
-        cluster.village.host(&format!("n{index}")).side = 1;
+        cluster.fake.host(&format!("n{index}")).side = 1;
     }
     cluster.run(secs(3));
     let limit = u128::from(REQUEST_BURST) + 3_000 / REQUEST_INTERVAL.as_millis();
@@ -189,7 +189,7 @@ fn requests_keep_to_the_rate_limit() {
     assert!((100..=limit).contains(&asked), "{asked}");
     cluster.run(secs(12));
     assert_eq!(
-        cluster.village.writes,
+        cluster.fake.writes,
         [],
         "nodes that were not asked yet wait"
     );

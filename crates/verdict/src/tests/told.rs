@@ -1,6 +1,6 @@
 //! What people are told beside the decisions.
 
-use super::village::{Village, millis, node_name, secs};
+use super::fake_cluster::{FakeCluster, millis, node_name, secs};
 use crate::table::Port;
 use crate::{ApiHealth, Input, Notice, Profile, Rule, Verdict, WatchHealth};
 
@@ -8,11 +8,11 @@ use crate::{ApiHealth, Input, Notice, Profile, Rule, Verdict, WatchHealth};
 /// what the rules make of it.
 #[test]
 fn an_open_case_is_told_with_who_said_what() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let name = node_name("n5");
-    village.kill("n5");
-    village.run(millis(3_500));
-    let told = village.judge.explain(&name).unwrap();
+    cluster.kill("n5");
+    cluster.run(millis(3_500));
+    let told = cluster.judge.explain(&name).unwrap();
     assert!(told.standing.suspected && told.may_write);
     assert!(told.accusers.len() >= 2, "{:?}", told.accusers);
     assert!(told.accusers.iter().any(|accuser| accuser.unasked));
@@ -28,27 +28,27 @@ fn an_open_case_is_told_with_who_said_what() {
         assert_ne!(word.who.host.as_ref(), Some(&name));
     }
 
-    village.host("n5").hold = true;
-    village.show("n5");
-    village.run(secs(5));
-    let told = village.judge.explain(&name).unwrap();
+    cluster.host("n5").hold = true;
+    cluster.show("n5");
+    cluster.run(secs(5));
+    let told = cluster.judge.explain(&name).unwrap();
     assert_eq!(told.withheld, Some(Rule::Hold));
-    assert!(village.judge.explain(&node_name("nobody")).is_none());
+    assert!(cluster.judge.explain(&node_name("nobody")).is_none());
 }
 
 /// Of a node that is written nothing is held back, whatever would hold back a write now.
 #[test]
 fn nothing_is_said_to_hold_back_what_was_written() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
-    village.kill("n5");
-    village.run_until(secs(10), |village| !village.written("n5").is_empty());
-    village.feed(Input::Paused(true));
-    village.run(secs(60));
-    village.kill("n7");
-    village.run(secs(10));
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+    cluster.kill("n5");
+    cluster.run_until(secs(10), |cluster| !cluster.written("n5").is_empty());
+    cluster.feed(Input::Paused(true));
+    cluster.run(secs(60));
+    cluster.kill("n7");
+    cluster.run(secs(10));
     let heard = Notice::Pause { on: true };
-    assert!(village.notices.iter().any(|(_, notice)| *notice == heard));
-    let withheld = |node| village.judge.explain(&node_name(node)).unwrap().withheld;
+    assert!(cluster.notices.iter().any(|(_, notice)| *notice == heard));
+    let withheld = |node| cluster.judge.explain(&node_name(node)).unwrap().withheld;
     assert_eq!(withheld("n5"), None);
     assert_eq!(withheld("n7"), Some(Rule::Paused));
 }
@@ -56,70 +56,70 @@ fn nothing_is_said_to_hold_back_what_was_written() {
 /// KEP-6371: what a detector leaves behind that has stalled is seen by a condition that nobody writes.
 #[test]
 fn a_dead_node_that_nobody_writes_is_counted() {
-    let mut village = Village::of(6, &["a", "b", "c"], Profile::Default);
-    village.enforce = false;
-    village.kill("n3");
-    village.run(secs(1_300));
-    assert_eq!(village.judge.unreported(), 0);
-    village.run(secs(60));
-    assert_eq!(village.judge.unreported(), 1);
+    let mut cluster = FakeCluster::of(6, &["a", "b", "c"], Profile::Default);
+    cluster.enforce = false;
+    cluster.kill("n3");
+    cluster.run(secs(1_300));
+    assert_eq!(cluster.judge.unreported(), 0);
+    cluster.run(secs(60));
+    assert_eq!(cluster.judge.unreported(), 1);
 }
 
 /// Guards the alert where some hiccup comes more often than once in 22.5 minutes: a condition that is the
 /// same after it was written by nobody meanwhile.
 #[test]
 fn no_hiccup_of_ours_hides_a_node_that_nobody_writes() {
-    let mut village = Village::of(6, &["a", "b", "c"], Profile::Default);
-    village.enforce = false;
-    village.kill("n3");
-    village.run(secs(1_200));
-    village.feed(Input::Suspended { missed: secs(2) });
-    village.run(secs(60));
-    village.feed(Input::NodesListed);
-    village.feed(Input::Api(ApiHealth::Failing));
-    village.run(secs(10));
-    village.feed(Input::Api(ApiHealth::Working));
-    village.run(secs(90));
-    assert_eq!(village.judge.unreported(), 1);
+    let mut cluster = FakeCluster::of(6, &["a", "b", "c"], Profile::Default);
+    cluster.enforce = false;
+    cluster.kill("n3");
+    cluster.run(secs(1_200));
+    cluster.feed(Input::Suspended { missed: secs(2) });
+    cluster.run(secs(60));
+    cluster.feed(Input::NodesListed);
+    cluster.feed(Input::Api(ApiHealth::Failing));
+    cluster.run(secs(10));
+    cluster.feed(Input::Api(ApiHealth::Working));
+    cluster.run(secs(90));
+    assert_eq!(cluster.judge.unreported(), 1);
 }
 
 /// Guards the live nodes: what they write while nobody looks may be seen later than that somebody looks again.
 #[test]
 fn time_in_which_nothing_is_seen_leaves_the_count_as_it_is() {
-    let mut village = Village::of(6, &["a", "b", "c"], Profile::Default);
-    village.enforce = false;
-    village.kill("n3");
-    village.run(secs(1_400));
-    assert_eq!(village.judge.unreported(), 1);
+    let mut cluster = FakeCluster::of(6, &["a", "b", "c"], Profile::Default);
+    cluster.enforce = false;
+    cluster.kill("n3");
+    cluster.run(secs(1_400));
+    assert_eq!(cluster.judge.unreported(), 1);
 
-    village.api_works = false;
-    village.feed(Input::NodeWatch(WatchHealth::Stale));
-    village.run(secs(1_500));
-    assert_eq!(village.judge.unreported(), 1, "the watch is stale");
-    village.feed(Input::NodeWatch(WatchHealth::Fresh));
-    assert_eq!(village.judge.unreported(), 1, "it has just come back");
+    cluster.api_works = false;
+    cluster.feed(Input::NodeWatch(WatchHealth::Stale));
+    cluster.run(secs(1_500));
+    assert_eq!(cluster.judge.unreported(), 1, "the watch is stale");
+    cluster.feed(Input::NodeWatch(WatchHealth::Fresh));
+    assert_eq!(cluster.judge.unreported(), 1, "it has just come back");
 
-    village.now += secs(1_500);
+    cluster.now += secs(1_500);
     let missed = secs(1_500);
-    village.feed(Input::Suspended { missed });
-    assert_eq!(village.judge.unreported(), 1, "we did not run");
+    cluster.feed(Input::Suspended { missed });
+    assert_eq!(cluster.judge.unreported(), 1, "we did not run");
 }
 
 /// A hiccup is counted once, with the profiles that would have written it; a death is none.
 #[test]
 fn a_silence_that_heals_is_counted_once() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Cautious);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Cautious);
     for (node, away) in [("n5", 3), ("n6", 9)] {
-        village.kill(node);
-        village.run(secs(away));
-        village.host(node).power = true;
-        village.run(secs(30));
+        cluster.kill(node);
+        cluster.run(secs(away));
+        cluster.host(node).power = true;
+        cluster.run(secs(30));
     }
-    village.kill("n7");
-    village.run(secs(60));
-    village.host("n7").power = true;
-    village.run(secs(30));
-    let silences = village.judge.silences();
+    cluster.kill("n7");
+    cluster.run(secs(60));
+    cluster.host("n7").power = true;
+    cluster.run(secs(30));
+    let silences = cluster.judge.silences();
     assert_eq!(silences.healed, 2, "{silences:?}");
     assert_eq!(silences.as_long_as, [2, 1, 0], "{silences:?}");
     let (longest, node) = silences.longest.clone().unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimlet_protocol::frame::Check;
 use swimlet_protocol::{MemberKey, Role};
 
-use super::village::{Kubelet, Village, key, millis, secs};
+use super::fake_cluster::{FakeCluster, Kubelet, key, millis, secs};
 use crate::constants::{ASKS_MAX, TAKEN_BACK_EXCUSED_WITHIN};
 use crate::{Finding, Input, MemberChange, Notice, Output, Profile, ReadyStatus, Verdict};
 
@@ -15,18 +15,18 @@ use crate::{Finding, Input, MemberChange, Notice, Output, Profile, ReadyStatus, 
 #[test]
 fn one_verifier_cannot_keep_a_dead_node_alive_for_ever() {
     for profile in [Profile::Default, Profile::Fast] {
-        let mut village = Village::of(12, &["a", "b", "c"], profile);
-        village.host("n1").vouches = true;
+        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], profile);
+        cluster.host("n1").vouches = true;
         for (count, name) in ["n3", "n7"].into_iter().enumerate() {
-            let died = village.now;
-            village.kill(name);
-            village.run_until(secs(150), |village| !village.written(name).is_empty());
-            let took = village.written_after(name, died).unwrap();
+            let died = cluster.now;
+            cluster.kill(name);
+            cluster.run_until(secs(150), |cluster| !cluster.written(name).is_empty());
+            let took = cluster.written_after(name, died).unwrap();
             assert!(took >= secs(50), "{profile:?}: {took:?}");
-            assert_eq!(village.writes.len(), count + 1);
-            village.run(secs(120));
+            assert_eq!(cluster.writes.len(), count + 1);
+            cluster.run(secs(120));
         }
-        assert_eq!(village.judge.stats().claims_discredited, 0);
+        assert_eq!(cluster.judge.stats().claims_discredited, 0);
     }
 }
 
@@ -34,33 +34,33 @@ fn one_verifier_cannot_keep_a_dead_node_alive_for_ever() {
 /// too: the next death is found as fast as ever by the same members.
 #[test]
 fn a_node_reached_from_one_zone_discredits_nobody() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
-    village.each((0..12).filter(|index| index % 3 == 1), |host| {
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+    cluster.each((0..12).filter(|index| index % 3 == 1), |host| {
         host.reaches_all = true;
     });
-    let hidden = village.host("n3");
+    let hidden = cluster.host("n3");
     (hidden.side, hidden.mute) = (1, true);
-    village.run(secs(40));
-    assert!(village.writes.is_empty(), "{:?}", village.writes);
-    assert_eq!(village.judge.stats().claims_discredited, 0);
-    let died = village.now;
-    village.kill("n8");
-    village.run_until(secs(10), |village| !village.written("n8").is_empty());
-    assert!(village.written_after("n8", died).unwrap() <= secs(7));
+    cluster.run(secs(40));
+    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
+    assert_eq!(cluster.judge.stats().claims_discredited, 0);
+    let died = cluster.now;
+    cluster.kill("n8");
+    cluster.run_until(secs(10), |cluster| !cluster.written("n8").is_empty());
+    assert!(cluster.written_after("n8", died).unwrap() <= secs(7));
 }
 
 /// A node answers somebody, and one other member misses it from then on. That it was silent
 /// to many before is history: they must miss it again.
 #[test]
 fn an_answer_ends_the_silence_of_all_who_missed_it_before() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
-    let host = village.host("n3");
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+    let host = cluster.host("n3");
     (host.side, host.mute, host.hold) = (1, true, true);
-    village.show("n3");
-    village.run(secs(60));
-    village.claims = false;
-    village.aggregators.clear();
-    village.each((0..12).filter(|index| *index != 9), |host| {
+    cluster.show("n3");
+    cluster.run(secs(60));
+    cluster.claims = false;
+    cluster.aggregators.clear();
+    cluster.each((0..12).filter(|index| *index != 9), |host| {
         host.frozen_verifier = true;
     });
     let claim = |accuser: &str, finding, age| Input::Claim {
@@ -71,48 +71,48 @@ fn an_answer_ends_the_silence_of_all_who_missed_it_before() {
         health: 0,
     };
     let silent = millis(20);
-    village.feed(claim("n9", Finding::Missed { silent }, millis(10)));
-    village.feed(claim("n0", Finding::Answered, millis(100)));
-    village.host("n3").hold = false;
-    village.show("n3");
-    village.run(secs(60));
-    assert!(village.writes.is_empty(), "{:?}", village.writes);
+    cluster.feed(claim("n9", Finding::Missed { silent }, millis(10)));
+    cluster.feed(claim("n0", Finding::Answered, millis(100)));
+    cluster.host("n3").hold = false;
+    cluster.show("n3");
+    cluster.run(secs(60));
+    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
 }
 
 /// It boots, its kubelet says so, and it dies before anything else of it is heard.
 #[test]
 fn a_node_that_dies_right_after_its_recovery_is_written_again() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
-    village.kill("n3");
-    village.run_until(secs(10), |village| village.writes.len() == 1);
-    village.run(secs(30));
-    village.kubelet_writes("n3", ReadyStatus::True);
-    village.run_until(secs(90), |village| village.writes.len() == 2);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+    cluster.kill("n3");
+    cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
+    cluster.run(secs(30));
+    cluster.kubelet_writes("n3", ReadyStatus::True);
+    cluster.run_until(secs(90), |cluster| cluster.writes.len() == 2);
 }
 
 /// No loop of Unknown and True over failovers: a judge that begins when a node's agent has
 /// long been wrong about its kubelet has no predecessor's memory, and needs none.
 #[test]
 fn a_new_judge_believes_no_word_that_it_never_heard_otherwise() {
-    let mut village = Village::empty(Profile::Fast);
+    let mut cluster = FakeCluster::empty(Profile::Fast);
     for index in 0..9 {
-        village.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
+        cluster.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
     }
     for name in ["n4", "n5"] {
-        village.host(name).lease = None;
+        cluster.host(name).lease = None;
     }
-    village.host("n4").says = Some((Check::Passing, Check::Failing));
-    village.host("n5").says = Some((Check::Failing, Check::Passing));
-    village.host("n7").kubelet = Kubelet::Killed;
-    village.start();
-    village.feed(Input::Leadership(true));
+    cluster.host("n4").says = Some((Check::Passing, Check::Failing));
+    cluster.host("n5").says = Some((Check::Failing, Check::Passing));
+    cluster.host("n7").kubelet = Kubelet::Killed;
+    cluster.start();
+    cluster.feed(Input::Leadership(true));
     // One that is really dead is found all the same, no later than in-tree would.
-    village.run_until(secs(60), |village| !village.written("n7").is_empty());
-    assert_eq!(village.written("n7"), [Verdict::KubeletDown]);
-    village.run(secs(1_800));
-    assert_eq!(village.writes.len(), 1, "{:?}", village.writes);
-    village.host("n5").kubelet = Kubelet::Killed;
-    village.run_until(secs(1_200), |village| !village.written("n5").is_empty());
+    cluster.run_until(secs(60), |cluster| !cluster.written("n7").is_empty());
+    assert_eq!(cluster.written("n7"), [Verdict::KubeletDown]);
+    cluster.run(secs(1_800));
+    assert_eq!(cluster.writes.len(), 1, "{:?}", cluster.writes);
+    cluster.host("n5").kubelet = Kubelet::Killed;
+    cluster.run_until(secs(1_200), |cluster| !cluster.written("n5").is_empty());
 }
 
 /// The same for a node that no peer reaches: whether it died or was cut off long ago, only
@@ -120,25 +120,25 @@ fn a_new_judge_believes_no_word_that_it_never_heard_otherwise() {
 #[test]
 fn a_new_judge_writes_no_node_that_was_cut_off_before() {
     for index in 0..12 {
-        let mut village = Village::empty(Profile::Default);
+        let mut cluster = FakeCluster::empty(Profile::Default);
         for node in 0..12 {
-            village.add(&format!("n{node}"), ["a", "b", "c"][node % 3]);
+            cluster.add(&format!("n{node}"), ["a", "b", "c"][node % 3]);
         }
         let name = format!("n{index}");
-        village.host(&name).side = 1;
-        village.feed(Input::Member {
+        cluster.host(&name).side = 1;
+        cluster.feed(Input::Member {
             key: key(Role::Agent, &name),
             change: MemberChange::Joined,
             aggregator: false,
             host: None,
             heard_age: Some(secs(600)),
         });
-        village.start();
-        village.feed(Input::Leadership(true));
-        village.run(secs(120));
-        assert!(village.writes.is_empty(), "{name}: {:?}", village.writes);
-        village.kill(&name);
-        village.run_until(secs(90), |village| village.writes.len() == 1);
+        cluster.start();
+        cluster.feed(Input::Leadership(true));
+        cluster.run(secs(120));
+        assert!(cluster.writes.is_empty(), "{name}: {:?}", cluster.writes);
+        cluster.kill(&name);
+        cluster.run_until(secs(90), |cluster| cluster.writes.len() == 1);
     }
 }
 
@@ -146,16 +146,16 @@ fn a_new_judge_writes_no_node_that_was_cut_off_before() {
 /// accusers alone.
 #[test]
 fn a_new_leader_asks_the_observers_of_an_open_case() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
-    village.feed(Input::Leadership(false));
-    village.host("n0").reaches_all = true;
-    let hidden = village.host("n3");
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+    cluster.feed(Input::Leadership(false));
+    cluster.host("n0").reaches_all = true;
+    let hidden = cluster.host("n3");
     (hidden.side, hidden.mute) = (1, true);
-    village.run(secs(10));
-    village.feed(Input::Leadership(true));
+    cluster.run(secs(10));
+    cluster.feed(Input::Leadership(true));
     // From 50 s on its silent heartbeats speak for themselves.
-    village.run(secs(45));
-    assert!(village.writes.is_empty(), "{:?}", village.writes);
+    cluster.run(secs(45));
+    assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
 }
 
 /// Every observer is asked before any is asked twice: the one that reaches the node may be
@@ -163,12 +163,12 @@ fn a_new_leader_asks_the_observers_of_an_open_case() {
 #[test]
 fn whichever_observer_reaches_it_saves() {
     for saviour in ["n0", "n1", "n10", "n11", "n2", "n4", "n5", "n6", "n7", "n8"] {
-        let mut village = Village::of(12, &["a"], Profile::Fast);
-        village.host(saviour).reaches_all = true;
-        let hidden = village.host("n3");
+        let mut cluster = FakeCluster::of(12, &["a"], Profile::Fast);
+        cluster.host(saviour).reaches_all = true;
+        let hidden = cluster.host("n3");
         (hidden.side, hidden.mute) = (1, true);
-        village.run(secs(30));
-        assert!(village.writes.is_empty(), "{saviour}: {:?}", village.writes);
+        cluster.run(secs(30));
+        assert!(cluster.writes.is_empty(), "{saviour}: {:?}", cluster.writes);
     }
 }
 
@@ -176,23 +176,23 @@ fn whichever_observer_reaches_it_saves() {
 /// That none does for a minute is.
 #[test]
 fn people_hear_of_a_taken_back_unknown_after_a_minute() {
-    let told = |village: &Village| {
+    let told = |cluster: &FakeCluster| {
         let taken = |notice: &Notice| matches!(notice, Notice::TakenBack { .. });
-        let mut notices = village.notices.iter();
+        let mut notices = cluster.notices.iter();
         notices.find(|(_, notice)| taken(notice)).map(|(at, _)| *at)
     };
     for (away, is_news) in [(secs(30), false), (secs(300), true)] {
-        let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
-        village.kill("n3");
-        village.run_until(secs(10), |village| village.writes.len() == 1);
-        let host = village.host("n3");
+        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+        cluster.kill("n3");
+        cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
+        let host = cluster.host("n3");
         (host.power, host.side) = (true, 1);
-        let back = village.now;
-        village.run(away);
-        assert_eq!(village.judge.stats().taken_back, 1);
-        village.host("n3").side = 0;
-        village.run(secs(300));
-        let after = told(&village).map(|at| at.since(back));
+        let back = cluster.now;
+        cluster.run(away);
+        assert_eq!(cluster.judge.stats().taken_back, 1);
+        cluster.host("n3").side = 0;
+        cluster.run(secs(300));
+        let after = told(&cluster).map(|at| at.since(back));
         assert_eq!(after.is_some(), is_news, "{after:?}");
         assert!(after.is_none_or(|after| after > TAKEN_BACK_EXCUSED_WITHIN));
     }
@@ -202,12 +202,12 @@ fn people_hear_of_a_taken_back_unknown_after_a_minute() {
 /// of the control plane.
 #[test]
 fn the_cut_off_of_before_do_not_hold_a_later_one_back() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     for (count, name) in ["n3", "n7"].into_iter().enumerate() {
-        village.host(name).reaches_api = false;
-        village.run_until(secs(120), |village| village.writes.len() == count + 1);
-        assert_eq!(village.written(name), [Verdict::ApiCutOff]);
-        village.run(secs(300));
+        cluster.host(name).reaches_api = false;
+        cluster.run_until(secs(120), |cluster| cluster.writes.len() == count + 1);
+        assert_eq!(cluster.written(name), [Verdict::ApiCutOff]);
+        cluster.run(secs(300));
     }
 }
 
@@ -215,43 +215,43 @@ fn the_cut_off_of_before_do_not_hold_a_later_one_back() {
 /// what came meanwhile is heard before the next look all the same.
 #[test]
 fn the_judge_s_own_work_is_no_pause() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Default);
-    let died = village.now;
-    village.kill("n3");
-    village.run(secs(3));
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+    let died = cluster.now;
+    cluster.kill("n3");
+    cluster.run(secs(3));
     let work = millis(1_700);
-    village.stop(work);
-    village.judge.worked(work);
-    village.run_until(secs(60), |village| !village.written("n3").is_empty());
-    assert_eq!(village.judge.stats().suspensions, 0);
-    let took = village.written_after("n3", died).unwrap();
+    cluster.stop(work);
+    cluster.judge.worked(work);
+    cluster.run_until(secs(60), |cluster| !cluster.written("n3").is_empty());
+    assert_eq!(cluster.judge.stats().suspensions, 0);
+    let took = cluster.written_after("n3", died).unwrap();
     assert!(took <= secs(7), "{took:?}");
     // What was told once excuses one call. A call is late from when it was asked for.
-    village.run_until(secs(2), |village| {
-        village.judge.next_wake() <= Some(village.now + millis(100))
+    cluster.run_until(secs(2), |cluster| {
+        cluster.judge.next_wake() <= Some(cluster.now + millis(100))
     });
-    village.stop(work);
-    village.run(secs(1));
-    assert_eq!(village.judge.stats().suspensions, 1);
+    cluster.stop(work);
+    cluster.run(secs(1));
+    assert_eq!(cluster.judge.stats().suspensions, 1);
 }
 
 /// Members that were cut off have missed everybody for as long, and are believed again once they are
 /// heard: what they missed before is no silence of others.
 #[test]
 fn what_members_missed_while_they_were_cut_off_does_not_count() {
-    let mut village = Village::of(12, &["a", "b", "c"], Profile::Cautious);
-    village.each([1, 2], |host| host.side = 1);
-    village.run(secs(60));
-    village.each([1, 2], |host| host.side = 0);
-    village.run(secs(1));
-    let died = village.now;
-    village.kill("n5");
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Cautious);
+    cluster.each([1, 2], |host| host.side = 1);
+    cluster.run(secs(60));
+    cluster.each([1, 2], |host| host.side = 0);
+    cluster.run(secs(1));
+    let died = cluster.now;
+    cluster.kill("n5");
     for accuser in ["n1", "n2"] {
-        let accuser = village.hosts[accuser].key;
-        village.accuse(accuser, "n5", secs(60));
+        let accuser = cluster.hosts[accuser].key;
+        cluster.accuse(accuser, "n5", secs(60));
     }
-    village.run_until(secs(60), |village| !village.written("n5").is_empty());
-    let took = village.written_after("n5", died).unwrap();
+    cluster.run_until(secs(60), |cluster| !cluster.written("n5").is_empty());
+    let took = cluster.written_after("n5", died).unwrap();
     assert!(took >= secs(14), "{took:?}");
 }
 
@@ -260,13 +260,13 @@ fn what_members_missed_while_they_were_cut_off_does_not_count() {
 fn asks_that_find_no_room_are_not_always_the_same_ones() {
     const SILENT: usize = 2_000;
     const NODES: usize = SILENT * 6;
-    let mut village = Village::empty(Profile::Default);
+    let mut cluster = FakeCluster::empty(Profile::Default);
     for index in 0..NODES {
-        village.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
+        cluster.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
     }
-    village.start();
-    village.feed(Input::Leadership(true));
-    village.now += secs(1);
+    cluster.start();
+    cluster.feed(Input::Leadership(true));
+    cluster.now += secs(1);
     let agents: Vec<MemberKey> = (0..NODES)
         .map(|index| key(Role::Agent, &format!("n{index}")))
         .collect();
@@ -276,22 +276,22 @@ fn asks_that_find_no_room_are_not_always_the_same_ones() {
             subject: *subject,
             observers: observers.to_vec(),
         };
-        village.judge.handle(village.now, answer);
+        cluster.judge.handle(cluster.now, answer);
         let accusation = missed(observers[0], *subject);
-        village.judge.handle(village.now, accusation);
+        cluster.judge.handle(cluster.now, accusation);
     }
     let mut asked: BTreeMap<MemberKey, u32> = BTreeMap::new();
     let mut under_way = VecDeque::from(vec![Vec::new(); 16]);
     // Less than it takes to miss the others, whom this test lets say nothing.
     for _ in 0..80 {
         let mut open = Vec::new();
-        while let Some(output) = village.judge.poll() {
+        while let Some(output) = cluster.judge.poll() {
             if let Output::Verify { round, asks } = output {
                 open.extend(asks.into_iter().map(|ask| (round, ask)));
             }
         }
         under_way.push_back(open);
-        village.now += millis(250);
+        cluster.now += millis(250);
         for (round, ask) in under_way.pop_front().unwrap() {
             // The roll call is no verification.
             *asked.entry(ask.verifier).or_default() += u32::from(!ask.subjects.is_empty());
@@ -301,11 +301,11 @@ fn asks_that_find_no_room_are_not_always_the_same_ones() {
                 health: 0,
                 answers: Vec::new(),
             };
-            village.judge.handle(village.now, answered);
+            cluster.judge.handle(cluster.now, answered);
         }
-        village.judge.handle(village.now, Input::Wake);
+        cluster.judge.handle(cluster.now, Input::Wake);
     }
-    let stats = village.judge.stats();
+    let stats = cluster.judge.stats();
     assert!(stats.asks_overflow > 0 && stats.asks_open <= ASKS_MAX);
     let times = others.iter().map(|key| asked.get(key).copied());
     let times: Vec<u32> = times.map(Option::unwrap_or_default).collect();

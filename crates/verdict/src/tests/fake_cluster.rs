@@ -38,7 +38,7 @@ pub(super) enum AgentRuns {
 
 /// A host. All fields may be changed by a test at any time.
 #[derive(Clone, Debug)]
-pub(super) struct HostSim {
+pub(super) struct FakeHost {
     pub(super) key: MemberKey,
     pub(super) uid: u32,
     pub(super) zone: &'static str,
@@ -97,11 +97,11 @@ pub(super) struct HostSim {
     phase: Duration,
 }
 
-/// The whole.
-pub(super) struct Village {
+/// The judge under test, and everything around it.
+pub(super) struct FakeCluster {
     pub(super) now: Moment,
     pub(super) judge: Judge,
-    pub(super) hosts: BTreeMap<String, HostSim>,
+    pub(super) hosts: BTreeMap<String, FakeHost>,
     /// Aggregators by name, and the node each runs on.
     pub(super) aggregators: BTreeMap<String, Option<String>>,
     pub(super) decisions: Vec<(Moment, Decision)>,
@@ -160,47 +160,47 @@ pub(super) fn millis(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-impl Village {
+impl FakeCluster {
     /// `count` nodes over these zones, three aggregators on hosts of their own,
     /// everything listed, heard and quiet, and the judge leads since long.
     pub(super) fn of(count: usize, zones: &[&'static str], profile: Profile) -> Self {
-        let mut village = Self::empty(profile);
+        let mut cluster = Self::empty(profile);
         for index in 0..count {
-            village.add(&format!("n{index}"), zones[index % zones.len()]);
+            cluster.add(&format!("n{index}"), zones[index % zones.len()]);
         }
-        village.settle();
-        village
+        cluster.settle();
+        cluster
     }
 
     /// Twelve nodes in three zones, with another share for brake 2.
     pub(super) fn with_share(percent: u8) -> Self {
-        let mut village = Self::empty(Profile::Fast);
+        let mut cluster = Self::empty(Profile::Fast);
         let config = Config {
             profile: Profile::Fast,
             brake_share_max: crate::Percent::new(percent).unwrap(),
             ..Config::new(key(Role::Aggregator, "agg-0"))
         };
-        village.judge = Judge::new(village.now, config);
+        cluster.judge = Judge::new(cluster.now, config);
         for index in 0..12 {
-            village.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
+            cluster.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
         }
-        village.settle();
-        village
+        cluster.settle();
+        cluster
     }
 
     /// Like [`Self::of`] in `fast`, with parts of the judge switched off.
     pub(super) fn with_switches(count: usize, zones: &[&'static str], switches: Switches) -> Self {
-        let mut village = Self::empty(Profile::Fast);
+        let mut cluster = Self::empty(Profile::Fast);
         let config = Config {
             profile: Profile::Fast,
             ..Config::new(key(Role::Aggregator, "agg-0"))
         };
-        village.judge = Judge::with_switches(village.now, config, switches);
+        cluster.judge = Judge::with_switches(cluster.now, config, switches);
         for index in 0..count {
-            village.add(&format!("n{index}"), zones[index % zones.len()]);
+            cluster.add(&format!("n{index}"), zones[index % zones.len()]);
         }
-        village.settle();
-        village
+        cluster.settle();
+        cluster
     }
 
     pub(super) fn empty(profile: Profile) -> Self {
@@ -250,7 +250,7 @@ impl Village {
         let phase = millis(u64::from(index) * 737 % 10_000);
         self.hosts.insert(
             name.to_owned(),
-            HostSim {
+            FakeHost {
                 key: key(Role::Agent, name),
                 uid: index,
                 zone,
@@ -341,14 +341,14 @@ impl Village {
         self.feed(Input::NodesListed);
     }
 
-    pub(super) fn host(&mut self, name: &str) -> &mut HostSim {
+    pub(super) fn host(&mut self, name: &str) -> &mut FakeHost {
         self.hosts.get_mut(name).unwrap()
     }
 
     pub(super) fn each(
         &mut self,
         names: impl IntoIterator<Item = usize>,
-        f: impl Fn(&mut HostSim),
+        f: impl Fn(&mut FakeHost),
     ) {
         for index in names {
             f(self.host(&format!("n{index}")));
@@ -673,7 +673,7 @@ impl Village {
     }
 
     /// The verifier as a host, if it answers the judge at all.
-    fn side_of(&self, verifier: MemberKey) -> Option<HostSim> {
+    fn side_of(&self, verifier: MemberKey) -> Option<FakeHost> {
         let aggregator = self
             .aggregators
             .iter()
@@ -682,7 +682,7 @@ impl Village {
             let host = host.as_ref().and_then(|host| self.hosts.get(host));
             return match host {
                 Some(host) => host.power.then(|| host.clone()),
-                None => Some(HostSim::bystander(self.now)),
+                None => Some(FakeHost::bystander(self.now)),
             };
         }
         let host = self.hosts.values().find(|host| host.key == verifier)?;
@@ -691,7 +691,7 @@ impl Village {
 
     fn answer(
         &self,
-        verifier: &HostSim,
+        verifier: &FakeHost,
         index: usize,
         subject: MemberKey,
         to: IpAddr,
@@ -905,7 +905,7 @@ impl Village {
     }
 }
 
-impl HostSim {
+impl FakeHost {
     /// As its Node lists them.
     fn addresses(&self) -> Vec<IpAddr> {
         self.dead_address
@@ -921,9 +921,9 @@ impl HostSim {
 
     /// A host of an aggregator that is no node of ours.
     fn bystander(now: Moment) -> Self {
-        let mut village = Village::empty(Profile::Default);
-        village.now = now;
-        village.add("bystander", "");
-        village.hosts.remove("bystander").unwrap()
+        let mut cluster = FakeCluster::empty(Profile::Default);
+        cluster.now = now;
+        cluster.add("bystander", "");
+        cluster.hosts.remove("bystander").unwrap()
     }
 }
