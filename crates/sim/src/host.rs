@@ -1,115 +1,270 @@
-//! Hosts: what runs on them, and what their faults do to packets.
+//! The machines: their addresses, power and clocks, and the traffic that a sick host delays.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use swimlet_protocol::{Moment, NodeName};
+use swimlet_protocol::{Moment, NodeName, Zone};
 
-use crate::edge::Request;
-use crate::fault::KubeletState;
-use crate::kubelet::Beat;
-use crate::link::Packet;
-use crate::pods::Pod;
-use crate::port::Check;
-use crate::process::Local;
-use crate::record::{MemberId, NodeId, Truth};
+use crate::event::{ClientEvent, KubeletJob, Pid, PortCheck, Request};
+use crate::fault::FaultCount;
+use crate::net::Nodes;
+use crate::packet::Packet;
+use crate::record::{MemberId, NodeId};
 
-/// Packets of others that a socket holds for a process that does not read: the kernel's
-/// default of 212,992 bytes, at 832 bytes for a small datagram (`SKB_TRUESIZE`).
-pub(crate) const SOCKET_PACKETS_MAX: usize = 256;
-/// Packets that a network holds for a host whose packets are held: a minute of an
-/// aggregator of 5,000 nodes. What comes beyond is lost, and counted.
+/// The kubelet's port.
+pub(crate) const KUBELET_PORT: u16 = 10_250;
+/// The most packets delayed for one sick host: a minute's worth for an aggregator of 5,000 nodes.
+/// Further ones are lost and counted.
 pub(crate) const HELD_MAX: usize = 131_072;
 
-/// What each packet asks of the hosts at its ends. It lies apart from the rest of them, so that
-/// that of thousands stays in the processor's cache.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Condition {
-    pub(crate) zone: u16,
-    pub(crate) power: bool,
-    /// Faults that stop all that runs on it.
-    pub(crate) frozen: u16,
-    /// Faults that hold its packets.
-    pub(crate) sick: u16,
+/// Every host that exists or existed.
+#[derive(Default)]
+pub(crate) struct Hosts {
+    hosts: Vec<Host>,
+    conditions: Vec<Condition>,
+    by_name: BTreeMap<NodeName, NodeId>,
+    /// The hosts that have each address, in the order in which they got it.
+    by_address: BTreeMap<IpAddr, Vec<NodeId>>,
+    addresses_used: u32,
+    powered: Nodes,
 }
 
-/// The rest of a machine.
-#[derive(Debug)]
-pub(crate) struct Host {
-    pub(crate) name: NodeName,
-    pub(crate) address: IpAddr,
-    /// Counts its boots.
-    pub(crate) boot: u32,
-    /// Held until it is well: from whom, to whom, what.
-    pub(crate) held: Vec<(MemberId, MemberId, Packet)>,
-    /// Connections to its kubelet's port and its own requests that wait for that.
+/// The state that every packet reads. It is kept apart so that thousands fit the CPU cache.
+#[derive(Clone, Copy)]
+struct Condition {
+    zone: u16,
+    power: bool,
+    frozen: FaultCount,
+    sick: FaultCount,
+}
+
+struct Host {
+    name: NodeName,
+    address: IpAddr,
+    /// The number of times it has lost power.
+    boot: u32,
+    clock_ahead_ms: i64,
+    backlog: Backlog,
+}
+
+/// The traffic that waits for a sick host to recover, in order.
+#[derive(Debug, Default)]
+pub(crate) struct Backlog {
+    /// Mesh packets with their sender and receiver.
+    pub(crate) packets: Vec<(MemberId, MemberId, Packet)>,
     pub(crate) stalled: Vec<Stalled>,
-    pub(crate) kubelet: Kubelet,
-    pub(crate) pod: Pod,
-    /// Whether its kubelet serves `:10248` as well.
-    pub(crate) healthz: bool,
-    /// Whether its kubelet makes a Node object when it reports.
-    pub(crate) registers: bool,
-    /// Counts its Node objects.
-    pub(crate) life: u32,
-    pub(crate) agentless: bool,
-    /// Its wall clock is that many milliseconds ahead.
-    pub(crate) clock_ahead_ms: i64,
-    pub(crate) agent: Option<MemberId>,
-    pub(crate) aggregator: Option<MemberId>,
-    pub(crate) history: Vec<(Moment, Truth)>,
 }
 
-/// Something that a sick host's packets keep from going on.
+/// TCP traffic of a sick host.
 #[derive(Debug)]
 pub(crate) enum Stalled {
-    /// A connection to its kubelet's port.
-    Check(Check),
-    /// A request of its kubelet.
-    Kubelet { start: u32, beat: Beat },
-    /// A request of its aggregator.
+    PortCheck(PortCheck),
+    KubeletRequest(KubeletJob),
     Request(Request),
-    /// Something of the API server's for its aggregator.
-    Local(MemberId, u32, Local),
+    FromApi(Pid, ClientEvent),
 }
 
-/// The kubelet's process.
-#[derive(Debug)]
-pub(crate) struct Kubelet {
-    pub(crate) state: KubeletState,
-    /// Faults that stop it as a process is stopped.
-    pub(crate) frozen: u32,
-    /// When its next status report is due.
-    pub(crate) report_due: Moment,
-    /// Counts its starts: a round of an earlier one ends.
-    pub(crate) start: u32,
-}
+impl Hosts {
+    /// Adds a host that has power. Without `address` it gets an unused one.
+    pub(crate) fn add(&mut self, zones: u16, address: Option<IpAddr>) -> NodeId {
+        let node = NodeId(self.count());
+        let address = address.unwrap_or_else(|| self.unused_address());
+        let name = numbered_name(&format!("node-{:05}", node.0));
+        self.by_name.insert(name.clone(), node);
+        self.by_address.entry(address).or_default().push(node);
+        self.powered.insert(node);
+        self.conditions.push(Condition {
+            zone: (node.0 % u32::from(zones)) as u16,
+            power: true,
+            frozen: FaultCount::default(),
+            sick: FaultCount::default(),
+        });
+        self.hosts.push(Host {
+            name,
+            address,
+            boot: 0,
+            clock_ahead_ms: 0,
+            backlog: Backlog::default(),
+        });
+        node
+    }
 
-impl Condition {
-    /// Whether anything is run on it.
-    pub(crate) const fn runs(self) -> bool {
-        self.power && self.frozen == 0
+    /// Every fourth address is IPv6, so that both families are used.
+    fn unused_address(&mut self) -> IpAddr {
+        self.addresses_used += 1;
+        let index = self.addresses_used;
+        if index % 4 == 3 {
+            Ipv6Addr::from((0xfd00 << 112) | u128::from(index)).into()
+        } else {
+            Ipv4Addr::from(0x0a00_0100 + index).into()
+        }
+    }
+
+    fn host(&self, node: NodeId) -> &Host {
+        &self.hosts[node.0 as usize]
+    }
+
+    fn host_mut(&mut self, node: NodeId) -> &mut Host {
+        &mut self.hosts[node.0 as usize]
+    }
+
+    fn condition(&self, node: NodeId) -> Condition {
+        self.conditions[node.0 as usize]
+    }
+
+    fn condition_mut(&mut self, node: NodeId) -> &mut Condition {
+        &mut self.conditions[node.0 as usize]
+    }
+
+    pub(crate) fn count(&self) -> u32 {
+        self.hosts.len() as u32
+    }
+
+    pub(crate) fn ids(&self) -> impl Iterator<Item = NodeId> + use<> {
+        (0..self.count()).map(NodeId)
+    }
+
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
+        node.0 < self.count()
+    }
+
+    pub(crate) fn name(&self, node: NodeId) -> &NodeName {
+        &self.host(node).name
+    }
+
+    pub(crate) fn named(&self, name: &NodeName) -> Option<NodeId> {
+        self.by_name.get(name).copied()
+    }
+
+    pub(crate) fn zone(&self, node: NodeId) -> u16 {
+        self.condition(node).zone
+    }
+
+    pub(crate) fn address(&self, node: NodeId) -> IpAddr {
+        self.host(node).address
+    }
+
+    /// The host at an address. Of several, the newest that has power is preferred.
+    pub(crate) fn at(&self, address: IpAddr) -> Option<NodeId> {
+        let hosts = self.by_address.get(&address)?;
+        let powered = hosts.iter().rfind(|node| self.has_power(**node));
+        powered.or(hosts.last()).copied()
+    }
+
+    /// Whether a host with power has this address.
+    pub(crate) fn is_in_use(&self, address: IpAddr) -> bool {
+        self.at(address).is_some_and(|node| self.has_power(node))
+    }
+
+    /// Gives a host an unused address.
+    pub(crate) fn readdress(&mut self, node: NodeId) {
+        let address = self.unused_address();
+        let before = std::mem::replace(&mut self.host_mut(node).address, address);
+        if let Some(hosts) = self.by_address.get_mut(&before) {
+            hosts.retain(|host| *host != node);
+        }
+        self.by_address.entry(address).or_default().push(node);
+    }
+
+    pub(crate) fn has_power(&self, node: NodeId) -> bool {
+        self.condition(node).power
+    }
+
+    pub(crate) fn powered(&self) -> &Nodes {
+        &self.powered
+    }
+
+    pub(crate) fn power_off(&mut self, node: NodeId) {
+        self.condition_mut(node).power = false;
+        self.powered.remove(node);
+        let host = self.host_mut(node);
+        host.boot += 1;
+        host.backlog = Backlog::default();
+    }
+
+    /// Returns the number of this boot, for [`Self::is_still_up`].
+    pub(crate) fn power_on(&mut self, node: NodeId) -> u32 {
+        self.condition_mut(node).power = true;
+        self.powered.insert(node);
+        self.host(node).boot
+    }
+
+    /// Whether a host has had power ever since that boot.
+    pub(crate) fn is_still_up(&self, node: NodeId, boot: u32) -> bool {
+        self.has_power(node) && self.host(node).boot == boot
+    }
+
+    pub(crate) fn is_frozen(&self, node: NodeId) -> bool {
+        self.condition(node).frozen.is_active()
+    }
+
+    pub(crate) fn set_frozen(&mut self, node: NodeId, on: bool) {
+        self.condition_mut(node).frozen.set(on);
+    }
+
+    /// Whether a host executes its processes.
+    pub(crate) fn runs(&self, node: NodeId) -> bool {
+        self.has_power(node) && !self.is_frozen(node)
+    }
+
+    /// Whether a host's traffic is delayed until it recovers.
+    pub(crate) fn is_sick(&self, node: NodeId) -> bool {
+        self.condition(node).sick.is_active()
+    }
+
+    pub(crate) fn sicken(&mut self, node: NodeId) {
+        self.condition_mut(node).sick.set(true);
+    }
+
+    /// Ends one sickness. If it was the last, returns the delayed traffic.
+    pub(crate) fn recover(&mut self, node: NodeId) -> Option<Backlog> {
+        self.condition_mut(node).sick.set(false);
+        (!self.is_sick(node)).then(|| std::mem::take(&mut self.host_mut(node).backlog))
+    }
+
+    /// Delays a packet of a sick host. Returns `false` if its backlog is full.
+    pub(crate) fn hold(&mut self, node: NodeId, from: MemberId, to: MemberId, it: Packet) -> bool {
+        let packets = &mut self.host_mut(node).backlog.packets;
+        let has_room = packets.len() < HELD_MAX;
+        if has_room {
+            packets.push((from, to, it));
+        }
+        has_room
+    }
+
+    /// Delays TCP traffic of a sick host.
+    pub(crate) fn stall(&mut self, node: NodeId, stalled: Stalled) {
+        self.host_mut(node).backlog.stalled.push(stalled);
+    }
+
+    pub(crate) fn backlog(&self, node: NodeId) -> &Backlog {
+        &self.host(node).backlog
+    }
+
+    /// A host's wall clock, in µs since the Unix epoch.
+    pub(crate) fn wall_clock(&self, node: NodeId, now: Moment) -> i64 {
+        wall_clock(now, self.host(node).clock_ahead_ms)
+    }
+
+    pub(crate) fn step_clock(&mut self, node: NodeId, by_ms: i64) {
+        self.host_mut(node).clock_ahead_ms += by_ms;
     }
 }
 
-/// The `index`th address of a world, of either family for each host in turn so that both
-/// are used.
-pub(crate) fn address(index: u32) -> IpAddr {
-    if index % 4 == 3 {
-        return IpAddr::V6(Ipv6Addr::new(
-            0xfd00,
-            0,
-            0,
-            0,
-            0,
-            0,
-            (index >> 16) as u16,
-            index as u16,
-        ));
-    }
-    IpAddr::V4(Ipv4Addr::from(0x0a00_0100 + index))
+/// A wall clock that is `ahead_ms` ahead of the correct time, in µs since the Unix epoch.
+pub(crate) fn wall_clock(now: Moment, ahead_ms: i64) -> i64 {
+    /// 1 January 2026, so that clocks can step back by decades.
+    const EPOCH_US: i64 = 1_767_225_600_000_000;
+    let passed = i64::try_from(now.as_micros()).unwrap_or(i64::MAX / 4);
+    EPOCH_US + passed + ahead_ms * 1_000
 }
 
-/// A node's name.
-pub(crate) fn name(node: NodeId) -> String {
-    format!("node-{:05}", node.0)
+pub(crate) fn zone_name(zone: u16) -> Zone {
+    format!("zone-{zone}").parse().unwrap_or_default()
+}
+
+/// Parses a name of the form `word-number`.
+#[expect(clippy::expect_used, reason = "letters, digits and a dash are valid")]
+pub(crate) fn numbered_name(text: &str) -> NodeName {
+    text.parse().expect("a valid node name")
 }

@@ -38,7 +38,6 @@ use crate::fault::KubeletState;
 use crate::record::{MemberId, NodeId, Reach, Record, Truth};
 use crate::topology::{Profile, Topology};
 use crate::units::{Ppm, Span};
-use crate::world::World;
 
 pub(crate) use mesh::live;
 
@@ -77,7 +76,7 @@ pub enum Name {
     Living,
 }
 
-/// What a checker may ask about a run. A [`World`] knows it all; tests forge it.
+/// What a checker may ask about a run. A [`World`](crate::World) knows it all; tests forge it.
 pub trait Facts {
     /// Returns the current simulated time.
     fn now(&self) -> Moment;
@@ -342,128 +341,4 @@ pub(crate) fn is_innocent(truth: &Truth) -> bool {
 /// Whether a kubelet works and reaches the API server.
 pub(crate) fn does_kubelet_work(truth: &Truth) -> bool {
     truth.kubelet == KubeletState::Running && !truth.kubelet_frozen && truth.api
-}
-
-/// Whether `holds` was true of a node all the time from `from` to `to`, and it was known
-/// then.
-pub(crate) fn held_throughout(
-    history: &[(Moment, Truth)],
-    from: Moment,
-    to: Moment,
-    holds: impl Fn(&Truth) -> bool,
-) -> bool {
-    let begins = history.partition_point(|(at, _)| *at <= from);
-    let Some(first) = begins.checked_sub(1) else {
-        return false;
-    };
-    history[first..]
-        .iter()
-        .take_while(|(at, _)| *at <= to)
-        .all(|(_, truth)| holds(truth))
-}
-
-/// The end of the last stretch of at least `lasting` before `at` in which `holds` was true of a
-/// node: `at` itself if it is true then, `None` if there was none.
-pub(crate) fn last_held(
-    history: &[(Moment, Truth)],
-    at: Moment,
-    lasting: Duration,
-    holds: impl Fn(&Truth) -> bool,
-) -> Option<Moment> {
-    let mut until = at;
-    // The end of the stretch that is looked at.
-    let mut end = None;
-    for (since, truth) in history.iter().rev().filter(|(since, _)| *since <= at) {
-        if holds(truth) {
-            let end = *end.get_or_insert(until);
-            if end.since(*since) >= lasting {
-                return Some(end);
-            }
-        } else {
-            end = None;
-        }
-        until = *since;
-    }
-    None
-}
-
-impl Facts for World {
-    fn now(&self) -> Moment {
-        self.now()
-    }
-
-    fn topology(&self) -> &Topology {
-        self.topology()
-    }
-
-    fn loss(&self) -> Ppm {
-        self.net.config.loss
-    }
-
-    fn api_slow(&self) -> Duration {
-        self.api.slow
-    }
-
-    fn nodes(&self) -> u32 {
-        self.nodes()
-    }
-
-    fn members(&self) -> u32 {
-        self.members()
-    }
-
-    fn history(&self, node: NodeId) -> &[(Moment, Truth)] {
-        self.history(node)
-    }
-
-    fn last_answer(&self, node: NodeId) -> Option<Moment> {
-        self.last_answer(node)
-    }
-
-    fn runs_on(&self, member: MemberId) -> Option<NodeId> {
-        let view = self.member_view(member)?;
-        view.running.then_some(view.host)
-    }
-
-    fn knows(&self, member: MemberId) -> usize {
-        self.member_view(member).map_or(0, |view| view.members)
-    }
-
-    fn held(&self, by: MemberId, about: MemberId) -> Option<MemberState> {
-        self.held(by, about)
-    }
-
-    fn age(&self, by: MemberId, about: MemberId) -> Option<(u64, u16)> {
-        self.known(by, about)
-    }
-
-    fn is_led(&self) -> bool {
-        self.leader().is_some()
-    }
-
-    fn stands(&self, node: NodeId) -> Option<(Verdict, Rule)> {
-        let standing = self.standing(self.leader()?, node)?;
-        Some((standing.verdict, standing.rule))
-    }
-
-    fn agent_of(&self, node: NodeId) -> Option<MemberId> {
-        self.agent_of(node)
-    }
-
-    fn is_aggregator(&self, member: MemberId) -> bool {
-        self.aggregators().contains(&member)
-    }
-
-    fn echoes_since(&self, node: NodeId) -> Option<Moment> {
-        self.echoes_since(node)
-    }
-
-    fn watch_broken_at(&self, node: NodeId) -> Option<Moment> {
-        self.watch_broken_at(node)
-    }
-
-    fn requests_postponed(&self) -> u64 {
-        let judge = self.leader().and_then(|leader| self.judge(leader));
-        judge.map_or(0, |judge| judge.request_stats().postponed)
-    }
 }

@@ -1,173 +1,291 @@
-//! Kubelets towards the API server: Leases, status reports, and taking an Unknown back.
+//! The kubelets: Lease renewals, status reports, and echoes of heartbeat requests.
+//!
+//! The times are those of real kubelets: an echo takes 50 ms in the median and 200 ms at most, or up
+//! to 1.2 s while the pod's container is crash-looping.
+
+mod watch;
 
 use std::time::Duration;
 
-use crate::api::{Reported, clock};
-use crate::fault::KubeletState;
+use swimlet_protocol::Moment;
+
+use crate::api::ApiServer;
+use crate::env::Env;
+use crate::event::{Event, KubeletJob, KubeletTask};
+use crate::fault::{FaultCount, KubeletState};
 use crate::host::Stalled;
-use crate::record::{NodeId, What};
-use crate::world::{Event, World};
+use crate::record::NodeId;
+use crate::units::Span;
+use watch::PodWatch;
 
-/// A kubelet computes its status this often.
-const STATUS: Duration = Duration::from_secs(10);
-/// Renewals in a Lease's duration.
+/// How often a kubelet computes its status.
+const STATUS_PERIOD: Duration = Duration::from_secs(10);
+/// Renewals per Lease duration.
 const RENEWALS: u32 = 4;
-/// The longest pause between two tries to renew a Lease.
-const RENEW_AGAIN: Duration = Duration::from_secs(7);
-/// Between a kubelet's start and its first report.
+/// The longest pause between two attempts to renew a Lease.
+const RENEW_RETRY: Duration = Duration::from_secs(7);
+/// The time from a kubelet's start to its first report.
 const FIRST_REPORT: Duration = Duration::from_millis(100);
-/// How often a process that is not run is looked at.
-const STOPPED_LOOK: Duration = Duration::from_millis(500);
-/// The node lifecycle controller's pass.
-pub(crate) const MONITOR: Duration = Duration::from_secs(5);
+/// How often a frozen kubelet's timers are retried.
+const FROZEN_RETRY: Duration = Duration::from_millis(500);
+/// How soon a kubelet tries again while its pod's status is out of date.
+const SYNC_RETRY: Duration = Duration::from_secs(1);
+const ECHO_USUAL: Duration = Duration::from_millis(80);
+const ECHO_SLOW: Duration = Duration::from_millis(200);
+const ECHO_CRASH_LOOP: Duration = Duration::from_millis(1_150);
 
-/// What a kubelet does again and again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Beat {
-    /// It renews its Lease.
-    Lease,
-    /// It computes its status, and writes it if it differs or is due.
-    Status,
-    /// It looks whether the status of its agent pod is behind.
-    Sync,
-    /// It reports this generation of that life of the pod.
-    Echo(u32, u64),
+/// The kubelet of every node.
+#[derive(Default)]
+pub(crate) struct Kubelets {
+    kubelets: Vec<Kubelet>,
+    /// Whether a kubelet creates its Lease together with its Node, instead of at its first renewal.
+    registers_with_lease: bool,
 }
 
-impl World {
-    /// A kubelet's process starts.
-    pub(crate) fn start_kubelet(&mut self, node: NodeId) {
-        let now = self.now();
-        let lease = self.topology().lease.duration();
-        let kubelet = &mut self.host_mut(node).kubelet;
+struct Kubelet {
+    state: KubeletState,
+    frozen: FaultCount,
+    /// The number of times it has started.
+    start: u32,
+    report_due: Moment,
+    /// Whether it serves `:10248/healthz`.
+    healthz: bool,
+    /// Whether it creates a Node object with its next report.
+    registers: bool,
+    /// The number of Node objects of this name, including one that it has yet to create.
+    node_objects: u32,
+    agentless: bool,
+    watch: PodWatch,
+}
+
+// State and faults.
+impl Kubelets {
+    /// Adds the kubelet of the newest host. It does nothing until it is started.
+    pub(crate) fn add(&mut self, env: &Env, agentless: bool) {
+        self.kubelets.push(Kubelet {
+            state: KubeletState::Running,
+            frozen: FaultCount::default(),
+            start: 0,
+            report_due: env.now(),
+            healthz: env.topology().healthz,
+            registers: true,
+            node_objects: 1,
+            agentless,
+            watch: PodWatch::default(),
+        });
+    }
+
+    fn get(&self, node: NodeId) -> &Kubelet {
+        &self.kubelets[node.0 as usize]
+    }
+
+    fn get_mut(&mut self, node: NodeId) -> &mut Kubelet {
+        &mut self.kubelets[node.0 as usize]
+    }
+
+    /// On while a formed cluster is set up: in one that has run for long, every Lease exists.
+    pub(crate) fn register_with_lease(&mut self, on: bool) {
+        self.registers_with_lease = on;
+    }
+
+    pub(crate) fn state(&self, node: NodeId) -> KubeletState {
+        self.get(node).state
+    }
+
+    pub(crate) fn set_state(&mut self, node: NodeId, state: KubeletState) {
+        self.get_mut(node).state = state;
+    }
+
+    pub(crate) fn is_frozen(&self, node: NodeId) -> bool {
+        self.get(node).frozen.is_active()
+    }
+
+    pub(crate) fn set_frozen(&mut self, node: NodeId, on: bool) {
+        self.get_mut(node).frozen.set(on);
+    }
+
+    fn works(&self, env: &Env, node: NodeId) -> bool {
+        self.state(node) == KubeletState::Running && !self.is_frozen(node) && env.hosts.runs(node)
+    }
+
+    /// Whether `/healthz` answers that the kubelet is healthy.
+    pub(crate) fn healthz(&self, env: &Env, node: NodeId) -> bool {
+        self.works(env, node) && self.get(node).healthz
+    }
+
+    pub(crate) fn disable_healthz(&mut self, node: NodeId) {
+        self.get_mut(node).healthz = false;
+    }
+
+    /// Makes the kubelet create a Node object with a new UID.
+    pub(crate) fn register_again(&mut self, node: NodeId) {
+        let kubelet = self.get_mut(node);
+        kubelet.registers = true;
+        kubelet.node_objects += 1;
+    }
+
+    pub(crate) fn set_deaf_watch(&mut self, now: Moment, node: NodeId, on: bool) {
+        self.get_mut(node).watch.set_deaf(now, on);
+    }
+
+    /// Interrupts the watches that go through the API server on `lost`, if it has one.
+    pub(crate) fn lose_api_server(&mut self, env: &mut Env, lost: NodeId) {
+        if !env.is_control_plane(lost) {
+            return;
+        }
+        let servers = usize::from(env.topology().api_servers);
+        let clients = self.kubelets[lost.0 as usize..].iter_mut().step_by(servers);
+        for kubelet in clients.skip(1) {
+            kubelet.watch.lose_server(env.now(), &mut env.net);
+        }
+    }
+
+    /// Since when a node has had a running agent pod and a live watch.
+    pub(crate) fn echoes_since(&self, env: &Env, api: &ApiServer, node: NodeId) -> Option<Moment> {
+        let live = self.get(node).watch.live_since(env.now())?;
+        let running = api.pods().running_since(node)?;
+        env.topology().kubelets_echo.then(|| running.max(live))
+    }
+
+    /// When a node's watch was last deaf, if that was for longer than a lost connection explains.
+    pub(crate) fn watch_broken_at(&self, now: Moment, node: NodeId) -> Option<Moment> {
+        self.get(node).watch.broken_at(now)
+    }
+}
+
+// Periodic work.
+impl Kubelets {
+    pub(crate) fn start(&mut self, env: &mut Env, api: &ApiServer, node: NodeId) {
+        let kubelet = self.get_mut(node);
         kubelet.start += 1;
         kubelet.state = KubeletState::Running;
-        kubelet.report_due = now;
-        let start = kubelet.start;
-        let first = now + FIRST_REPORT;
-        let status = Beat::Status;
-        self.queue.push(
-            first,
-            Event::Beat {
-                node,
-                start,
-                beat: status,
-            },
-        );
+        kubelet.report_due = env.now();
+        self.schedule(env, node, KubeletTask::ReportStatus, FIRST_REPORT);
+        let lease = env.topology().lease.duration();
         if !lease.is_zero() {
-            let wait = self.net.random(lease / RENEWALS);
-            self.beat_later(node, start, Beat::Lease, wait);
+            let phase = env.net.random(lease / RENEWALS);
+            self.schedule(env, node, KubeletTask::RenewLease, phase);
         }
-        self.sync_pod_soon(node);
-        self.note_truth(node);
+        self.pod_changed(env, api, node);
     }
 
-    pub(crate) fn beat_later(&mut self, node: NodeId, start: u32, beat: Beat, wait: Duration) {
-        let at = self.now() + wait;
-        self.queue.push(at, Event::Beat { node, start, beat });
+    fn job(&self, node: NodeId, task: KubeletTask) -> KubeletJob {
+        let start = self.get(node).start;
+        KubeletJob { node, start, task }
     }
 
-    /// A kubelet's next round.
-    pub(crate) fn beat(&mut self, node: NodeId, start: u32, beat: Beat) {
-        let host = self.host(node);
-        let running = host.kubelet.state == KubeletState::Running;
-        if !self.condition(node).power || host.kubelet.start != start || !running {
+    fn schedule(&self, env: &mut Env, node: NodeId, task: KubeletTask, delay: Duration) {
+        let timer = Event::KubeletTimer(self.job(node, task));
+        env.scheduler.after(delay, timer);
+    }
+
+    /// Schedules the kubelet's sync of its agent pod.
+    pub(crate) fn pod_changed(&self, env: &mut Env, api: &ApiServer, node: NodeId) {
+        let Some(agent) = env.members.agent_on(node) else {
             return;
-        }
-        if !self.kubelet_works(node) {
-            self.beat_later(node, start, beat, STOPPED_LOOK);
-            return;
-        }
-        let usual = match beat {
-            Beat::Lease => self.topology().lease.duration() / RENEWALS,
-            Beat::Status => STATUS,
-            Beat::Sync | Beat::Echo(..) => return self.sync_pod(node, start),
         };
-        let jitter = self.net.random(usual / 25);
-        let reachable = self.api.down == 0 && self.net.api_open(node);
-        let wait = if reachable || beat == Beat::Status {
-            usual + jitter
+        let longest = if !env.members.is_up(agent) {
+            ECHO_CRASH_LOOP
+        } else if env.net.number().is_multiple_of(10) {
+            ECHO_SLOW
         } else {
-            RENEW_AGAIN.min(usual)
+            ECHO_USUAL
         };
-        self.beat_later(node, start, beat, wait);
-        if beat == Beat::Status && self.has_nothing_to_report(node) {
+        let delay = env.net.random(longest) + api.watch_lag();
+        self.schedule(env, node, KubeletTask::SyncPod, delay);
+    }
+
+    pub(crate) fn handle_timer(&self, env: &mut Env, api: &ApiServer, job: KubeletJob) {
+        let KubeletJob { node, start, task } = job;
+        let is_running = env.hosts.has_power(node) && self.state(node) == KubeletState::Running;
+        if !is_running || self.get(node).start != start {
             return;
         }
-        self.kubelet_asks(node, start, beat);
-    }
-
-    /// Whether a status that a kubelet computed is what the API server has, and need not be
-    /// repeated yet. A request that is held is answered by what is true later.
-    fn has_nothing_to_report(&self, node: NodeId) -> bool {
-        let host = self.host(node);
-        self.condition(node).sick == 0
-            && !host.registers
-            && host.kubelet.report_due > self.now()
-            && !self.api.differs(node.0 as usize, host.address)
-    }
-
-    /// A kubelet's request, unless there is no path or its packets are held.
-    pub(crate) fn kubelet_asks(&mut self, node: NodeId, start: u32, beat: Beat) {
-        if self.condition(node).sick > 0 {
-            let stalled = &mut self.host_mut(node).stalled;
-            let waits = |it: &Stalled| matches!(it, Stalled::Kubelet { beat: b, .. } if *b == beat);
-            if !stalled.iter().any(waits) {
-                stalled.push(Stalled::Kubelet { start, beat });
+        if !self.works(env, node) {
+            return self.schedule(env, node, task, FROZEN_RETRY);
+        }
+        let period = match task {
+            KubeletTask::RenewLease => env.topology().lease.duration() / RENEWALS,
+            KubeletTask::ReportStatus => STATUS_PERIOD,
+            KubeletTask::SyncPod | KubeletTask::Echo { .. } => {
+                return self.sync_pod(env, api, node);
             }
-        } else if self.net.api_open(node) {
-            let at = self.now() + self.net.api_way(node) + self.api.slow;
-            self.queue.push(at, Event::Kubelet { node, start, beat });
+        };
+        let jitter = env.net.random(period / 25);
+        let renews = task == KubeletTask::RenewLease;
+        let delay = if renews && !api.is_reachable(env, node) {
+            RENEW_RETRY.min(period)
+        } else {
+            period + jitter
+        };
+        self.schedule(env, node, task, delay);
+        // A delayed request may find a different status when it arrives.
+        if renews || env.hosts.is_sick(node) || self.needs_report(env, api, node) {
+            Self::send(env, api, job);
         }
     }
 
-    /// A kubelet's request arrives.
-    pub(crate) fn serve_kubelet(&mut self, node: NodeId, start: u32, beat: Beat) {
-        let now = self.now();
-        let host = self.host(node);
-        if self.api.down > 0 || host.kubelet.start != start {
+    fn needs_report(&self, env: &Env, api: &ApiServer, node: NodeId) -> bool {
+        let kubelet = self.get(node);
+        kubelet.registers
+            || kubelet.report_due <= env.now()
+            || api.store().differs(node, env.hosts.address(node))
+    }
+
+    /// Reports the agent pod's generation, and retries until the API server has stored it.
+    fn sync_pod(&self, env: &mut Env, api: &ApiServer, node: NodeId) {
+        let Some((pod, generation)) = api.pods().unobserved(node) else {
             return;
-        }
-        let (ahead_ms, address) = (host.clock_ahead_ms, host.address);
-        match beat {
-            Beat::Lease => self.api.renew(node.0 as usize, now, clock(now, ahead_ms)),
-            Beat::Sync => {}
-            Beat::Echo(life, generation) => self.serve_echo(node, life, generation),
-            Beat::Status => {
-                let due = host.kubelet.report_due <= now;
-                if host.registers {
-                    self.register(node);
-                } else if !due && !self.api.differs(node.0 as usize, address) {
-                    return;
-                }
-                let every = self.topology().status_report.duration();
-                let next = every / 2 + self.net.random(every);
-                self.host_mut(node).kubelet.report_due = now + next;
-                let reported = self
-                    .api
-                    .report(node.0 as usize, now, address, clock(now, ahead_ms));
-                if let Reported::Stored { took_back } = reported {
-                    if let Some(ours) = took_back {
-                        self.tell(What::TakenBack { node, ours });
-                    }
-                    self.publish(node);
-                }
-            }
+        };
+        self.schedule(env, node, KubeletTask::SyncPod, SYNC_RETRY);
+        if self.get(node).watch.is_live(env.now()) && !env.hosts.is_sick(node) {
+            let echo = KubeletTask::Echo { pod, generation };
+            Self::send(env, api, self.job(node, echo));
         }
     }
 
-    /// The node lifecycle controller looks at every Node.
-    pub(crate) fn monitor(&mut self) {
-        let grace = self.topology().in_tree_grace.duration();
-        let now = self.now();
-        if self.api.down == 0 {
-            for node in (0..self.nodes()).map(NodeId) {
-                if self.api.in_tree(node.0 as usize, now, grace) {
-                    self.tell(What::InTree { node });
-                    self.publish(node);
-                }
+    /// Sends a request to the API server. A sick host delays one request of each kind.
+    pub(crate) fn send(env: &mut Env, api: &ApiServer, job: KubeletJob) {
+        if !env.hosts.is_sick(job.node) {
+            return api.send_from(env, job.node, Event::KubeletRequest(job));
+        }
+        let is_same =
+            |it: &Stalled| matches!(it, Stalled::KubeletRequest(it) if it.task == job.task);
+        if !env.hosts.backlog(job.node).stalled.iter().any(is_same) {
+            env.hosts.stall(job.node, Stalled::KubeletRequest(job));
+        }
+    }
+
+    /// Applies a request that has reached the API server. Returns whether it created the Node.
+    pub(crate) fn apply(&mut self, env: &mut Env, api: &mut ApiServer, job: KubeletJob) -> bool {
+        let KubeletJob { node, start, task } = job;
+        if api.is_down() || self.get(node).start != start {
+            return false;
+        }
+        match task {
+            KubeletTask::RenewLease => api.renew_lease(env, node),
+            KubeletTask::Echo { pod, generation } => api.report_pod(env, node, pod, generation),
+            KubeletTask::ReportStatus if self.needs_report(env, api, node) => {
+                return self.report_status(env, api, node);
+            }
+            KubeletTask::ReportStatus | KubeletTask::SyncPod => {}
+        }
+        false
+    }
+
+    fn report_status(&mut self, env: &mut Env, api: &mut ApiServer, node: NodeId) -> bool {
+        let with_lease = self.registers_with_lease && env.topology().lease != Span::ZERO;
+        let kubelet = self.get_mut(node);
+        let registers = std::mem::take(&mut kubelet.registers);
+        if registers {
+            api.create_node(env, node, kubelet.node_objects, kubelet.agentless);
+            if with_lease {
+                api.renew_lease(env, node);
             }
         }
-        self.queue.push(now + MONITOR, Event::Monitor);
+        let period = env.topology().status_report.duration();
+        kubelet.report_due = env.now() + period / 2 + env.net.random(period);
+        api.report_status(env, node);
+        registers
     }
 }

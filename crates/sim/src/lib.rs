@@ -20,27 +20,33 @@
 //! | [`measure`] | the figures, each by one function of sizes and seeds |
 //! | [`explore`] | random schedules of faults, and the shrinking of one that breaks something |
 //! | [`units`] | lengths of time and shares, as files write them |
+//!
+//! `docs/simulator.md` lists the private parts of the engine and the state that each owns.
 
 mod api;
 pub mod baseline;
-mod edge;
+mod client;
+mod directory;
+mod env;
+mod event;
 pub mod explore;
 pub mod fault;
-mod form;
 mod host;
 mod inject;
 pub mod invariants;
 mod kubelet;
-mod liar;
 mod link;
+mod machines;
 pub mod measure;
 mod net;
-mod pods;
+mod packet;
 mod port;
 mod process;
 mod queue;
 pub mod record;
+mod recorder;
 pub mod scenario;
+mod scheduler;
 pub mod topology;
 mod trace;
 mod truth;

@@ -18,9 +18,10 @@ use rand::seq::SliceRandom;
 use serde::Serialize;
 use swimlet_protocol::Moment;
 
-use crate::invariants::{INNOCENT_FOR, held_throughout};
+use crate::invariants::INNOCENT_FOR;
 use crate::record::{NodeId, Record, What};
 use crate::topology::TopologyError;
+use crate::truth::held_throughout;
 use crate::world::World;
 
 pub use cluster::{

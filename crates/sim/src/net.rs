@@ -59,7 +59,10 @@ pub(crate) enum Fate {
 /// The network.
 #[derive(Debug)]
 pub(crate) struct Net {
-    pub(crate) config: Network,
+    /// The configuration without faults.
+    base: Network,
+    /// The configuration with the current weather faults.
+    config: Network,
     rng: Xoshiro256PlusPlus,
     rules: Vec<Rule>,
     /// Nodes that a rule names as a sender or receiver: all other paths are free.
@@ -125,11 +128,28 @@ pub(crate) const fn port_bit(port: Port) -> u8 {
 impl Net {
     pub(crate) fn new(config: Network, seed: u64) -> Self {
         Self {
+            base: config.clone(),
             config,
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
             rules: Vec::new(),
             touched: Nodes::default(),
         }
+    }
+
+    pub(crate) fn base(&self) -> &Network {
+        &self.base
+    }
+
+    /// The current loss rate on every path.
+    pub(crate) fn loss(&self) -> Ppm {
+        self.config.loss
+    }
+
+    /// Sets the rates on every path. The configured rates are the minimum.
+    pub(crate) fn set_weather(&mut self, loss: Ppm, duplicate: Ppm, reorder: Ppm) {
+        self.config.loss = self.base.loss.max(loss);
+        self.config.duplicate = self.base.duplicate.max(duplicate);
+        self.config.reorder = self.base.reorder.max(reorder);
     }
 
     /// Evenly from zero to below `span`; zero for an empty one.

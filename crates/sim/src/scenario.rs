@@ -6,6 +6,8 @@
 
 mod expect;
 mod file;
+mod log;
+mod outcome;
 mod run;
 mod verify;
 
@@ -20,7 +22,8 @@ use crate::units::Span;
 
 pub use expect::{Expect, NoticeKind, Of, VerdictName};
 pub use file::{ScenarioError, parse};
-pub use run::{Failure, Outcome, Summary, WriteSeen, run, run_with};
+pub use outcome::{Failure, Outcome, Summary, WriteSeen};
+pub use run::{run, run_with};
 
 /// One scenario, as its file says it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

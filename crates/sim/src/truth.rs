@@ -1,88 +1,84 @@
-//! What is true of the nodes, kept beside what anybody believes.
+//! The ground truth about each node, whatever the members believe.
 
-use crate::fault::Port;
-use crate::link::Packet;
-use crate::net::Nodes;
-use crate::record::{MemberId, NodeId, Truth, What};
-use crate::world::World;
+use std::time::Duration;
 
-impl World {
-    /// Writes down what is true of a node now, if it is something new.
-    pub(crate) fn note_truth(&mut self, node: NodeId) {
-        let truth = self.truth_now(node);
-        let now = self.now();
-        let history = &mut self.host_mut(node).history;
+use swimlet_protocol::Moment;
+
+use crate::record::{NodeId, Truth};
+
+/// What was true of each node, and when it last answered. Both are indexed by node.
+#[derive(Default)]
+pub(crate) struct GroundTruth {
+    histories: Vec<Vec<(Moment, Truth)>>,
+    answered: Vec<Option<Moment>>,
+}
+
+impl GroundTruth {
+    pub(crate) fn add_node(&mut self) {
+        self.histories.push(Vec::new());
+        self.answered.push(None);
+    }
+
+    /// Appends to a node's history if the truth has changed. One moment has at most one entry.
+    pub(crate) fn update(&mut self, now: Moment, node: NodeId, truth: Truth) {
+        let history = &mut self.histories[node.0 as usize];
         if history.last().is_none_or(|(_, last)| *last != truth) {
-            // Of one moment only the last counts.
-            if history.last().is_some_and(|(at, _)| *at == now) {
-                history.pop();
-            }
+            history.pop_if(|(at, _)| *at == now);
             history.push((now, truth));
         }
     }
 
-    /// The same of every node: a path has changed.
-    pub(crate) fn note_all_truths(&mut self) {
-        for node in (0..self.nodes()).map(NodeId) {
-            self.note_truth(node);
-        }
+    pub(crate) fn history(&self, node: NodeId) -> &[(Moment, Truth)] {
+        self.histories.get(node.0 as usize).map_or(&[], |it| it)
     }
 
-    fn truth_now(&self, node: NodeId) -> Truth {
-        let (host, condition) = (self.host(node), self.condition(node));
-        let agent = host.agent.map(|agent| &self.processes[agent.0 as usize]);
-        let starved =
-            agent.is_some_and(|agent| agent.quota.is_some() || !agent.per_packet.is_zero());
-        let powered: &Nodes = &self.powered;
-        Truth {
-            exists: self.api.object(node.0 as usize).is_some(),
-            power: condition.power,
-            frozen: condition.frozen > 0,
-            sick: condition.sick > 0,
-            kubelet: host.kubelet.state,
-            kubelet_frozen: host.kubelet.frozen > 0,
-            agent: agent.is_some_and(|agent| agent.life.is_some()),
-            agent_frozen: agent.is_some_and(|agent| agent.frozen > 0),
-            impaired: starved || self.net.is_lossy(node),
-            mesh: self.net.reach(node, powered, Port::Mesh),
-            kubelet_port: self.net.reach(node, powered, Port::Kubelet),
-            api: self.net.api_open(node) && self.api.down == 0,
-        }
+    pub(crate) fn note_answer(&mut self, now: Moment, node: NodeId) {
+        self.answered[node.0 as usize] = Some(now);
     }
 
-    /// A process reads a packet of another: its host has answered.
-    pub(crate) fn note_answer(&mut self, from: MemberId, reader: MemberId) {
-        self.note_answer_of(self.host_of(from), reader);
+    pub(crate) fn last_answer(&self, node: NodeId) -> Option<Moment> {
+        *self.answered.get(node.0 as usize)?
     }
+}
 
-    /// The same for a packet of any kind.
-    pub(crate) fn note_answer_of(&mut self, from: NodeId, reader: MemberId) {
-        let reader = self.host_of(reader);
-        if from != reader && self.condition(reader).sick == 0 {
-            self.answered[from.0 as usize] = Some(self.now());
-        }
-    }
+/// Whether `holds` was true of a node from `from` to `to`. False if the history begins later.
+pub(crate) fn held_throughout(
+    history: &[(Moment, Truth)],
+    from: Moment,
+    to: Moment,
+    holds: impl Fn(&Truth) -> bool,
+) -> bool {
+    let begins = history.partition_point(|(at, _)| *at <= from);
+    let Some(first) = begins.checked_sub(1) else {
+        return false;
+    };
+    history[first..]
+        .iter()
+        .take_while(|(at, _)| *at <= to)
+        .all(|(_, truth)| holds(truth))
+}
 
-    /// A network holds a sick host's packet.
-    pub(crate) fn hold(
-        &mut self,
-        host: NodeId,
-        from: MemberId,
-        to: MemberId,
-        packet: Packet,
-    ) -> bool {
-        let held = &mut self.host_mut(host).held;
-        let room = held.len() < crate::host::HELD_MAX;
-        if room {
-            held.push((from, to, packet));
+/// The end of the last stretch of at least `lasting` before `at` in which `holds` was true of a
+/// node: `at` itself if it is true then, `None` if there was none.
+pub(crate) fn last_held(
+    history: &[(Moment, Truth)],
+    at: Moment,
+    lasting: Duration,
+    holds: impl Fn(&Truth) -> bool,
+) -> Option<Moment> {
+    let mut until = at;
+    // The end of the current stretch.
+    let mut end = None;
+    for (since, truth) in history.iter().rev().filter(|(since, _)| *since <= at) {
+        if holds(truth) {
+            let end = *end.get_or_insert(until);
+            if end.since(*since) >= lasting {
+                return Some(end);
+            }
         } else {
-            self.counters.frames_lost += 1;
+            end = None;
         }
-        room
+        until = *since;
     }
-
-    pub(crate) fn tell(&mut self, what: What) {
-        let at = self.now();
-        self.records.push(crate::record::Record { at, what });
-    }
+    None
 }

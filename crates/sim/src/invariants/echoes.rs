@@ -9,10 +9,11 @@ use swimlet_verdict::{Rule, Verdict};
 
 use super::{
     Checker, Facts, Found, HEALED_WITHIN, INNOCENT_FOR, MARKED_WITHIN, Name, does_kubelet_work,
-    held_throughout, is_well,
+    is_well,
 };
 use crate::fault::{Block, Fault, Part};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
+use crate::truth::held_throughout;
 
 /// What a node takes longer if no peer reached it even before it failed, and most others are
 /// unreachable too: the interval between requests.
@@ -57,14 +58,14 @@ impl Active {
     }
 }
 
-/// When the leader's rate limit last postponed a request.
+/// Tracks when the leader last postponed a heartbeat request, from the judge's counter.
 #[derive(Default)]
-struct RateLimit {
+struct Postponements {
     postponed: u64,
     at: Option<Moment>,
 }
 
-impl RateLimit {
+impl Postponements {
     fn last(&mut self, facts: &dyn Facts) -> Option<Moment> {
         let before = std::mem::replace(&mut self.postponed, facts.requests_postponed());
         if self.postponed > before {
@@ -90,12 +91,12 @@ fn works(truth: &Truth) -> bool {
 #[derive(Default)]
 pub(super) struct Living {
     api: Active,
-    limit: RateLimit,
+    postponements: Postponements,
 }
 
 impl Checker for Living {
     fn look(&mut self, facts: &dyn Facts, _: &mut Found<'_>) {
-        self.limit.last(facts);
+        self.postponements.last(facts);
     }
 
     fn record(&mut self, facts: &dyn Facts, record: &Record, found: &mut Found<'_>) {
@@ -114,7 +115,7 @@ impl Checker for Living {
         let could_echo = facts.echoes_since(node).is_some_and(|since| since <= from)
             && self.api.last(record.at).is_none_or(|at| at <= from)
             && facts.runs_on(by).is_some_and(worked);
-        if could_echo && worked(node) && self.limit.last(facts) <= Some(from) {
+        if could_echo && worked(node) && self.postponements.last(facts) <= Some(from) {
             let text = format!(
                 "node {} was marked as {verdict}, although its kubelet was healthy and had a live \
                  watch for {INNOCENT_FOR:?}",
@@ -138,7 +139,7 @@ pub(super) struct Prompt {
     outage: Active,
     stopped: Active,
     rejecting: Active,
-    limit: RateLimit,
+    postponements: Postponements,
     api_server_lost: Option<Moment>,
     leader: Option<MemberId>,
 }
@@ -288,7 +289,7 @@ impl Prompt {
         let outage = self.outage.last(now).max(self.api_server_lost);
         // Circuit breakers hold for that long after it.
         let outage = outage.map(|at| at + API_SERVER_LOST_FOR);
-        let limited = self.limit.last(facts);
+        let limited = self.postponements.last(facts);
         let until = outage.max(self.stopped.last(now)).max(limited);
         until.unwrap_or(Moment::ORIGIN)
     }

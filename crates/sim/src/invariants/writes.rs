@@ -9,11 +9,12 @@ use swimlet_verdict::{Rule, Verdict};
 
 use super::{
     ANSWER_ARRIVES_WITHIN, Checker, Facts, Found, HOLD_SEEN_WITHIN, INNOCENT_FOR, Name, PATIENCE,
-    PAUSE_SEEN_WITHIN, WRITTEN_WITHIN, does_kubelet_work, heartbeat_period, held_throughout,
-    is_innocent, is_well, last_held, persistence,
+    PAUSE_SEEN_WITHIN, WRITTEN_WITHIN, does_kubelet_work, heartbeat_period, is_innocent, is_well,
+    persistence,
 };
 use crate::fault::{Fault, Part};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
+use crate::truth::{held_throughout, last_held};
 
 /// Silence counts from the sending of the first probe that stays unanswered. Until that one runs
 /// out, and others are asked, a host that fails by and by may still reach some; packets take their

@@ -2,99 +2,24 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
-use serde::Serialize;
-use swimlet_protocol::{MemberState, Moment, NodeName};
-use swimlet_verdict::{Notice, ReadyStatus, Verdict};
+use swimlet_protocol::{MemberState, Moment};
+use swimlet_verdict::{ReadyStatus, Verdict};
 
 use super::expect::{Expect, Of};
+use super::log::{Log, since};
+use super::outcome::{Failure, Outcome};
 use super::{Scenario, verify};
-use crate::invariants::{INNOCENT_FOR, Invariants, Name, held_throughout, is_well};
-use crate::record::{Counters, FaultId, MemberId, NodeId, Reach, Record, What};
+use crate::invariants::{INNOCENT_FOR, Invariants, is_well};
+use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
 use crate::topology::TopologyError;
+use crate::truth::held_throughout;
 use crate::units::Span;
 use crate::world::World;
 
 /// Between two looks at the world.
 const STEP: Duration = Duration::from_secs(1);
-
-/// The result of running a scenario with one seed.
-#[derive(Clone, Debug, Serialize)]
-pub struct Outcome {
-    /// The scenario's name.
-    pub scenario: String,
-    /// The run's random seed.
-    pub seed: u64,
-    /// The hash of the run's event trace, in hexadecimal. Identical runs have the same hash on
-    /// every machine.
-    pub trace_hash: String,
-    /// The violated invariants and unmet expectations; empty if the run passed.
-    pub failures: Vec<Failure>,
-    /// The run's statistics.
-    pub summary: Summary,
-}
-
-/// A violated invariant or an unmet expectation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Failure {
-    /// When it was seen, counted from the run's start.
-    pub at: Span,
-    /// The invariant; `None` for an expectation of the file.
-    pub invariant: Option<Name>,
-    /// A description of the failure.
-    pub text: String,
-}
-
-/// The statistics of one run.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Summary {
-    /// Every mark that swimlet made, in order.
-    pub writes: Vec<WriteSeen>,
-    /// Times that a kubelet wrote `Ready=True` over an Unknown of ours.
-    pub taken_back: u32,
-    /// The number of times the in-tree controller marked a node `Ready=Unknown`.
-    pub in_tree: u32,
-    /// Times that a member with which nothing was wrong came to hold another such one down.
-    pub false_downs: u64,
-    /// Times that leadership began after the start.
-    pub leaders: u32,
-    /// The number of notices emitted, by kind.
-    pub notices: BTreeMap<String, u32>,
-    /// The engine's counters.
-    pub counters: Counters,
-}
-
-/// One occurrence of swimlet marking a node `Ready=Unknown`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct WriteSeen {
-    /// The time of the mark, from the start of the run.
-    pub at: Span,
-    /// The node that was marked.
-    pub node: NodeId,
-    /// The name of the verdict for which it was marked.
-    pub verdict: String,
-    /// The aggregator that marked it.
-    pub by: MemberId,
-}
-
-/// Everything about a run that expectations look at.
-#[derive(Debug)]
-pub(super) struct Log {
-    /// Of each fault of the file, when it began and whom it hit, each time.
-    pub(super) hits: BTreeMap<usize, Vec<(Moment, Vec<NodeId>)>>,
-    pub(super) writes: Vec<(Moment, NodeId, Verdict, MemberId)>,
-    pub(super) in_tree: Vec<(Moment, NodeId)>,
-    pub(super) notices: Vec<(Moment, Notice)>,
-    pub(super) decisions: Vec<(Moment, NodeId, Verdict)>,
-    pub(super) suspended: Vec<NodeId>,
-    pub(super) taken_back: u32,
-    pub(super) leaders: u32,
-    pub(super) false_downs: u64,
-    /// Answers of looks at a time, by the expectation's index.
-    pub(super) looks: BTreeMap<usize, Vec<String>>,
-}
 
 /// A scenario under way.
 struct Run<'a> {
@@ -161,7 +86,7 @@ impl<'a> Run<'a> {
             world,
             faults,
             invariants: Invariants::all(),
-            log: Log::new(),
+            log: Log::default(),
             taken: 0,
             changed: BTreeMap::new(),
         })
@@ -366,123 +291,6 @@ impl<'a> Run<'a> {
             trace_hash: format!("{:016x}", self.world.trace_hash()),
             failures,
             summary: self.log.summary(&self.world),
-        }
-    }
-}
-
-impl Log {
-    fn new() -> Self {
-        Self {
-            hits: BTreeMap::new(),
-            writes: Vec::new(),
-            in_tree: Vec::new(),
-            notices: Vec::new(),
-            decisions: Vec::new(),
-            suspended: Vec::new(),
-            taken_back: 0,
-            leaders: 0,
-            false_downs: 0,
-            looks: BTreeMap::new(),
-        }
-    }
-
-    /// Every time that a fault hit something: when, and whom.
-    pub(super) fn hits<'a>(
-        &'a self,
-        scenario: &'a Scenario,
-        of: &'a Of,
-    ) -> impl Iterator<Item = &'a (Moment, Vec<NodeId>)> {
-        let meant = move |index: &usize| match of {
-            Of::Every => true,
-            Of::Fault(name) => scenario.faults[*index].name.as_ref() == Some(name),
-            Of::Nodes(_) => false,
-        };
-        self.hits
-            .iter()
-            .filter(move |(index, _)| meant(index))
-            .flat_map(|(_, hits)| hits)
-    }
-
-    /// The nodes that an expectation is about.
-    pub(super) fn nodes(&self, scenario: &Scenario, of: &Of) -> Vec<NodeId> {
-        let mut nodes: Vec<NodeId> = match of {
-            Of::Nodes(nodes) => nodes.clone(),
-            of => self
-                .hits(scenario, of)
-                .flat_map(|(_, nodes)| nodes.iter().copied())
-                .collect(),
-        };
-        nodes.sort_unstable();
-        nodes.dedup();
-        nodes
-    }
-
-    fn summary(&self, world: &World) -> Summary {
-        let mut notices = BTreeMap::new();
-        for (_, notice) in &self.notices {
-            *notices.entry(kind(notice)).or_default() += 1;
-        }
-        let seen = |(at, node, verdict, by): &(Moment, NodeId, Verdict, MemberId)| WriteSeen {
-            at: since(world.began(), *at),
-            node: *node,
-            verdict: verdict.to_string(),
-            by: *by,
-        };
-        Summary {
-            writes: self.writes.iter().map(seen).collect(),
-            taken_back: self.taken_back,
-            in_tree: u32::try_from(self.in_tree.len()).unwrap_or(u32::MAX),
-            false_downs: self.false_downs,
-            leaders: self.leaders,
-            notices,
-            counters: world.counters(),
-        }
-    }
-}
-
-/// A notice without whom it is about.
-fn kind(notice: &Notice) -> String {
-    let text = format!("{notice:?}");
-    let end = text.find(" {").unwrap_or(text.len());
-    match notice {
-        Notice::BrakeOn { brake } => format!("BrakeOn {}", brake.as_str()),
-        Notice::BrakeOff { brake } => format!("BrakeOff {}", brake.as_str()),
-        Notice::Withheld { rule, .. } => format!("Withheld {rule}"),
-        _ => text[..end].to_owned(),
-    }
-}
-
-/// About which node a notice is, if it is about one.
-pub(super) const fn subject(notice: &Notice) -> Option<&NodeName> {
-    match notice {
-        Notice::AgentMissing { node }
-        | Notice::MeshCutOff { node }
-        | Notice::Unverifiable { node, .. }
-        | Notice::Withheld { node, .. }
-        | Notice::NodeDeleted { node }
-        | Notice::TakenBack { node } => Some(node),
-        _ => None,
-    }
-}
-
-/// A moment, counted from the run's start.
-pub(super) fn since(began: Moment, at: Moment) -> Span {
-    Span::from_micros(at.as_micros().saturating_sub(began.as_micros()))
-}
-
-impl Outcome {
-    /// Returns whether every invariant and expectation held.
-    #[must_use]
-    pub fn holds(&self) -> bool {
-        self.failures.is_empty()
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.invariant {
-            Some(name) => write!(f, "at {}, invariant {name}: {}", self.at, self.text),
-            None => write!(f, "at {}: {}", self.at, self.text),
         }
     }
 }

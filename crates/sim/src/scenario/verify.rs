@@ -7,7 +7,8 @@ use swimlet_verdict::Verdict;
 
 use super::Scenario;
 use super::expect::{Expect, NoticeKind, Of};
-use super::run::{Failure, Log, since, subject};
+use super::log::{Log, since, subject};
+use super::outcome::Failure;
 use crate::record::{MemberId, NodeId};
 use crate::units::Span;
 use crate::world::World;

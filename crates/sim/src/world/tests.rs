@@ -7,7 +7,7 @@ use swimlet_verdict::{ReadyStatus, Verdict};
 
 use super::*;
 use crate::fault::{Block, Part, Port, Return, Target};
-use crate::record::What;
+use crate::record::{MemberId, NodeId, What};
 use crate::topology::Start;
 use crate::units::Ppm;
 
@@ -183,7 +183,7 @@ fn a_sick_node_harms_nobody_else() {
         world.run_for(secs(120));
         let others = writes(&world).into_iter().any(|(_, node, _)| node != sick);
         assert!(!others, "{}", told(&world));
-        assert!(world.host(sick).held.is_empty());
+        assert!(world.env.hosts.backlog(sick).packets.is_empty());
     }
 }
 

@@ -1,0 +1,458 @@
+//! The API server's storage: Node objects with their Ready condition, node Leases, and the
+//! leader election's Lease.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use swimlet_cluster::election::state::{Action, Record, Seen, Timing};
+use swimlet_cluster::regime::Look;
+use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
+use swimlet_verdict::{
+    Decision, LeaseRead, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus, WriteOutcome,
+};
+
+use crate::fault::FaultCount;
+use crate::host::{KUBELET_PORT, wall_clock, zone_name};
+use crate::record::NodeId;
+
+/// The reason that a kubelet gives.
+const KUBELET_READY: &str = "KubeletReady";
+/// The reason that the node lifecycle controller gives.
+const IN_TREE_REASON: &str = "NodeStatusUnknown";
+
+/// The stored objects.
+#[derive(Debug, Default)]
+pub(crate) struct Store {
+    /// By node id.
+    objects: Vec<Option<Object>>,
+    /// The last resourceVersion that was given out.
+    version: u64,
+    election: Option<(Record, u64)>,
+    /// Counts the writes of the election's Lease: its opaque times.
+    renewals: i64,
+}
+
+/// A Node object, and the Lease beside it.
+#[derive(Clone, Debug)]
+struct Object {
+    node: NodeRef,
+    key: MemberKey,
+    zone: Zone,
+    address: IpAddr,
+    version: u64,
+    ready: Option<ReadyCondition>,
+    holds: FaultCount,
+    deleting: bool,
+    agentless: bool,
+    /// Renewals of its Lease; zero: there is none.
+    renewed: u64,
+    /// The last one by the node's clock, in µs.
+    renewed_us: i64,
+    /// `nodeLeaseDurationSeconds`.
+    lease: Option<Duration>,
+    /// When the kubelet last wrote the Node's status.
+    kubelet_wrote: Option<Moment>,
+    /// When the kubelet last renewed its Lease or wrote its status.
+    last_heartbeat: Moment,
+}
+
+/// What becomes of a kubelet's status patch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reported {
+    /// It was stored; `Some(ours)` if it reverted an Unknown.
+    Stored { reverted: Option<bool> },
+    /// There is no such Node.
+    Gone,
+}
+
+/// A node's UID in its `n`th life.
+fn uid(name: &NodeName, life: u32) -> NodeUid {
+    NodeUid::from(format!("{name}-{life}"))
+}
+
+impl Object {
+    /// The object as a watch or a read shows it.
+    fn seen(&self) -> NodeSeen {
+        NodeSeen {
+            node: self.node.clone(),
+            key: self.key,
+            zone: self.zone.clone(),
+            addresses: vec![self.address],
+            kubelet_port: if self.ready.is_some() {
+                KUBELET_PORT
+            } else {
+                0
+            },
+            ready: self.ready.clone(),
+            hold: self.holds.is_active(),
+            deleting: self.deleting,
+            lifecycle: Vec::new(),
+            agentless: self.agentless,
+        }
+    }
+}
+
+impl Store {
+    fn next_version(&mut self) -> u64 {
+        self.version += 1;
+        self.version
+    }
+
+    fn object(&self, node: NodeId) -> Option<&Object> {
+        self.objects.get(node.0 as usize)?.as_ref()
+    }
+
+    fn object_mut(&mut self, node: NodeId) -> Option<&mut Object> {
+        self.objects.get_mut(node.0 as usize)?.as_mut()
+    }
+
+    /// Changes an object and gives it a new resourceVersion.
+    fn touch(&mut self, node: NodeId, change: impl FnOnce(&mut Object)) {
+        let version = self.next_version();
+        if let Some(object) = self.object_mut(node) {
+            change(object);
+            object.version = version;
+        }
+    }
+
+    pub(crate) fn exists(&self, node: NodeId) -> bool {
+        self.object(node).is_some()
+    }
+
+    /// Returns a Node and its resourceVersion.
+    pub(crate) fn get(&self, node: NodeId) -> Option<(Box<NodeSeen>, u64)> {
+        let object = self.object(node)?;
+        Some((Box::new(object.seen()), object.version))
+    }
+
+    pub(crate) fn list(&self) -> Vec<(NodeId, NodeSeen)> {
+        let objects = (0..).map(NodeId).zip(&self.objects);
+        objects
+            .filter_map(|(node, object)| Some((node, object.as_ref()?.seen())))
+            .collect()
+    }
+
+    pub(crate) fn ready(&self, node: NodeId) -> Option<&ReadyCondition> {
+        self.object(node)?.ready.as_ref()
+    }
+
+    /// When the kubelet last wrote the Node's status.
+    pub(crate) fn kubelet_wrote(&self, node: NodeId) -> Option<Moment> {
+        self.object(node)?.kubelet_wrote
+    }
+
+    /// Adds the autoscaler's deletion taint.
+    pub(crate) fn taint_for_deletion(&mut self, node: NodeId) {
+        self.touch(node, |object| object.deleting = true);
+    }
+
+    /// Adds or removes one hold. A Node that was replaced meanwhile has none to remove.
+    pub(crate) fn set_hold(&mut self, node: NodeId, on: bool) {
+        self.touch(node, |object| object.holds.set(on));
+    }
+
+    /// A Node object is created, for the `life`th time under this name.
+    pub(crate) fn create(&mut self, node: NodeId, now: Moment, new: NewNode<'_>) {
+        let object = Object {
+            node: NodeRef {
+                name: new.name.clone(),
+                uid: uid(new.name, new.life),
+            },
+            key: MemberKey::of(new.cluster, Role::Agent, new.name),
+            zone: zone_name(new.zone),
+            address: new.address,
+            version: self.next_version(),
+            ready: None,
+            holds: FaultCount::default(),
+            deleting: false,
+            agentless: new.agentless,
+            renewed: 0,
+            renewed_us: 0,
+            lease: new.lease,
+            kubelet_wrote: None,
+            last_heartbeat: now,
+        };
+        let index = node.0 as usize;
+        if self.objects.len() <= index {
+            self.objects.resize(index + 1, None);
+        }
+        self.objects[index] = Some(object);
+    }
+
+    /// A kubelet renews its Lease.
+    pub(crate) fn renew(&mut self, node: NodeId, now: Moment, clock_us: i64) {
+        self.touch(node, |object| {
+            object.renewed += 1;
+            object.renewed_us = clock_us;
+            object.last_heartbeat = now;
+        });
+    }
+
+    /// A kubelet writes its Ready condition, whole and without a precondition.
+    pub(crate) fn report(
+        &mut self,
+        node: NodeId,
+        now: Moment,
+        address: IpAddr,
+        clock_us: i64,
+    ) -> Reported {
+        let version = self.next_version();
+        let Some(object) = self.object_mut(node) else {
+            return Reported::Gone;
+        };
+        let before = object.ready.take();
+        let second = clock_us - clock_us.rem_euclid(1_000_000);
+        let changed = before
+            .as_ref()
+            .is_none_or(|ready| ready.status != ReadyStatus::True);
+        let transition = match &before {
+            Some(ready) if !changed => ready.transition,
+            _ => Some(second),
+        };
+        object.ready = Some(ReadyCondition {
+            status: ReadyStatus::True,
+            reason: KUBELET_READY.to_owned(),
+            heartbeat: Some(second),
+            transition,
+            ours: false,
+        });
+        object.address = address;
+        object.version = version;
+        object.kubelet_wrote = Some(now);
+        object.last_heartbeat = now;
+        let reverted = before
+            .filter(|ready| ready.status == ReadyStatus::Unknown)
+            .map(|ready| ready.ours);
+        Reported::Stored { reverted }
+    }
+
+    /// Whether the stored status differs from what a healthy kubelet at `address` reports.
+    pub(crate) fn differs(&self, node: NodeId, address: IpAddr) -> bool {
+        self.object(node).is_some_and(|object| {
+            let ready = object.ready.as_ref();
+            object.address != address || ready.is_none_or(|ready| ready.status != ReadyStatus::True)
+        })
+    }
+
+    /// A Node object is deleted.
+    pub(crate) fn delete(&mut self, node: NodeId) -> Option<NodeRef> {
+        self.next_version();
+        let object = self.objects.get_mut(node.0 as usize)?.take()?;
+        Some(object.node)
+    }
+
+    /// The node lifecycle controller's pass over one Node.
+    pub(crate) fn in_tree(&mut self, node: NodeId, now: Moment, grace: Duration) -> bool {
+        let Some(object) = self.object(node) else {
+            return false;
+        };
+        let due = now.since(object.last_heartbeat) > grace
+            && object
+                .ready
+                .as_ref()
+                .is_some_and(|ready| ready.status != ReadyStatus::Unknown);
+        if due {
+            let second = wall_clock(now, 0);
+            self.touch(node, |object| {
+                if let Some(ready) = &mut object.ready {
+                    ready.status = ReadyStatus::Unknown;
+                    ready.reason = IN_TREE_REASON.to_owned();
+                    ready.transition = Some(second - second.rem_euclid(1_000_000));
+                    ready.ours = false;
+                }
+            });
+        }
+        due
+    }
+
+    /// Our patch of one condition, under the preconditions of UID and resourceVersion.
+    pub(crate) fn patch(
+        &mut self,
+        node: NodeId,
+        now: Moment,
+        decision: &Decision,
+        version: u64,
+    ) -> WriteOutcome {
+        let Some(object) = self.object(node) else {
+            return WriteOutcome::Gone;
+        };
+        if object.node.uid != decision.node.uid {
+            return WriteOutcome::Conflict;
+        }
+        if object.version != version {
+            return WriteOutcome::Conflict;
+        }
+        let Some(reason) = decision.verdict.reason() else {
+            return WriteOutcome::Superseded;
+        };
+        let second = wall_clock(now, 0);
+        self.touch(node, |object| {
+            if let Some(ready) = &mut object.ready {
+                ready.status = ReadyStatus::Unknown;
+                ready.reason = reason.to_owned();
+                ready.transition = Some(second - second.rem_euclid(1_000_000));
+                ready.ours = true;
+            }
+        });
+        WriteOutcome::Written
+    }
+
+    /// A live read of a node's Lease. It goes by the name, so after a replacement it is the
+    /// new object's; a deleted Node's is collected with it.
+    pub(crate) fn lease(&self, node: NodeId) -> LeaseRead {
+        match self.object(node) {
+            Some(object) if object.renewed > 0 => LeaseRead::Renewed {
+                fingerprint: object.renewed ^ fingerprint(object.node.uid.as_str()),
+                duration: object.lease,
+                // Simulated kubelets never stop renewing on purpose.
+                may_have_ended: false,
+            },
+            _ => LeaseRead::None,
+        }
+    }
+
+    /// Reads a node's Lease for the observer that measures how often it is renewed.
+    pub(crate) fn sample_lease(&self, node: NodeId) -> Look {
+        match self.object(node) {
+            Some(object) if object.renewed > 0 => Look::Lease {
+                renewed: object.renewed_us,
+                duration: object.lease,
+            },
+            _ => Look::None,
+        }
+    }
+
+    /// A call of the election. Gives back what the caller sees and the version it may write
+    /// over next.
+    pub(crate) fn elect(
+        &mut self,
+        me: &str,
+        timing: Timing,
+        action: Action,
+        base: u64,
+    ) -> (Seen, u64) {
+        match (action, &self.election) {
+            (Action::Read, Some((record, version))) => (Seen::Record(record.clone()), *version),
+            (Action::Read, None) => (Seen::Absent, 0),
+            (Action::Create, Some(_)) => (Seen::Conflict, base),
+            (Action::Create, None) => self.store_election(me, timing, None, Action::Acquire),
+            (Action::Sleep(_) | Action::Stopped, _) => (Seen::Failed { after: None }, base),
+            (_, None) => (Seen::Absent, 0),
+            (_, Some((_, version))) if *version != base => (Seen::Conflict, base),
+            (_, Some((record, _))) => {
+                let old = record.clone();
+                self.store_election(me, timing, Some(old), action)
+            }
+        }
+    }
+
+    fn store_election(
+        &mut self,
+        me: &str,
+        timing: Timing,
+        old: Option<Record>,
+        action: Action,
+    ) -> (Seen, u64) {
+        self.renewals += 1;
+        let now = Some(self.renewals);
+        let transitions = old.as_ref().map_or(0, |old| old.transitions);
+        let released = action == Action::Release;
+        let record = Record {
+            holder: if released {
+                String::new()
+            } else {
+                me.to_owned()
+            },
+            duration: if released {
+                Duration::from_secs(1)
+            } else {
+                timing.lease
+            },
+            renewed: now,
+            acquired: match (&old, action) {
+                (Some(old), Action::Renew) => old.acquired,
+                _ => now,
+            },
+            transitions: transitions + i32::from(action == Action::Acquire),
+        };
+        let version = self.next_version();
+        self.election = Some((record.clone(), version));
+        (Seen::Record(record), version)
+    }
+}
+
+/// What a Node object is created from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NewNode<'a> {
+    pub(crate) cluster: &'a ClusterId,
+    pub(crate) name: &'a NodeName,
+    pub(crate) life: u32,
+    pub(crate) zone: u16,
+    pub(crate) address: IpAddr,
+    pub(crate) agentless: bool,
+    pub(crate) lease: Option<Duration>,
+}
+
+fn fingerprint(uid: &str) -> u64 {
+    let mut trace = crate::trace::Trace::new(0);
+    trace.text(uid);
+    trace.value()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODE: NodeId = NodeId(0);
+    const NOW: Moment = Moment::from_micros(5_000_000);
+
+    fn api() -> Store {
+        let mut api = Store::default();
+        let cluster: ClusterId = "test".parse().unwrap();
+        let name: NodeName = "a".parse().unwrap();
+        let new = NewNode {
+            cluster: &cluster,
+            name: &name,
+            life: 1,
+            zone: 0,
+            address: [10, 0, 0, 1].into(),
+            agentless: false,
+            lease: Some(Duration::from_secs(40)),
+        };
+        api.create(NODE, NOW, new);
+        api
+    }
+
+    /// Guards that a candidate writes only over what it has read.
+    #[test]
+    fn the_elections_lease_is_guarded_by_its_version() {
+        let mut api = api();
+        let timing = Timing::DEFAULT;
+        assert_eq!(api.elect("a", timing, Action::Read, 0).0, Seen::Absent);
+        let (_, version) = api.elect("a", timing, Action::Create, 0);
+        assert_eq!(api.elect("b", timing, Action::Create, 0).0, Seen::Conflict);
+        assert_eq!(api.elect("b", timing, Action::Acquire, 0).0, Seen::Conflict);
+        let (seen, _) = api.elect("a", timing, Action::Renew, version);
+        assert!(matches!(seen, Seen::Record(record) if record.holder == "a"));
+        let (seen, _) = api.elect("a", timing, Action::Release, version);
+        assert_eq!(seen, Seen::Conflict, "it was renewed since");
+    }
+
+    /// Guards that a kubelet's report says whose Unknown it reverted.
+    #[test]
+    fn a_kubelet_reverts_an_unknown() {
+        let mut api = api();
+        let stored = |reverted| Reported::Stored { reverted };
+        let at = IpAddr::from([10, 0, 0, 1]);
+        assert!(api.differs(NODE, at));
+        assert_eq!(api.report(NODE, NOW, at, wall_clock(NOW, 0)), stored(None));
+        assert!(!api.differs(NODE, at));
+        let later = NOW + Duration::from_secs(60);
+        assert!(api.in_tree(NODE, later, Duration::from_secs(50)));
+        assert!(!api.in_tree(NODE, later, Duration::from_secs(50)), "once");
+        assert!(api.differs(NODE, at));
+        let reverted = stored(Some(false));
+        assert_eq!(api.report(NODE, later, at, wall_clock(later, 0)), reverted);
+        assert_eq!(api.report(NodeId(7), later, at, 0), Reported::Gone);
+    }
+}

@@ -1,0 +1,511 @@
+//! An aggregator's Kubernetes client: its watch, its candidacy, its Lease reads and its writes.
+//!
+//! The election, the Lease observer, the write queue, the write attempt and all limits are those of
+//! `swimlet-cluster`. Only the calls around them are modelled.
+
+mod attempt;
+mod election;
+mod watch;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use swimlet_cluster::election::state::Action;
+use swimlet_cluster::fault::Fault;
+use swimlet_cluster::leases::{LEASE_READS_MAX, READS_AT_ONCE};
+use swimlet_cluster::regime::{self, Look, Observer};
+use swimlet_cluster::writer::schedule::{Ended, LOOK_EVERY, Schedule};
+use swimlet_protocol::{Moment, NodeName};
+use swimlet_roles::aggregator::Output;
+use swimlet_verdict::{
+    ApiHealth, Decision, Input, LeaseRead, NodeRef, RegimeSeen, WatchHealth, WriteOutcome,
+};
+
+use crate::api::ApiServer;
+use crate::env::Env;
+use crate::event::{ClientEvent, Operation, ProcessEvent, Reply, Request, WatchEvent};
+use crate::record::{MemberId, What};
+use crate::scheduler::LocalClock;
+use attempt::Attempt;
+use election::Elector;
+use watch::NodeWatch;
+
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout of every other call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The client of one aggregator process. Its moments are on that process's clock.
+pub(crate) struct KubeClient {
+    me: MemberId,
+    clock: LocalClock,
+    calls: BTreeMap<u64, Call>,
+    next_poll: Option<Moment>,
+    elector: Elector,
+    watch: NodeWatch,
+    reported: Reported,
+    /// Finds out how often kubelets send heartbeats.
+    observer: Observer,
+    observer_due: Moment,
+    lease_reads: VecDeque<NodeRef>,
+    lease_reads_in_flight: usize,
+    writes: Schedule,
+}
+
+/// What the judge was told last.
+#[derive(Default)]
+struct Reported {
+    api: Option<ApiHealth>,
+    paused: Option<bool>,
+    leads: Option<bool>,
+    watch: Option<WatchHealth>,
+    regime: RegimeSeen,
+}
+
+/// What a call in flight is for.
+enum Call {
+    Elect,
+    Heartbeat(NodeName),
+    List,
+    ReadLease(NodeRef),
+    SampleLease(NodeRef),
+    Write(Box<Attempt>),
+}
+
+/// The work that an event or an output of the judge has left for the client.
+///
+/// The judge reacts to each input before the client goes on, and its reaction may use the client.
+/// So the caller handles each result of [`KubeClient::next_input`] completely before the next call.
+#[must_use]
+pub(crate) struct Work(VecDeque<Task>);
+
+/// A step of [`Work`]. The tasks that it returns run before those that follow it.
+enum Task {
+    Tell(Input),
+    /// Does whatever is due.
+    Poll,
+    PollWatch,
+    PollObserver,
+    StartLeaseReads,
+    StartWrites,
+    PollAt(Moment),
+    Apply(WatchEvent),
+    ListApplied,
+    ReportStatus,
+    Continue(Box<Attempt>),
+    ReportWrite(Box<Decision>, WriteOutcome),
+}
+
+// The interface for the process.
+impl KubeClient {
+    /// Creates a client and connects it to the API server. It is idle until [`Self::start`].
+    pub(crate) fn new(
+        env: &Env,
+        api: &mut ApiServer,
+        me: MemberId,
+        clock: LocalClock,
+        seed: u64,
+    ) -> Self {
+        let now = clock.local(env.now());
+        // Unique among processes, restarts included.
+        let suffix = env.members.key(me).0 ^ seed;
+        let name = format!("{}_{suffix:016x}", env.members.identity(me).name);
+        api.sessions().connect(me, name.clone());
+        Self {
+            me,
+            clock,
+            calls: BTreeMap::new(),
+            next_poll: None,
+            elector: Elector::new(now, name, seed),
+            watch: NodeWatch::new(now),
+            reported: Reported::default(),
+            observer: Observer::default(),
+            observer_due: now,
+            lease_reads: VecDeque::new(),
+            lease_reads_in_flight: 0,
+            writes: Schedule::new(now, Arc::default(), seed),
+        }
+    }
+
+    pub(crate) fn start(&mut self, env: &mut Env) {
+        self.poll_after(env, Duration::ZERO);
+    }
+
+    /// Gives up the election's Lease on a graceful stop, if the server is reachable.
+    pub(crate) fn release(&self, env: &mut Env, api: &mut ApiServer) {
+        if self.is_connected(env, api) && self.elector.leads(self.now(env)) {
+            api.elect(env, self.me, Action::Release, self.elector.version());
+        }
+    }
+
+    pub(crate) fn handle_event(&mut self, env: &Env, api: &mut ApiServer, it: ClientEvent) -> Work {
+        let now = self.now(env);
+        let mut tasks = Vec::new();
+        match it {
+            ClientEvent::CallEnded { id, reply } => {
+                if let Some(call) = self.calls.remove(&id) {
+                    tasks = self.call_ended(now, api, call, reply.map(|reply| *reply));
+                    tasks.push(Task::Poll);
+                }
+            }
+            ClientEvent::Watch(event) => {
+                let connected = self.is_connected(env, api);
+                tasks.extend(self.watch.receive(*event, connected).map(Task::Apply));
+            }
+            // Timers are not cancelled, so this one may have been replaced.
+            ClientEvent::Poll if self.next_poll.is_some_and(|next| next > now) => {}
+            ClientEvent::Poll => {
+                self.next_poll = None;
+                tasks.push(Task::Poll);
+            }
+        }
+        Work(tasks.into())
+    }
+
+    /// Carries out an output of the aggregator role. [`Output::Member`] is not for the client.
+    pub(crate) fn handle_output(&mut self, env: &mut Env, api: &ApiServer, it: Output) -> Work {
+        let (member, now) = (self.me, self.now(env));
+        let task = match it {
+            Output::Decide(decision) => Some(self.queue_write(env, *decision)),
+            Output::ReadLease(node) => Some(self.queue_lease_read(node)),
+            Output::RequestHeartbeat(request) if self.elector.may_act(now) => {
+                let call = Call::Heartbeat(request.node.clone());
+                self.call(env, api, call, Operation::Heartbeat(request));
+                None
+            }
+            Output::RequestHeartbeat(request) => {
+                Some(Task::Tell(Input::RequestFailed(request.node)))
+            }
+            Output::StepDown(reason) => {
+                env.record(What::StepsDown { member, reason });
+                self.elector.election().step_down(now);
+                Some(Task::PollAt(now))
+            }
+            Output::Stand(stands) => {
+                self.elector.election().stand(now, stands);
+                None
+            }
+            Output::Suspects(aggregators) => {
+                self.elector.election().suspect(now, aggregators);
+                Some(Task::PollAt(now))
+            }
+            Output::Notice(notice) => {
+                env.record(What::Noticed { by: member, notice });
+                None
+            }
+            Output::Round { .. } | Output::Member(_) => None,
+        };
+        Work(task.into_iter().collect())
+    }
+
+    /// Does `work` up to the next input for the judge. Returns `None` when it is finished.
+    pub(crate) fn next_input(
+        &mut self,
+        env: &mut Env,
+        api: &mut ApiServer,
+        work: &mut Work,
+    ) -> Option<Input> {
+        loop {
+            let now = self.now(env);
+            let tasks = match work.0.pop_front()? {
+                Task::Tell(input) => {
+                    if let Input::Leadership(leads) = input {
+                        env.recorder.record_leadership(env.now(), self.me, leads);
+                    }
+                    return Some(input);
+                }
+                Task::Poll => self.poll(env, api),
+                Task::PollWatch => self.poll_watch(env, api),
+                Task::PollObserver => self.poll_observer(env, api),
+                Task::StartWrites => self.start_writes(now),
+                Task::Apply(event) => self.apply(env, event),
+                Task::ReportStatus => self.report_status(now),
+                Task::Continue(attempt) => self.continue_write(env, api, attempt),
+                Task::ReportWrite(decision, outcome) => self.report_write(env, *decision, outcome),
+                Task::StartLeaseReads => {
+                    self.start_lease_reads(env, api);
+                    continue;
+                }
+                Task::PollAt(at) => {
+                    self.poll_after(env, at.since(now));
+                    continue;
+                }
+                Task::ListApplied => {
+                    self.watch.note_received(now);
+                    continue;
+                }
+            };
+            for task in tasks.into_iter().rev() {
+                work.0.push_front(task);
+            }
+        }
+    }
+}
+
+// Calls and timers.
+impl KubeClient {
+    fn now(&self, env: &Env) -> Moment {
+        self.clock.local(env.now())
+    }
+
+    /// Whether requests and watch events get through without delay.
+    fn is_connected(&self, env: &Env, api: &ApiServer) -> bool {
+        let host = env.members.host(self.me);
+        api.is_reachable(env, host) && !env.hosts.is_sick(host)
+    }
+
+    /// Sends a request and returns its ID.
+    fn call(&mut self, env: &mut Env, api: &ApiServer, call: Call, operation: Operation) -> u64 {
+        let id = env.scheduler.next_id();
+        let timeout = match call {
+            Call::List => LIST_TIMEOUT,
+            _ => CALL_TIMEOUT,
+        };
+        self.calls.insert(id, call);
+        let timed_out = ClientEvent::CallEnded { id, reply: None };
+        env.set_timer(self.me, timeout, ProcessEvent::Client(timed_out));
+        let request = Request {
+            from: env.members.pid(self.me),
+            id,
+            operation,
+        };
+        api.send(env, request);
+        id
+    }
+
+    /// Handles the result of a call. A missing reply is a timeout.
+    fn call_ended(
+        &mut self,
+        now: Moment,
+        api: &mut ApiServer,
+        call: Call,
+        reply: Option<Reply>,
+    ) -> Vec<Task> {
+        let mut tasks = Vec::new();
+        match (call, reply) {
+            (Call::Elect, reply) => self.elector.call_ended(now, reply),
+            (Call::List, Some(Reply::List(nodes, pods))) => {
+                tasks.extend(self.watch.listed(nodes, pods).into_iter().map(Task::Apply));
+                tasks.extend([Task::Tell(Input::NodesListed), Task::ListApplied]);
+            }
+            (Call::List, _) => {
+                self.watch.list_failed(now);
+                api.sessions().close_watch(self.me);
+            }
+            (Call::Heartbeat(_), Some(Reply::Heartbeat { accepted: true })) => {}
+            (Call::Heartbeat(node), _) => tasks.push(Task::Tell(Input::RequestFailed(node))),
+            (Call::ReadLease(node), reply) => {
+                self.lease_reads_in_flight -= 1;
+                let read = match reply {
+                    Some(Reply::Lease(read)) => read,
+                    _ => LeaseRead::Failed,
+                };
+                tasks.push(Task::Tell(Input::Lease { node, read }));
+            }
+            (Call::SampleLease(node), reply) => {
+                let sample = match reply {
+                    Some(Reply::LeaseSample(sample)) => sample,
+                    _ => Look::Failed,
+                };
+                self.observer.looked(now, &node, sample);
+                self.observer_due = now;
+            }
+            (Call::Write(attempt), reply) => {
+                let reply = reply.ok_or(Fault::Timeout(CALL_TIMEOUT));
+                let may_act = self.elector.may_act(now);
+                tasks.push(Task::Continue(attempt.answer(now, may_act, reply)));
+            }
+        }
+        tasks
+    }
+
+    /// Sets the timer, unless it fires earlier anyway.
+    fn poll_after(&mut self, env: &mut Env, delay: Duration) {
+        // One more microsecond, so that the deadline has passed by then.
+        let delay = delay + Duration::from_micros(1);
+        let at = self.now(env) + delay;
+        if self.next_poll.is_none_or(|next| at < next) {
+            self.next_poll = Some(at);
+            env.set_timer(self.me, delay, ProcessEvent::Client(ClientEvent::Poll));
+        }
+    }
+
+    fn poll(&mut self, env: &mut Env, api: &ApiServer) -> Vec<Task> {
+        let now = self.now(env);
+        match self.elector.poll(now) {
+            election::Next::Call(action, version) => {
+                self.call(env, api, Call::Elect, Operation::Elect(action, version));
+            }
+            election::Next::PollAt(at) => self.poll_after(env, at.since(now)),
+            election::Next::Nothing => {}
+        }
+        // For everything that has no deadline of its own.
+        self.poll_after(env, LOOK_EVERY);
+        vec![
+            Task::PollWatch,
+            Task::ReportStatus,
+            Task::PollObserver,
+            Task::StartLeaseReads,
+            Task::StartWrites,
+        ]
+    }
+
+    /// Tells the judge what has changed. What can forbid a write comes before what permits one.
+    fn report_status(&mut self, now: Moment) -> Vec<Task> {
+        fn changed<T: Copy + PartialEq>(reported: &mut Option<T>, value: T) -> Option<T> {
+            (reported.replace(value) != Some(value)).then_some(value)
+        }
+        let (reported, elector) = (&mut self.reported, &self.elector);
+        let api = elector.api_health();
+        let inputs = [
+            api.and_then(|health| changed(&mut reported.api, health))
+                .map(Input::Api),
+            changed(&mut reported.paused, elector.is_paused()).map(Input::Paused),
+            changed(&mut reported.leads, elector.leads(now)).map(Input::Leadership),
+            changed(&mut reported.watch, self.watch.health(now)).map(Input::NodeWatch),
+        ];
+        inputs.into_iter().flatten().map(Task::Tell).collect()
+    }
+}
+
+// Reads.
+impl KubeClient {
+    fn poll_watch(&mut self, env: &mut Env, api: &mut ApiServer) -> Vec<Task> {
+        match self.watch.poll(self.now(env), self.is_connected(env, api)) {
+            watch::Next::List => {
+                let id = self.call(env, api, Call::List, Operation::List);
+                api.sessions().request_watch(self.me, id);
+                Vec::new()
+            }
+            watch::Next::Lost => {
+                api.sessions().close_watch(self.me);
+                vec![Task::Tell(Input::ApiServerLost)]
+            }
+            watch::Next::Deliver(events) => events.into_iter().map(Task::Apply).collect(),
+        }
+    }
+
+    fn apply(&mut self, env: &Env, event: WatchEvent) -> Vec<Task> {
+        let now = self.now(env);
+        self.watch.note_received(now);
+        let mut inputs = Vec::new();
+        match event {
+            WatchEvent::Node(id, seen) => {
+                self.observer.see(now, &seen, false);
+                inputs.extend(self.watch.insert(id, &seen.node).map(Input::NodeGone));
+                let control_plane = env.is_control_plane(id).then(|| seen.node.clone());
+                inputs.push(Input::Node(*seen));
+                inputs.extend(control_plane.map(Input::ControlPlaneNode));
+            }
+            WatchEvent::NodeDeleted(id, node) => {
+                self.observer.forget(&node);
+                self.watch.remove(id, &node);
+                inputs.push(Input::NodeGone(node));
+            }
+            WatchEvent::Pod(id, pod) => {
+                let node = env.hosts.name(id).clone();
+                inputs.push(Input::AgentPod { node, pod });
+            }
+        }
+        let tasks = inputs.into_iter().map(Task::Tell);
+        tasks.chain([Task::ReportStatus]).collect()
+    }
+
+    fn poll_observer(&mut self, env: &mut Env, api: &ApiServer) -> Vec<Task> {
+        let now = self.now(env);
+        if now < self.observer_due {
+            return Vec::new();
+        }
+        match self.observer.poll(now) {
+            regime::Action::Look(node) => {
+                let call = Call::SampleLease(node.clone());
+                self.call(env, api, call, Operation::SampleLease(node));
+            }
+            regime::Action::Sleep(until) => {
+                self.observer_due = until;
+                let seen = self.observer.report(now).seen();
+                if std::mem::replace(&mut self.reported.regime, seen) != seen {
+                    return vec![Task::Tell(Input::Regime(seen))];
+                }
+            }
+        }
+        Vec::new()
+    }
+
+    fn queue_lease_read(&mut self, node: NodeRef) -> Task {
+        if self.lease_reads.len() + self.lease_reads_in_flight >= LEASE_READS_MAX {
+            let read = LeaseRead::Failed;
+            return Task::Tell(Input::Lease { node, read });
+        }
+        self.lease_reads.push_back(node);
+        Task::StartLeaseReads
+    }
+
+    fn start_lease_reads(&mut self, env: &mut Env, api: &ApiServer) {
+        while self.lease_reads_in_flight < READS_AT_ONCE
+            && let Some(node) = self.lease_reads.pop_front()
+        {
+            self.lease_reads_in_flight += 1;
+            let call = Call::ReadLease(node.clone());
+            self.call(env, api, call, Operation::GetLease(node));
+        }
+    }
+}
+
+// Writes.
+impl KubeClient {
+    fn queue_write(&mut self, env: &mut Env, decision: Decision) -> Task {
+        if let Some(node) = env.hosts.named(&decision.node.name) {
+            env.recorder.trace().text(decision.verdict.as_str());
+            env.record(What::Decided {
+                by: self.me,
+                node,
+                decision: Box::new(decision.clone()),
+            });
+        }
+        match self.writes.put(self.now(env), decision) {
+            Ok(()) => Task::StartWrites,
+            Err(refused) => Task::ReportWrite(refused, WriteOutcome::Failed),
+        }
+    }
+
+    fn start_writes(&mut self, now: Moment) -> Vec<Task> {
+        let may_act = self.elector.may_act(now);
+        let due = self.writes.due(now, may_act);
+        let start = |begun| Task::Continue(Attempt::start(begun, may_act));
+        let report = |(decision, outcome)| Task::ReportWrite(Box::new(decision), outcome);
+        let started = due.begin.into_iter().map(start);
+        let returned = due.back.into_iter().map(report);
+        let backoff = self.writes.rests_until().map(Task::PollAt);
+        started.chain(returned).chain(backoff).collect()
+    }
+
+    fn continue_write(&mut self, env: &mut Env, api: &ApiServer, it: Box<Attempt>) -> Vec<Task> {
+        match it.next(self.clock) {
+            attempt::Next::Call(attempt, operation) => {
+                self.call(env, api, Call::Write(attempt), operation);
+            }
+            attempt::Next::Done(decision, end) => {
+                let ended = self.writes.ended(self.now(env), *decision, end.outcome());
+                if let Ended::Tell(decision, outcome) = ended {
+                    return vec![Task::ReportWrite(decision, outcome)];
+                }
+            }
+        }
+        Vec::new()
+    }
+
+    fn report_write(&self, env: &mut Env, decision: Decision, outcome: WriteOutcome) -> Vec<Task> {
+        if outcome != WriteOutcome::Written
+            && let Some(node) = env.hosts.named(&decision.node.name)
+        {
+            let by = self.me;
+            env.record(What::NotWritten { by, node, outcome });
+        }
+        vec![Task::Tell(Input::Written {
+            node: decision.node,
+            episode: decision.episode,
+            outcome,
+        })]
+    }
+}

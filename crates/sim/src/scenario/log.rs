@@ -1,0 +1,115 @@
+//! What a run collects for its expectations and its summary.
+
+use std::collections::BTreeMap;
+
+use swimlet_protocol::{Moment, NodeName};
+use swimlet_verdict::{Notice, Verdict};
+
+use super::Scenario;
+use super::expect::Of;
+use super::outcome::{Summary, WriteSeen};
+use crate::record::{MemberId, NodeId};
+use crate::units::Span;
+use crate::world::World;
+
+/// Everything about a run that expectations are checked against.
+#[derive(Debug, Default)]
+pub(super) struct Log {
+    /// For each fault of the file, when it began and which nodes it hit, per occurrence.
+    pub(super) hits: BTreeMap<usize, Vec<(Moment, Vec<NodeId>)>>,
+    pub(super) writes: Vec<(Moment, NodeId, Verdict, MemberId)>,
+    pub(super) in_tree: Vec<(Moment, NodeId)>,
+    pub(super) notices: Vec<(Moment, Notice)>,
+    pub(super) decisions: Vec<(Moment, NodeId, Verdict)>,
+    pub(super) suspended: Vec<NodeId>,
+    pub(super) taken_back: u32,
+    pub(super) leaders: u32,
+    pub(super) false_downs: u64,
+    /// The failures of expectations that are checked at a fixed time, by their index.
+    pub(super) looks: BTreeMap<usize, Vec<String>>,
+}
+
+impl Log {
+    /// The time and nodes of every occurrence of the selected faults.
+    pub(super) fn hits<'a>(
+        &'a self,
+        scenario: &'a Scenario,
+        of: &'a Of,
+    ) -> impl Iterator<Item = &'a (Moment, Vec<NodeId>)> {
+        let meant = move |index: &usize| match of {
+            Of::Every => true,
+            Of::Fault(name) => scenario.faults[*index].name.as_ref() == Some(name),
+            Of::Nodes(_) => false,
+        };
+        self.hits
+            .iter()
+            .filter(move |(index, _)| meant(index))
+            .flat_map(|(_, hits)| hits)
+    }
+
+    /// The nodes that an expectation is about.
+    pub(super) fn nodes(&self, scenario: &Scenario, of: &Of) -> Vec<NodeId> {
+        let mut nodes: Vec<NodeId> = match of {
+            Of::Nodes(nodes) => nodes.clone(),
+            of => self
+                .hits(scenario, of)
+                .flat_map(|(_, nodes)| nodes.iter().copied())
+                .collect(),
+        };
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes
+    }
+
+    pub(super) fn summary(&self, world: &World) -> Summary {
+        let mut notices = BTreeMap::new();
+        for (_, notice) in &self.notices {
+            *notices.entry(kind(notice)).or_default() += 1;
+        }
+        let seen = |(at, node, verdict, by): &(Moment, NodeId, Verdict, MemberId)| WriteSeen {
+            at: since(world.began(), *at),
+            node: *node,
+            verdict: verdict.to_string(),
+            by: *by,
+        };
+        Summary {
+            writes: self.writes.iter().map(seen).collect(),
+            taken_back: self.taken_back,
+            in_tree: u32::try_from(self.in_tree.len()).unwrap_or(u32::MAX),
+            false_downs: self.false_downs,
+            leaders: self.leaders,
+            notices,
+            counters: world.counters(),
+        }
+    }
+}
+
+/// A notice's kind, without its node.
+fn kind(notice: &Notice) -> String {
+    let text = format!("{notice:?}");
+    let end = text.find(" {").unwrap_or(text.len());
+    match notice {
+        Notice::BrakeOn { brake } => format!("BrakeOn {}", brake.as_str()),
+        Notice::BrakeOff { brake } => format!("BrakeOff {}", brake.as_str()),
+        Notice::Withheld { rule, .. } => format!("Withheld {rule}"),
+        _ => text[..end].to_owned(),
+    }
+}
+
+/// About which node a notice is, if it is about one.
+pub(super) const fn subject(notice: &Notice) -> Option<&NodeName> {
+    match notice {
+        Notice::AgentMissing { node }
+        | Notice::MeshCutOff { node }
+        | Notice::Unverifiable { node, .. }
+        | Notice::Withheld { node, .. }
+        | Notice::NodeDeleted { node }
+        | Notice::TakenBack { node } => Some(node),
+        _ => None,
+    }
+}
+
+/// A moment, counted from the run's start.
+pub(super) fn since(began: Moment, at: Moment) -> Span {
+    Span::from_micros(at.as_micros().saturating_sub(began.as_micros()))
+}

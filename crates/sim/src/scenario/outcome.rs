@@ -1,0 +1,86 @@
+//! The result of a run.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::invariants::Name;
+use crate::record::{Counters, MemberId, NodeId};
+use crate::units::Span;
+
+/// The result of running a scenario with one seed.
+#[derive(Clone, Debug, Serialize)]
+pub struct Outcome {
+    /// The scenario's name.
+    pub scenario: String,
+    /// The run's random seed.
+    pub seed: u64,
+    /// The hash of the run's event trace, in hexadecimal. Identical runs have the same hash on
+    /// every machine.
+    pub trace_hash: String,
+    /// The violated invariants and unmet expectations; empty if the run passed.
+    pub failures: Vec<Failure>,
+    /// The run's statistics.
+    pub summary: Summary,
+}
+
+/// A violated invariant or an unmet expectation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Failure {
+    /// When it was seen, counted from the run's start.
+    pub at: Span,
+    /// The invariant; `None` for an expectation of the file.
+    pub invariant: Option<Name>,
+    /// A description of the failure.
+    pub text: String,
+}
+
+/// The statistics of one run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Summary {
+    /// Every mark that swimlet made, in order.
+    pub writes: Vec<WriteSeen>,
+    /// Times that a kubelet wrote `Ready=True` over an Unknown of ours.
+    pub taken_back: u32,
+    /// The number of times the in-tree controller marked a node `Ready=Unknown`.
+    pub in_tree: u32,
+    /// Times that a member with which nothing was wrong came to hold another such one down.
+    pub false_downs: u64,
+    /// Times that leadership began after the start.
+    pub leaders: u32,
+    /// The number of notices emitted, by kind.
+    pub notices: BTreeMap<String, u32>,
+    /// The engine's counters.
+    pub counters: Counters,
+}
+
+/// One occurrence of swimlet marking a node `Ready=Unknown`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct WriteSeen {
+    /// The time of the mark, from the start of the run.
+    pub at: Span,
+    /// The node that was marked.
+    pub node: NodeId,
+    /// The name of the verdict for which it was marked.
+    pub verdict: String,
+    /// The aggregator that marked it.
+    pub by: MemberId,
+}
+
+impl Outcome {
+    /// Returns whether every invariant and expectation held.
+    #[must_use]
+    pub fn holds(&self) -> bool {
+        self.failures.is_empty()
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.invariant {
+            Some(name) => write!(f, "at {}, invariant {name}: {}", self.at, self.text),
+            None => write!(f, "at {}: {}", self.at, self.text),
+        }
+    }
+}

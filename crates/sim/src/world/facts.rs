@@ -1,0 +1,93 @@
+//! What the invariant checkers may ask about a world.
+
+use std::time::Duration;
+
+use swimlet_protocol::{MemberState, Moment};
+use swimlet_verdict::{Rule, Verdict};
+
+use super::World;
+use crate::invariants::Facts;
+use crate::record::{MemberId, NodeId, Truth};
+use crate::topology::Topology;
+use crate::units::Ppm;
+
+impl Facts for World {
+    fn now(&self) -> Moment {
+        self.now()
+    }
+
+    fn topology(&self) -> &Topology {
+        self.topology()
+    }
+
+    fn loss(&self) -> Ppm {
+        self.env.net.loss()
+    }
+
+    fn api_slow(&self) -> Duration {
+        self.api.latency()
+    }
+
+    fn nodes(&self) -> u32 {
+        self.nodes()
+    }
+
+    fn members(&self) -> u32 {
+        self.members()
+    }
+
+    fn history(&self, node: NodeId) -> &[(Moment, Truth)] {
+        self.history(node)
+    }
+
+    fn last_answer(&self, node: NodeId) -> Option<Moment> {
+        self.last_answer(node)
+    }
+
+    fn runs_on(&self, member: MemberId) -> Option<NodeId> {
+        let view = self.member_view(member)?;
+        view.running.then_some(view.host)
+    }
+
+    fn knows(&self, member: MemberId) -> usize {
+        self.member_view(member).map_or(0, |view| view.members)
+    }
+
+    fn held(&self, by: MemberId, about: MemberId) -> Option<MemberState> {
+        self.held(by, about)
+    }
+
+    fn age(&self, by: MemberId, about: MemberId) -> Option<(u64, u16)> {
+        self.known(by, about)
+    }
+
+    fn is_led(&self) -> bool {
+        self.leader().is_some()
+    }
+
+    fn stands(&self, node: NodeId) -> Option<(Verdict, Rule)> {
+        let standing = self.standing(self.leader()?, node)?;
+        Some((standing.verdict, standing.rule))
+    }
+
+    fn agent_of(&self, node: NodeId) -> Option<MemberId> {
+        self.agent_of(node)
+    }
+
+    fn is_aggregator(&self, member: MemberId) -> bool {
+        self.aggregators().contains(&member)
+    }
+
+    fn echoes_since(&self, node: NodeId) -> Option<Moment> {
+        self.kubelets.echoes_since(&self.env, &self.api, node)
+    }
+
+    fn watch_broken_at(&self, node: NodeId) -> Option<Moment> {
+        self.kubelets.watch_broken_at(self.now(), node)
+    }
+
+    fn requests_postponed(&self) -> u64 {
+        let judge = self.leader().and_then(|leader| self.judge(leader));
+        judge.map_or(0, |judge| judge.request_stats().postponed)
+    }
+}
