@@ -1,4 +1,4 @@
-//! Local health: how far a member trusts its own clock and ears.
+//! Local health: how likely a missed probe is this member's own fault.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::constants::HEALTH_MAX;
 pub(crate) struct Health(u8);
 
 impl Health {
-    /// The multiplier: 0 is healthy, [`HEALTH_MAX`] is sick.
+    /// The multiplier: 0 is healthy, [`HEALTH_MAX`] is degraded.
     pub(crate) const fn score(self) -> u8 {
         self.0
     }

@@ -10,29 +10,51 @@
 //! | [`constants`] | every constant, with its rationale |
 //! | [`table`] | the member table, the source of truth for membership |
 //! | [`stats`] | counters |
+//!
+//! `Mesh` only coordinates. Each private part owns its state and its timers, and none imports
+//! `Mesh`:
+//!
+//! | part | state |
+//! | --- | --- |
+//! | `local` | this member's record and incarnation |
+//! | `prober` | open probes, their schedule, indirect probes, local health |
+//! | `suspicion` | accusations and suspicion timeouts |
+//! | `neighbors`, `recruiter` | this member's observers and subjects |
+//! | `links`, `home` | links, dials and backoff; the home aggregator |
+//! | `join`, `anti_entropy` | seeds and join attempts; state syncs |
+//! | `dissemination` | gossip, and an aggregator's broadcasts |
+//! | `reports` | failure reports and self-reports for the aggregators |
+//! | `timers`, `runtime` | the tick scheduler; outputs, counters and randomness |
 
+mod anti_entropy;
 pub mod api;
-mod claims;
+mod budget;
 pub mod constants;
+mod dissemination;
 mod foca_bridge;
 mod health;
+mod home;
+mod join;
 mod links;
+mod local;
 mod mesh;
 mod names;
-mod news;
+mod neighbors;
+mod prober;
+mod recruiter;
+mod reports;
 mod rings;
+mod runtime;
 pub mod stats;
 mod suspicion;
 mod switches;
 pub mod table;
 mod timers;
-mod turns;
-mod watch;
 
 pub use api::{Config, Event, Input, Output};
 pub use mesh::Mesh;
 pub use names::Commons;
 pub use stats::Stats;
-#[doc(hidden)]
+#[cfg(feature = "test-hooks")]
 pub use switches::Switches;
 pub use table::{Member, Roster};

@@ -1,54 +1,80 @@
-//! Links that stand, dials in flight, and the pace of new ones.
+//! Link management: established links, dials in flight, backoff and the dial rate limit.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use swimlet_protocol::{Few, Identity, MemberKey, Moment};
+use swimlet_protocol::{Few, MemberKey, Moment, Role};
 
+use crate::api::Output;
 use crate::constants::{
-    DIAL_BURST, DIAL_GIVE_UP, DIAL_RETRY_MAX, DIAL_RETRY_MIN, HELLOS, JOIN_GIVE_UP,
-    REPLACE_INTERVAL,
+    DIAL_BURST, DIAL_GIVE_UP, DIAL_RETRY_MAX, DIAL_RETRY_MIN, HELLOS, REPLACE_INTERVAL,
+    UNWANTED_KEPT,
 };
 use crate::health::Health;
+use crate::runtime::Runtime;
+use crate::table::Table;
 
-/// A link that stands.
+/// An established link.
 #[derive(Debug)]
 pub(crate) struct Link {
-    /// Who is at its other end, by its certificate.
-    pub(crate) identity: Identity,
-    /// Grows with each link; never 0.
-    pub(crate) number: u32,
-    /// Whether we asked for it, by a dial or a join: then it is ours to close.
-    pub(crate) dialed: bool,
-    /// Frames that still carry our own record.
-    pub(crate) hellos: u8,
-    /// Since when the other's digest differs from ours.
-    pub(crate) differs_since: Option<Moment>,
-    /// When both were last the same.
-    pub(crate) same_at: Option<Moment>,
-    /// Up to where in our queue the other was offered news.
-    pub(crate) news_place: u64,
-    /// Since when we have no use for it.
-    pub(crate) unwanted_since: Option<Moment>,
+    /// The peer's role, from its certificate.
+    role: Role,
+    /// Increases with each link, and is never 0.
+    number: u32,
+    /// Whether this member opened the link, by a dial or a join. Only that end closes it.
+    outbound: bool,
+    /// The number of frames that will still carry this member's record.
+    hellos: u8,
+    digest_differs_since: Option<Moment>,
+    digest_matched_at: Option<Moment>,
+    /// The position in the gossip queue up to which the peer was offered updates.
+    gossip_position: u64,
+    unused_since: Option<Moment>,
 }
 
-/// All of them. Links that stand are bounded by the members known and, for those that
-/// are not, by the edge's link pool; the rest by whom we want to dial.
+impl Link {
+    /// Returns whether the next frame is to carry this member's record.
+    pub(crate) const fn take_hello(&mut self) -> bool {
+        let due = self.hellos > 0;
+        self.hellos = self.hellos.saturating_sub(1);
+        due
+    }
+
+    pub(crate) const fn restart_hellos(&mut self) {
+        self.hellos = HELLOS;
+    }
+
+    pub(crate) const fn gossip_position_mut(&mut self) -> &mut u64 {
+        &mut self.gossip_position
+    }
+
+    /// Records a comparison of digests. If they differ, returns since when.
+    pub(crate) fn record_digest(&mut self, now: Moment, matches: bool) -> Option<Moment> {
+        if matches {
+            self.digest_differs_since = None;
+            self.digest_matched_at = Some(now);
+        } else {
+            self.digest_differs_since.get_or_insert(now);
+        }
+        self.digest_differs_since
+    }
+}
+
+/// All links and dials. The transport's link pool bounds the links, and the table bounds the rest.
 #[derive(Debug)]
 pub(crate) struct Links {
     up: Few<MemberKey, Link>,
     dialing: BTreeMap<MemberKey, Moment>,
-    failed: BTreeMap<MemberKey, Failed>,
-    numbers: u32,
+    backoffs: BTreeMap<MemberKey, Backoff>,
+    last_number: u32,
     tokens: u32,
     refilled: Moment,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Failed {
-    times: u32,
-    retry: Moment,
+struct Backoff {
+    failures: u32,
+    retry_at: Moment,
 }
 
 impl Links {
@@ -56,8 +82,8 @@ impl Links {
         Self {
             up: Few::new(),
             dialing: BTreeMap::new(),
-            failed: BTreeMap::new(),
-            numbers: 0,
+            backoffs: BTreeMap::new(),
+            last_number: 0,
             tokens: DIAL_BURST,
             refilled: now,
         }
@@ -67,11 +93,7 @@ impl Links {
         self.up.len()
     }
 
-    pub(crate) fn link(&self, peer: MemberKey) -> Option<&Link> {
-        self.up.get(&peer)
-    }
-
-    pub(crate) fn link_mut(&mut self, peer: MemberKey) -> Option<&mut Link> {
+    pub(crate) fn get_mut(&mut self, peer: MemberKey) -> Option<&mut Link> {
         self.up.get_mut(&peer)
     }
 
@@ -79,89 +101,180 @@ impl Links {
         self.up.contains_key(&peer)
     }
 
-    /// Members with a link, in the order of their keys.
-    pub(crate) fn peers(&self) -> impl Iterator<Item = MemberKey> {
-        self.up.keys().copied()
-    }
-
-    /// All links, in the same order.
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = (MemberKey, &mut Link)> {
-        self.up.iter_mut().map(|(&peer, link)| (peer, link))
-    }
-
     pub(crate) fn is_dialing(&self, peer: MemberKey) -> bool {
         self.dialing.contains_key(&peer)
     }
 
-    /// Whether there are links, and nobody is being dialled.
+    /// Returns whether the peer has neither a link nor a dial in flight.
+    pub(crate) fn is_unconnected(&self, peer: MemberKey) -> bool {
+        !self.is_up(peer) && !self.is_dialing(peer)
+    }
+
+    /// Returns whether there are links and no dials.
     pub(crate) fn are_settled(&self) -> bool {
         self.dialing.is_empty() && !self.up.is_empty()
     }
 
-    /// Notes a new link, which takes the place of an older one with the same peer.
-    pub(crate) fn came_up(&mut self, peer: MemberKey, identity: Identity) {
-        self.numbers += 1;
+    /// Returns the linked peers, in key order.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = MemberKey> {
+        self.up.keys().copied()
+    }
+
+    /// Returns the linked aggregators, in key order.
+    pub(crate) fn aggregators(&self, table: &Table) -> Vec<MemberKey> {
+        let all = table.aggregators().iter().copied();
+        all.filter(|&key| self.is_up(key)).collect()
+    }
+
+    /// Returns the number of the peer's link. A later link has a higher one.
+    pub(crate) fn number(&self, peer: MemberKey) -> Option<u32> {
+        self.up.get(&peer).map(|link| link.number)
+    }
+
+    /// Returns a peer's role by its certificate or, without a link, by its record.
+    pub(crate) fn role_of(&self, peer: MemberKey, table: &Table) -> Option<Role> {
+        let by_link = self.up.get(&peer).map(|link| link.role);
+        by_link.or_else(|| table.record(peer).map(|record| record.role))
+    }
+
+    /// Returns whether the peer has answered a probe, or identified itself over the current link.
+    pub(crate) fn is_path_proven(&self, peer: MemberKey, table: &Table) -> bool {
+        table.member(peer).is_some_and(|member| {
+            member.last_contact.is_some() || self.number(peer) == Some(member.confirmed_by)
+        })
+    }
+
+    pub(crate) fn digest_differs(&self, peer: MemberKey) -> bool {
+        let link = self.up.get(&peer);
+        link.is_some_and(|link| link.digest_differs_since.is_some())
+    }
+
+    /// Returns the peers whose digests have not matched the local one after `time`.
+    pub(crate) fn not_in_sync_after(
+        &self,
+        time: Option<Moment>,
+    ) -> impl Iterator<Item = MemberKey> {
+        let links = self.up.iter();
+        links.filter_map(move |(&peer, link)| (link.digest_matched_at <= time).then_some(peer))
+    }
+
+    pub(crate) fn gossip_position(&self, peer: MemberKey) -> Option<u64> {
+        self.up.get(&peer).map(|link| link.gossip_position)
+    }
+
+    pub(crate) fn least_gossip_position(&self) -> Option<u64> {
+        self.up.values().map(|link| link.gossip_position).min()
+    }
+
+    /// Records a new link, which replaces an older one to the same peer.
+    pub(crate) fn on_up(
+        &mut self,
+        peer: MemberKey,
+        role: Role,
+        by_join: bool,
+        gossip_position: u64,
+    ) {
+        self.last_number += 1;
         let dialed = self.dialing.remove(&peer).is_some();
-        self.failed.remove(&peer);
+        self.backoffs.remove(&peer);
         let link = Link {
-            identity,
-            number: self.numbers,
-            dialed,
+            role,
+            number: self.last_number,
+            outbound: dialed || by_join,
             hellos: HELLOS,
-            differs_since: None,
-            same_at: None,
-            news_place: 0,
-            unwanted_since: None,
+            digest_differs_since: None,
+            digest_matched_at: None,
+            gossip_position,
+            unused_since: None,
         };
         self.up.insert(peer, link);
     }
 
-    /// Notes that a link is gone, or a dial failed.
-    pub(crate) fn went_down(&mut self, now: Moment, peer: MemberKey) {
+    /// Records that a link closed or a dial failed.
+    pub(crate) fn on_down(&mut self, now: Moment, peer: MemberKey) {
         self.up.remove(&peer);
         if self.dialing.remove(&peer).is_some() {
-            self.note_failure(now, peer);
+            let failures = self.failures(peer);
+            let pause = DIAL_RETRY_MIN * 2_u32.pow(failures.min(5));
+            let backoff = Backoff {
+                failures: failures.saturating_add(1),
+                retry_at: now + pause.min(DIAL_RETRY_MAX),
+            };
+            self.backoffs.insert(peer, backoff);
         }
     }
 
-    /// Forgets about dials of a peer that is no member any more. A link it may still hold
-    /// goes when its end is told.
-    pub(crate) fn forget_failures(&mut self, peer: MemberKey) {
-        self.failed.remove(&peer);
+    /// Closes the peer's link, and gives up a dial to it.
+    pub(crate) fn close(&mut self, now: Moment, peer: MemberKey, rt: &mut Runtime) {
+        if self.is_up(peer) {
+            rt.output(Output::Close { peer });
+        }
+        self.on_down(now, peer);
     }
 
-    /// We were not run for `late`: dials in flight get their time anew.
-    pub(crate) fn shift_dials(&mut self, late: Duration) {
-        for since in self.dialing.values_mut() {
-            *since += late;
+    /// Closes the outbound links that have been unused for [`UNWANTED_KEPT`].
+    pub(crate) fn close_unused(
+        &mut self,
+        now: Moment,
+        is_used: impl Fn(MemberKey) -> bool,
+        rt: &mut Runtime,
+    ) {
+        let mut expired = Vec::new();
+        for (&peer, link) in self.up.iter_mut() {
+            if !link.outbound || is_used(peer) {
+                link.unused_since = None;
+                continue;
+            }
+            let until = *link.unused_since.get_or_insert(now) + UNWANTED_KEPT;
+            if now >= until {
+                expired.push(peer);
+            } else {
+                rt.timers.sweep_by(until);
+            }
+        }
+        for peer in expired {
+            self.close(now, peer, rt);
         }
     }
 
-    /// When the peer may be dialled, not counting the pace.
-    pub(crate) fn may_dial_at(&self, now: Moment, peer: MemberKey) -> Moment {
-        self.failed.get(&peer).map_or(now, |failed| failed.retry)
-    }
-
-    /// How many dials of the peer failed in a row.
-    pub(crate) fn failures(&self, peer: MemberKey) -> u32 {
-        self.failed.get(&peer).map_or(0, |failed| failed.times)
-    }
-
-    /// Forgets that dials failed, because there is a new address to try.
-    pub(crate) fn may_dial_now(&mut self, peer: MemberKey) {
-        self.failed.remove(&peer);
-    }
-
-    /// Notes a dial.
-    pub(crate) fn dial(&mut self, now: Moment, peer: MemberKey) {
+    /// Dials a member. Returns `false` if it has no known address.
+    pub(crate) fn dial(
+        &mut self,
+        now: Moment,
+        peer: MemberKey,
+        table: &Table,
+        rt: &mut Runtime,
+    ) -> bool {
+        let addresses = table.member(peer).map(|member| member.dial_addresses());
+        let Some(addresses) = addresses.filter(|addresses| !addresses.is_empty()) else {
+            return false;
+        };
         self.dialing.insert(peer, now);
+        rt.stats.dials += 1;
+        rt.timers.sweep_by(now + DIAL_GIVE_UP);
+        rt.output(Output::Dial { peer, addresses });
+        true
     }
 
-    /// Takes the right to one dial at the pace of replacements.
+    /// Dials an unconnected member if its backoff and the rate limit allow. Returns whether it did.
+    pub(crate) fn dial_paced(
+        &mut self,
+        now: Moment,
+        peer: MemberKey,
+        health: Health,
+        table: &Table,
+        rt: &mut Runtime,
+    ) -> bool {
+        self.is_unconnected(peer)
+            && self.may_dial_at(now, peer) <= now
+            && self.take_dial(now, health)
+            && self.dial(now, peer, table, rt)
+    }
+
+    /// Takes the permit for one dial from the rate limit.
     ///
-    /// The worse our `health`, the more it costs. What we miss we may miss for want of processor time,
-    /// and each miss has us dial others who could look: the handshakes would take what is left, and we
-    /// would miss ever more.
+    /// A dial costs more at worse `health`. A member that is short of CPU misses probes, each miss
+    /// causes dials to other observers, and their handshakes would cause more misses.
     pub(crate) fn take_dial(&mut self, now: Moment, health: Health) -> bool {
         let waited = now.since(self.refilled).as_micros() / REPLACE_INTERVAL.as_micros();
         if let Ok(refill) = u32::try_from(waited)
@@ -175,8 +288,26 @@ impl Links {
         left.is_some()
     }
 
-    /// Whose dials nobody answered in time: each is to be noted as a failure.
-    pub(crate) fn expired(&self, now: Moment) -> Vec<MemberKey> {
+    /// Returns when the peer's backoff ends.
+    pub(crate) fn may_dial_at(&self, now: Moment, peer: MemberKey) -> Moment {
+        self.backoffs
+            .get(&peer)
+            .map_or(now, |backoff| backoff.retry_at)
+    }
+
+    /// Returns the number of consecutive failed dials to the peer.
+    pub(crate) fn failures(&self, peer: MemberKey) -> u32 {
+        self.backoffs
+            .get(&peer)
+            .map_or(0, |backoff| backoff.failures)
+    }
+
+    pub(crate) fn reset_backoff(&mut self, peer: MemberKey) {
+        self.backoffs.remove(&peer);
+    }
+
+    /// Returns the peers whose dials have timed out.
+    pub(crate) fn expired_dials(&self, now: Moment) -> Vec<MemberKey> {
         self.dialing
             .iter()
             .filter(|&(_, &since)| now.since(since) >= DIAL_GIVE_UP)
@@ -184,149 +315,11 @@ impl Links {
             .collect()
     }
 
-    fn note_failure(&mut self, now: Moment, peer: MemberKey) {
-        let failed = self.failed.entry(peer).or_insert(Failed {
-            times: 0,
-            retry: now,
-        });
-        let pause = DIAL_RETRY_MIN * 2_u32.pow(failed.times.min(5));
-        failed.times = failed.times.saturating_add(1);
-        failed.retry = now + pause.min(DIAL_RETRY_MAX);
-    }
-}
-
-/// A bucket of permits that refills steadily.
-#[derive(Debug)]
-pub(crate) struct Budget {
-    left: u64,
-    burst: u64,
-    per_second: u64,
-    refilled: Moment,
-}
-
-impl Budget {
-    pub(crate) fn new(now: Moment, per_second: u64, burst: u64) -> Self {
-        Self {
-            left: burst,
-            burst,
-            per_second,
-            refilled: now,
+    /// Extends the dials in flight by the length of a process pause.
+    pub(crate) fn resume(&mut self, pause: Duration) {
+        for since in self.dialing.values_mut() {
+            *since += pause;
         }
-    }
-
-    /// Takes `amount` if it is there.
-    pub(crate) fn take(&mut self, now: Moment, amount: u64) -> bool {
-        let seconds = now.since(self.refilled).as_secs();
-        self.left = self
-            .left
-            .saturating_add(seconds.saturating_mul(self.per_second))
-            .min(self.burst);
-        self.refilled += Duration::from_secs(seconds);
-        let enough = self.left >= amount;
-        if enough {
-            self.left -= amount;
-        }
-        enough
-    }
-
-    /// When `amount` is there if nothing is taken before; that has passed if it is there now.
-    pub(crate) fn next(&self, amount: u64) -> Moment {
-        let lacking = amount.saturating_sub(self.left);
-        self.refilled + Duration::from_secs(lacking.div_ceil(self.per_second))
-    }
-}
-
-/// Addresses that are being joined through.
-#[derive(Debug, Default)]
-pub(crate) struct Joins {
-    /// Configured or resolved.
-    pub(crate) seeds: Vec<SocketAddr>,
-    /// Remembered from an earlier start.
-    pub(crate) peers: Vec<SocketAddr>,
-    /// In flight: since when, and who turned out to be there.
-    open: BTreeMap<SocketAddr, (Moment, Option<MemberKey>)>,
-    /// Rounds without success.
-    pub(crate) rounds: u32,
-    /// Whether a sync was answered since the last time we were alone.
-    pub(crate) joined: bool,
-    /// Since when there is no link at all.
-    pub(crate) alone_since: Option<Moment>,
-    /// Whether no aggregator was held alive when we looked last.
-    pub(crate) lonely: bool,
-}
-
-impl Joins {
-    pub(crate) fn new(seeds: Vec<SocketAddr>, peers: Vec<SocketAddr>) -> Self {
-        Self {
-            seeds,
-            peers,
-            ..Self::default()
-        }
-    }
-
-    /// Addresses to join through that are not our own and not being tried.
-    pub(crate) fn candidates(&self, own: &[SocketAddr]) -> Vec<SocketAddr> {
-        let mut candidates: Vec<SocketAddr> = Vec::new();
-        for address in self.seeds.iter().chain(&self.peers) {
-            let taken = own.contains(address)
-                || self.open.contains_key(address)
-                || candidates.contains(address);
-            if !taken {
-                candidates.push(*address);
-            }
-        }
-        candidates
-    }
-
-    /// Whether we are in, and none is in flight.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.joined && self.open.is_empty()
-    }
-
-    /// How many are in flight.
-    pub(crate) fn in_flight(&self) -> usize {
-        self.open.len()
-    }
-
-    /// Notes a join; `false` if it is in flight already.
-    pub(crate) fn begin(&mut self, now: Moment, address: SocketAddr) -> bool {
-        self.open.insert(address, (now, None)).is_none()
-    }
-
-    /// Notes that a join came to nothing.
-    pub(crate) fn fail(&mut self, address: SocketAddr) {
-        self.open.remove(&address);
-    }
-
-    /// Gives up joins that nobody answered.
-    pub(crate) fn expire(&mut self, now: Moment) {
-        self.open
-            .retain(|_, (since, _)| now.since(*since) < JOIN_GIVE_UP);
-    }
-
-    /// A link stands; it may be to an address we join through.
-    pub(crate) fn link_up(&mut self, peer: MemberKey, address: SocketAddr) {
-        if let Some((_, there)) = self.open.get_mut(&address) {
-            *there = Some(peer);
-        }
-    }
-
-    /// A link is gone, and with it the answer that was on its way.
-    pub(crate) fn link_down(&mut self, peer: MemberKey) {
-        self.open.retain(|_, (_, there)| *there != Some(peer));
-    }
-
-    /// Whether this peer's answer to a join is on its way.
-    pub(crate) fn is_answering(&self, peer: MemberKey) -> bool {
-        self.open.values().any(|&(_, there)| there == Some(peer))
-    }
-
-    /// The answer is complete. `true` if that made us a member.
-    pub(crate) fn answered(&mut self, peer: MemberKey) -> bool {
-        let was = std::mem::replace(&mut self.joined, true);
-        self.link_down(peer);
-        self.rounds = 0;
-        !was
     }
 }
 
@@ -350,18 +343,20 @@ mod tests {
         assert_eq!(paced, 9, "one a second");
     }
 
-    /// Guards a member that is short of processor time: what it does about it must not take more.
+    /// A member that is short of CPU must not spend more of it on handshakes.
     #[test]
-    fn a_member_that_doubts_itself_builds_fewer_links() {
+    fn a_degraded_member_dials_less() {
         let mut links = Links::new(at(0));
-        let mut sick = Health::default();
+        let mut degraded = Health::default();
         for _ in 0..3 {
-            sick.worsen();
+            degraded.worsen();
         }
-        let burst = (0..100).filter(|_| links.take_dial(at(10), sick)).count();
+        let burst = (0..100)
+            .filter(|_| links.take_dial(at(10), degraded))
+            .count();
         assert_eq!(burst, DIAL_BURST as usize / 4);
         let seconds = (1..=100).map(|s| at(s * 1_000 + 10));
-        let paced = seconds.filter(|&at| links.take_dial(at, sick)).count();
+        let paced = seconds.filter(|&at| links.take_dial(at, degraded)).count();
         assert_eq!(paced, 25, "one in four seconds");
     }
 
@@ -372,15 +367,15 @@ mod tests {
         let mut now = at(0);
         let mut pauses = Vec::new();
         for _ in 0..6 {
-            links.dial(now, peer);
-            links.went_down(now, peer);
+            links.dialing.insert(peer, now);
+            links.on_down(now, peer);
             let next = links.may_dial_at(now, peer);
             pauses.push(next.since(now).as_secs());
             now = next;
         }
         assert_eq!(pauses, [1, 2, 4, 8, 8, 8]);
-        links.dial(now, peer);
-        assert_eq!(links.expired(now + DIAL_GIVE_UP), [peer]);
+        links.dialing.insert(peer, now);
+        assert_eq!(links.expired_dials(now + DIAL_GIVE_UP), [peer]);
     }
 
     #[test]
@@ -390,27 +385,15 @@ mod tests {
         let mut now = at(0);
         let mut pauses = Vec::new();
         for _ in 0..4 {
-            links.dial(now, peer);
+            links.dialing.insert(peer, now);
             now += DIAL_GIVE_UP;
-            for peer in links.expired(now) {
-                links.went_down(now, peer);
+            for peer in links.expired_dials(now) {
+                links.on_down(now, peer);
             }
             let next = links.may_dial_at(now, peer);
             pauses.push(next.since(now).as_secs());
             now = next;
         }
         assert_eq!(pauses, [1, 2, 4, 8]);
-    }
-
-    #[test]
-    fn a_budget_refills_up_to_its_burst() {
-        let mut budget = Budget::new(at(0), 10, 30);
-        assert!(budget.take(at(0), 30) && !budget.take(at(900), 1));
-        assert!(budget.take(at(1_000), 10) && !budget.take(at(1_000), 1));
-        assert!(budget.take(at(60_000), 30) && !budget.take(at(60_000), 1));
-        assert_eq!(budget.next(1), at(61_000));
-        assert_eq!(budget.next(11), at(62_000));
-        assert!(budget.take(at(62_000), 1));
-        assert!(budget.next(1) <= at(62_000));
     }
 }

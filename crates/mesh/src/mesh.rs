@@ -1,136 +1,65 @@
-//! The member itself: what it holds, and which concern handles which input.
+//! The member: dispatches inputs and timers, and coordinates the parts that own the state.
+//!
+//! The submodules hold the flows that involve several parts.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
-use rand::SeedableRng;
-use rand::rngs::Xoshiro256PlusPlus;
-use swimlet_protocol::frame::Claim;
-use swimlet_protocol::stream::digest_of;
-use swimlet_protocol::{
-    ClusterId, Few, Frame, Incarnation, MemberKey, MemberRecord, MemberState, Moment, Role,
-};
+use swimlet_protocol::frame::ProbeOutcome;
+use swimlet_protocol::{Frame, MemberKey, MemberState, Moment, Role};
 
+use crate::anti_entropy::AntiEntropy;
 use crate::api::{Config, Event, Input, Output};
-use crate::claims::{Heard, Outbox};
-use crate::constants::{
-    GOSSIP_JOINS_RATE, GOSSIP_TICKS, LOOKOUTS_MAX, OUTPUTS_MAX, PEERS_MAX, PULSE_INTERVAL,
-    RANDOM_INTERVAL, RESEED_INTERVAL, SEEDS_MAX, SUSPENDED_AFTER, SWEEP_INTERVAL, SWEEP_REST,
-    SYNC_MEMBERS_BURST, SYNC_MEMBERS_RATE,
-};
-use crate::foca_bridge::Ledger;
-use crate::health::Health;
-use crate::links::{Budget, Joins, Links};
+use crate::constants::{RANDOM_INTERVAL, RESEED_INTERVAL, SWEEP_INTERVAL, SWEEP_REST};
+use crate::dissemination::{Broadcasts, Gossip};
+use crate::home::Home;
+use crate::join::Joins;
+use crate::links::Links;
+use crate::local::Local;
 use crate::names::Commons;
-use crate::news::NewsQueue;
-use crate::rings::Reach;
+use crate::neighbors::Neighbors;
+use crate::prober::{Prober, Requester};
+use crate::recruiter::Recruiter;
+use crate::reports::Reports;
+use crate::runtime::Runtime;
 use crate::stats::Stats;
-use crate::suspicion::Suspicion;
-use crate::switches::Switches;
+use crate::suspicion::Suspicions;
 use crate::table::{Member, Roster, Table};
-use crate::timers::{Timer, Timers};
-use crate::watch::Watch;
+use crate::timers::Timer;
 
-use self::joining::Memories;
-
-mod accusing;
-mod claiming;
 mod gossiping;
-mod joining;
 mod linking;
 mod membership;
 mod probing;
-mod standing;
+mod reporting;
+mod states;
+mod syncing;
 #[cfg(test)]
 mod tests;
-mod volunteering;
 
 /// One member of the mesh.
 ///
 /// ```text
-/// Input ─▶ handle(now, …) ─▶ table, watches, timers ─▶ poll() ─▶ Output
-///              ▲                                  │
-///              └──────── Wake at next_wake() ◀────┘
+/// Input ─▶ handle(now, …) ─▶ table, probes, timers ─▶ poll() ─▶ Output
+///              ▲                                 │
+///              └─────── Wake at next_wake() ◀────┘
 /// ```
 pub struct Mesh {
-    cluster: ClusterId,
-    me: Arc<MemberRecord>,
-    key: MemberKey,
-    started: Moment,
-    /// When we want to be woken although nothing is due, to notice that we are run at all.
-    pulse: Moment,
-    rng: Xoshiro256PlusPlus,
-    timers: Timers,
-    outputs: VecDeque<Output>,
-    stats: Stats,
-    switches: Switches,
-
-    // Membership.
+    rt: Runtime,
+    local: Local,
     table: Table,
-    ledger: Ledger,
-    suspicions: BTreeMap<MemberKey, Suspicion>,
-    /// Our own part of the digest.
-    own_digest: u64,
-    refuted_at: Option<Moment>,
-    /// The highest incarnation at which we are accused and had no turn to refute.
-    refute_due: Option<Incarnation>,
-    leaving: bool,
-
-    // Observation.
-    rings_changed: bool,
-    reach: Reach,
-    observers: Vec<MemberKey>,
-    watches: Few<MemberKey, Watch>,
-    /// Counts what may change whom we watch, or what they say of themselves.
-    subjects_version: u64,
-    health: Health,
-    probe_seq: u32,
-    /// Whom to ask about whom as soon as a link stands.
-    asks: BTreeMap<MemberKey, BTreeSet<MemberKey>>,
-    heard_at: Moment,
-    /// Who probed us within [`THIN_AFTER`](crate::constants::THIN_AFTER), and when last; as
-    /// many as have links to us.
-    probed_by: Few<MemberKey, Moment>,
-    /// Whom we asked to watch us, at most [`INBOUND_MIN`](crate::constants::INBOUND_MIN), and when.
-    asked_to_watch: BTreeSet<MemberKey>,
-    asked_to_watch_at: Moment,
-    /// Whom we watch because it asked for it, until when; at most
-    /// [`VOLUNTEERS_MAX`](crate::constants::VOLUNTEERS_MAX).
-    volunteered: BTreeMap<MemberKey, Moment>,
-
-    // Links and joining.
+    suspicions: Suspicions,
+    neighbors: Neighbors,
+    recruiter: Recruiter,
+    prober: Prober,
     links: Links,
+    home: Home,
     joins: Joins,
-    home: Option<MemberKey>,
-    shunned: BTreeMap<MemberKey, Moment>,
-
-    // What is on its way to others.
-    news: NewsQueue,
-    /// The neighbour that got news last; the next ones in the order of their keys are next.
-    gossiped_to: MemberKey,
-    /// Paces the ticks while there is no news but of joins.
-    gossip_budget: Budget,
-    news_hasty_until: Moment,
-    /// On aggregators: when words were last told, and since when some wait to be told again.
-    words_at: Option<Moment>,
-    words_wait_since: Option<Moment>,
-    /// On aggregators: when joins were last told.
-    joins_at: Option<Moment>,
-    outbox: Outbox,
-    /// The last claim of each accuser about each subject; at most
-    /// [`RELAY_MAX`](crate::constants::RELAY_MAX).
-    seen_claims: BTreeMap<(MemberKey, MemberKey), Heard>,
-    /// On aggregators: who raised its incarnation, and when, for as long as a claim lives.
-    refuted: BTreeMap<MemberKey, Moment>,
-    /// Our digest when we last compared it, and since when it is this.
-    settled: (u64, Moment),
-    syncing: Option<(MemberKey, Moment)>,
-    synced_at: Option<Moment>,
-    /// Whoever we asked last had answered too many others, and told us of nobody.
-    put_off: bool,
-    sync_budget: Budget,
-    memories: Memories,
+    anti_entropy: AntiEntropy,
+    gossip: Gossip,
+    broadcasts: Broadcasts,
+    reports: Reports,
+    subjects_version: u64,
+    leaving: bool,
 }
 
 impl Mesh {
@@ -156,92 +85,52 @@ impl Mesh {
     #[must_use]
     pub fn with_members(now: Moment, config: Config, members: &Roster) -> Self {
         let mut mesh = Self::sharing(now, config, members.commons());
-        mesh.table = members.table_of(mesh.key, now);
-        mesh.joins.joined = true;
-        mesh.timers.cancel(Timer::Join);
-        mesh.timers.set(Timer::Repair, now);
+        mesh.table = members.table_of(mesh.key(), now);
+        mesh.joins.set_joined(&mut mesh.rt.timers);
+        mesh.rt.timers.set(Timer::Repair, now);
         mesh
     }
 
     /// Disables some safeguards, for tests that show what each one prevents.
-    #[doc(hidden)]
+    #[cfg(feature = "test-hooks")]
     #[must_use]
-    pub const fn with_switches(mut self, switches: Switches) -> Self {
-        self.switches = switches;
+    pub const fn with_switches(mut self, switches: crate::switches::Switches) -> Self {
+        self.prober.set_switches(switches);
+        self.suspicions.set_switches(switches);
         self
     }
 
     fn start(now: Moment, config: Config, commons: Option<Commons>) -> Self {
-        let Config {
-            cluster,
-            me,
-            seed,
-            mut seeds,
-            mut peers,
-        } = config;
-        let key = me.key(&cluster);
-        seeds.truncate(SEEDS_MAX);
-        peers.truncate(PEERS_MAX);
-        let mut mesh = Self {
-            cluster,
-            me: Arc::new(me),
-            key,
-            started: now,
-            pulse: now + PULSE_INTERVAL,
-            rng: Xoshiro256PlusPlus::seed_from_u64(seed ^ key.0),
-            timers: Timers::default(),
-            outputs: VecDeque::new(),
-            stats: Stats::default(),
-            switches: Switches::default(),
-            table: Table::new(key, commons, seed),
-            ledger: Ledger::new(key, seed),
-            suspicions: BTreeMap::new(),
-            own_digest: 0,
-            refuted_at: None,
-            refute_due: None,
-            leaving: false,
-            rings_changed: true,
-            reach: Reach::ALL,
-            observers: Vec::new(),
-            watches: Few::new(),
-            subjects_version: 0,
-            health: Health::default(),
-            probe_seq: 0,
-            asks: BTreeMap::new(),
-            heard_at: now,
-            probed_by: Few::new(),
-            asked_to_watch: BTreeSet::new(),
-            asked_to_watch_at: now,
-            volunteered: BTreeMap::new(),
+        let local = Local::new(config.cluster, config.me, config.seed);
+        let key = local.key();
+        let mut rt = Runtime::new(now, config.seed ^ key.0);
+        rt.timers.set(Timer::Join, now);
+        rt.timers.set(Timer::Sweep, now + SWEEP_INTERVAL);
+        for (timer, interval) in [
+            (Timer::Random, RANDOM_INTERVAL),
+            (Timer::Reseed, RESEED_INTERVAL),
+        ] {
+            let pause = rt.jittered(interval);
+            rt.timers.set(timer, now + pause);
+        }
+        Self {
+            rt,
+            local,
+            table: Table::new(key, commons, config.seed),
+            suspicions: Suspicions::default(),
+            neighbors: Neighbors::new(),
+            recruiter: Recruiter::new(now),
+            prober: Prober::new(now, key),
             links: Links::new(now),
-            joins: Joins::new(seeds, peers),
-            home: None,
-            shunned: BTreeMap::new(),
-            news: NewsQueue::default(),
-            gossiped_to: key,
-            gossip_budget: Budget::new(now, GOSSIP_JOINS_RATE, GOSSIP_TICKS.into()),
-            news_hasty_until: now,
-            words_at: None,
-            words_wait_since: None,
-            joins_at: None,
-            outbox: Outbox::default(),
-            seen_claims: BTreeMap::new(),
-            refuted: BTreeMap::new(),
-            settled: (0, now),
-            syncing: None,
-            synced_at: None,
-            put_off: false,
-            sync_budget: Budget::new(now, SYNC_MEMBERS_RATE, SYNC_MEMBERS_BURST),
-            memories: Memories::default(),
-        };
-        mesh.note_incarnation();
-        mesh.timers.set(Timer::Join, now);
-        mesh.timers.set(Timer::Sweep, now + SWEEP_INTERVAL);
-        let random = mesh.jittered(RANDOM_INTERVAL);
-        mesh.timers.set(Timer::Random, now + random);
-        let reseed = mesh.jittered(RESEED_INTERVAL);
-        mesh.timers.set(Timer::Reseed, now + reseed);
-        mesh
+            home: Home::default(),
+            joins: Joins::new(now, config.seeds, config.peers),
+            anti_entropy: AntiEntropy::new(now),
+            gossip: Gossip::new(now, key),
+            broadcasts: Broadcasts::default(),
+            reports: Reports::default(),
+            subjects_version: 0,
+            leaving: false,
+        }
     }
 
     /// Handles one input at `now`. Time must not go backwards.
@@ -250,62 +139,57 @@ impl Mesh {
     /// are handled before any timeout.
     pub fn handle(&mut self, now: Moment, input: Input) {
         if self.leaving {
-            self.handle_leaving(&input);
+            self.handle_after_leave(&input);
             return;
         }
-        if !matches!(input, Input::Wake) && self.lateness(now).is_zero() {
-            self.pulse = now + PULSE_INTERVAL;
+        if !matches!(input, Input::Wake) && self.rt.timers.pause(now).is_none() {
+            self.rt.timers.on_running(now);
         }
         match input {
             Input::Wake => self.wake(now),
-            Input::Frame { from, frame } => self.frame(now, from, frame),
+            Input::Frame { from, frame } => self.on_frame(now, from, frame),
             Input::LinkUp {
                 peer,
                 addresses_seen,
-            } => self.link_up(now, peer, addresses_seen),
-            Input::LinkDown { peer } => self.link_down(now, peer),
-            Input::DialFailed { peer } => self.dial_failed(now, peer),
+            } => self.on_link_up(now, &peer, addresses_seen),
+            Input::LinkDown { peer } => self.on_link_down(now, peer),
+            Input::DialFailed { peer } => self.on_dial_failed(now, peer),
             Input::SyncRequested {
                 from,
                 token,
                 request,
-            } => self.sync_requested(now, &from, token, request),
-            Input::SyncAnswered { from, part } => self.sync_answered(now, from, part),
-            Input::JoinFailed { address } => self.join_failed(now, address),
-            Input::ProbeNow { subject, token } => self.probe_now(now, subject, token),
-            Input::SelfReport(report) => self.self_report(now, report),
+            } => self.on_sync_request(now, &from, token, &request),
+            Input::SyncAnswered { from, part } => self.on_sync_part(now, from, part),
+            Input::JoinFailed { address } => {
+                self.joins.on_failed(now, address, &mut self.rt.timers)
+            }
+            Input::ProbeNow { subject, token } => self.verify(now, subject, token),
+            Input::SelfReport(report) => self.send_self_report(now, report),
             Input::Verdict {
                 subject,
                 generation,
                 down,
-            } => self.verdict(now, subject, generation, down),
-            Input::Seeds(seeds) => self.new_seeds(now, seeds),
+            } => self.on_verdict(now, subject, generation, down),
+            Input::Seeds(seeds) => self.joins.set_seeds(now, seeds, &mut self.rt.timers),
             Input::Leave => self.leave(),
         }
     }
 
     /// Returns the next output, if any. Call it until it returns `None`.
     pub fn poll(&mut self) -> Option<Output> {
-        let output = self.outputs.pop_front();
-        if output.is_none() && self.outputs.capacity() > 0 {
-            // In a process with thousands of members what the allocator hands out next is in
-            // the processor's cache, and what each of them would keep is not.
-            self.outputs = VecDeque::new();
-        }
-        output
+        self.rt.poll()
     }
 
     /// When [`Input::Wake`] is due next. `None` only after [`Input::Leave`].
     #[must_use]
     pub fn next_wake(&self) -> Option<Moment> {
-        let due = self.timers.next()?;
-        Some(due.min(self.pulse))
+        self.rt.timers.next_wake()
     }
 
     /// This member's own key.
     #[must_use]
     pub fn key(&self) -> MemberKey {
-        self.key
+        self.local.key()
     }
 
     /// A member other than this one.
@@ -329,20 +213,13 @@ impl Mesh {
     /// included if it is one.
     #[must_use]
     pub fn observers_of(&self, key: MemberKey) -> Vec<MemberKey> {
-        let mut observers = self.table.observers_of(key);
-        observers.retain(|&observer| {
-            let state = self.table.state(observer);
-            observer == self.key || state.is_some_and(|state| !state.is_gone())
-        });
-        observers.sort_unstable();
-        observers
+        self.table.live_observers_of(key, self.key())
     }
 
     /// Returns the members that this one probes, in key order.
     #[must_use]
     pub fn subjects(&self) -> Vec<MemberKey> {
-        let observed = |(&key, watch): (&MemberKey, &Watch)| watch.observed.then_some(key);
-        self.watches.iter().filter_map(observed).collect()
+        self.prober.subjects().collect()
     }
 
     /// Returns a counter that changes whenever the set of subjects or one of their records changes.
@@ -351,70 +228,72 @@ impl Mesh {
         self.subjects_version
     }
 
-    /// When that member last answered over a link of ours.
+    /// Returns when a member last answered a probe from this one.
     #[must_use]
     pub fn last_contact(&self, key: MemberKey) -> Option<Moment> {
-        self.table
-            .member(key)
-            .and_then(|member| member.last_contact)
+        self.table.member(key)?.last_contact
     }
 
     /// Returns the local health multiplier (Lifeguard, arXiv 1707.00788 §IV-A), from 0 (healthy) to
     /// 8 (degraded).
     #[must_use]
     pub fn health(&self) -> u8 {
-        self.health.score()
+        self.prober.health().score()
+    }
+
+    /// Returns whether the member needs its seeds: it has not joined yet, or knows no live
+    /// aggregator.
+    #[must_use]
+    pub fn seeks(&self) -> bool {
+        !self.joins.is_joined() || !self.table.has_live_aggregator()
     }
 
     /// Returns a snapshot of the member's counters and gauges.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        let count = |n: usize| n as u64;
-        Stats {
-            news_dropped: self.news.dropped(),
-            claims_dropped: self.outbox.claims_dropped(),
-            reports_dropped: self.outbox.reports_dropped(),
-            foca_errors: self.ledger.errors(),
-            members: count(self.table.len()),
-            members_alive: count(self.table.active()),
-            links: count(self.links.len()),
-            subjects: count(self.watches.values().filter(|watch| watch.observed).count()),
-            news_queue: count(self.news.len()),
-            claims_queue: count(self.outbox.claims()),
-            probes_open: count(
-                self.watches
-                    .values()
-                    .filter(|watch| watch.open.is_some())
-                    .count(),
-            ),
-            ..self.stats
-        }
+        let mut stats = Stats {
+            news_dropped: self.gossip.dropped() + self.broadcasts.dropped(),
+            news_queue: self.gossip.len() as u64,
+            foca_errors: self.local.foca_errors(),
+            members: self.table.len() as u64,
+            members_alive: self.table.active() as u64,
+            links: self.links.len() as u64,
+            ..self.rt.stats
+        };
+        self.prober.add_stats(&mut stats);
+        self.reports.add_stats(&mut stats);
+        stats
     }
 
     fn wake(&mut self, now: Moment) {
-        let late = self.lateness(now);
-        if !late.is_zero() {
-            self.resume(now, late);
+        if let Some(pause) = self.rt.timers.pause(now) {
+            self.resume(now, pause);
         }
-        self.pulse = now + PULSE_INTERVAL;
+        self.rt.timers.on_running(now);
         // Handlers set their timers later than `now`, so this ends.
-        while let Some(timer) = self.timers.pop(now) {
+        while let Some(timer) = self.rt.timers.pop(now) {
             match timer {
-                Timer::Timeout(subject) => self.probe_timed_out(now, subject),
-                Timer::Probe(subject) => self.probe_due(now, subject),
-                Timer::Asked(subject) => self.asked_long_enough(subject),
+                Timer::Timeout(subject) => self.on_probe_timeout(now, subject),
+                Timer::Probe(subject) => self.probe(now, subject, false),
+                Timer::IndirectTimeout(subject) => self.prober.on_indirect_timeout(subject),
                 Timer::Accuse(subject) => self.accuse(now, subject),
                 Timer::Suspicion(subject) => self.evaluate(now, subject),
-                Timer::Refute => self.refute_now(now),
+                Timer::Refute => {
+                    if let Some(accused_at) = self.local.take_deferred_refutation() {
+                        self.refute(now, accused_at);
+                    }
+                }
                 Timer::Repair => self.repair(now),
                 Timer::FarRepair => {
-                    self.rings_changed = true;
+                    self.neighbors.invalidate();
                     self.repair(now);
                 }
-                Timer::Claims => self.send_claims(now),
-                Timer::Gossip => self.gossip(now),
-                Timer::Urgent => self.tell_words(now),
-                Timer::Joins => self.tell_joins(now),
+                Timer::Reports => self.send_reports(now),
+                Timer::Gossip => self
+                    .gossip
+                    .tick(now, &self.local, &mut self.links, &mut self.rt),
+                Timer::Broadcast => self.broadcasts.send(now, &self.links, &mut self.rt),
+                Timer::BroadcastJoins => self.broadcasts.send_joins(now, &self.links, &mut self.rt),
                 Timer::Join => self.join(now),
                 Timer::Reseed => self.reseed(now),
                 Timer::Random => self.random_probe(now),
@@ -423,153 +302,104 @@ impl Mesh {
         }
     }
 
-    fn frame(&mut self, now: Moment, from: MemberKey, frame: Frame) {
-        self.heard_at = now;
+    fn on_frame(&mut self, now: Moment, from: MemberKey, frame: Frame) {
+        self.prober.on_packet(now);
         self.table.hear(from, now);
         match frame {
             Frame::Probe(probe) => self.on_probe(now, from, probe),
             Frame::Ack(ack) => self.on_ack(now, from, ack),
             Frame::ProbeRequest(request) => self.on_probe_request(now, from, &request),
             Frame::ProbeReport(report) => self.on_probe_report(now, from, &report),
-            Frame::Gossip(news) => self.on_news(now, from, news),
+            Frame::Gossip(updates) => self.on_updates(now, from, updates),
             Frame::Claims(claims) => self.on_claims(now, from, claims.into_vec()),
-            Frame::Reports(reports) => self.on_reports(now, from, reports.into_vec()),
+            Frame::Reports(reports) => self.on_self_reports(now, from, reports.into_vec()),
             Frame::Leave(leave) => self.on_leave(now, from, leave),
-            // The edge and the judge talk to each other by these.
+            // The verifier and the judge handle these before they reach the mesh.
             Frame::Verify(_) | Frame::Verified(_) | Frame::View(_) => {
-                self.stats.dropped_unasked += 1
+                self.rt.stats.dropped_unasked += 1;
             }
         }
     }
 
-    /// Housekeeping: once a second while anything is under way, else now and then.
+    /// Housekeeping: once a second while [anything is pending](Self::is_busy), and rarely otherwise.
     fn sweep(&mut self, now: Moment) {
-        let accused: Vec<_> = self.suspicions.keys().copied().collect();
-        for subject in accused {
+        for subject in self.suspicions.subjects() {
             self.evaluate(now, subject);
         }
         let next = self.forget_gone(now).min(now + SWEEP_REST);
-        self.timers.set(Timer::Sweep, next);
-        self.expire_claims(now);
-        self.expire_joins(now);
-        self.expire_volunteers(now);
-        self.ask_to_be_watched(now);
+        self.rt.timers.set(Timer::Sweep, next);
+        self.reports.expire(now);
+        self.anti_entropy.expire(now);
+        self.joins
+            .sweep(now, &self.links, &self.table, &mut self.rt);
+        self.neighbors.expire(now);
+        self.recruiter.sweep(
+            now,
+            self.neighbors.observers(),
+            &mut self.prober,
+            &mut self.links,
+            &self.table,
+            &mut self.rt,
+        );
         self.repair(now);
     }
 
-    /// Something began that housekeeping has to look after: it comes within a second.
-    fn sweep_soon(&mut self, now: Moment) {
-        self.sweep_by(now + SWEEP_INTERVAL);
-    }
-
-    /// Something began that housekeeping has to end at that time, if nothing else does.
-    fn sweep_by(&mut self, at: Moment) {
-        self.timers.set_by(Timer::Sweep, at);
-    }
-
-    /// Whether anything is under way that housekeeping ends, repeats or gives up. Aggregators
-    /// hold claims, of which there is always one.
+    /// Returns whether a sweep has anything to expire or retry. Aggregators always hold claims.
     fn is_busy(&self) -> bool {
-        self.is_aggregator()
+        self.local.is_aggregator()
             || !self.suspicions.is_empty()
             || !self.joins.is_settled()
-            || self.syncing.is_some()
-            || self.is_lonely()
+            || self.anti_entropy.peer().is_some()
+            || !self.table.has_live_aggregator()
             || !self.links.are_settled()
-            || !self.watches.values().all(|watch| watch.contact)
+            || !self.prober.all_have_answered()
     }
 
-    /// How long timers have been waiting for us, if that means that we were not run.
-    fn lateness(&self, now: Moment) -> Duration {
-        let late = self
-            .next_wake()
-            .map_or(Duration::ZERO, |due| now.since(due));
-        if late > SUSPENDED_AFTER {
-            late
-        } else {
-            Duration::ZERO
+    /// Recovers from a process pause. Timeouts that expired during it are no evidence against peers.
+    fn resume(&mut self, now: Moment, pause: Duration) {
+        self.rt.stats.suspensions += 1;
+        self.rt.event(Event::Suspended { late: pause });
+        self.suspicions.resume(pause);
+        self.links.resume(pause);
+        self.recruiter.resume(now);
+        for peer in self.prober.resume() {
+            if self.prober.restart_probe(peer, &mut self.rt) {
+                self.probe(now, peer, false);
+            }
         }
     }
 
-    /// We were not run for `late`: what ran out meanwhile says nothing about others.
-    fn resume(&mut self, now: Moment, late: Duration) {
-        self.stats.suspensions += 1;
-        self.event(Event::Suspended { late });
-        self.asks.clear();
-        for suspicion in self.suspicions.values_mut() {
-            suspicion.shift(late);
+    fn leave(&mut self) {
+        self.leaving = true;
+        self.rt.timers.clear();
+        for peer in self.links.peers() {
+            self.rt.send(peer, self.local.leave_frame());
         }
-        self.links.shift_dials(late);
-        self.asked_to_watch_at = now;
-        self.reprobe_all(now);
     }
 
-    fn role(&self) -> Role {
-        self.me.role
-    }
-
-    fn is_aggregator(&self) -> bool {
-        self.role() == Role::Aggregator
-    }
-
-    /// The role the other end of a link has by its certificate, or, without a link, by its record.
-    fn role_of(&self, peer: MemberKey) -> Option<Role> {
-        let by_link = self.links.link(peer).map(|link| link.identity.role);
-        by_link.or_else(|| self.table.record(peer).map(|record| record.role))
-    }
-
-    /// The digest of everyone we know, ourselves included.
-    fn digest(&self) -> u64 {
-        self.table.digest() ^ self.own_digest
-    }
-
-    /// Our incarnation is another, and with it our own part of the digest.
-    fn note_incarnation(&mut self) {
-        self.own_digest = digest_of(
-            self.key,
-            self.me.generation,
-            self.ledger.incarnation(),
-            MemberState::Alive,
-        );
-    }
-
-    /// Members that are not gone, ourselves included.
-    fn size(&self) -> usize {
-        self.table.active() + 1
-    }
-
-    /// How many times more seldom than in a small mesh a member looks out for those whom all may have lost.
-    fn lookout_divisor(&self) -> u32 {
-        let members = u32::try_from(self.size()).unwrap_or(u32::MAX);
-        members.div_ceil(LOOKOUTS_MAX)
-    }
-
-    /// `base`, give or take a quarter.
-    fn jittered(&mut self, base: Duration) -> Duration {
-        use rand::RngExt;
-        base.mul_f64(self.rng.random_range(0.75..1.25))
-    }
-
-    fn send(&mut self, to: MemberKey, frame: Frame) {
-        self.output(Output::Send { to, frame });
-    }
-
-    fn event(&mut self, event: Event) {
-        self.output(Output::Event(event));
-    }
-
-    fn output(&mut self, output: Output) {
-        if self.outputs.len() >= OUTPUTS_MAX {
-            self.stats.dropped_outputs += 1;
-            return;
+    /// Answers every request that would otherwise time out.
+    fn handle_after_leave(&mut self, input: &Input) {
+        match *input {
+            Input::Frame {
+                from,
+                frame: Frame::Probe(_) | Frame::ProbeRequest(_),
+            } => self.rt.send(from, self.local.leave_frame()),
+            Input::SyncRequested { token, .. } => self.rt.output(Output::SyncReply {
+                token,
+                parts: Vec::new(),
+            }),
+            Input::ProbeNow { subject, token } => {
+                Requester::Verifier { token }.reply(
+                    subject,
+                    ProbeOutcome::NoStatement,
+                    &mut self.rt,
+                );
+            }
+            _ => {}
         }
-        self.outputs.push_back(output);
     }
 
-    /// Tells the judge beside us of a claim, if there is one.
-    fn tell_judge(&mut self, claim: Claim) {
-        if self.is_aggregator() {
-            self.event(Event::Claim(claim));
-        }
+    fn is_aggregator(&self, peer: MemberKey) -> bool {
+        self.links.role_of(peer, &self.table) == Some(Role::Aggregator)
     }
 }

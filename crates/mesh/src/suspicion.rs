@@ -1,9 +1,8 @@
-//! Who accuses whom, and when that is enough.
+//! Accusations against members, and when they are enough to declare one Down.
 //!
-//! A word counts for the member at the other end of the link it came over (or, at an
-//! aggregator, for the accuser an aggregator names), so one link is one accuser
-//! however much it says. A word names generation and incarnation: a restart or a
-//! refutation of the subject makes it void.
+//! An accusation counts for the peer whose link it arrived on or, on an aggregator, for the accuser
+//! that another aggregator names. One link is therefore one accuser, however much it sends. A
+//! restart or refutation of the subject voids the accusations against it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,124 +10,225 @@ use std::time::Duration;
 use swimlet_protocol::{Incarnation, MemberKey, MemberState, Moment};
 
 use crate::constants::{
-    ACCUSERS_KEPT, ACCUSERS_MIN, CLAIM_AGE_MAX, CONFIRMATIONS, GOSSIP_INTERVAL, STATE_WORD_KEPT,
-    SUSPICION_PROBES, SUSPICION_RATIO,
+    ACCUSERS_KEPT, ACCUSERS_MIN, CLAIM_AGE_MAX, CONFIRMATIONS, GOSSIP_INTERVAL,
+    INCARNATION_STEP_MAX, STATE_WORD_KEPT, SUSPICION_PROBES, SUSPICION_RATIO,
 };
+use crate::runtime::Runtime;
+use crate::switches::Switches;
+use crate::table::Table;
+use crate::timers::{Timer, Timers};
 
-/// log(c + 1) / log(K + 1) for c = 0 to K = [`CONFIRMATIONS`], in millionths: computed
-/// logarithms differ between platforms in their last bits, and a simulated run must not.
+/// log(c + 1) / log(K + 1) for c = 0 to K = [`CONFIRMATIONS`], in millionths. Computed logarithms
+/// differ between platforms in their last bits, and a simulated run must not.
 const SHARES_PPM: [u32; CONFIRMATIONS as usize + 1] = [0, 500_000, 792_481, 1_000_000];
 
-/// The accusations against one member in one generation.
-#[derive(Clone, Debug)]
-pub(crate) struct Suspicion {
-    /// Since when the accusers were enough without a break.
-    enough_since: Option<Moment>,
-    words: BTreeMap<MemberKey, Word>,
+/// The open suspicions, by subject.
+#[derive(Debug, Default)]
+pub(crate) struct Suspicions {
+    open: BTreeMap<MemberKey, Suspicion>,
+    switches: Switches,
 }
 
-/// What one accuser says.
+/// One accuser's statement about a member.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Word {
-    /// What it holds the member to be.
+pub(crate) struct Accusation {
+    /// The state that the accuser ascribes to the member.
     pub(crate) state: MemberState,
-    /// At which incarnation.
-    pub(crate) at: Incarnation,
-    /// When it said so, on our clock.
-    pub(crate) said: Moment,
+    pub(crate) incarnation: Incarnation,
+    /// When the accuser made it, on the local clock.
+    pub(crate) made_at: Moment,
 }
 
-impl Suspicion {
-    pub(crate) fn new() -> Self {
-        Self {
-            enough_since: None,
-            words: BTreeMap::new(),
-        }
+/// What the accusations against a member amount to.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Assessment {
+    /// No accusation is left, or too few and none of this member's own.
+    Alive,
+    /// This member accuses it, or enough others do. `expired` says whether enough have done so
+    /// for the whole suspicion timeout.
+    Suspect { expired: bool },
+    /// Enough peers report that it left.
+    Left,
+}
+
+impl Suspicions {
+    #[cfg(any(test, feature = "test-hooks"))]
+    pub(crate) const fn set_switches(&mut self, switches: Switches) {
+        self.switches = switches;
     }
 
-    /// Takes a word; `false` if there is no room for one more accuser.
-    pub(crate) fn say(&mut self, accuser: MemberKey, word: Word) -> bool {
-        if self.words.len() >= ACCUSERS_KEPT && !self.words.contains_key(&accuser) {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
+    pub(crate) fn contains(&self, subject: MemberKey) -> bool {
+        self.open.contains_key(&subject)
+    }
+
+    pub(crate) fn subjects(&self) -> Vec<MemberKey> {
+        self.open.keys().copied().collect()
+    }
+
+    /// Returns whether a member other than `me` accused the subject within `max_age`.
+    pub(crate) fn has_other_accuser(
+        &self,
+        subject: MemberKey,
+        me: MemberKey,
+        now: Moment,
+        max_age: Duration,
+    ) -> bool {
+        self.open.get(&subject).is_some_and(|suspicion| {
+            let mut all = suspicion.accusations.iter();
+            all.any(|(&accuser, it)| accuser != me && now.since(it.made_at) <= max_age)
+        })
+    }
+
+    /// Records an accusation. Returns `false` if it is stale or its subject is unknown.
+    pub(crate) fn record(
+        &mut self,
+        accuser: MemberKey,
+        subject: MemberKey,
+        mut accusation: Accusation,
+        table: &Table,
+        rt: &mut Runtime,
+    ) -> bool {
+        let Some((_, incarnation, state)) = table.standing(subject) else {
+            rt.stats.dropped_unknown += 1;
+            return false;
+        };
+        if state.is_gone() || accusation.incarnation < incarnation {
+            rt.stats.dropped_stale += 1;
             return false;
         }
-        let kept = self.words.entry(accuser).or_insert(word);
-        // Words may overtake each other.
-        if word.said >= kept.said {
-            *kept = word;
+        let limit = Incarnation(incarnation.0.saturating_add(INCARNATION_STEP_MAX));
+        accusation.incarnation = accusation.incarnation.min(limit);
+        if !self
+            .open
+            .entry(subject)
+            .or_default()
+            .add(accuser, accusation)
+        {
+            rt.stats.dropped_busy += 1;
         }
         true
     }
 
-    /// Takes the accuser's word back.
-    pub(crate) fn withdraw(&mut self, accuser: MemberKey) {
-        self.words.remove(&accuser);
-    }
-
-    /// Takes back every word but those of members that hold it Down or Left.
-    pub(crate) fn withdraw_suspicions(&mut self) {
-        self.words
-            .retain(|_, word| matches!(word.state, MemberState::Down | MemberState::Left));
-    }
-
-    /// Drops words that were refuted by `incarnation` or are too old; `false` if none is left.
-    pub(crate) fn expire(&mut self, now: Moment, incarnation: Incarnation) -> bool {
-        self.words.retain(|_, word| {
-            let kept = match word.state {
-                MemberState::Down | MemberState::Left => STATE_WORD_KEPT,
-                MemberState::Alive | MemberState::Suspect => CLAIM_AGE_MAX,
-            };
-            word.at >= incarnation && now.since(word.said) <= kept
-        });
-        !self.words.is_empty()
-    }
-
-    /// Since when there are at least `needed` accusers, if there are.
-    pub(crate) fn enough(&mut self, now: Moment, needed: usize) -> Option<Moment> {
-        self.enough_since = if self.words.len() >= needed {
-            self.enough_since.or(Some(now))
-        } else {
-            None
-        };
-        self.enough_since
-    }
-
-    /// Whether this member accuses it.
-    pub(crate) fn accuses(&self, accuser: MemberKey) -> bool {
-        self.words.contains_key(&accuser)
-    }
-
-    /// Distinct accusers.
-    pub(crate) fn accusers(&self) -> usize {
-        self.words.len()
-    }
-
-    /// Whether somebody other than `me` accuses it, by a word not older than `fresh`.
-    pub(crate) fn by_another(&self, me: MemberKey, now: Moment, fresh: Duration) -> bool {
-        self.words
-            .iter()
-            .any(|(&accuser, word)| accuser != me && now.since(word.said) <= fresh)
-    }
-
-    /// Members that say it left.
-    pub(crate) fn farewells(&self) -> usize {
-        let left = |word: &&Word| word.state == MemberState::Left;
-        self.words.values().filter(left).count()
-    }
-
-    /// Moves everything by the time in which we were not run.
-    pub(crate) fn shift(&mut self, late: Duration) {
-        if let Some(since) = &mut self.enough_since {
-            *since += late;
+    /// Removes one accuser's accusation.
+    pub(crate) fn retract(&mut self, accuser: MemberKey, subject: MemberKey) {
+        if let Some(suspicion) = self.open.get_mut(&subject) {
+            suspicion.accusations.remove(&accuser);
         }
-        for word in self.words.values_mut() {
-            word.said += late;
+    }
+
+    /// Removes the accusations that rest only on missed probes, because other observers reached the
+    /// subject. Reports that it is Down or Left had more evidence, and stay.
+    pub(crate) fn retract_misses(&mut self, subject: MemberKey) {
+        if let Some(suspicion) = self.open.get_mut(&subject) {
+            suspicion.accusations.retain(|_, it| it.state.is_gone());
+        }
+    }
+
+    pub(crate) fn remove(&mut self, subject: MemberKey, timers: &mut Timers) {
+        self.open.remove(&subject);
+        timers.cancel(Timer::Suspicion(subject));
+    }
+
+    /// Expires old accusations, assesses the rest and sets the suspicion timer. Returns `None` if
+    /// the subject is not under suspicion.
+    pub(crate) fn assess(
+        &mut self,
+        now: Moment,
+        subject: MemberKey,
+        me: MemberKey,
+        table: &Table,
+        timers: &mut Timers,
+    ) -> Option<Assessment> {
+        let suspicion = self.open.get_mut(&subject)?;
+        let live = table
+            .standing(subject)
+            .filter(|(.., state)| !state.is_gone());
+        if !live.is_some_and(|(_, incarnation, _)| suspicion.expire(now, incarnation)) {
+            self.remove(subject, timers);
+            return Some(Assessment::Alive);
+        }
+        let needed = if self.switches.distinct_accusers {
+            accusers_needed(table.live_observers_of(subject, me).len())
+        } else {
+            1
+        };
+        let accusers = suspicion.accusations.len();
+        suspicion.quorum_since =
+            (accusers >= needed).then(|| suspicion.quorum_since.unwrap_or(now));
+        let all = suspicion.accusations.values();
+        if all.filter(|it| it.state == MemberState::Left).count() >= needed {
+            return Some(Assessment::Left);
+        }
+        let Some(since) = suspicion.quorum_since else {
+            return Some(if suspicion.accusations.contains_key(&me) {
+                Assessment::Suspect { expired: false }
+            } else {
+                Assessment::Alive
+            });
+        };
+        let deadline = since + suspicion_timeout(accusers, table.mesh_size());
+        let expired = now >= deadline;
+        if !expired {
+            timers.set(Timer::Suspicion(subject), deadline);
+        }
+        Some(Assessment::Suspect { expired })
+    }
+
+    /// Extends all suspicions by the length of a process pause.
+    pub(crate) fn resume(&mut self, pause: Duration) {
+        for suspicion in self.open.values_mut() {
+            if let Some(since) = &mut suspicion.quorum_since {
+                *since += pause;
+            }
+            for accusation in suspicion.accusations.values_mut() {
+                accusation.made_at += pause;
+            }
         }
     }
 }
 
-/// How many distinct accusers bring a member down that has this many observers alive:
-/// [`ACCUSERS_MIN`], or all of them where there are fewer, and always one.
-pub(crate) fn accusers_needed(observers: usize) -> usize {
+/// The accusations against one generation of one member.
+#[derive(Debug, Default)]
+struct Suspicion {
+    /// Since when there have been enough accusers without interruption.
+    quorum_since: Option<Moment>,
+    accusations: BTreeMap<MemberKey, Accusation>,
+}
+
+impl Suspicion {
+    /// Returns `false` if there is no room for another accuser.
+    fn add(&mut self, accuser: MemberKey, accusation: Accusation) -> bool {
+        if self.accusations.len() >= ACCUSERS_KEPT && !self.accusations.contains_key(&accuser) {
+            return false;
+        }
+        let kept = self.accusations.entry(accuser).or_insert(accusation);
+        // Accusations may be reordered in transit.
+        if accusation.made_at >= kept.made_at {
+            *kept = accusation;
+        }
+        true
+    }
+
+    /// Drops accusations that are too old or refuted by `incarnation`. Returns whether any is left.
+    fn expire(&mut self, now: Moment, incarnation: Incarnation) -> bool {
+        self.accusations.retain(|_, it| {
+            let lifetime = if it.state.is_gone() {
+                STATE_WORD_KEPT
+            } else {
+                CLAIM_AGE_MAX
+            };
+            it.incarnation >= incarnation && now.since(it.made_at) <= lifetime
+        });
+        !self.accusations.is_empty()
+    }
+}
+
+/// Returns the number of distinct accusers needed against a member with this many live observers.
+fn accusers_needed(observers: usize) -> usize {
     observers.clamp(1, ACCUSERS_MIN)
 }
 
@@ -138,14 +238,14 @@ pub(crate) fn accusers_needed(observers: usize) -> usize {
 /// Time for more probes of each observer, for the suspicion to reach the member and for its
 /// refutation to reach everybody: epidemic news takes log₂ n rounds to all of n (SWIM, DSN
 /// 2002, §4.2 derives its own timeout from the same).
-pub(crate) fn suspicion_min(members: usize) -> Duration {
+fn suspicion_min(members: usize) -> Duration {
     let rounds = usize::BITS - members.leading_zeros();
     SUSPICION_PROBES + GOSSIP_INTERVAL * (2 * rounds)
 }
 
 /// The longest, without any confirmation beyond the first accuser:
 /// [`SUSPICION_RATIO`] times the shortest.
-pub(crate) fn suspicion_max(members: usize) -> Duration {
+fn suspicion_max(members: usize) -> Duration {
     suspicion_min(members) * SUSPICION_RATIO
 }
 
@@ -153,7 +253,7 @@ pub(crate) fn suspicion_max(members: usize) -> Duration {
 /// Lifeguard's formula (arXiv 1707.00788 §IV-B),
 /// `max(MIN, MAX − (MAX − MIN) · log(c + 1) / log(K + 1))`, where c counts the
 /// confirmations beyond the first accuser.
-pub(crate) fn suspicion_timeout(accusers: usize, members: usize) -> Duration {
+fn suspicion_timeout(accusers: usize, members: usize) -> Duration {
     let (shortest, longest) = (suspicion_min(members), suspicion_max(members));
     let confirmations = accusers.saturating_sub(1).min(SHARES_PPM.len() - 1);
     let range = longest.saturating_sub(shortest);
@@ -168,11 +268,11 @@ mod tests {
         Moment::from_micros(seconds * 1_000_000)
     }
 
-    fn word(state: MemberState, incarnation: u16, second: u64) -> Word {
-        Word {
+    fn accusation(state: MemberState, incarnation: u16, second: u64) -> Accusation {
+        Accusation {
             state,
-            at: Incarnation(incarnation),
-            said: at(second),
+            incarnation: Incarnation(incarnation),
+            made_at: at(second),
         }
     }
 
@@ -206,17 +306,17 @@ mod tests {
     }
 
     #[test]
-    fn one_voice_counts_once_and_refuted_or_old_words_not_at_all() {
-        let mut suspicion = Suspicion::new();
+    fn an_accuser_counts_once_and_refuted_or_old_accusations_expire() {
+        let mut suspicion = Suspicion::default();
         for second in 0..5 {
-            assert!(suspicion.say(MemberKey(1), word(MemberState::Suspect, 0, second)));
+            assert!(suspicion.add(MemberKey(1), accusation(MemberState::Suspect, 0, second)));
         }
-        assert!(suspicion.say(MemberKey(2), word(MemberState::Suspect, 1, 0)));
-        assert!(suspicion.say(MemberKey(3), word(MemberState::Down, 0, 0)));
-        assert_eq!(suspicion.accusers(), 3);
+        assert!(suspicion.add(MemberKey(2), accusation(MemberState::Suspect, 1, 0)));
+        assert!(suspicion.add(MemberKey(3), accusation(MemberState::Down, 0, 0)));
+        assert_eq!(suspicion.accusations.len(), 3);
         assert!(suspicion.expire(at(11), Incarnation(0)));
         assert_eq!(
-            suspicion.accusers(),
+            suspicion.accusations.len(),
             2,
             "the old suspicion is gone, the old state is not"
         );
@@ -228,11 +328,11 @@ mod tests {
 
     #[test]
     fn accusers_are_bounded() {
-        let mut suspicion = Suspicion::new();
+        let mut suspicion = Suspicion::default();
         let taken = (0..100)
-            .filter(|&i| suspicion.say(MemberKey(i), word(MemberState::Suspect, 0, 0)))
+            .filter(|&i| suspicion.add(MemberKey(i), accusation(MemberState::Suspect, 0, 0)))
             .count();
         assert_eq!(taken, ACCUSERS_KEPT);
-        assert!(suspicion.say(MemberKey(0), word(MemberState::Down, 0, 1)));
+        assert!(suspicion.add(MemberKey(0), accusation(MemberState::Down, 0, 1)));
     }
 }

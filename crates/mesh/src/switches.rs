@@ -1,9 +1,12 @@
-//! Parts of the member that a test may switch off, to show what they guard.
+//! Safeguards that a test can disable, to show what they prevent.
 //!
-//! Only [`crate::Mesh::with_switches`] takes them: no configuration reaches them.
+//! Without the `test-hooks` feature the type is private and nothing can change its defaults.
 
 /// The member's safeguards. All are enabled, except in tests that show what each one prevents.
-#[doc(hidden)]
+#[cfg_attr(
+    not(feature = "test-hooks"),
+    expect(unreachable_pub, reason = "exported as a test hook")
+)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Switches {
     /// Whether Lifeguard's local health applies: timeouts stretch, and a member reports no failures

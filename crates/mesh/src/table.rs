@@ -5,51 +5,27 @@
 //! neighbours and unusual members need are stored separately.
 
 mod addresses;
+mod entry;
 mod roster;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use swimlet_protocol::stream::{SYNC_RANGES, digest_of, range_of};
+use swimlet_protocol::stream::{SYNC_RANGES, range_of};
 use swimlet_protocol::{
     Few, Generation, Incarnation, MemberKey, MemberRecord, MemberState, Moment, Role, Zone,
 };
 
-use crate::constants::{MEMBERS_MAX, OBSERVERS};
+use crate::constants::{LOOKOUTS_MAX, MEMBERS_MAX, OBSERVERS};
 use crate::names::{Commons, Directory, Id};
 use crate::rings::{Reach, Rings};
+use crate::stats::Stats;
 use addresses::Addresses;
+use entry::{Aside, Beside, Entry};
 
+pub use entry::Member;
 pub use roster::Roster;
-
-/// One entry of the member table.
-#[derive(Clone, Debug)]
-pub struct Member {
-    /// The member's key.
-    pub key: MemberKey,
-    /// The member's record.
-    pub record: Arc<MemberRecord>,
-    /// The member's incarnation number.
-    pub incarnation: Incarnation,
-    /// The member's state in this table.
-    pub state: MemberState,
-    /// When the member entered this state.
-    pub since: Moment,
-    /// When anyone is known to have heard it last.
-    pub heard: Moment,
-    /// When it last answered over a link of ours, in this generation.
-    pub last_contact: Option<Moment>,
-    /// Where its packets came from over its last link, if it ever had one with us.
-    pub seen_at: Option<SocketAddr>,
-    /// What a third party said of a later start of it; to be confirmed by itself.
-    pub(crate) hint: Option<Arc<MemberRecord>>,
-    /// A higher generation that its own word, or an aggregator's, showed to be an older start;
-    /// third parties still repeat it for a while. And when it showed.
-    pub(crate) overruled: Option<(Generation, Moment)>,
-    /// The link over which it confirmed its generation itself; 0 for none.
-    pub(crate) confirmed_by: u32,
-}
 
 /// The table. Holds at most [`MEMBERS_MAX`] members, each name once, and knows who of
 /// them, and whether its owner, has a place on the rings.
@@ -72,148 +48,11 @@ pub(crate) struct Table {
     digest: u64,
 }
 
-/// What is held of every member.
-#[derive(Debug)]
-struct Entry {
-    record: Arc<MemberRecord>,
-    since: Moment,
-    heard: Moment,
-    incarnation: Incarnation,
-    state: MemberState,
-    beside: Beside,
-    confirmed_by: u32,
-}
-
-/// What stands aside of an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Beside {
-    Nothing,
-    /// There is an [`Aside`].
-    Something,
-    /// There is one, with a hint.
-    Hint,
-}
-
-/// The rest of a [`Member`], where it is not the usual.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Aside {
-    last_contact: Option<Moment>,
-    seen_at: Option<SocketAddr>,
-    hint: Option<Arc<MemberRecord>>,
-    overruled: Option<(Generation, Moment)>,
-}
-
 /// Zones that are shared between records; more stay unshared. No provider has
 /// as many in a region, and a cluster spans few regions.
 const ZONES_MAX: usize = 64;
 /// So many things a member can be held to be.
 const STATES: usize = MemberState::Left as usize + 1;
-
-impl Member {
-    /// A member heard of at `now`.
-    pub(crate) fn new(
-        key: MemberKey,
-        record: Arc<MemberRecord>,
-        incarnation: Incarnation,
-        now: Moment,
-    ) -> Self {
-        let entry = Entry {
-            record,
-            since: now,
-            heard: now,
-            incarnation,
-            state: MemberState::Alive,
-            beside: Beside::Nothing,
-            confirmed_by: 0,
-        };
-        Self::join(key, entry, Aside::default())
-    }
-
-    /// Whether it is Down or Left.
-    #[must_use]
-    pub const fn is_gone(&self) -> bool {
-        self.state.is_gone()
-    }
-
-    /// Returns the member's generation.
-    #[must_use]
-    pub fn generation(&self) -> Generation {
-        self.record.generation
-    }
-
-    /// Where to try it, best first: what is hinted of a later start, what it says of
-    /// itself, and where it was seen.
-    pub(crate) fn dial_addresses(&self) -> Vec<SocketAddr> {
-        let mut addresses: Vec<SocketAddr> = Vec::new();
-        let hinted = self.hint.iter().flat_map(|hint| hint.addresses.iter());
-        for &address in hinted
-            .chain(self.record.addresses.iter())
-            .chain(&self.seen_at)
-        {
-            if !addresses.contains(&address) {
-                addresses.push(address);
-            }
-        }
-        addresses
-    }
-
-    fn join(key: MemberKey, entry: Entry, aside: Aside) -> Self {
-        Self {
-            key,
-            record: entry.record,
-            incarnation: entry.incarnation,
-            state: entry.state,
-            since: entry.since,
-            heard: entry.heard,
-            last_contact: aside.last_contact,
-            seen_at: aside.seen_at,
-            hint: aside.hint,
-            overruled: aside.overruled,
-            confirmed_by: entry.confirmed_by,
-        }
-    }
-
-    fn split(self) -> (Entry, Aside) {
-        let aside = Aside {
-            last_contact: self.last_contact,
-            seen_at: self.seen_at,
-            hint: self.hint,
-            overruled: self.overruled,
-        };
-        let entry = Entry {
-            record: self.record,
-            since: self.since,
-            heard: self.heard,
-            incarnation: self.incarnation,
-            state: self.state,
-            beside: if aside.hint.is_some() {
-                Beside::Hint
-            } else if aside == Aside::default() {
-                Beside::Nothing
-            } else {
-                Beside::Something
-            },
-            confirmed_by: self.confirmed_by,
-        };
-        (entry, aside)
-    }
-}
-
-impl Entry {
-    fn has_aside(&self) -> bool {
-        self.beside != Beside::Nothing
-    }
-
-    /// Its part of the digest. Gone members have none: tables forget them at
-    /// different times, and nothing is to be synced about them but that they are gone.
-    fn digest(&self, key: MemberKey) -> u64 {
-        if self.state.is_gone() {
-            0
-        } else {
-            digest_of(key, self.record.generation, self.incarnation, self.state)
-        }
-    }
-}
 
 impl Table {
     /// An empty table, on whose rings its owner has a place.
@@ -255,6 +94,39 @@ impl Table {
 
     pub(crate) fn member(&self, key: MemberKey) -> Option<Member> {
         self.by_id(self.directory.names().id(key)?)
+    }
+
+    /// Returns a member if it is known in this generation, and otherwise counts a dropped message.
+    pub(crate) fn member_in(
+        &self,
+        key: MemberKey,
+        generation: Generation,
+        stats: &mut Stats,
+    ) -> Option<Member> {
+        match self.member(key) {
+            None => stats.dropped_unknown += 1,
+            Some(member) if member.generation() != generation => stats.dropped_generation += 1,
+            member => return member,
+        }
+        None
+    }
+
+    /// Returns the number of members that are not gone, including the table's owner.
+    pub(crate) fn mesh_size(&self) -> usize {
+        self.active() + 1
+    }
+
+    /// Returns how many times less often than in a small mesh each member searches for lost ones.
+    pub(crate) fn search_divisor(&self) -> u32 {
+        let members = u32::try_from(self.mesh_size()).unwrap_or(u32::MAX);
+        members.div_ceil(LOOKOUTS_MAX)
+    }
+
+    /// Returns whether an aggregator is Alive. Suspect ones do not count: they may be back at other
+    /// addresses, with too few members left to declare the old ones Down.
+    pub(crate) fn has_live_aggregator(&self) -> bool {
+        let alive = |&key: &MemberKey| self.state(key) == Some(MemberState::Alive);
+        self.aggregators.iter().any(alive)
     }
 
     /// Whether nobody can be added.
@@ -415,6 +287,14 @@ impl Table {
     /// Who watches `subject`, gone or not; see [`Rings::observers_of`].
     pub(crate) fn observers_of(&self, subject: MemberKey) -> Vec<MemberKey> {
         self.rings.observers_of(self.directory.names(), subject)
+    }
+
+    /// Returns the observers of `subject` that are not gone, in key order. `owner` counts as live.
+    pub(crate) fn live_observers_of(&self, subject: MemberKey, owner: MemberKey) -> Vec<MemberKey> {
+        let mut observers = self.observers_of(subject);
+        observers.retain(|&key| key == owner || self.state(key).is_some_and(|it| !it.is_gone()));
+        observers.sort_unstable();
+        observers
     }
 
     /// How many watch a member and are not gone, if that shows without looking for them.
@@ -637,187 +517,4 @@ impl Table {
 const SAMPLE_TRIES: u32 = 16;
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn member(i: u64, role: Role) -> Member {
-        let record = MemberRecord {
-            role,
-            name: format!("m{i}").parse().unwrap(),
-            generation: Generation(i),
-            zone: Zone::default(),
-            addresses: swimlet_protocol::Bounded::default(),
-            kubelet_port: 0,
-        };
-        Member::new(
-            MemberKey(i),
-            Arc::new(record),
-            Incarnation(0),
-            Moment::ORIGIN,
-        )
-    }
-
-    fn table() -> Table {
-        Table::new(MemberKey(0), None, 7)
-    }
-
-    fn set(table: &mut Table, key: u64, state: MemberState) {
-        table.update(MemberKey(key), |member| member.state = state);
-    }
-
-    /// Guards thousands of members in one process: their memory, and that none learns what another has heard.
-    #[test]
-    fn tables_of_one_process_share_equal_records_alone() {
-        let commons = Commons::default();
-        let [a, b] = [8, 9].map(|owner| Table::new(MemberKey(owner), Some(commons.clone()), 7));
-        let heard = |table: &Table, generation| {
-            let mut record = member(1, Role::Agent).record;
-            Arc::make_mut(&mut record).generation = Generation(generation);
-            table.share(MemberKey(1), record)
-        };
-        assert!(Arc::ptr_eq(&heard(&a, 1), &heard(&b, 1)));
-        assert_eq!(heard(&a, 2).generation, Generation(2));
-        assert_eq!(heard(&b, 1).generation, Generation(1));
-    }
-
-    #[test]
-    fn the_digest_is_that_of_the_members_that_are_not_gone() {
-        let (mut a, mut b) = (table(), table());
-        for i in 1..=3 {
-            assert!(a.insert(member(i, Role::Agent)));
-        }
-        for i in [3, 1] {
-            assert!(b.insert(member(i, Role::Agent)));
-        }
-        assert_ne!(a.digest(), b.digest());
-        set(&mut a, 1, MemberState::Suspect);
-        set(&mut a, 2, MemberState::Down);
-        assert_eq!(
-            a.digest(),
-            b.digest(),
-            "suspicion is local, the dead leave no trace"
-        );
-        set(&mut a, 2, MemberState::Alive);
-        assert_ne!(a.digest(), b.digest());
-        a.remove(MemberKey(2));
-        assert_eq!(a.digest(), b.digest());
-    }
-
-    #[test]
-    fn aggregators_are_those_that_are_not_gone() {
-        let mut table = table();
-        assert!(table.insert(member(7, Role::Aggregator)));
-        assert!(table.insert(member(5, Role::Aggregator)));
-        assert!(table.insert(member(6, Role::Agent)));
-        assert_eq!(table.aggregators(), [MemberKey(5), MemberKey(7)]);
-        set(&mut table, 5, MemberState::Left);
-        assert_eq!(table.aggregators(), [MemberKey(7)]);
-        assert_eq!(table.longest_gone(), Some(MemberKey(5)));
-        set(&mut table, 5, MemberState::Alive);
-        assert_eq!(table.aggregators(), [MemberKey(5), MemberKey(7)]);
-        assert_eq!(table.longest_gone(), None);
-    }
-
-    #[test]
-    fn it_is_known_how_many_are_what_without_a_look_at_them() {
-        let mut table = table();
-        for i in 1..=9 {
-            assert!(table.insert(member(i, Role::Agent)));
-        }
-        set(&mut table, 1, MemberState::Suspect);
-        for i in 2..=4 {
-            set(&mut table, i, MemberState::Down);
-        }
-        set(&mut table, 4, MemberState::Left);
-        set(&mut table, 3, MemberState::Alive);
-        table.remove(MemberKey(2));
-        table.remove(MemberKey(9));
-        for state in [
-            MemberState::Alive,
-            MemberState::Suspect,
-            MemberState::Down,
-            MemberState::Left,
-        ] {
-            let held = table.members().filter(|member| member.state == state);
-            assert_eq!(table.count(state), held.count(), "{state}");
-        }
-        assert_eq!(table.count(MemberState::Alive), 5);
-    }
-
-    #[test]
-    fn a_member_nobody_is_linked_to_takes_32_bytes() {
-        assert_eq!(size_of::<Option<Entry>>(), 32);
-    }
-
-    /// Of a cluster whose nodes are replaced all the time only those that are there take memory.
-    #[test]
-    fn who_is_forgotten_leaves_nothing_behind() {
-        let mut table = table();
-        for i in 1..100 {
-            assert!(table.insert(member(i, Role::Agent)));
-            assert!(table.place(MemberKey(i)));
-            table.note_contact(MemberKey(i), Moment::ORIGIN);
-            if i > 10 {
-                let gone = MemberKey(i - 10);
-                assert!(table.displace(gone));
-                assert!(table.remove(gone).is_some());
-                assert_eq!(
-                    (table.member(gone).map(|m| m.key), table.displace(gone)),
-                    (None, false)
-                );
-            }
-        }
-        assert_eq!((table.len(), table.members().count()), (10, 10));
-        assert_eq!(
-            (table.members.len(), table.directory.names().end()),
-            (12, 12)
-        );
-        assert_eq!(table.asides.len(), 10);
-        assert_eq!(
-            table.observers_of(MemberKey(95)).len(),
-            10,
-            "its owner is one of them"
-        );
-    }
-
-    #[test]
-    fn who_is_drawn_is_there_and_let_pass() {
-        use rand::SeedableRng;
-        let mut rng = rand::rngs::Xoshiro256PlusPlus::seed_from_u64(7);
-        let mut table = table();
-        for i in 1..=40 {
-            assert!(table.insert(member(i, Role::Agent)));
-            if i > 4 {
-                set(&mut table, i, MemberState::Left);
-            }
-        }
-        let mut drawn = BTreeMap::new();
-        for _ in 0..300 {
-            let key = table.sample(&mut rng, |key| key != MemberKey(2)).unwrap();
-            *drawn.entry(key.0).or_insert(0) += 1;
-        }
-        assert_eq!(drawn.keys().copied().collect::<Vec<_>>(), [1, 3, 4]);
-        assert!(drawn.values().all(|&times| times > 60), "{drawn:?}");
-        assert_eq!(table.sample(&mut rng, |_| false), None);
-    }
-
-    #[test]
-    fn an_address_has_one_owner() {
-        let mut table = table();
-        let address = |port| SocketAddr::from(([10, 0, 0, 1], port));
-        let (a, b) = (MemberKey(1), MemberKey(2));
-        for (i, port) in [(1, 1), (2, 1)] {
-            let mut member = member(i, Role::Agent);
-            let record = Arc::make_mut(&mut member.record);
-            record.addresses = swimlet_protocol::Bounded::fill(&mut [address(port)].into_iter());
-            assert!(table.insert(member));
-        }
-        assert_eq!(table.claim_addresses(a, &[], &[address(1)]), []);
-        assert_eq!(
-            table.claim_addresses(b, &[], &[address(1)]),
-            [(address(1), a)]
-        );
-        assert_eq!(table.claim_addresses(a, &[address(1)], &[address(2)]), []);
-        assert_eq!(table.claim_addresses(b, &[address(1)], &[address(1)]), []);
-    }
-}
+mod tests;

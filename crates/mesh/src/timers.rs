@@ -1,58 +1,71 @@
-//! All timers of a member in one queue.
+//! The tick scheduler: all timers of a member, and the detection of process pauses.
+
+use std::time::Duration;
 
 use swimlet_protocol::{MemberKey, Moment};
 
-/// What is due. At most one timer of each value is set, so the queue is bounded
-/// by the number of members known.
+use crate::constants::{PULSE_INTERVAL, SUSPENDED_AFTER, SWEEP_INTERVAL};
+
+/// A timer. Each value is set at most once, so the member table bounds the queue. Timers that are
+/// due at the same time fire in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// An open probe of this subject runs out.
+    /// The open probe of this peer times out.
     Timeout(MemberKey),
-    /// The next probe of this subject.
+    /// The next probe of this peer is due.
     Probe(MemberKey),
-    /// The co-observers asked about this subject should have reported.
-    Asked(MemberKey),
-    /// If nobody reached this subject by now, it is to be accused.
+    /// The indirect probes of this subject time out.
+    IndirectTimeout(MemberKey),
+    /// This subject is accused unless another observer has reached it.
     Accuse(MemberKey),
-    /// The suspicion of this member runs out.
+    /// The suspicion of this member times out.
     Suspicion(MemberKey),
-    /// A refutation of ours had to wait for its turn.
+    /// A refutation that the rate limit delayed is due.
     Refute,
-    /// Rings or links changed: see which links are missing.
+    /// The rings or links changed, so links may be missing.
     Repair,
-    /// The rings changed far from us: see whether that moved anything here.
+    /// The rings changed far from this member, which rarely affects it.
     FarRepair,
-    /// Claims and reports are to be sent.
-    Claims,
-    /// News is to be sent to some neighbours.
+    /// Queued failure reports and self-reports are due.
+    Reports,
+    /// The next gossip tick is due.
     Gossip,
-    /// Our word as an aggregator is to be sent to all links.
-    Urgent,
-    /// Who joined is to be told to all links, by an aggregator.
-    Joins,
-    /// Join, or see how the joins go.
+    /// An aggregator's broadcast of state changes is due.
+    Broadcast,
+    /// An aggregator's broadcast of joins is due.
+    BroadcastJoins,
+    /// The next round of joins is due.
     Join,
-    /// Ask a seed again.
+    /// A repeated join through a seed is due.
     Reseed,
-    /// The slow random probe.
+    /// The random probe is due.
     Random,
-    /// Housekeeping.
+    /// Housekeeping is due.
     Sweep,
 }
 
-/// The queue.
+/// The timer queue.
 ///
-/// A member has some twenty timers, and sets several with each packet. They lie side by side
-/// in no order, because to look at all of them takes less than to keep two indexes; only an
-/// aggregator that holds thousands suspect has more, for as long as that lasts.
-#[derive(Debug, Default)]
+/// A member has about twenty timers and sets several for each packet. Scanning an unordered list
+/// is faster than maintaining two indexes. Only an aggregator that suspects thousands has more.
+#[derive(Debug)]
 pub(crate) struct Timers {
     set: Vec<(Moment, Timer)>,
-    /// The first that is due.
+    /// The earliest entry of `set`.
     next: Option<(Moment, Timer)>,
+    /// A wake-up without a timer, which reveals a pause of an idle process.
+    pulse: Moment,
 }
 
 impl Timers {
+    pub(crate) fn new(now: Moment) -> Self {
+        Self {
+            set: Vec::new(),
+            next: None,
+            pulse: now + PULSE_INTERVAL,
+        }
+    }
+
     /// Sets the timer, or moves it.
     pub(crate) fn set(&mut self, timer: Timer, at: Moment) {
         match self.find(timer) {
@@ -86,12 +99,39 @@ impl Timers {
 
     /// Removes all timers.
     pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+        (self.set, self.next) = (Vec::new(), None);
     }
 
-    /// When the next timer is due.
-    pub(crate) fn next(&self) -> Option<Moment> {
-        self.next.map(|(at, _)| at)
+    /// Cancels the timers that follow from an open probe of this peer.
+    pub(crate) fn cancel_probe(&mut self, peer: MemberKey) {
+        self.cancel(Timer::Timeout(peer));
+        self.cancel(Timer::IndirectTimeout(peer));
+        self.cancel(Timer::Accuse(peer));
+    }
+
+    /// Schedules a sweep at that time or earlier.
+    pub(crate) fn sweep_by(&mut self, at: Moment) {
+        self.set_by(Timer::Sweep, at);
+    }
+
+    /// Schedules a sweep within [`SWEEP_INTERVAL`].
+    pub(crate) fn sweep_soon(&mut self, now: Moment) {
+        self.sweep_by(now + SWEEP_INTERVAL);
+    }
+
+    /// Returns when the member must be woken, or `None` if no timer is set.
+    pub(crate) fn next_wake(&self) -> Option<Moment> {
+        self.next.map(|(at, _)| at.min(self.pulse))
+    }
+
+    /// Returns how long the wake-up is overdue, if that is so long that the process was paused.
+    pub(crate) fn pause(&self, now: Moment) -> Option<Duration> {
+        Some(now.since(self.next_wake()?)).filter(|late| *late > SUSPENDED_AFTER)
+    }
+
+    /// Records that the process is running.
+    pub(crate) fn on_running(&mut self, now: Moment) {
+        self.pulse = now + PULSE_INTERVAL;
     }
 
     /// Takes the next timer that is due at `now`.
@@ -106,6 +146,11 @@ impl Timers {
     }
 }
 
+/// Converts a duration to whole milliseconds, saturating at 49 days.
+pub(crate) fn millis(duration: Duration) -> u32 {
+    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -113,12 +158,12 @@ mod tests {
     #[test]
     fn a_moved_timer_fires_once_and_at_its_new_time() {
         let at = Moment::from_micros;
-        let mut timers = Timers::default();
+        let mut timers = Timers::new(at(0));
         timers.set(Timer::Sweep, at(10));
         timers.set(Timer::Gossip, at(20));
         timers.set(Timer::Sweep, at(30));
         timers.set_by(Timer::Gossip, at(25));
-        assert_eq!(timers.next(), Some(at(20)));
+        assert_eq!(timers.next_wake(), Some(at(20)));
         assert_eq!(timers.pop(at(15)), None);
         assert_eq!(timers.pop(at(40)), Some(Timer::Gossip));
         assert_eq!(timers.pop(at(40)), Some(Timer::Sweep));

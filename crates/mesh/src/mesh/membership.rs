@@ -1,30 +1,27 @@
-//! Whose word changes what in the member table.
+//! Applies membership updates to the table, according to how far their source is trusted.
 //!
-//! | who speaks | what is believed |
+//! | source | what is accepted |
 //! | --- | --- |
-//! | the member, over its own link | everything about itself; a *lower* generation too, if the link is newer than the one that confirmed the higher: a process keeps its generation, so this is another start, with its clock in the past |
-//! | an aggregator | states (it speaks for the judge, or for as many accusers as the rule wants) and records, unless our own link to the member says otherwise |
-//! | any other member | that a member exists, and what nobody acts on before it was confirmed: incarnations and generations that grow by a bounded step. A state only together with as many others as the rule wants |
-//! | we ourselves | that a member we watch does not answer: one accuser |
+//! | the member, over its own link | Everything about itself. That includes a lower generation if the link is newer than the one that confirmed the higher: the member restarted with its clock in the past. |
+//! | an aggregator | States and records, unless the local link to the member contradicts them. |
+//! | any other member | That a member exists, and incarnations and generations that grow by a bounded step. A state counts as one accusation. |
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use swimlet_protocol::frame::{Leave, ProbeOutcome, Update};
-use swimlet_protocol::{
-    Generation, Incarnation, MemberKey, MemberRecord, MemberState, Moment, Role,
-};
+use swimlet_protocol::frame::{Leave, Update};
+use swimlet_protocol::{Generation, Incarnation, MemberKey, MemberRecord, MemberState, Moment};
 
 use super::Mesh;
 use crate::api::Event;
 use crate::constants::{
     CONTACT_FRESH, GENERATION_STEP_MAX, INCARNATION_STEP_MAX, OVERRULED_FOR, REPAIR_DELAY,
 };
-use crate::suspicion::Word;
+use crate::suspicion::Accusation;
 use crate::table::Member;
 use crate::timers::Timer;
 
-/// Who speaks about a member.
+/// The sender of an update, relative to the member that it is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Source {
     Itself,
@@ -33,8 +30,8 @@ enum Source {
 }
 
 impl Mesh {
-    /// Somebody passes on what a member says of itself; `key` is the record's.
-    pub(super) fn hear_record(
+    /// Applies a member's record, received from any peer. `key` is the record's.
+    pub(super) fn apply_record(
         &mut self,
         now: Moment,
         from: MemberKey,
@@ -42,13 +39,13 @@ impl Mesh {
         record: Arc<MemberRecord>,
         at: Incarnation,
     ) {
-        if key == self.key {
-            self.hear_of_myself(now, from, &record, at);
+        if key == self.key() {
+            self.apply_local_record(now, from, &record, at);
             return;
         }
         if from != key && self.table.holds(key, &record, at) {
-            // While thousands join nearly all news is this.
-            self.stats.dropped_stale += 1;
+            // While thousands join, nearly all updates are duplicates.
+            self.rt.stats.dropped_stale += 1;
             return;
         }
         let record = self.table.share(key, record);
@@ -57,8 +54,8 @@ impl Mesh {
             return;
         };
         if member.record.name != record.name || member.record.role != record.role {
-            self.stats.dropped_generation += 1;
-            self.event(Event::NameCollision { key });
+            self.rt.stats.dropped_generation += 1;
+            self.rt.event(Event::NameCollision { key });
             return;
         }
         let known = member.generation();
@@ -66,17 +63,17 @@ impl Mesh {
             generation == record.generation && now.since(at) < OVERRULED_FOR
         });
         match self.source(from, key) {
-            Source::Itself => self.hear_itself(now, key, record, at),
-            _ if record.generation == known => self.hear_incarnation(now, from, key, at),
-            _ if overruled => self.stats.dropped_stale += 1,
+            Source::Itself => self.apply_own_record(now, key, record, at),
+            _ if record.generation == known => self.apply_incarnation(now, from, key, at),
+            _ if overruled => self.rt.stats.dropped_stale += 1,
             Source::Aggregator if !self.is_confirmed(key) => self.replace(now, key, record, at),
-            Source::Aggregator => self.hear_hint(now, key, record),
-            Source::Other => self.hear_generation(now, key, record, at),
+            Source::Aggregator => self.apply_hint(now, key, record),
+            Source::Other => self.apply_generation(now, key, record, at),
         }
     }
 
-    /// Somebody passes on a member's state.
-    pub(super) fn hear_state(&mut self, now: Moment, from: MemberKey, update: &Update) {
+    /// Applies an [`Update::Changed`], received from any peer.
+    pub(super) fn apply_state(&mut self, now: Moment, from: MemberKey, update: &Update) {
         let &Update::Changed {
             subject,
             generation,
@@ -87,45 +84,44 @@ impl Mesh {
         else {
             return;
         };
-        if subject == self.key {
-            let outbid = state == MemberState::Alive && incarnation <= self.ledger.incarnation();
-            if generation == self.me.generation && !outbid {
+        if subject == self.key() {
+            let is_old = state == MemberState::Alive && incarnation <= self.local.incarnation();
+            if generation == self.local.generation() && !is_old {
                 self.refute(now, incarnation);
             }
             return;
         }
-        let Some(member) = self.table.member(subject) else {
-            self.stats.dropped_unknown += 1;
-            return;
-        };
-        if generation != member.generation() {
-            self.stats.dropped_generation += 1;
+        if self
+            .table
+            .member_in(subject, generation, &mut self.rt.stats)
+            .is_none()
+        {
             return;
         }
         match (self.source(from, subject), state) {
             (Source::Itself, MemberState::Alive) => {
-                self.own_generation(now, subject, generation, incarnation);
+                self.apply_own_generation(now, subject, generation, incarnation);
             }
-            // It says goodbye by a frame of its own.
-            (Source::Itself, _) => self.stats.dropped_role += 1,
-            (_, MemberState::Alive) => self.hear_incarnation(now, from, subject, incarnation),
+            // A member announces its departure with a `Leave` frame.
+            (Source::Itself, _) => self.rt.stats.dropped_role += 1,
+            (_, MemberState::Alive) => self.apply_incarnation(now, from, subject, incarnation),
             (Source::Aggregator, MemberState::Down | MemberState::Left) => {
-                self.hear_verdict(now, from, subject, incarnation, state);
+                self.apply_verdict(now, from, subject, incarnation, state);
             }
-            (_, MemberState::Suspect) if by != from => self.stats.dropped_role += 1,
+            (_, MemberState::Suspect) if by != from => self.rt.stats.dropped_role += 1,
             _ => {
-                let word = Word {
+                let accusation = Accusation {
                     state,
-                    at: incarnation,
-                    said: now,
+                    incarnation,
+                    made_at: now,
                 };
-                self.hear_word(now, from, subject, word);
+                self.on_accusation(now, from, subject, accusation);
             }
         }
     }
 
-    /// A link's member names its own generation. `false` if it must be a mistake.
-    pub(super) fn own_generation(
+    /// Applies the generation that a peer states for itself. Returns `false` if it is rejected.
+    pub(super) fn apply_own_generation(
         &mut self,
         now: Moment,
         key: MemberKey,
@@ -133,7 +129,7 @@ impl Mesh {
         at: Incarnation,
     ) -> bool {
         let Some(record) = self.table.record(key) else {
-            self.stats.dropped_stranger += 1;
+            self.rt.stats.dropped_stranger += 1;
             return false;
         };
         if record.generation == generation {
@@ -142,55 +138,52 @@ impl Mesh {
         }
         let mut record = MemberRecord::clone(record);
         record.generation = generation;
-        self.hear_itself(now, key, Arc::new(record), at);
+        self.apply_own_record(now, key, Arc::new(record), at);
         let record = self.table.record(key);
         record.is_some_and(|record| record.generation == generation)
     }
 
-    /// Says goodbye to a member that leaves.
     pub(super) fn on_leave(&mut self, now: Moment, from: MemberKey, leave: Leave) {
-        let Some(member) = self.table.member(from) else {
-            self.stats.dropped_unknown += 1;
-            return;
-        };
-        if member.generation() != leave.generation {
-            self.stats.dropped_generation += 1;
-            return;
+        if self
+            .table
+            .member_in(from, leave.generation, &mut self.rt.stats)
+            .is_some()
+        {
+            self.set_state(now, from, MemberState::Left, Some(from));
         }
-        self.set_state(now, from, MemberState::Left, Some(from));
     }
 
     fn source(&self, from: MemberKey, about: MemberKey) -> Source {
         if from == about {
             Source::Itself
-        } else if self.role_of(from) == Some(Role::Aggregator) {
+        } else if self.is_aggregator(from) {
             Source::Aggregator
         } else {
             Source::Other
         }
     }
 
-    /// Whether the link to the member that stands confirmed what we know of it.
+    /// Returns whether the member confirmed its record over the current link.
     fn is_confirmed(&self, key: MemberKey) -> bool {
         let confirmed = self.table.member(key).map(|member| member.confirmed_by);
-        let link = self.links.link(key).map(|link| link.number);
+        let link = self.links.number(key);
         link.is_some() && link == confirmed
     }
 
-    /// Others have a record of us. Our generation is what we took at our start, from nobody
-    /// else; whoever knows another is told over its link.
-    fn hear_of_myself(
+    /// Handles a peer's record of this member. The local generation never changes, so a peer that
+    /// knows another one is corrected.
+    fn apply_local_record(
         &mut self,
         now: Moment,
         from: MemberKey,
         record: &MemberRecord,
         at: Incarnation,
     ) {
-        if record.generation != self.me.generation {
-            self.stats.dropped_generation += 1;
+        if record.generation != self.local.generation() {
+            self.rt.stats.dropped_generation += 1;
             self.reintroduce(from);
-        } else if at > self.ledger.incarnation() {
-            // The judge spoke for us, or somebody lied: the next one is ours again.
+        } else if at > self.local.incarnation() {
+            // The judge or a lying peer raised the incarnation, so this member overtakes it.
             self.refute(now, at);
         }
     }
@@ -205,7 +198,7 @@ impl Mesh {
     ) {
         let mut member = Member::new(key, record, at, now);
         if from == key {
-            member.confirmed_by = self.links.link(key).map_or(0, |link| link.number);
+            member.confirmed_by = self.links.number(key).unwrap_or(0);
         }
         if self.table.is_full()
             && let Some(gone) = self.table.longest_gone()
@@ -213,21 +206,21 @@ impl Mesh {
             self.forget(gone);
         }
         if !self.table.insert(member) {
-            self.stats.dropped_full += 1;
+            self.rt.stats.dropped_full += 1;
             return;
         }
-        self.appeared(now, key, &[]);
+        self.announce(now, key, &[]);
     }
 
-    /// The member itself speaks.
-    fn hear_itself(
+    /// Applies a record that came from the member itself.
+    fn apply_own_record(
         &mut self,
         now: Moment,
         key: MemberKey,
         record: Arc<MemberRecord>,
         at: Incarnation,
     ) {
-        let number = self.links.link(key).map_or(0, |link| link.number);
+        let number = self.links.number(key).unwrap_or(0);
         let Some(member) = self.table.member(key) else {
             return;
         };
@@ -240,7 +233,7 @@ impl Mesh {
             return;
         }
         if record.generation < known {
-            self.stats.dropped_generation += 1;
+            self.rt.stats.dropped_generation += 1;
             return;
         }
         if member.record.addresses != record.addresses {
@@ -249,9 +242,9 @@ impl Mesh {
         self.confirm(now, key, at);
     }
 
-    /// The member itself names the generation we know, and its incarnation.
+    /// Applies the incarnation that a member states for itself, in the known generation.
     fn confirm(&mut self, now: Moment, key: MemberKey, at: Incarnation) {
-        let number = self.links.link(key).map_or(0, |link| link.number);
+        let number = self.links.number(key).unwrap_or(0);
         let Some((_, held, state)) = self.table.standing(key) else {
             return;
         };
@@ -262,59 +255,58 @@ impl Mesh {
             });
         }
         if at < held {
-            // Somebody raised it. What spread cannot be taken back, only outbid.
-            self.tell_held(key, state);
+            // A third party raised it. Gossip cannot be recalled, so the member must overtake it.
+            self.notify(key, state);
         } else if at > held {
-            self.set_incarnation(key, at);
-            self.note_refutation(now, key);
+            self.apply_refutation(now, key, at);
             match state {
                 MemberState::Down => self.set_state(now, key, MemberState::Alive, Some(key)),
                 MemberState::Alive | MemberState::Suspect => {
                     self.evaluate(now, key);
-                    self.tell_alive(now, key);
+                    self.spread_state(now, key, MemberState::Alive);
                 }
                 MemberState::Left => {}
             }
         }
     }
 
-    /// A third party names an incarnation of a member whose generation we know.
-    fn hear_incarnation(&mut self, now: Moment, from: MemberKey, key: MemberKey, at: Incarnation) {
+    /// Applies an incarnation from a third party, in the known generation.
+    fn apply_incarnation(&mut self, now: Moment, from: MemberKey, key: MemberKey, at: Incarnation) {
         let Some(member) = self.table.member(key) else {
             return;
         };
         let by_aggregator = self.source(from, key) == Source::Aggregator;
         let (held, state) = (member.incarnation, member.state);
         if state == MemberState::Left {
-            // Who said goodbye comes back in another generation, or speaks for itself.
-            self.stats.dropped_stale += 1;
+            // A member that left returns only in a new generation.
+            self.rt.stats.dropped_stale += 1;
             return;
         }
         if state == MemberState::Down && by_aggregator && at > held {
-            self.note_refutation(now, key);
-            self.set_incarnation(key, at);
+            self.apply_refutation(now, key, at);
             self.set_state(now, key, MemberState::Alive, Some(from));
             return;
         }
         let step = at.0.saturating_sub(held.0);
-        let harmless = state == MemberState::Alive && !self.suspicions.contains_key(&key);
-        let believed = by_aggregator || (harmless && step <= INCARNATION_STEP_MAX);
-        if step == 0 || !believed {
-            self.stats.dropped_stale += 1;
+        let harmless = state == MemberState::Alive && !self.suspicions.contains(key);
+        let accepted = by_aggregator || (harmless && step <= INCARNATION_STEP_MAX);
+        if step == 0 || !accepted {
+            self.rt.stats.dropped_stale += 1;
             return;
         }
         if by_aggregator {
-            self.note_refutation(now, key);
+            self.apply_refutation(now, key, at);
+        } else {
+            self.table.update(key, |member| member.incarnation = at);
         }
-        self.set_incarnation(key, at);
         self.evaluate(now, key);
-        if !by_aggregator || self.is_aggregator() {
-            self.tell_alive(now, key);
+        if !by_aggregator || self.local.is_aggregator() {
+            self.spread_state(now, key, MemberState::Alive);
         }
     }
 
-    /// A third party names another generation of a member.
-    fn hear_generation(
+    /// Applies a different generation from a third party that is not an aggregator.
+    fn apply_generation(
         &mut self,
         now: Moment,
         key: MemberKey,
@@ -326,36 +318,39 @@ impl Mesh {
         };
         let known = member.generation();
         if record.generation < known {
-            self.stats.dropped_stale += 1;
+            self.rt.stats.dropped_stale += 1;
         } else if record.generation.0 - known.0 > GENERATION_STEP_MAX {
-            self.stats.dropped_generation += 1;
-        } else if self.watches.contains_key(&key) || self.links.is_up(key) || self.is_subject(key) {
-            // We will know better soon.
-            self.hear_hint(now, key, record);
+            self.rt.stats.dropped_generation += 1;
+        } else if self.prober.is_watching(key)
+            || self.links.is_up(key)
+            || self.table.observers_of(key).contains(&self.key())
+        {
+            // The member itself will soon confirm or contradict it.
+            self.apply_hint(now, key, record);
         } else {
             self.replace(now, key, record, at);
         }
     }
 
-    /// Remembers where a later start of the member is said to be, and tries it there.
-    fn hear_hint(&mut self, now: Moment, key: MemberKey, record: Arc<MemberRecord>) {
-        let news = self.table.update(key, |member| {
-            let news =
+    /// Stores an unconfirmed newer generation, and dials the member at its addresses.
+    fn apply_hint(&mut self, now: Moment, key: MemberKey, record: Arc<MemberRecord>) {
+        let is_new = self.table.update(key, |member| {
+            let is_new =
                 member.hint.as_ref() != Some(&record) && record.generation > member.generation();
-            if news {
+            if is_new {
                 member.hint = Some(record);
             }
-            news
+            is_new
         });
-        if news == Some(true) {
-            self.links.may_dial_now(key);
+        if is_new == Some(true) {
+            self.links.reset_backoff(key);
             self.try_hint(now, key);
-            self.timers.set_by(Timer::Repair, now + REPAIR_DELAY);
+            self.rt.timers.set_by(Timer::Repair, now + REPAIR_DELAY);
         }
     }
 
-    /// An aggregator says that a member is Down or Left.
-    fn hear_verdict(
+    /// Applies an aggregator's report that a member is Down or Left.
+    fn apply_verdict(
         &mut self,
         now: Moment,
         from: MemberKey,
@@ -367,21 +362,21 @@ impl Mesh {
             return;
         };
         if member.is_gone() || at < member.incarnation {
-            self.stats.dropped_stale += 1;
+            self.rt.stats.dropped_stale += 1;
             return;
         }
         let contact = member
             .last_contact
             .is_some_and(|at| now.since(at) <= CONTACT_FRESH);
         if contact && state == MemberState::Down {
-            // It answers us. Let it hear of this, so that it refutes it.
-            self.tell_held(key, MemberState::Down);
+            // The member answers probes, so it only needs to refute this.
+            self.notify(key, MemberState::Down);
             return;
         }
         self.set_state(now, key, state, Some(from));
     }
 
-    /// The member is there in another start: nothing said about the old one counts.
+    /// Replaces a member with another generation, which voids all evidence against the old one.
     fn replace(
         &mut self,
         now: Moment,
@@ -389,8 +384,7 @@ impl Mesh {
         mut record: Arc<MemberRecord>,
         at: Incarnation,
     ) {
-        self.suspicions.remove(&key);
-        self.timers.cancel(Timer::Suspicion(key));
+        self.suspicions.remove(key, &mut self.rt.timers);
         let changed = self.table.update(key, |member| {
             // The name is shared with the old record, unless the new one is shared already.
             if let Some(record) = Arc::get_mut(&mut record) {
@@ -414,41 +408,29 @@ impl Mesh {
         let Some((old, was, backwards)) = changed else {
             return;
         };
-        if backwards && self.is_aggregator() {
-            // Nobody else is believed a lower generation of a third party.
-            self.tell_urgently(
-                now,
-                key,
-                Update::Joined {
-                    record,
-                    incarnation: at,
-                },
-            );
+        if backwards && self.local.is_aggregator() {
+            // Peers accept a lower generation of a third party only from an aggregator.
+            let update = Update::Joined {
+                record,
+                incarnation: at,
+            };
+            self.broadcasts.push(now, key, update, &mut self.rt.timers);
         }
         if was != MemberState::Alive {
-            self.event(Event::StateChanged {
+            self.rt.event(Event::StateChanged {
                 key,
                 from: was,
                 to: MemberState::Alive,
                 by: Some(key),
             });
         }
-        if let Some(watch) = self.watches.get_mut(&key) {
-            watch.forgive();
-            watch.contact = false;
-            watch.claimed = false;
-            // This start of it has the same time to answer first as a new member has.
-            watch.since = now;
-            self.timers.cancel(Timer::Timeout(key));
-            self.timers.set_by(Timer::Probe(key), now + REPAIR_DELAY);
-            self.reply_all(key, ProbeOutcome::NoStatement);
-        }
-        self.links.may_dial_now(key);
-        self.appeared(now, key, &old.addresses);
+        self.prober.on_restart(now, key, &mut self.rt);
+        self.links.reset_backoff(key);
+        self.announce(now, key, &old.addresses);
     }
 
-    /// A member is new, or new in this start.
-    fn appeared(&mut self, now: Moment, key: MemberKey, old: &[SocketAddr]) {
+    /// Announces a new member or generation to the caller and the mesh.
+    fn announce(&mut self, now: Moment, key: MemberKey, old: &[SocketAddr]) {
         let Some(Member {
             record,
             incarnation,
@@ -458,14 +440,14 @@ impl Mesh {
             return;
         };
         self.subjects_version += 1;
-        self.note_addresses(key, old, &record.addresses);
-        self.event(Event::Joined {
+        self.claim_addresses(key, old, &record.addresses);
+        self.rt.event(Event::Joined {
             key,
             record: record.clone(),
         });
         self.table.place(key);
-        // Where its place was kept, its watches were not.
-        self.repair_around(now, key);
+        // A returning member may have kept its place on the rings, but is no longer probed.
+        self.schedule_repair(now, key);
         self.spread_join(
             now,
             key,
@@ -485,26 +467,18 @@ impl Mesh {
         });
         if let Some((old, record, incarnation)) = moved {
             self.subjects_version += 1;
-            self.note_addresses(key, &old, &record.addresses);
-            self.spread(
-                now,
-                key,
-                Update::Joined {
-                    record,
-                    incarnation,
-                },
-            );
+            self.claim_addresses(key, &old, &record.addresses);
+            let update = Update::Joined {
+                record,
+                incarnation,
+            };
+            self.gossip.push(now, key, update, &mut self.rt.timers);
         }
     }
 
-    pub(super) fn note_addresses(
-        &mut self,
-        key: MemberKey,
-        old: &[SocketAddr],
-        new: &[SocketAddr],
-    ) {
+    fn claim_addresses(&mut self, key: MemberKey, old: &[SocketAddr], new: &[SocketAddr]) {
         for (address, before) in self.table.claim_addresses(key, old, new) {
-            self.event(Event::AddressConflict {
+            self.rt.event(Event::AddressConflict {
                 before,
                 now: key,
                 address,

@@ -338,24 +338,25 @@ impl Net {
         self.output(from, Output::Send { to: key, frame });
     }
 
-    /// Lets a member ask another for a sync, at once.
-    pub(super) fn forge_sync(
-        &mut self,
-        asking: usize,
-        answering: usize,
-        from: Identity,
-        request: swimlet_protocol::stream::SyncRequest,
-    ) {
-        self.serial += 1;
-        let token = self.serial;
-        self.streams
-            .insert(token, (asking, self.nodes[asking].start, answering));
-        let input = Input::SyncRequested {
-            from,
-            token,
-            request,
-        };
-        self.input(answering, input);
+    /// Makes a member request a sync now, whether or not it has a link to the other.
+    pub(super) fn sync(&mut self, asking: usize, answering: usize) {
+        let (now, peer) = (self.now, self.key(answering));
+        let mesh = &mut self.nodes[asking].mesh;
+        mesh.anti_entropy.sync(
+            now,
+            peer,
+            &mesh.local,
+            &mesh.links,
+            &mesh.table,
+            &mut mesh.rt,
+        );
+        self.links.insert(pair(asking, answering));
+        self.drain(asking);
+    }
+
+    pub(super) fn digest(&self, node: usize) -> u64 {
+        let mesh = &self.nodes[node].mesh;
+        mesh.local.digest(&mesh.table)
     }
 
     pub(super) fn run(&mut self, time: Duration) {

@@ -22,7 +22,7 @@ fn the_link_of_a_join_is_closed_when_it_has_served() {
 fn every_other_probe_of_an_aggregator_goes_with_a_report() {
     let mut net = Net::formed(72, 1, 40);
     let home = net.key(0);
-    let agent = (1..40).find(|&at| !net.nodes[at].mesh.is_subject(home));
+    let agent = (1..40).find(|&at| !net.nodes[at].mesh.subjects().contains(&home));
     let agent = agent.expect("not all are its observers");
     let report = SelfReport {
         node: net.key(agent),
@@ -32,7 +32,7 @@ fn every_other_probe_of_an_aggregator_goes_with_a_report() {
         kubelet_port: Check::Passing,
         api: Check::Passing,
     };
-    let probed = |net: &Net| Some(net.nodes[agent].mesh.watches.get(&home)?.open?.sent);
+    let probed = |net: &Net| net.nodes[agent].mesh.prober.open_since(home);
     for _ in 0..5 {
         net.input(agent, Input::SelfReport(report.clone()));
         assert_eq!(probed(&net), Some(net.now));

@@ -12,7 +12,8 @@ use swimlet_protocol::{Generation, MemberKey, MemberState, Moment, Role};
 use super::net::{Net, address};
 use super::{SECOND, watchers};
 use crate::constants::{ACCUSERS_MIN, DIAL_BURST, INBOUND_MIN, PLACE_KEPT};
-use crate::{Event, Input, Switches};
+use crate::switches::Switches;
+use crate::{Event, Input};
 
 /// Who was held Down at somebody that is not in `except`, and is not in it either.
 pub(super) fn wronged(
@@ -243,7 +244,7 @@ fn a_member_that_few_of_its_observers_reach_is_watched_by_others() {
 fn a_sync_brings_what_differs_and_little_else() {
     let mut net = Net::formed(59, 3, 197);
     net.run(60 * SECOND);
-    let digest = |net: &Net, i: usize| net.nodes[i].mesh.digest();
+    let digest = |net: &Net, i: usize| net.digest(i);
     assert!((0..200).all(|i| digest(&net, i) == digest(&net, 0)));
     let (poor, rich) = (7, 0);
     let lost: Vec<_> = (150..153).map(|i| net.key(i)).collect();
@@ -251,11 +252,7 @@ fn a_sync_brings_what_differs_and_little_else() {
         net.nodes[poor].mesh.forget(key);
     }
     let before = net.synced;
-    let request = net.nodes[poor].mesh.sync_request();
-    let (from, to) = (net.nodes[poor].identity.clone(), net.key(rich));
-    let now = net.now;
-    net.nodes[poor].mesh.syncing = Some((to, now));
-    net.forge_sync(poor, rich, from, request);
+    net.sync(poor, rich);
     net.run(Duration::from_millis(50));
     for &key in &lost {
         assert!(net.nodes[poor].mesh.member(key).is_some());
@@ -323,7 +320,7 @@ fn without_local_health_a_deaf_member_accuses() {
     let accused = |switches| {
         let mut net = Net::formed(6, 3, 30);
         let (since, key) = (net.now, net.key(4));
-        net.nodes[4].mesh.switches = switches;
+        net.nodes[4].mesh.prober.set_switches(switches);
         net.deafen(4);
         net.run(60 * SECOND);
         let claims = net.claims(since);
@@ -344,7 +341,7 @@ fn without_local_health_a_deaf_member_accuses() {
 fn without_distinct_accusers_one_claim_brings_a_member_down() {
     let down = |switches| {
         let mut net = Net::formed(66, 3, 17);
-        net.nodes[0].mesh.switches = switches;
+        net.nodes[0].mesh.suspicions.set_switches(switches);
         let now = net.now;
         let (liar, subject) = (net.key(5), net.key(9));
         for second in 0..25 {
@@ -400,7 +397,7 @@ fn deaths_that_nobody_else_believes_in_are_looked_into() {
     let mesh = &mut net.nodes[doubter].mesh;
     for subject in far {
         mesh.set_state(now, subject, MemberState::Down, None);
-        mesh.news.remove(subject);
+        mesh.gossip.remove(subject);
     }
     net.run(20 * SECOND);
     assert!(!is_one(&net));
@@ -416,8 +413,8 @@ fn deaths_are_looked_into_over_links_that_stand() {
     let now = net.now;
     let mesh = &mut net.nodes[doubter].mesh;
     mesh.set_state(now, subject, MemberState::Down, None);
-    mesh.news.remove(subject);
-    mesh.watches.remove(&subject);
+    mesh.gossip.remove(subject);
+    mesh.prober.remove(subject, &mut mesh.rt.timers);
     assert!(!is_one(&net));
     assert!(net.run_until(100 * SECOND, is_one));
 }

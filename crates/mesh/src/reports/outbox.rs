@@ -1,7 +1,6 @@
-//! Claims and self-reports on their way to the aggregators.
+//! The queue of claims and self-reports for the aggregators, and the order of claims.
 //!
-//! What waits ages: the age that travels is that of the finding plus the time it
-//! was held here, and what is older than [`CLAIM_AGE_MAX`] is dropped.
+//! A report's age includes its time in the queue. One older than [`CLAIM_AGE_MAX`] is dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -11,18 +10,18 @@ use swimlet_protocol::frame::{CLAIMS_MAX, Claim, Finding, Frame, REPORTS_MAX, Se
 use swimlet_protocol::{Bounded, Generation, MemberKey, Moment};
 
 use crate::constants::{CLAIM_AGE_MAX, CLAIM_ORDER_SLACK, CLAIM_REPEAT_MIN, NEWS_BYTES, RELAY_MAX};
+use crate::timers::millis;
 
-/// What waits to be sent.
+/// The reports waiting to be sent.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
-    /// Our own claims, the newest per subject; we watch few.
+pub(super) struct Outbox {
+    /// This member's newest claim about each subject.
     mine: BTreeMap<MemberKey, Aged<Claim>>,
-    /// Accusations we took back, said again until no older word can be under way; an
-    /// entry per subject whose last claim was [`Finding::Answered`].
+    /// Retractions, repeated until the claim that they retract has expired.
     repeats: BTreeMap<MemberKey, Repeat>,
-    /// Our own last self-report.
+    /// This member's latest self-report.
     report: Option<Aged<SelfReport>>,
-    /// As an aggregator: what came from agents, for the other aggregators.
+    /// On an aggregator: agents' claims, for the other aggregators.
     relayed: VecDeque<Aged<Claim>>,
     reports: VecDeque<Aged<SelfReport>>,
     claims_dropped: u64,
@@ -32,11 +31,11 @@ pub(crate) struct Outbox {
 #[derive(Clone, Debug)]
 struct Aged<T> {
     item: T,
-    /// When it was found, on our clock.
-    found: Moment,
+    /// When it was observed, on the local clock.
+    observed_at: Moment,
 }
 
-/// A word that is said again.
+/// A retraction that is repeated.
 #[derive(Debug)]
 struct Repeat {
     claim: Aged<Claim>,
@@ -46,51 +45,50 @@ struct Repeat {
 
 /// The last claim of one accuser about one subject.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Heard {
+pub(super) struct Received {
     finding: Finding,
     generation: Generation,
-    /// When it was found, on our clock: later than in truth by the time on the wire.
-    found: Moment,
+    /// When it was observed, on the local clock. This is late by the network delay.
+    observed_at: Moment,
 }
 
-/// What a claim adds to what its accuser said before.
+/// How a claim relates to its accuser's previous one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
-    /// It is the accuser's latest word.
+pub(super) enum Order {
+    /// It is newer.
     New,
-    /// The accuser said just this before.
+    /// It is the same.
     Repeated,
-    /// The accuser found something else since.
+    /// It was overtaken in transit.
     Older,
 }
 
-impl Heard {
-    pub(crate) fn new(now: Moment, claim: &Claim) -> Self {
+impl Received {
+    pub(super) fn new(now: Moment, claim: &Claim) -> Self {
         Self {
             finding: claim.finding,
             generation: claim.generation,
-            found: found(now, claim.age_ms),
+            observed_at: observed_at(now, claim.age_ms),
         }
     }
 
-    /// When it was found.
-    pub(crate) const fn found(&self) -> Moment {
-        self.found
+    pub(super) const fn observed_at(&self) -> Moment {
+        self.observed_at
     }
 
-    /// How `next` stands to this one of the same accuser about the same subject.
+    /// Compares `next` with this claim, which has the same accuser and subject.
     ///
-    /// Where the wire may have changed their order, the answer is taken for the later
-    /// one: a miss is said again a second later, a false one would stand for ten.
-    pub(crate) fn order(&self, next: &Self) -> Order {
+    /// If the network may have reordered them, the retraction counts as the later one. A real miss
+    /// is reported again a second later, but a false one would count for ten seconds.
+    pub(super) fn order(&self, next: &Self) -> Order {
         if (next.generation, next.finding) == (self.generation, self.finding) {
             return Order::Repeated;
         }
         let newer = match (self.finding, next.finding) {
             (Finding::Answered, Finding::Missed { .. }) => {
-                next.found > self.found + CLAIM_ORDER_SLACK
+                next.observed_at > self.observed_at + CLAIM_ORDER_SLACK
             }
-            _ => next.found + CLAIM_ORDER_SLACK >= self.found,
+            _ => next.observed_at + CLAIM_ORDER_SLACK >= self.observed_at,
         };
         if newer || next.generation != self.generation {
             Order::New
@@ -101,30 +99,30 @@ impl Heard {
 }
 
 impl Outbox {
-    /// Claims that wait.
-    pub(crate) fn claims(&self) -> usize {
+    /// Returns the number of queued claims.
+    pub(super) fn claims(&self) -> usize {
         self.mine.len() + self.relayed.len()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.claims() == 0 && self.report.is_none() && self.reports.is_empty()
     }
 
-    pub(crate) const fn claims_dropped(&self) -> u64 {
+    pub(super) const fn claims_dropped(&self) -> u64 {
         self.claims_dropped
     }
 
-    pub(crate) const fn reports_dropped(&self) -> u64 {
+    pub(super) const fn reports_dropped(&self) -> u64 {
         self.reports_dropped
     }
 
-    /// A claim of our own, in place of the last one about the same subject. "It
-    /// answered" is repeated: datagrams get lost, and what it takes back lives on.
-    pub(crate) fn claim(&mut self, now: Moment, claim: Claim) {
+    /// Queues this member's claim, replacing the last one about the same subject. A retraction is
+    /// repeated, because the accusation would stay in force if it were lost.
+    pub(super) fn claim(&mut self, now: Moment, claim: Claim) {
         if claim.finding == Finding::Answered {
             let repeat = Repeat {
                 claim: Aged {
-                    found: found(now, claim.age_ms),
+                    observed_at: observed_at(now, claim.age_ms),
                     item: claim.clone(),
                 },
                 due: now + CLAIM_REPEAT_MIN,
@@ -135,14 +133,14 @@ impl Outbox {
             self.repeats.remove(&claim.subject);
         }
         let aged = Aged {
-            found: found(now, claim.age_ms),
+            observed_at: observed_at(now, claim.age_ms),
             item: claim,
         };
         self.mine.insert(aged.item.subject, aged);
     }
 
-    /// Queues again what is due to be said again.
-    pub(crate) fn repeat(&mut self, now: Moment) {
+    /// Queues the repeats that are due.
+    pub(super) fn repeat(&mut self, now: Moment) {
         let mine = &mut self.mine;
         self.repeats.retain(|&subject, repeat| {
             if repeat.due <= now {
@@ -150,68 +148,71 @@ impl Outbox {
                 repeat.pause *= 2;
                 repeat.due = now + repeat.pause;
             }
-            repeat.due.since(repeat.claim.found) <= CLAIM_AGE_MAX
+            repeat.due.since(repeat.claim.observed_at) <= CLAIM_AGE_MAX
         });
     }
 
-    /// When something is due to be said again.
-    pub(crate) fn next_repeat(&self) -> Option<Moment> {
+    /// Returns when the next repeat is due.
+    pub(super) fn next_repeat(&self) -> Option<Moment> {
         self.repeats.values().map(|repeat| repeat.due).min()
     }
 
-    /// Our own self-report.
-    pub(crate) fn report(&mut self, now: Moment, report: SelfReport) {
-        let found = now.before(Duration::from_millis(report.age_ms.into()));
+    /// Queues this member's self-report.
+    pub(super) fn report(&mut self, now: Moment, report: SelfReport) {
+        let observed_at = now.before(Duration::from_millis(report.age_ms.into()));
         self.report = Some(Aged {
             item: report,
-            found,
+            observed_at,
         });
     }
 
     /// An agent's claim for the other aggregators.
-    pub(crate) fn relay(&mut self, now: Moment, claim: Claim) {
+    pub(super) fn relay(&mut self, now: Moment, claim: Claim) {
         if self.relayed.len() >= RELAY_MAX {
             self.relayed.pop_front();
             self.claims_dropped += 1;
         }
-        let found = found(now, claim.age_ms);
-        self.relayed.push_back(Aged { item: claim, found });
+        let observed_at = observed_at(now, claim.age_ms);
+        self.relayed.push_back(Aged {
+            item: claim,
+            observed_at,
+        });
     }
 
     /// An agent's self-report for the other aggregators.
-    pub(crate) fn relay_report(&mut self, now: Moment, report: SelfReport) {
+    pub(super) fn relay_report(&mut self, now: Moment, report: SelfReport) {
         if self.reports.len() >= RELAY_MAX {
             self.reports.pop_front();
             self.reports_dropped += 1;
         }
-        let found = now.before(Duration::from_millis(report.age_ms.into()));
+        let observed_at = now.before(Duration::from_millis(report.age_ms.into()));
         self.reports.push_back(Aged {
             item: report,
-            found,
+            observed_at,
         });
     }
 
-    /// Drops what is too old.
-    pub(crate) fn expire(&mut self, now: Moment) {
-        let fresh = |found: Moment| now.since(found) <= CLAIM_AGE_MAX;
+    /// Drops expired reports.
+    pub(super) fn expire(&mut self, now: Moment) {
+        let fresh = |observed_at: Moment| now.since(observed_at) <= CLAIM_AGE_MAX;
         let before = self.claims();
-        self.mine.retain(|_, aged| fresh(aged.found));
-        self.relayed.retain(|aged| fresh(aged.found));
+        self.mine.retain(|_, aged| fresh(aged.observed_at));
+        self.relayed.retain(|aged| fresh(aged.observed_at));
         self.claims_dropped += (before - self.claims()) as u64;
         let before = self.reports.len() + usize::from(self.report.is_some());
-        self.report.take_if(|aged| !fresh(aged.found));
-        self.reports.retain(|aged| fresh(aged.found));
+        self.report.take_if(|aged| !fresh(aged.observed_at));
+        self.reports.retain(|aged| fresh(aged.observed_at));
         let after = self.reports.len() + usize::from(self.report.is_some());
         self.reports_dropped += (before - after) as u64;
     }
 
     /// Takes all claims, as frames, and their number.
-    pub(crate) fn take_claims(&mut self, now: Moment) -> (Vec<Frame>, usize) {
+    pub(super) fn take_claims(&mut self, now: Moment) -> (Vec<Frame>, usize) {
         let mine = std::mem::take(&mut self.mine).into_values();
         let claims: Vec<_> = mine
             .chain(self.relayed.drain(..))
             .map(|aged| Claim {
-                age_ms: millis(now.since(aged.found)),
+                age_ms: millis(now.since(aged.observed_at)),
                 ..aged.item
             })
             .collect();
@@ -223,11 +224,11 @@ impl Outbox {
     }
 
     /// Takes all self-reports, as frames.
-    pub(crate) fn take_reports(&mut self, now: Moment) -> Vec<Frame> {
+    pub(super) fn take_reports(&mut self, now: Moment) -> Vec<Frame> {
         let reports = self.report.take().into_iter().chain(self.reports.drain(..));
         let reports: Vec<_> = reports
             .map(|aged| SelfReport {
-                age_ms: millis(now.since(aged.found)),
+                age_ms: millis(now.since(aged.observed_at)),
                 ..aged.item
             })
             .collect();
@@ -237,14 +238,9 @@ impl Outbox {
     }
 }
 
-/// When something of this age was found, on our clock.
-pub(crate) fn found(now: Moment, age_ms: u32) -> Moment {
+/// Returns when a report of this age was observed, on the local clock.
+fn observed_at(now: Moment, age_ms: u32) -> Moment {
     now.before(Duration::from_millis(age_ms.into()))
-}
-
-/// A duration in whole milliseconds; 49 days at most.
-pub(crate) fn millis(duration: Duration) -> u32 {
-    u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
 /// Cuts items into lists that fit a frame by number and by bytes.
@@ -310,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_said_again_until_no_older_word_lives() {
+    fn a_retraction_is_repeated_until_the_accusation_expires() {
         let at = |ms: u64| Moment::from_micros(100_000_000 + ms * 1_000);
         let answered = Claim {
             finding: Finding::Answered,
@@ -340,13 +336,13 @@ mod tests {
     #[test]
     fn an_answer_wins_over_an_older_miss_in_whatever_order_they_come() {
         let at = |ms: u64| Moment::from_micros(100_000_000 + ms * 1_000);
-        let missed = |now, age| Heard::new(at(now), &claim(1, age));
+        let missed = |now, age| Received::new(at(now), &claim(1, age));
         let answered = |now, age| {
             let claim = Claim {
                 finding: Finding::Answered,
                 ..claim(1, age)
             };
-            Heard::new(at(now), &claim)
+            Received::new(at(now), &claim)
         };
         assert_eq!(answered(100, 0).order(&missed(3_000, 2_950)), Order::Older);
         assert_eq!(answered(100, 0).order(&missed(300, 0)), Order::Older);

@@ -101,12 +101,7 @@ fn that_it_answered_reaches_an_aggregator_though_the_first_word_was_lost() {
     net.mute.clear();
     let agents: Vec<_> = (3..20).collect();
     net.silence(&agents, &[0, 1, 2]);
-    let answered = |net: &Net| {
-        (3..20).all(|i| {
-            let watch = net.nodes[i].mesh.watches.get(&key);
-            watch.is_none_or(|watch| !watch.claimed)
-        })
-    };
+    let answered = |net: &Net| (3..20).all(|i| !net.nodes[i].mesh.prober.has_reported(key));
     assert!(net.run_until(5 * SECOND, answered));
     net.run(Duration::from_millis(200));
     net.mute.clear();
@@ -135,7 +130,12 @@ fn a_home_that_never_answers_is_given_up_though_its_link_stands() {
         net.silence(&[2], &[agent]);
     }
     let (mute, agents) = (net.key(2), 3..11);
-    let homes = |net: &Net| -> Vec<_> { agents.clone().map(|i| net.nodes[i].mesh.home).collect() };
+    let homes = |net: &Net| -> Vec<_> {
+        agents
+            .clone()
+            .map(|i| net.nodes[i].mesh.home.get())
+            .collect()
+    };
     let chosen = net.run_until(10 * SECOND, |net| {
         homes(net).iter().all(Option::is_some) && homes(net).contains(&Some(mute))
     });

@@ -1,7 +1,7 @@
-//! When two neighbours hear of each other next.
+//! Spreads the probes on a member's links evenly over its period.
 //!
-//! Both ends of a link watch each other, and one exchange serves both: they probe by turns. Whoever is
-//! probed has the next turn, and says when that is, so each member spreads its links over its period.
+//! Both ends of a link observe each other and one exchange serves both, so they take turns. The
+//! member that was probed has the next turn and announces its time.
 
 use std::time::Duration;
 
@@ -9,23 +9,21 @@ use swimlet_protocol::Moment;
 
 use crate::constants::SLOT_MIN;
 
-/// Within which time a turn comes.
+/// The range of times allowed for a turn.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Window {
-    /// At any time of the next period: many neighbours meet at once when a member starts, and would go on in
-    /// step.
+pub(super) enum Window {
+    /// Any time in the next period. Many links start at once with a member, and would stay in step.
     First,
     /// Between three and five quarters of a period from now.
     Next,
 }
 
-/// When a link's next turn is. Each of the `others` comes again after a `period`.
+/// Returns the time of a link's next turn. Each of the `others` repeats after a `period`.
 ///
-/// The first one goes to the widest gap.
-/// A later one is the neighbour's too, who chose it to suit its own others. So it goes only half of the way to the middle
-/// of its gap, as in DESYNC (Degesys et al., IPSN 2007), and to another gap only if that is far wider
-/// (docs/concepts/probe-scheduling.md).
-pub(crate) fn next(
+/// The first turn goes to the widest gap. A later one must suit the peer's other links too. So it
+/// moves only halfway to the middle of its gap, as in DESYNC (Degesys et al., IPSN 2007), and jumps
+/// only to a much wider gap (docs/concepts/probe-scheduling.md).
+pub(super) fn next(
     now: Moment,
     period: Duration,
     window: Window,
@@ -37,7 +35,7 @@ pub(crate) fn next(
     };
     let (period, span) = (micros(period), micros(span));
     let at = |place: i64| earliest + Duration::from_micros(place.unsigned_abs());
-    // Where they stand in the period that begins with the earliest.
+    // Offsets in the period that begins at `earliest`.
     let place = |other: Moment| {
         let ahead = other.as_micros().wrapping_sub(earliest.as_micros());
         ahead.cast_signed().rem_euclid(period)
@@ -56,7 +54,7 @@ pub(crate) fn next(
     });
     let (best_worth, best) = middles.max().unwrap_or_default();
     let even = period / i64::try_from(places.len() + 1).unwrap_or(i64::MAX);
-    // A leap has to gain half of what a turn is worth among even gaps.
+    // A jump must gain half of a turn's worth among even gaps.
     let good_enough = best_worth - worth(-even, 0, even) / 2;
     match (window, gaps.find(|&(_, to)| unmoved < to)) {
         (Window::Next, Some((from, to))) if worth(from, unmoved, to) >= good_enough => {
@@ -66,7 +64,8 @@ pub(crate) fn next(
     }
 }
 
-/// The waiting that a turn at `place` saves: deaths between `from` and it are found there, and not only at `to`.
+/// Returns the detection delay that a turn at `place` saves: a failure after `from` is found there
+/// instead of at `to`.
 fn worth(from: i64, place: i64, to: i64) -> i64 {
     (place - from).saturating_mul(to - place)
 }

@@ -1,0 +1,187 @@
+//! An aggregator's broadcasts to all its links.
+
+use std::collections::BTreeMap;
+
+use swimlet_protocol::codec::encoded_len;
+use swimlet_protocol::frame::{NEWS_MAX, News, Update};
+use swimlet_protocol::{Frame, MemberKey, Moment};
+
+use crate::constants::{
+    JOINS_AT_ONCE, NEWS_BYTES, NEWS_QUEUE_MAX, WORDS_AGAIN, WORDS_AGAIN_MAX, WORDS_INTERVAL,
+};
+use crate::links::Links;
+use crate::runtime::Runtime;
+use crate::timers::{Timer, Timers};
+
+/// The updates waiting for a broadcast. Each map holds at most [`NEWS_QUEUE_MAX`].
+///
+/// A state change is sent once to all links, and once more to those that may have lost it, which
+/// is cheaper than a sync. A join is sent only once.
+#[derive(Debug, Default)]
+pub(crate) struct Broadcasts {
+    unsent: BTreeMap<MemberKey, Update>,
+    to_repeat: BTreeMap<MemberKey, Update>,
+    sent_at: Option<Moment>,
+    /// When the oldest update in `to_repeat` was sent.
+    unrepeated_since: Option<Moment>,
+    joins: BTreeMap<MemberKey, Update>,
+    joins_sent_at: Option<Moment>,
+    dropped: u64,
+}
+
+impl Broadcasts {
+    pub(crate) const fn dropped(&self) -> u64 {
+        self.dropped
+    }
+
+    /// Queues a state change, replacing an older one about the same member.
+    pub(crate) fn push(
+        &mut self,
+        now: Moment,
+        about: MemberKey,
+        update: Update,
+        timers: &mut Timers,
+    ) {
+        if insert(&mut self.unsent, about, update) {
+            self.to_repeat.remove(&about);
+        } else {
+            self.dropped += 1;
+        }
+        timers.set_by(Timer::Broadcast, next_batch(now, self.sent_at));
+    }
+
+    /// Queues a join. The caller then [schedules](Self::schedule_joins) the batch.
+    pub(crate) fn push_join(&mut self, about: MemberKey, update: Update) {
+        self.dropped += u64::from(!insert(&mut self.joins, about, update));
+    }
+
+    pub(crate) fn schedule_joins(&self, now: Moment, timers: &mut Timers) {
+        timers.set_by(Timer::BroadcastJoins, next_batch(now, self.joins_sent_at));
+    }
+
+    /// Handles [`Timer::Broadcast`].
+    pub(crate) fn send(&mut self, now: Moment, links: &Links, rt: &mut Runtime) {
+        if self.repeat_at().is_some_and(|due| due <= now) {
+            self.unrepeated_since = None;
+            let peers: Vec<_> = links.not_in_sync_after(self.sent_at).collect();
+            send_to(&peers, self.take_repeats(), rt);
+        }
+        let updates = self.take_unsent();
+        if !updates.is_empty() {
+            self.sent_at = Some(now);
+            self.unrepeated_since.get_or_insert(now);
+            send_to(&links.peers().collect::<Vec<_>>(), updates, rt);
+        }
+        if let Some(due) = self.repeat_at() {
+            rt.timers.set_by(Timer::Broadcast, due);
+        }
+    }
+
+    /// Handles [`Timer::BroadcastJoins`]. Anti-entropy repairs lost joins.
+    pub(crate) fn send_joins(&mut self, now: Moment, links: &Links, rt: &mut Runtime) {
+        let joins = std::iter::from_fn(|| self.joins.pop_first());
+        let joins = joins
+            .take(JOINS_AT_ONCE)
+            .map(|(_, update)| update)
+            .collect();
+        send_to(&links.peers().collect::<Vec<_>>(), joins, rt);
+        self.joins_sent_at = Some(now);
+        if !self.joins.is_empty() {
+            self.schedule_joins(now, &mut rt.timers);
+        }
+    }
+
+    fn repeat_at(&self) -> Option<Moment> {
+        let latest = self.unrepeated_since? + WORDS_AGAIN_MAX;
+        self.sent_at.map(|last| latest.min(last + WORDS_AGAIN))
+    }
+
+    /// Takes the new state changes, and keeps as many for the repeat as fit.
+    fn take_unsent(&mut self) -> Vec<Update> {
+        let unsent = std::mem::take(&mut self.unsent);
+        let updates = unsent.values().cloned().collect();
+        let room = NEWS_QUEUE_MAX.saturating_sub(self.to_repeat.len());
+        self.to_repeat.extend(unsent.into_iter().take(room));
+        updates
+    }
+
+    fn take_repeats(&mut self) -> Vec<Update> {
+        std::mem::take(&mut self.to_repeat).into_values().collect()
+    }
+}
+
+/// Sends updates to these peers at once, in as few frames as possible.
+pub(crate) fn send_to(peers: &[MemberKey], updates: Vec<Update>, rt: &mut Runtime) {
+    for batch in pack(updates) {
+        for &peer in peers {
+            rt.send(peer, Frame::Gossip(batch.clone()));
+        }
+    }
+}
+
+fn next_batch(now: Moment, last: Option<Moment>) -> Moment {
+    last.map_or(now, |at| now.max(at + WORDS_INTERVAL))
+}
+
+/// Inserts or replaces an update. Returns `false` if the map is full.
+fn insert(updates: &mut BTreeMap<MemberKey, Update>, about: MemberKey, update: Update) -> bool {
+    let fits = updates.len() < NEWS_QUEUE_MAX || updates.contains_key(&about);
+    if fits {
+        updates.insert(about, update);
+    }
+    fits
+}
+
+/// Splits updates into batches that each fit a frame.
+fn pack(updates: Vec<Update>) -> Vec<News> {
+    let mut batches = vec![News::new()];
+    let mut left = NEWS_BYTES;
+    for update in updates {
+        let len = encoded_len(&update);
+        if len > left || batches.last().is_none_or(|batch| batch.len() >= NEWS_MAX) {
+            batches.push(News::new());
+            left = NEWS_BYTES;
+        }
+        left = left.saturating_sub(len);
+        if let Some(batch) = batches.last_mut() {
+            // The check above ensures room.
+            let _ = batch.push(update);
+        }
+    }
+    batches.retain(|batch| !batch.is_empty());
+    batches
+}
+
+#[cfg(test)]
+mod tests {
+    use swimlet_protocol::codec::encode_frame;
+
+    use super::*;
+    use crate::dissemination::queue::tests::update;
+
+    #[test]
+    fn a_state_change_is_sent_and_repeated_once() {
+        let now = Moment::ORIGIN;
+        let (mut queue, timers) = (Broadcasts::default(), &mut Timers::new(now));
+        queue.push(now, MemberKey(1), update(1, 0), timers);
+        assert_eq!(queue.take_unsent(), [update(1, 0)]);
+        assert_eq!(queue.take_unsent(), []);
+        queue.push(now, MemberKey(2), update(2, 0), timers);
+        queue.push(now, MemberKey(1), update(1, 1), timers);
+        assert_eq!(queue.take_repeats(), [], "the newer update is not sent yet");
+        assert_eq!(queue.take_unsent(), [update(1, 1), update(2, 0)]);
+        assert_eq!(queue.take_repeats(), [update(1, 1), update(2, 0)]);
+        assert_eq!(queue.take_repeats(), []);
+    }
+
+    #[test]
+    fn batches_keep_the_order_and_fit_a_frame() {
+        let all: Vec<_> = (0..500).map(|i| update(i, u16::MAX)).collect();
+        let batches = pack(all.clone());
+        let unpacked: Vec<_> = batches.iter().flat_map(|batch| batch.to_vec()).collect();
+        assert_eq!(unpacked, all);
+        for batch in batches {
+            encode_frame(&Frame::Gossip(batch)).unwrap();
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Gossip, broadcasts and state syncs.
+
+use super::*;
+
+/// Guards large meshes that start: each member is told of each other by an aggregator, and once.
+#[test]
+fn agents_pass_on_who_joined_only_while_they_have_no_aggregator() {
+    let mut net = Net::formed(61, 3, 60);
+    let before = net.now;
+    let waiting = |net: &Net| {
+        let agents = net.nodes[3..63].iter();
+        agents.map(|node| node.mesh.stats().news_queue).sum::<u64>()
+    };
+    let knows =
+        |newest: usize| move |net: &Net| net.who_differs(newest, MemberState::Alive).is_empty();
+    for _ in 0..60 {
+        let newest = net.add(Role::Agent);
+        assert!(net.run_until(2 * SECOND, knows(newest)), "{newest}");
+        assert_eq!(waiting(&net), 0);
+    }
+    assert_quiet(&net, before);
+
+    for aggregator in 0..3 {
+        net.kill(aggregator);
+    }
+    net.run(30 * SECOND);
+    net.seeds = vec![net::address(40)];
+    let newest = net.add(Role::Agent);
+    assert!(net.run_until(5 * SECOND, knows(newest)));
+}
+
+/// A large mesh that starts without aggregators: news of one more member has time, a refutation has none.
+#[test]
+fn joins_without_end_are_told_seldom_and_what_has_haste_at_once() {
+    let mut net = Net::formed(61, 0, 33);
+    let joins = |net: &mut Net, count: usize| {
+        for _ in 0..count {
+            net.add(Role::Agent);
+            net.run(SECOND / 4);
+        }
+    };
+    joins(&mut net, 40);
+    let sent = |net: &Net| net.nodes[3..33].iter().map(|node| node.sent).sum::<u64>();
+    let before = sent(&net);
+    joins(&mut net, 40);
+    let frames = sent(&net) - before;
+    let each_second = frames / 30 / 10;
+    assert!(each_second < 10, "{each_second}; at the full pace 15");
+    let (now, key) = (net.now, net.key(5));
+    net.nodes[5].mesh.refute(now, Incarnation(0));
+    net.input(5, Input::Wake);
+    joins(&mut net, 8);
+    let refuted = |i: &usize| {
+        let member = net.nodes[*i].mesh.member(key);
+        *i == 5 || member.is_some_and(|member| member.incarnation == Incarnation(1))
+    };
+    // Whoever came within the last ten seconds still builds its links.
+    let late: Vec<_> = (0..73).filter(|i| !refuted(i)).collect();
+    assert_eq!(late, [], "after two seconds");
+}
+
+#[test]
+fn the_judges_word_reaches_everybody_and_the_member_takes_it_back() {
+    let mut net = Net::formed(16, 3, 30);
+    let (subject, generation) = (net.key(9), net.nodes[9].record.generation);
+    let verdict = |down| Input::Verdict {
+        subject,
+        generation,
+        down,
+    };
+    // An agent has no judge.
+    net.input(12, verdict(true));
+    assert_eq!(net.nodes[12].mesh.stats().dropped_role, 1);
+    net.kill(9);
+    net.run(Duration::from_millis(3_500));
+    net.input(0, verdict(true));
+    let down = net.run_until(2 * SECOND, |net| {
+        net.who_differs(9, MemberState::Down).is_empty()
+    });
+    assert!(down, "{:?}", net.who_differs(9, MemberState::Down));
+    net.run(SECOND);
+    net.input(0, verdict(false));
+    let alive = net.run_until(2 * SECOND, |net| {
+        net.who_differs(9, MemberState::Alive).is_empty()
+    });
+    assert!(alive);
+    // Whom the judge takes back is watched again, and if it is dead missed again.
+    assert!(net.run_until(SECOND, |net| watchers(net, 9) == OBSERVERS));
+}
+
+#[test]
+fn a_living_member_refutes_its_death() {
+    let mut net = Net::formed(17, 3, 30);
+    let (subject, generation) = (net.key(9), net.nodes[9].record.generation);
+    net.input(
+        0,
+        Input::Verdict {
+            subject,
+            generation,
+            down: true,
+        },
+    );
+    let back = net.run_until(60 * SECOND, |net| {
+        net.who_differs(9, MemberState::Alive).is_empty()
+            && net.nodes[0]
+                .mesh
+                .member(subject)
+                .is_some_and(|member| member.incarnation > Incarnation(0))
+    });
+    assert!(back);
+    assert!(
+        net.nodes[9]
+            .events
+            .iter()
+            .any(|(_, event)| matches!(event, Event::Refuted { .. }))
+    );
+}
+
+#[test]
+fn anti_entropy_heals_a_lost_update() {
+    let mut net = Net::formed(18, 3, 27);
+    // Somebody far away, so that no link tells of it.
+    let far = (0..30).find(|&i| i != 7 && !net.nodes[7].mesh.links.is_up(net.key(i)));
+    let far = far.unwrap();
+    let key = net.key(far);
+    net.nodes[7].mesh.forget(key);
+    assert_eq!(net.state(7, far), None);
+    let known = net.run_until(20 * SECOND, |net| {
+        net.state(7, far) == Some(MemberState::Alive)
+    });
+    assert!(known);
+    net.run(60 * SECOND);
+    let digest = |i: usize| net.digest(i);
+    assert!(
+        (0..30).all(|i| digest(i) == digest(0)),
+        "one table everywhere"
+    );
+}
+
+/// Of a member that news told of before the memory came a judge must know when it was heard,
+/// or it takes it for one that never had an agent.
+#[test]
+fn restarted_aggregators_are_told_when_a_member_was_heard_that_news_told_of_first() {
+    let mut net = Net::formed(24, 3, 17);
+    let (dead, key) = (9, net.key(9));
+    for aggregator in 0..3 {
+        net.kill(aggregator);
+    }
+    net.run(2 * SECOND);
+    net.kill(dead);
+    net.run(2 * SECOND);
+    let restart = net.now;
+    net.restart(0, Generation(1_800_000_000_000), 0);
+    // The first agent's news of it comes before any memory.
+    let linked = |net: &Net| (3..20).find(|&i| net.nodes[0].mesh.links.is_up(net.key(i)));
+    assert!(net.run_until(60 * SECOND, |net| linked(net).is_some()));
+    assert_eq!(net.state(0, dead), None);
+    let agent = linked(&net).unwrap();
+    let from = net.key(agent);
+    // It introduces itself first, as it would.
+    let joined = [agent, dead].map(|i| Update::Joined {
+        record: net.nodes[i].mesh.local.record().clone(),
+        incarnation: Incarnation(0),
+    });
+    let news = Frame::Gossip(Bounded::fill(&mut joined.into_iter()));
+    let heard = Input::Frame { from, frame: news };
+    net.nodes[0].mesh.handle(net.now, heard);
+    assert_eq!(net.state(0, dead), Some(MemberState::Alive));
+    assert!(net.run_until(60 * SECOND, |net| {
+        let mut events = net.events(restart).filter(|&(_, i, _)| i == 0);
+        events.any(
+            |(_, _, event)| matches!(event, Event::Remembered { key: about, .. } if *about == key),
+        )
+    }));
+}
+
+/// A node dies while every aggregator is away: the next ones hear of it from those who stayed.
+#[test]
+fn restarted_aggregators_are_told_whom_the_mesh_gave_up_without_them() {
+    let mut net = Net::formed(24, 3, 17);
+    let (dead, key) = (9, net.key(9));
+    for aggregator in 0..3 {
+        net.kill(aggregator);
+    }
+    net.kill(dead);
+    let death = net.now;
+    // Three aggregators and the dead one are gone for everybody who stayed.
+    assert!(net.run_until(60 * SECOND, |net| {
+        (3..20).all(|i| i == dead || net.state(i, dead) == Some(MemberState::Down))
+    }));
+    let restart = net.now;
+    for aggregator in 0..3 {
+        // Their seeds are each other, so those who stayed come to them.
+        let generation = Generation(1_800_000_000_000);
+        net.restart(aggregator, generation, aggregator);
+    }
+    let told = |net: &Net, aggregator: usize, about: MemberKey| {
+        let remembered = |event: &Event| match event {
+            Event::Remembered {
+                key, state, heard, ..
+            } if *key == about => Some((*state, *heard)),
+            _ => None,
+        };
+        let mut events = net.events(restart).filter(|&(_, i, _)| i == aggregator);
+        events.find_map(|(at, _, event)| remembered(event).map(|told| (at, told)))
+    };
+    assert!(net.run_until(120 * SECOND, |net| {
+        (0..3).all(|aggregator| told(net, aggregator, key).is_some())
+    }));
+    for aggregator in 0..3 {
+        let (at, (state, heard)) = told(&net, aggregator, key).unwrap();
+        assert_eq!(state, MemberState::Down);
+        assert!(heard + SECOND >= at.since(death), "{heard:?}");
+        assert_eq!(
+            net.state(aggregator, dead),
+            None,
+            "it does not enter tables"
+        );
+        // Of the living it is told beside their joining, and after it.
+        let events: Vec<_> = net.nodes[aggregator].events.iter().collect();
+        for (i, (_, event)) in events.iter().enumerate() {
+            if let Event::Remembered {
+                key,
+                state: MemberState::Alive,
+                ..
+            } = event
+            {
+                let joined = |(_, event): &&(Moment, Event)| matches!(event, Event::Joined { key: joined, .. } if joined == key);
+                assert!(events[..i].iter().any(joined));
+            }
+        }
+    }
+    let agents_told = net
+        .events(Moment::ORIGIN)
+        .any(|(_, i, event)| i >= 3 && matches!(event, Event::Remembered { .. }));
+    assert!(!agents_told, "agents have no judge");
+}

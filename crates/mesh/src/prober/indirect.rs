@@ -1,0 +1,324 @@
+//! Indirect probes, and the rule for when missed probes justify an accusation.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rand::seq::SliceRandom;
+use swimlet_protocol::frame::{Finding, ProbeOutcome, ProbeReport, ProbeRequest};
+use swimlet_protocol::{Frame, MemberKey, Moment};
+
+use super::Prober;
+use super::watch::{Requester, Watch};
+use crate::constants::{
+    ASK_ALL_FROM, ASK_ALL_MISSES, ASK_GRACE, ASK_LINKS_MIN, CLAIM_AGAIN_BATCH, CLAIM_BATCH,
+    ERRANDS_MAX, MISSING_INTERVAL, PROBE_TIMEOUT, REPORT_FRESH,
+};
+use crate::links::Links;
+use crate::runtime::Runtime;
+use crate::suspicion::Suspicions;
+use crate::table::Table;
+use crate::timers::{Timer, millis};
+
+/// The effect of a peer's indirect probe on the case against a subject.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum IndirectResult {
+    /// More peers failed to reach the subject than reached it.
+    NotCleared,
+    /// This report cleared the subject: the fault is in this member's own path.
+    Cleared,
+}
+
+/// The decision to accuse a subject.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Accuse {
+    /// The failure report and its batching delay, unless this miss was already reported.
+    pub(crate) report: Option<(Finding, Duration)>,
+}
+
+impl Prober {
+    /// Asks the subject's other observers, and aggregators, to probe it now. An answer that is
+    /// merely late causes no dials, because a handshake costs a hundred probes.
+    pub(crate) fn ask_others(
+        &mut self,
+        now: Moment,
+        subject: MemberKey,
+        links: &mut Links,
+        table: &Table,
+        rt: &mut Runtime,
+    ) {
+        let late = self.has(subject, Watch::is_late);
+        let mut others = table.live_observers_of(subject, self.me);
+        for &aggregator in table.aggregators() {
+            // Most aggregators would have to dial the subject.
+            if !late && links.is_up(aggregator) && !others.contains(&aggregator) {
+                others.push(aggregator);
+            }
+        }
+        others.retain(|&key| key != self.me && key != subject && !self.has(key, Watch::is_missing));
+        let (mut linked, mut unlinked): (Vec<_>, Vec<_>) =
+            others.into_iter().partition(|&key| links.is_up(key));
+        unlinked.shuffle(&mut rt.rng);
+        let dials = if late {
+            0
+        } else {
+            ASK_LINKS_MIN.saturating_sub(linked.len())
+        };
+        // If it never answered, a policy may block most paths, and any one peer can vouch for it.
+        let asks_all = |watch: &Watch| {
+            !watch.has_answered || (ASK_ALL_FROM..=ASK_ALL_MISSES).contains(&watch.misses)
+        };
+        if let Some(watch) = self.watches.get(&subject).filter(|watch| !asks_all(watch)) {
+            linked.shuffle(&mut rt.rng);
+            linked.truncate(ASK_LINKS_MIN);
+            linked.retain(|&peer| !watch.is_missed_by(peer, now));
+        }
+        for peer in unlinked.into_iter().take(dials) {
+            if links.dial_paced(now, peer, self.health, table, rt) {
+                self.deferred_requests
+                    .entry(peer)
+                    .or_default()
+                    .insert(subject);
+            }
+        }
+        let mut silent = Duration::ZERO;
+        if let Some(watch) = self.watches.get_mut(&subject) {
+            silent = watch.silent(now);
+            watch.asked = linked.iter().copied().collect();
+            watch.asked_count = linked.len();
+            watch.reply_count = 0;
+        }
+        let wait = self.health.stretch(PROBE_TIMEOUT) + ASK_GRACE;
+        rt.timers.set(Timer::IndirectTimeout(subject), now + wait);
+        for peer in linked {
+            self.ask(peer, subject, silent, rt);
+        }
+    }
+
+    /// Sends the requests that waited for the link to this peer.
+    pub(crate) fn send_deferred_requests(
+        &mut self,
+        now: Moment,
+        peer: MemberKey,
+        rt: &mut Runtime,
+    ) {
+        for subject in self.deferred_requests.remove(&peer).into_iter().flatten() {
+            if let Some(watch) = self.watches.get_mut(&subject)
+                && (watch.is_late() || watch.is_missing())
+            {
+                watch.asked.insert(peer);
+                watch.asked_count += 1;
+                let silent = watch.silent(now);
+                self.ask(peer, subject, silent, rt);
+            }
+        }
+    }
+
+    /// Asks a peer to become an observer of this member.
+    pub(crate) fn request_observer(&mut self, peer: MemberKey, rt: &mut Runtime) {
+        self.seq = self.seq.wrapping_add(1);
+        let request = ProbeRequest {
+            seq: self.seq,
+            subject: self.me,
+            silent_ms: 0,
+        };
+        rt.send(peer, Frame::ProbeRequest(request));
+    }
+
+    /// Returns the peers recently asked about a missing subject. Their links are in use.
+    pub(crate) fn helpers(&self) -> BTreeSet<MemberKey> {
+        self.watches.values().flat_map(Watch::helpers).collect()
+    }
+
+    /// Handles a peer's request for an indirect probe. Returns whether it waits for a probe;
+    /// otherwise it has been answered.
+    pub(crate) fn on_request(
+        &mut self,
+        now: Moment,
+        from: MemberKey,
+        request: &ProbeRequest,
+        links: &Links,
+        table: &Table,
+        rt: &mut Runtime,
+    ) -> bool {
+        let subject = request.subject;
+        let requester = Requester::Peer {
+            to: from,
+            seq: request.seq,
+        };
+        let isolated = self.is_isolated(now, table);
+        if let Some(watch) = self.watches.get_mut(&subject)
+            && watch.is_known_missing(now)
+            && Duration::from_millis(request.silent_ms.into()) > MISSING_INTERVAL
+        {
+            // Both have missed the subject for a while, so another probe would add nothing.
+            watch.on_report(from, false, now);
+            if !isolated {
+                requester.reply(subject, ProbeOutcome::NotReached, rt);
+                return false;
+            }
+        }
+        let queued = !isolated
+            && links.is_path_proven(subject, table)
+            && self.enqueue(now, subject, requester, links, table, rt);
+        if !queued {
+            requester.reply(subject, ProbeOutcome::NoStatement, rt);
+        }
+        rt.stats.indirect_made += u64::from(queued);
+        // The peer's miss corroborates a miss here, but only the peer can make it an accusation.
+        if let Some(watch) = self.watches.get_mut(&subject)
+            && request.silent_ms > 0
+        {
+            watch.requested_at = Some(now);
+        }
+        queued
+    }
+
+    /// Queues a requester for the outcome of the subject's next probe. Returns `false` at a limit.
+    pub(crate) fn enqueue(
+        &mut self,
+        now: Moment,
+        subject: MemberKey,
+        requester: Requester,
+        links: &Links,
+        table: &Table,
+        rt: &mut Runtime,
+    ) -> bool {
+        let room = self.is_watching(subject) || self.watches.len() < ERRANDS_MAX;
+        let queued = room && self.watch(now, subject, links, table).enqueue(requester);
+        rt.stats.dropped_busy += u64::from(!queued);
+        queued
+    }
+
+    /// Handles the result of an indirect probe. Returns `None` if it changes nothing.
+    pub(crate) fn on_report(
+        &mut self,
+        now: Moment,
+        from: MemberKey,
+        report: &ProbeReport,
+        rt: &mut Runtime,
+    ) -> Option<IndirectResult> {
+        let watch = self.watches.get_mut(&report.subject);
+        let Some(watch) = watch.filter(|watch| watch.asked.contains(&from)) else {
+            rt.stats.dropped_unasked += 1;
+            return None;
+        };
+        watch.asked.remove(&from);
+        watch.reply_count += 1;
+        let was_cleared = watch.is_cleared(now);
+        match report.outcome {
+            ProbeOutcome::NoStatement => return None,
+            ProbeOutcome::Reached => {
+                watch.vouched_at = Some(now);
+                watch.on_report(from, true, now);
+            }
+            ProbeOutcome::NotReached => watch.on_report(from, false, now),
+        }
+        if !watch.is_cleared(now) {
+            return Some(IndirectResult::NotCleared);
+        }
+        if was_cleared {
+            return None;
+        }
+        if watch.is_missing() {
+            // Others reached the subject that this member missed.
+            self.worsen_health();
+        }
+        Some(IndirectResult::Cleared)
+    }
+
+    /// Handles [`Timer::IndirectTimeout`]. If no peer replied, this member is probably hard to
+    /// reach (Lifeguard's missed nacks).
+    pub(crate) fn on_indirect_timeout(&mut self, subject: MemberKey) {
+        let Some(watch) = self.watches.get_mut(&subject) else {
+            return;
+        };
+        watch.asked.clear();
+        if watch.asked_count > 1 && watch.reply_count == 0 {
+            self.worsen_health();
+        }
+    }
+
+    /// Decides whether to accuse a subject.
+    ///
+    /// One miss is not enough: another observer must miss the subject too, or this member must miss
+    /// it two to six times in a row, depending on its health. An observer that reached the subject
+    /// clears it. A member that may itself be cut off accuses no one.
+    pub(crate) fn accuse(
+        &mut self,
+        now: Moment,
+        subject: MemberKey,
+        suspicions: &Suspicions,
+        table: &Table,
+        rt: &mut Runtime,
+    ) -> Option<Accuse> {
+        let watch = self.watches.get(&subject)?;
+        let missing = watch.is_subject && watch.has_answered && watch.is_missing();
+        let first = watch.first_unanswered.filter(|_| missing)?;
+        let misses_needed = 2 + u32::from(self.health.score() / 2);
+        let supported = watch.is_corroborated(now) || watch.misses >= misses_needed;
+        if self.switches.indirect_probes && (!supported || watch.is_cleared(now)) {
+            return None;
+        }
+        // In a mesh of two, no other peer could have sent a packet.
+        let can_tell = self.switches.local_health && table.mesh_size() > 2;
+        let cut_off = self.received_at <= first + PROBE_TIMEOUT;
+        if can_tell && (cut_off || self.misses_most_alone(now, suspicions)) {
+            rt.stats.misses_withheld += 1;
+            return None;
+        }
+        let watch = self.watches.get_mut(&subject)?;
+        // Until a peer last reached the subject, only this member's path had failed.
+        let silent_since = watch.vouched_at.map_or(first, |at| at.max(first));
+        let finding = Finding::Missed {
+            silent_ms: millis(now.since(silent_since)),
+            indirect: watch.missed_indirect,
+        };
+        let delay = if watch.reported {
+            CLAIM_AGAIN_BATCH
+        } else {
+            CLAIM_BATCH
+        };
+        // Each miss is reported once, however many observers confirm it.
+        let is_new = !watch.reported || watch.reported_misses != watch.misses;
+        (watch.reported, watch.reported_misses) = (true, watch.misses);
+        Some(Accuse {
+            report: is_new.then_some((finding, delay)),
+        })
+    }
+
+    /// Returns the accused subjects, and lets their current misses be reported again.
+    pub(crate) fn reset_reported(&mut self) -> Vec<MemberKey> {
+        let accused = self.watches.iter_mut().filter(|(_, watch)| watch.reported);
+        accused
+            .map(|(&subject, watch)| {
+                watch.reported_misses = 0;
+                subject
+            })
+            .collect()
+    }
+
+    fn ask(&self, peer: MemberKey, subject: MemberKey, silent: Duration, rt: &mut Runtime) {
+        rt.stats.indirect_asked += 1;
+        let request = ProbeRequest {
+            seq: self.seq,
+            subject,
+            silent_ms: millis(silent),
+        };
+        rt.send(peer, Frame::ProbeRequest(request));
+    }
+
+    /// Returns whether this member alone misses more than half of its subjects. Subjects that
+    /// another observer misses too do not count, so a failing rack silences no observer.
+    fn misses_most_alone(&self, now: Moment, suspicions: &Suspicions) -> bool {
+        let watches = self.watches.iter();
+        let proven = watches.filter(|(_, watch)| watch.is_subject && watch.has_answered);
+        let (mut subjects, mut alone) = (0, 0);
+        for (&subject, watch) in proven {
+            subjects += 1;
+            let shared = watch.is_corroborated(now)
+                || suspicions.has_other_accuser(subject, self.me, now, REPORT_FRESH);
+            alone += usize::from(watch.is_missing() && !shared);
+        }
+        alone * 2 > subjects
+    }
+}

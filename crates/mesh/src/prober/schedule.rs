@@ -1,0 +1,109 @@
+//! When the next probe on a link is due, and which end sends it.
+
+use std::time::Duration;
+
+use swimlet_protocol::{MemberKey, Moment};
+
+use super::Prober;
+use super::turns::{self, Window};
+use super::watch::Watch;
+use crate::constants::{KEEP_INTERVAL, PROBE_INTERVAL, SLOT_MIN, TURN_GRACE};
+use crate::table::Table;
+use crate::timers::{Timer, Timers};
+
+impl Prober {
+    /// Handles an incoming probe, and returns when the next one on that link is due. If this member
+    /// observes the sender too, it takes that turn. `retry` says whether the probe repeats one.
+    ///
+    /// An extra probe leaves the turn where it is. All observers send one at the same time when they
+    /// check a report, and turns that moved together would leave the member unprobed for seconds.
+    pub(crate) fn take_turn(
+        &mut self,
+        now: Moment,
+        from: MemberKey,
+        retry: bool,
+        table: &Table,
+        timers: &mut Timers,
+    ) -> Moment {
+        let watch = self.watches.get(&from);
+        if let Some(watch) = watch
+            && let Some(due) = watch.turn_ahead(now)
+        {
+            if retry && watch.our_turn && watch.open.is_none() && !watch.is_missing() {
+                // The peer may have lost the answer, and may be receiving no packets at all.
+                timers.set_by(Timer::Probe(from), now + SLOT_MIN);
+            }
+            return due;
+        }
+        let period = period(self.me, self.me, table);
+        // After an outage many turns are overdue at once, as at startup.
+        let is_first = |watch: &Watch| {
+            watch.is_subject && watch.due.is_none_or(|due| now.since(due) > period / 4)
+        };
+        let window = if watch.is_some_and(is_first) {
+            Window::First
+        } else {
+            Window::Next
+        };
+        let others = self.watches.iter();
+        let others = others.filter(|&(&key, watch)| watch.is_subject && key != from);
+        let at = turns::next(
+            now,
+            period,
+            window,
+            others.filter_map(|(_, watch)| watch.due),
+        );
+        let Some(watch) = self.watches.get_mut(&from) else {
+            return at;
+        };
+        if !watch.is_subject || watch.is_missing() {
+            // The peer is probed at a different interval.
+            return at;
+        }
+        if !watch.has_answered || watch.open.is_some() {
+            // Both ends probed at once, as at startup. The peer's answer sets the timer.
+            (watch.crossed, watch.due) = (true, Some(at));
+        } else if watch.our_turn {
+            // The peer probed out of turn, so it may be receiving no packets.
+            timers.set_by(Timer::Probe(from), now + SLOT_MIN);
+        } else {
+            (watch.our_turn, watch.crossed, watch.due) = (true, false, Some(at));
+            timers.set(Timer::Probe(from), at);
+        }
+        at
+    }
+
+    /// Schedules the next probe after an answer that asked for this `pause`.
+    pub(super) fn schedule_next(
+        &mut self,
+        now: Moment,
+        peer: MemberKey,
+        pause: Duration,
+        mutual: bool,
+        table: &Table,
+        timers: &mut Timers,
+    ) {
+        let Some(watch) = self.watches.get_mut(&peer).filter(|watch| watch.is_subject) else {
+            timers.set(Timer::Probe(peer), now + KEEP_INTERVAL);
+            return;
+        };
+        let period = period(peer, self.me, table);
+        let due = now + pause.clamp(SLOT_MIN, period + period / 2);
+        // An extra probe does not pass the turn on.
+        let keeps_turn = watch.our_turn && watch.turn_ahead(now).is_some();
+        (watch.our_turn, watch.due) = (keeps_turn || !mutual, Some(due));
+        let grace = if watch.our_turn {
+            Duration::ZERO
+        } else {
+            TURN_GRACE
+        };
+        timers.set(Timer::Probe(peer), due + grace);
+    }
+}
+
+/// Returns the interval between exchanges on each of the subject's links.
+fn period(subject: MemberKey, me: MemberKey, table: &Table) -> Duration {
+    let observers = table.observer_count();
+    let observers = observers.unwrap_or_else(|| table.live_observers_of(subject, me).len());
+    PROBE_INTERVAL * u32::try_from(observers).unwrap_or(u32::MAX).max(1)
+}

@@ -1,0 +1,171 @@
+//! One member of the table, in its public and its compact form.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use swimlet_protocol::stream::digest_of;
+use swimlet_protocol::{Generation, Incarnation, MemberKey, MemberRecord, MemberState, Moment};
+
+/// One entry of the member table.
+#[derive(Clone, Debug)]
+pub struct Member {
+    /// The member's key.
+    pub key: MemberKey,
+    /// The member's record.
+    pub record: Arc<MemberRecord>,
+    /// The member's incarnation number.
+    pub incarnation: Incarnation,
+    /// The member's state in this table.
+    pub state: MemberState,
+    /// When the member entered this state.
+    pub since: Moment,
+    /// When anyone is known to have heard it last.
+    pub heard: Moment,
+    /// When it last answered over a link of ours, in this generation.
+    pub last_contact: Option<Moment>,
+    /// Where its packets came from over its last link, if it ever had one with us.
+    pub seen_at: Option<SocketAddr>,
+    /// A newer generation that a third party reported, which the member has yet to confirm.
+    pub(crate) hint: Option<Arc<MemberRecord>>,
+    /// A higher generation that turned out to be an older run, and when. Third parties repeat it
+    /// for a while.
+    pub(crate) overruled: Option<(Generation, Moment)>,
+    /// The link over which it confirmed its generation itself; 0 for none.
+    pub(crate) confirmed_by: u32,
+}
+
+/// The fields that every member has.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) record: Arc<MemberRecord>,
+    pub(super) since: Moment,
+    pub(super) heard: Moment,
+    pub(super) incarnation: Incarnation,
+    pub(super) state: MemberState,
+    pub(super) beside: Beside,
+    pub(super) confirmed_by: u32,
+}
+
+/// Whether an entry has an [`Aside`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Beside {
+    Nothing,
+    /// There is an [`Aside`].
+    Something,
+    /// There is one, with a hint.
+    Hint,
+}
+
+/// The fields of a [`Member`] that are usually empty.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Aside {
+    pub(super) last_contact: Option<Moment>,
+    pub(super) seen_at: Option<SocketAddr>,
+    pub(super) hint: Option<Arc<MemberRecord>>,
+    pub(super) overruled: Option<(Generation, Moment)>,
+}
+
+impl Member {
+    /// A member heard of at `now`.
+    pub(crate) fn new(
+        key: MemberKey,
+        record: Arc<MemberRecord>,
+        incarnation: Incarnation,
+        now: Moment,
+    ) -> Self {
+        let entry = Entry {
+            record,
+            since: now,
+            heard: now,
+            incarnation,
+            state: MemberState::Alive,
+            beside: Beside::Nothing,
+            confirmed_by: 0,
+        };
+        Self::join(key, entry, Aside::default())
+    }
+
+    /// Whether it is Down or Left.
+    #[must_use]
+    pub const fn is_gone(&self) -> bool {
+        self.state.is_gone()
+    }
+
+    /// Returns the member's generation.
+    #[must_use]
+    pub fn generation(&self) -> Generation {
+        self.record.generation
+    }
+
+    /// Returns the addresses to dial, best first: the hint's, the record's, and the last one seen.
+    pub(crate) fn dial_addresses(&self) -> Vec<SocketAddr> {
+        let mut addresses: Vec<SocketAddr> = Vec::new();
+        let hinted = self.hint.iter().flat_map(|hint| hint.addresses.iter());
+        for &address in hinted
+            .chain(self.record.addresses.iter())
+            .chain(&self.seen_at)
+        {
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        addresses
+    }
+
+    pub(super) fn join(key: MemberKey, entry: Entry, aside: Aside) -> Self {
+        Self {
+            key,
+            record: entry.record,
+            incarnation: entry.incarnation,
+            state: entry.state,
+            since: entry.since,
+            heard: entry.heard,
+            last_contact: aside.last_contact,
+            seen_at: aside.seen_at,
+            hint: aside.hint,
+            overruled: aside.overruled,
+            confirmed_by: entry.confirmed_by,
+        }
+    }
+
+    pub(super) fn split(self) -> (Entry, Aside) {
+        let aside = Aside {
+            last_contact: self.last_contact,
+            seen_at: self.seen_at,
+            hint: self.hint,
+            overruled: self.overruled,
+        };
+        let entry = Entry {
+            record: self.record,
+            since: self.since,
+            heard: self.heard,
+            incarnation: self.incarnation,
+            state: self.state,
+            beside: if aside.hint.is_some() {
+                Beside::Hint
+            } else if aside == Aside::default() {
+                Beside::Nothing
+            } else {
+                Beside::Something
+            },
+            confirmed_by: self.confirmed_by,
+        };
+        (entry, aside)
+    }
+}
+
+impl Entry {
+    pub(super) fn has_aside(&self) -> bool {
+        self.beside != Beside::Nothing
+    }
+
+    /// Returns the member's contribution to the digest. Gone members have none, because tables
+    /// forget them at different times.
+    pub(super) fn digest(&self, key: MemberKey) -> u64 {
+        if self.state.is_gone() {
+            0
+        } else {
+            digest_of(key, self.record.generation, self.incarnation, self.state)
+        }
+    }
+}
