@@ -82,7 +82,7 @@ demo *flags:
 
 # The documents as a site, under target/book.
 book:
-    cargo run --locked --manifest-path crates/book/Cargo.toml --target-dir target/site
+    .ci/site
 
 # Everything in the documents that is made of the code.
 pages:
