@@ -364,7 +364,7 @@ impl Driver {
     }
 
     fn check(&mut self, token: u64, port: SocketAddr, node: Option<NodeName>, limit: Duration) {
-        let is_parted = self.transport.is_parted_from(port.ip());
+        let transport = self.transport.clone();
         let time_is_up = self.clock.sleep(limit);
         #[cfg(feature = "test-hooks")]
         let place = self
@@ -373,13 +373,10 @@ impl Driver {
             .map(|shared| shared.check_places.clone().try_acquire_owned());
         self.checks.spawn(async move {
             let has_socket = cfg_select! { feature = "test-hooks" => !matches!(&place, Some(Err(_))), _ => true, };
-            let reply = if is_parted {
-                time_is_up.await;
-                PortAnswer::Silent.into()
-            } else if !has_socket {
-                PortAnswer::Untried.into()
+            let reply = if has_socket {
+                transport.check_kubelet(port, node.as_ref(), time_is_up).await
             } else {
-                check::kubelet_reply(port, node.as_ref(), time_is_up).await
+                PortAnswer::Untried.into()
             };
             Checked {
                 token,

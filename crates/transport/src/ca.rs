@@ -13,8 +13,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use swimlet_protocol::{ClusterId, Identity};
 
+use crate::certificate::{provider, validity_of};
 use crate::credentials::Trust;
-use crate::tls;
 
 /// How far a certificate's validity begins in the past, for clocks that lag: never more than a tenth
 /// of its life.
@@ -105,7 +105,7 @@ impl Authority {
             CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(no_authority)?;
         let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(no_authority)?;
         // This also checks that they belong together.
-        CertifiedKey::from_der(vec![certificate.clone()], key, &tls::provider())
+        CertifiedKey::from_der(vec![certificate.clone()], key, &provider())
             .map_err(no_authority)?;
         // Members read all of the bundle.
         Trust::parse(certificate_pem.as_bytes()).map_err(no_authority)?;
@@ -116,7 +116,7 @@ impl Authority {
                 "the certificate is not allowed to sign other certificates",
             ));
         }
-        let (_, expires) = tls::validity_of(&certificate).map_err(no_authority)?;
+        let (_, expires) = validity_of(&certificate).map_err(no_authority)?;
         Ok(Self {
             certificate_pem: certificate_pem.to_owned(),
             issuer,

@@ -5,9 +5,9 @@
 //! each check takes at most its timeout.
 
 #[cfg(target_os = "linux")]
-mod icmp;
+mod connect;
+mod reply;
 
-use std::io::{self, ErrorKind};
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -26,9 +26,10 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 #[cfg(target_os = "linux")]
-use self::icmp::connect;
-use crate::shared::lock;
-use crate::tls;
+use self::connect::connect;
+pub use self::reply::Reply;
+use crate::certificate::provider;
+use crate::lock::lock;
 
 /// Bytes of an answer that decide: `HTTP/1.1 200`.
 const STATUS_BYTES: usize = 12;
@@ -72,29 +73,6 @@ pub async fn kubelet_port_until(
     time_is_up: impl Future<Output = ()>,
 ) -> PortAnswer {
     kubelet_reply(address, node, time_is_up).await.answer
-}
-
-/// The result of a kubelet port check, with what is known about who answered.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Reply {
-    /// How the port responded.
-    pub answer: PortAnswer,
-    /// The possible Node names in a certificate that does not name the expected node, at most 16.
-    /// Empty unless the server proved that it holds the certificate's key.
-    pub other_names: Vec<NodeName>,
-    /// Whether the answer is an ICMP error from the checked host. Hosts limit the rate of those.
-    pub rejected: bool,
-}
-
-impl From<PortAnswer> for Reply {
-    fn from(answer: PortAnswer) -> Self {
-        Self {
-            answer,
-            other_names: Vec::new(),
-            rejected: false,
-        }
-    }
 }
 
 /// Like [`kubelet_port_until`], but also returns who answered.
@@ -155,7 +133,7 @@ pub fn is_local(mut address: SocketAddr) -> bool {
 #[cfg(not(target_os = "linux"))]
 async fn connect(address: SocketAddr) -> Result<TcpStream, Reply> {
     let connected = TcpStream::connect(address).await;
-    connected.map_err(|error| of_failure(&error).into())
+    connected.map_err(|error| reply::of_failure(&error).into())
 }
 
 /// Whether `GET /healthz` over plain HTTP answers 200 within `limit`.
@@ -237,7 +215,7 @@ impl ServerCertVerifier for TakesAny {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = tls::provider().signature_verification_algorithms;
+        let algorithms = provider().signature_verification_algorithms;
         let proven = rustls::crypto::verify_tls13_signature(message, cert, dss, &algorithms);
         // A connection verifies one signature, so the slot is empty.
         let _ = self.0.proven.set(proven.is_ok());
@@ -245,28 +223,16 @@ impl ServerCertVerifier for TakesAny {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        tls::provider()
+        provider()
             .signature_verification_algorithms
             .supported_schemes()
-    }
-}
-
-/// What a connection that failed says of the host. Most reasons say nothing of it: no descriptor or
-/// port of ours was left, we have no route, or our own firewall forbids it.
-fn of_failure(error: &io::Error) -> PortAnswer {
-    match error.kind() {
-        ErrorKind::ConnectionRefused
-        | ErrorKind::ConnectionReset
-        | ErrorKind::ConnectionAborted => PortAnswer::Refuses,
-        ErrorKind::TimedOut | ErrorKind::HostUnreachable => PortAnswer::Silent,
-        _ => PortAnswer::Untried,
     }
 }
 
 /// TLS and one request; `None` if either fails.
 async fn ask_kubelet(stream: TcpStream) -> Option<Arc<Seen>> {
     let seen = Arc::new(Seen::default());
-    let config = ClientConfig::builder_with_provider(tls::provider())
+    let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .ok()?
         .dangerous()

@@ -8,7 +8,7 @@ use swimlet_protocol::{Identity, Role};
 use tokio::sync::mpsc;
 
 use crate::credentials::CredentialsError;
-use crate::enrol::Enrolment;
+use crate::enrol_request::Enrolment;
 use crate::event::Refusal;
 use crate::revocation::Revocations;
 

@@ -8,15 +8,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use swimlet_protocol::Identity;
 
+use crate::certificate::{identity_of, not_before_ignored, provider, refusal_of, validity_of};
 use crate::event::Refusal;
-use crate::shared::lock;
-use crate::tls;
+use crate::lock::lock;
 
 /// Largest credential file in bytes: a bundle of some hundred CAs.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
@@ -191,7 +191,7 @@ impl Credentials {
         let [leaf, intermediates @ ..] = &snapshot.chain[..] else {
             return Err(Refusal::NoIdentity("no certificate".to_owned()).into());
         };
-        tls::would_be_accepted(&snapshot.trust, leaf, intermediates)
+        would_be_accepted(&snapshot.trust, leaf, intermediates)
             .map_err(CredentialsError::Unusable)?;
         Ok(snapshot.validity)
     }
@@ -240,7 +240,7 @@ impl Snapshot {
             })?;
         // This also checks that the key is the certificate's: a rotation seen
         // half-way fails here, and the next look finds both new.
-        let own = CertifiedKey::from_der(chain.clone(), key, &tls::provider())
+        let own = CertifiedKey::from_der(chain.clone(), key, &provider())
             .map_err(|error| CredentialsError::KeyPair(error.to_string()))?;
         Ok(Self {
             own: Arc::new(SingleCertAndKey::from(own)),
@@ -265,7 +265,7 @@ impl Trust {
                 })?;
         }
         let roots = Arc::new(roots);
-        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), tls::provider())
+        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
             .build()
             .map_err(|error| CredentialsError::Pem {
                 what: "CA bundle",
@@ -273,6 +273,17 @@ impl Trust {
             })?;
         Ok(Self { roots, clients })
     }
+}
+
+/// Whether others who trust the same CAs would accept this certificate now.
+pub(crate) fn would_be_accepted(
+    trust: &Trust,
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+) -> Result<(), Refusal> {
+    let now = not_before_ignored(UnixTime::now(), leaf, intermediates)?;
+    let verified = trust.clients.verify_client_cert(leaf, intermediates, now);
+    verified.map(|_| ()).map_err(refusal_of)
 }
 
 impl Store {
@@ -366,7 +377,7 @@ fn certificates(
 
 fn own_name(chain: &[CertificateDer<'_>]) -> Result<Identity, Refusal> {
     match chain.first() {
-        Some(leaf) => tls::identity_of(leaf),
+        Some(leaf) => identity_of(leaf),
         None => Err(Refusal::NoIdentity("no certificate".to_owned())),
     }
 }
@@ -375,7 +386,7 @@ fn own_name(chain: &[CertificateDer<'_>]) -> Result<Identity, Refusal> {
 fn validity(chain: &[CertificateDer<'_>]) -> Result<Validity, Refusal> {
     let (mut from, mut until) = (0, u64::MAX);
     for certificate in chain {
-        let (begin, end) = tls::validity_of(certificate)?;
+        let (begin, end) = validity_of(certificate)?;
         (from, until) = (from.max(begin), until.min(end));
     }
     let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);

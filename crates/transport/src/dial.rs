@@ -16,7 +16,8 @@ use crate::config::Config;
 use crate::endpoint::client_config;
 use crate::event::{DialError, Event, JoinError, Refusal};
 use crate::link;
-use crate::shared::{Shared, lock};
+use crate::lock::lock;
+use crate::shared::Shared;
 use crate::sync;
 use crate::tls::{self, Expect, Outcome};
 

@@ -8,16 +8,19 @@ use std::time::Duration;
 use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{
     AsyncUdpSocket, ConnectionId, ConnectionIdGenerator, Endpoint, EndpointConfig, NoneTokenStore,
-    Runtime, ServerConfig, TransportConfig,
+    ServerConfig, TransportConfig,
 };
 use rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
 use rustls::crypto::tls13::OkmBlock;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 
+use crate::certificate::provider;
 use crate::config::{Config, StartError};
 use crate::credentials::Snapshot;
-use crate::outage::Outage;
-use crate::runtime::LeanRuntime;
+use crate::icmp_senders::IcmpSenders;
+#[cfg(feature = "test-hooks")]
+use crate::outage::{Outage, OutageSocket};
+use crate::runtime::EndpointRuntime;
 use crate::socket::{LeanSocket, UDP_PAYLOAD_MAX};
 use crate::stats::Counters;
 use crate::tls;
@@ -49,7 +52,10 @@ pub(crate) struct Bound {
     pub(crate) address: SocketAddr,
     /// The bytes that the kernel granted of [`RECEIVE_BUFFER_BYTES`].
     pub(crate) receive_buffer: usize,
-    runtime: Arc<LeanRuntime>,
+    pub(crate) icmp_senders: Arc<IcmpSenders>,
+    #[cfg(feature = "test-hooks")]
+    pub(crate) outage: Arc<Outage>,
+    runtime: Arc<EndpointRuntime>,
 }
 
 /// HMAC-SHA256 with a fixed key: makes the stateless-reset token of a connection id.
@@ -132,15 +138,22 @@ pub(crate) fn bind(
     config: &Config,
     address: SocketAddr,
     server: ServerConfig,
-    outage: Arc<Outage>,
     counters: Arc<Counters>,
 ) -> Result<Bound, StartError> {
     let failed = |source| StartError::Bind { address, source };
-    let runtime = Arc::new(LeanRuntime::default());
+    let runtime = Arc::new(EndpointRuntime::default());
     let socket = udp_socket(address).map_err(failed)?;
     let receive_buffer = granted(&socket).map_err(failed)?;
-    let socket = runtime.wrap_udp_socket(socket).map_err(failed)?;
-    let socket = LeanSocket::new(socket, outage, counters);
+    let icmp_senders = Arc::new(IcmpSenders::default());
+    #[cfg(target_os = "linux")]
+    let socket = crate::udp::register(&*runtime, socket, icmp_senders.clone()).map_err(failed)?;
+    #[cfg(not(target_os = "linux"))]
+    let socket = quinn::Runtime::wrap_udp_socket(&*runtime, socket).map_err(failed)?;
+    let socket = LeanSocket::new(socket, counters);
+    #[cfg(feature = "test-hooks")]
+    let outage = Arc::new(Outage::default());
+    #[cfg(feature = "test-hooks")]
+    let socket = OutageSocket::new(Arc::new(socket), outage.clone());
     let bound = socket.local_addr().map_err(failed)?;
     let endpoint = Endpoint::new_with_abstract_socket(
         endpoint_config(&config.reset_seed)?,
@@ -153,6 +166,9 @@ pub(crate) fn bind(
         endpoint,
         address: bound,
         receive_buffer,
+        icmp_senders,
+        #[cfg(feature = "test-hooks")]
+        outage,
         runtime,
     })
 }
@@ -186,12 +202,9 @@ fn granted(socket: &UdpSocket) -> io::Result<usize> {
 fn endpoint_config(seed: &[u8; 32]) -> Result<EndpointConfig, StartError> {
     let reset_key = Key(Key(*seed).hmac(b"swimlet stateless reset"));
     let mut cid_key = [0; 32];
-    tls::provider()
-        .secure_random
-        .fill(&mut cid_key)
-        .map_err(|_| {
-            StartError::Tls("cannot get random bytes from the operating system".to_owned())
-        })?;
+    provider().secure_random.fill(&mut cid_key).map_err(|_| {
+        StartError::Tls("cannot get random bytes from the operating system".to_owned())
+    })?;
 
     let mut config = EndpointConfig::new(Arc::new(reset_key));
     config
@@ -307,7 +320,7 @@ mod tests {
         transport.initial_rtt(HOUR);
         let transport = Arc::new(transport);
         let server = server_config(&config, transport.clone(), store.current()).expect("a server");
-        let bound = bind(&config, any, server, Arc::default(), Arc::default()).expect("a port");
+        let bound = bind(&config, any, server, Arc::default()).expect("a port");
 
         let nobody = UdpSocket::bind(any).expect("a port that answers nothing");
         let (crypto, _) =

@@ -16,13 +16,15 @@ use swimlet_protocol::{Bounded, Identity};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::accept::Admit;
+use crate::admission::Admit;
 use crate::ca::{self, IssueError, Issued};
+use crate::code;
 use crate::credentials::{CredentialsError, Trust};
 use crate::dial::error_of;
 use crate::endpoint::client_config;
+pub use crate::enrol_request::{Enrolment, Proof};
 use crate::event::DialError;
-use crate::shared::{Shared, code};
+use crate::shared::Shared;
 use crate::tls;
 
 /// Enrolments that an aggregator has under way: each holds some 20 KB, and waits for the API server.
@@ -37,25 +39,6 @@ const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long one may take, a handshake and a question to the API server included.
 const TIMEOUT: Duration = Duration::from_secs(15);
-
-/// A certificate request from a node that has no certificate. Dropping it refuses the request.
-#[derive(Debug)]
-pub struct Enrolment {
-    /// The requester's address.
-    pub remote: SocketAddr,
-    /// The requester's token and signing request, which have not been verified yet.
-    pub proof: Proof,
-    answer: oneshot::Sender<Result<String, String>>,
-}
-
-/// The credentials that a node presents to get a certificate.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Proof {
-    /// The ServiceAccount token of the agent's pod.
-    pub token: String,
-    /// The node's signing request (PKCS #10, DER), for [`Authority::sign`](ca::Authority::sign).
-    pub csr: Vec<u8>,
-}
 
 /// Why a node got no certificate.
 #[derive(Debug, thiserror::Error)]
@@ -78,32 +61,6 @@ pub enum EnrolError {
     /// The connection failed, or the response was invalid.
     #[error("invalid response: {0}")]
     Broken(String),
-}
-
-impl Enrolment {
-    /// Whether the node still waits for an answer.
-    #[must_use]
-    pub fn is_awaited(&self) -> bool {
-        !self.answer.is_closed()
-    }
-
-    /// Answers with a certificate as PEM.
-    pub fn signed(self, chain: String) {
-        // Whoever asked may be gone.
-        let _ = self.answer.send(Ok(chain));
-    }
-
-    /// Refuses the request with a reason; the node will retry.
-    pub fn refused(self, reason: &str) {
-        let _ = self.answer.send(Err(reason.to_owned()));
-    }
-}
-
-impl std::fmt::Debug for Proof {
-    /// Shows no token.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Proof").finish_non_exhaustive()
-    }
 }
 
 /// Asks the aggregator at `seed` for a certificate of `who`, whose proof is `token`. The private

@@ -5,8 +5,9 @@ use std::sync::LazyLock;
 use rustls::pki_types::CertificateDer;
 
 use crate::ca::Authority;
-use crate::credentials::Trust;
-use crate::{check, tls};
+use crate::certificate::{identity_of, validity_of};
+use crate::check;
+use crate::credentials::{Trust, would_be_accepted};
 
 /// Fuzzes the parsing of a DER certificate from a mesh peer or a kubelet port.
 ///
@@ -14,13 +15,13 @@ use crate::{check, tls};
 /// If an identity parsed from it does not round-trip through its text form.
 pub fn certificate(der: &[u8]) {
     let certificate = CertificateDer::from(der);
-    if let Ok(identity) = tls::identity_of(&certificate) {
+    if let Ok(identity) = identity_of(&certificate) {
         assert_eq!(identity.to_string().parse().as_ref(), Ok(&identity));
     }
-    let _ = tls::validity_of(&certificate);
+    let _ = validity_of(&certificate);
     let _ = check::certificate_names(&certificate);
     if let Some(trust) = &*TRUST {
-        let strange = tls::would_be_accepted(trust, &certificate, &[]);
+        let strange = would_be_accepted(trust, &certificate, &[]);
         assert!(strange.is_err(), "the key of this CA was made just now");
     }
 }

@@ -12,29 +12,45 @@
 //! | [`credentials`] | certificates from files, reloaded at run time |
 //! | [`enrol`] | the exchange by which a node gets its certificate |
 //! | [`runtime`] | the async runtime and timers that a member uses |
+//!
+//! The `test-hooks` feature adds fault injection to [`Transport`], and entry points for fuzzing.
 
 mod accept;
+mod admission;
 pub mod ca;
+mod certificate;
 pub mod check;
+mod code;
 mod config;
 pub mod credentials;
 mod dial;
 mod endpoint;
 pub mod enrol;
+mod enrol_request;
 mod event;
+#[cfg(feature = "test-hooks")]
 #[doc(hidden)]
 pub mod fuzzing;
+#[cfg(target_os = "linux")]
+mod icmp;
+mod icmp_senders;
 mod link;
+mod lock;
+#[cfg(feature = "test-hooks")]
 mod outage;
 mod pool;
 mod revocation;
+mod revocation_sync;
 pub mod runtime;
 mod shared;
 mod socket;
 mod stats;
+mod stream;
 mod sync;
 mod tls;
 mod transport;
+#[cfg(target_os = "linux")]
+mod udp;
 
 pub use config::{Config, StartError};
 pub use credentials::{Credentials, CredentialsError, Validity};

@@ -8,9 +8,10 @@ use quinn::{Connection, ConnectionError};
 use swimlet_protocol::codec::{DecodeError, decode_frame};
 use swimlet_protocol::{Identity, MemberKey};
 
+use crate::code;
 use crate::event::{Event, LinkLoss, Refusal, RefusedReason};
 use crate::pool::{Inserted, Link, LinkId, Removed};
-use crate::shared::{Shared, code};
+use crate::shared::Shared;
 use crate::{sync, tls};
 
 /// How long two connections of a peer stay side by side. By then the peer has

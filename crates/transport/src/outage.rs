@@ -1,126 +1,184 @@
-//! What a member's sockets lose or keep back on purpose: for demos, tests and measurements of dead
-//! hosts, blocked processes and parted networks.
+//! A socket that drops or delays packets, to simulate dead hosts, blocked processes and partitions.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError, RwLock};
-use std::task::Waker;
+use std::io::{self, IoSliceMut};
+use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker, ready};
 
-use crate::shared::lock;
+use quinn::udp::{RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, UdpPoller};
 
-/// Packets kept back in each direction while a member is held: a minute of an agent's, 5 MB. The
-/// oldest go first.
-const HELD_MAX: usize = 4_096;
+use crate::lock::lock;
+use crate::socket::fill;
 
-/// In production nothing is lost here, and a packet costs three looks at a flag.
-#[derive(Default)]
-pub(crate) struct Outage {
-    /// Whatever comes in is lost.
-    incoming: AtomicBool,
-    /// Whatever would go out is lost.
-    outgoing: AtomicBool,
-    /// What comes from `hosts` or goes there is lost.
-    parted: AtomicBool,
-    hosts: RwLock<BTreeSet<IpAddr>>,
-    /// Whatever comes in or would go out waits.
-    held: AtomicBool,
-    later: Mutex<Later>,
+/// Delayed packets in each direction: a minute of an agent's, 5 MB. The oldest are dropped first.
+const DELAYED_MAX: usize = 4_096;
+
+/// The faults that are injected into one socket.
+#[derive(Debug, Default)]
+pub(crate) struct Outage(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    drops_incoming: bool,
+    drops_outgoing: bool,
+    /// Packets from and to these hosts are dropped.
+    parted: BTreeSet<IpAddr>,
+    /// Whether packets are delayed, in both directions.
+    held: bool,
+    outgoing: VecDeque<DelayedSend>,
+    incoming: VecDeque<(RecvMeta, Vec<u8>)>,
+    /// The task that reads the socket, to be woken on release.
+    receiver: Option<Waker>,
 }
 
-/// What is done when held packets may pass.
-#[derive(Default)]
-struct Later {
-    /// At most [`HELD_MAX`].
-    sends: VecDeque<Late>,
-    /// Who receives from the sockets: one of each.
-    receivers: Vec<Waker>,
+#[derive(Debug)]
+struct DelayedSend {
+    socket: Arc<dyn AsyncUdpSocket>,
+    header: Transmit<'static>,
+    contents: Vec<u8>,
 }
 
-/// Sends a packet that waited.
-pub(crate) type Late = Box<dyn FnOnce() + Send>;
+/// Applies an [`Outage`] to a socket that receives one datagram per buffer.
+#[derive(Debug)]
+pub(crate) struct OutageSocket {
+    inner: Arc<dyn AsyncUdpSocket>,
+    outage: Arc<Outage>,
+}
 
 impl Outage {
-    /// Loses whatever comes in, and whatever would go out; without either, no more than the parted
-    /// hosts' packets.
+    /// Sets the directions in which all packets are dropped.
     pub(crate) fn lose_all(&self, incoming: bool, outgoing: bool) {
-        self.incoming.store(incoming, Ordering::Relaxed);
-        self.outgoing.store(outgoing, Ordering::Relaxed);
+        let mut state = lock(&self.0);
+        (state.drops_incoming, state.drops_outgoing) = (incoming, outgoing);
     }
 
-    /// Keeps back whatever comes in and whatever would go out.
+    /// Delays all packets until [`release`](Self::release).
     pub(crate) fn hold(&self) {
-        self.held.store(true, Ordering::Relaxed);
+        lock(&self.0).held = true;
     }
 
-    /// Lets it pass, late.
+    /// Delivers the delayed packets.
     pub(crate) fn release(&self) {
-        self.held.store(false, Ordering::Relaxed);
-        let later = std::mem::take(&mut *lock(&self.later));
-        later.sends.into_iter().for_each(|send| send());
-        later.receivers.into_iter().for_each(Waker::wake);
-    }
-
-    /// Whether a packet that would go out is kept back.
-    pub(crate) fn holds(&self, send: impl FnOnce() -> Late) -> bool {
-        self.later(|later| keep(&mut later.sends, send()))
-    }
-
-    /// Whether packets that come in are kept back; their receiver is woken when they may pass.
-    pub(crate) fn holds_until_woken(&self, receiver: &Waker) -> bool {
-        self.later(|later| {
-            if !later.receivers.iter().any(|it| it.will_wake(receiver)) {
-                later.receivers.push(receiver.clone());
-            }
-        })
-    }
-
-    /// Notes something for later, if packets are held.
-    fn later(&self, note: impl FnOnce(&mut Later)) -> bool {
-        if !self.held.load(Ordering::Relaxed) {
-            return false;
+        let mut state = lock(&self.0);
+        state.held = false;
+        for delayed in state.outgoing.drain(..) {
+            // A full socket loses the packet, as any network may.
+            let _ = delayed.socket.try_send(&Transmit {
+                contents: &delayed.contents,
+                ..delayed.header
+            });
         }
-        let mut later = lock(&self.later);
-        // If it ended before the lock was ours, nobody would look at the note.
-        let held = self.held.load(Ordering::Relaxed);
-        if held {
-            note(&mut later);
+        if let Some(receiver) = state.receiver.take() {
+            receiver.wake();
         }
-        held
     }
 
-    /// Loses what comes from these hosts or goes there, and nothing of those named before.
+    /// Replaces the set of hosts whose packets are dropped.
     pub(crate) fn part_from(&self, hosts: BTreeSet<IpAddr>) {
-        let parted = !hosts.is_empty();
-        *self.hosts.write().unwrap_or_else(PoisonError::into_inner) = hosts;
-        self.parted.store(parted, Ordering::Relaxed);
+        lock(&self.0).parted = hosts;
     }
 
-    /// Whether a packet from `host` is lost.
-    pub(crate) fn loses_from(&self, host: IpAddr) -> bool {
-        self.incoming.load(Ordering::Relaxed) || self.is_parted_from(host)
-    }
-
-    /// Whether a packet to `host` is lost.
-    pub(crate) fn loses_to(&self, host: IpAddr) -> bool {
-        self.outgoing.load(Ordering::Relaxed) || self.is_parted_from(host)
-    }
-
-    /// Whether `host` was named by the last [`part_from`](Self::part_from).
     pub(crate) fn is_parted_from(&self, host: IpAddr) -> bool {
-        self.parted.load(Ordering::Relaxed)
-            && self
-                .hosts
-                .read()
-                .unwrap_or_else(PoisonError::into_inner)
-                .contains(&host)
+        lock(&self.0).parted.contains(&host)
     }
 }
 
-/// Adds to what waits, and forgets the oldest where there is no room.
-pub(crate) fn keep<T>(waiting: &mut VecDeque<T>, item: T) {
-    if waiting.len() >= HELD_MAX {
-        waiting.pop_front();
+impl State {
+    /// Moves the received datagrams that may pass now to the front, and returns their number.
+    fn filter(&mut self, bufs: &mut [IoSliceMut<'_>], metas: &mut [RecvMeta]) -> usize {
+        let mut passed = 0;
+        for index in 0..metas.len() {
+            let meta = metas[index];
+            if self.drops_incoming || self.parted.contains(&meta.addr.ip()) {
+                continue;
+            }
+            let (earlier, rest) = bufs.split_at_mut(index);
+            let datagram = &rest[0][..meta.len];
+            if self.held {
+                delay(&mut self.incoming, (meta, datagram.to_vec()));
+                continue;
+            }
+            if let Some(free) = earlier.get_mut(passed) {
+                fill(free, &mut metas[passed], meta, datagram);
+            }
+            passed += 1;
+        }
+        passed
     }
-    waiting.push_back(item);
+}
+
+impl OutageSocket {
+    pub(crate) fn new(inner: Arc<dyn AsyncUdpSocket>, outage: Arc<Outage>) -> Self {
+        Self { inner, outage }
+    }
+}
+
+impl AsyncUdpSocket for OutageSocket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        self.inner.clone().create_io_poller()
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let mut state = lock(&self.outage.0);
+        if state.drops_outgoing || state.parted.contains(&transmit.destination.ip()) {
+            return Ok(());
+        }
+        if !state.held {
+            drop(state);
+            return self.inner.try_send(transmit);
+        }
+        let delayed = DelayedSend {
+            socket: self.inner.clone(),
+            header: Transmit {
+                destination: transmit.destination,
+                ecn: transmit.ecn,
+                contents: &[],
+                segment_size: transmit.segment_size,
+                src_ip: transmit.src_ip,
+            },
+            contents: transmit.contents.to_vec(),
+        };
+        delay(&mut state.outgoing, delayed);
+        Ok(())
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        bufs: &mut [IoSliceMut<'_>],
+        metas: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        let mut state = lock(&self.outage.0);
+        if state.held {
+            state.receiver = Some(cx.waker().clone());
+        } else if let Some((meta, datagram)) = state.incoming.pop_front() {
+            fill(&mut bufs[0], &mut metas[0], meta, &datagram);
+            return Poll::Ready(Ok(1));
+        }
+        loop {
+            let received = ready!(self.inner.poll_recv(cx, bufs, metas))?;
+            let passed = state.filter(bufs, &mut metas[..received]);
+            if passed > 0 {
+                return Poll::Ready(Ok(passed));
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.inner.local_addr()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.inner.may_fragment()
+    }
+}
+
+fn delay<T>(queue: &mut VecDeque<T>, packet: T) {
+    if queue.len() >= DELAYED_MAX {
+        queue.pop_front();
+    }
+    queue.push_back(packet);
 }

@@ -3,7 +3,6 @@
 //! An enrolled certificate names the UID of its Node. Aggregators watch the Nodes and say which are
 //! gone; every other member asks one of them, once a minute. Whoever does not know refuses nobody.
 
-mod exchange;
 mod known;
 
 use std::future::pending;
@@ -16,8 +15,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::ca;
-use crate::shared::lock;
-pub(crate) use exchange::{answer, keep_current};
+use crate::lock::lock;
 use known::Known;
 
 /// Between two looks of one link: thousands of Nodes may go at once, and thousands of links look.
@@ -90,16 +88,16 @@ impl Revocations {
         }
     }
 
-    fn digests(&self) -> Vec<HourDigest> {
+    pub(crate) fn digests(&self) -> Vec<HourDigest> {
         lock(&self.0.known).digests()
     }
 
-    fn differing(&self, theirs: &[HourDigest]) -> Vec<RevokedHour> {
+    pub(crate) fn differing(&self, theirs: &[HourDigest]) -> Vec<RevokedHour> {
         lock(&self.0.known).differing(theirs)
     }
 
     /// Takes an aggregator's word: as one of them beside one's own, as an agent for all there is.
-    fn take(&self, hour: RevokedHour, as_aggregator: bool) {
+    pub(crate) fn take(&self, hour: RevokedHour, as_aggregator: bool) {
         let mut known = lock(&self.0.known);
         if as_aggregator {
             known.merge(hour, this_hour());
@@ -110,15 +108,15 @@ impl Revocations {
         self.0.changed.send_replace(());
     }
 
-    fn forget_old(&self) {
+    pub(crate) fn forget_old(&self) {
         lock(&self.0.known).forget_old(this_hour());
     }
 
-    fn is_complete(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         self.0.complete.load(Ordering::Relaxed)
     }
 
-    fn set_complete(&self) {
+    pub(crate) fn set_complete(&self) {
         self.0.complete.store(true, Ordering::Relaxed);
     }
 }

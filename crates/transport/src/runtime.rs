@@ -1,9 +1,4 @@
-//! A member's async runtime: tokio, on Linux with timers and sockets that avoid needless wake-ups.
-
-#[cfg(target_os = "linux")]
-mod linux;
-#[cfg(not(target_os = "linux"))]
-mod portable;
+//! A member's async runtime, which is Tokio.
 
 use std::io;
 use std::net::UdpSocket;
@@ -12,33 +7,43 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
+use tokio::runtime::Builder;
 use tokio::task::JoinSet;
+pub use tokio::time::Sleep;
 
-#[cfg(target_os = "linux")]
-use linux as system;
-#[cfg(not(target_os = "linux"))]
-use portable as system;
-pub use system::{Sleep, single_threaded, sleep_until};
+use crate::lock::lock;
 
-use crate::shared::lock;
+/// Builds a single-threaded runtime for a mostly idle process, in which several threads would wake
+/// each other for every packet.
+///
+/// # Errors
+/// If no file descriptor is available.
+pub fn single_threaded() -> io::Result<tokio::runtime::Runtime> {
+    Builder::new_current_thread().enable_all().build()
+}
 
-/// What quinn is given of it for one endpoint.
+/// Returns a future that completes at `moment`.
+pub fn sleep_until(moment: Instant) -> Sleep {
+    tokio::time::sleep_until(moment.into())
+}
+
+/// quinn's Tokio runtime for one endpoint, with a way to abort that endpoint's tasks.
 #[derive(Debug, Default)]
-pub(crate) struct LeanRuntime {
+pub(crate) struct EndpointRuntime {
     /// The tasks of the endpoint and of its links.
     drivers: Mutex<JoinSet<()>>,
 }
 
-impl LeanRuntime {
-    /// Ends the endpoint and its links where they stand.
+impl EndpointRuntime {
+    /// Aborts the endpoint and its links.
     pub(crate) fn end(&self) {
         lock(&self.drivers).abort_all();
     }
 }
 
-impl Runtime for LeanRuntime {
+impl Runtime for EndpointRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        Box::pin(sleep_until(at))
+        TokioRuntime.new_timer(at)
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
@@ -52,7 +57,7 @@ impl Runtime for LeanRuntime {
     }
 
     fn wrap_udp_socket(&self, socket: UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        system::wrap_udp_socket(socket)
+        TokioRuntime.wrap_udp_socket(socket)
     }
 
     fn now(&self) -> Instant {

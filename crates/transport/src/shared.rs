@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use quinn::{Connection, ServerConfig, TransportConfig, VarInt};
 use swimlet_protocol::MemberKey;
@@ -12,34 +12,14 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::accept::Admission;
+use crate::admission::Admission;
 use crate::config::Config;
 use crate::credentials::Store;
 use crate::endpoint::Bound;
 use crate::event::Event;
-use crate::outage::Outage;
+use crate::lock::lock;
 use crate::pool::{Pool, Wire};
 use crate::stats::Counters;
-
-/// Why we close a connection, as the peer sees it.
-pub(crate) mod code {
-    use quinn::VarInt;
-
-    /// The link is no longer wanted.
-    pub(crate) const UNWANTED: VarInt = VarInt::from_u32(1);
-    /// The member stops.
-    pub(crate) const STOPPING: VarInt = VarInt::from_u32(2);
-    /// Another connection of the same two members is kept.
-    pub(crate) const DOUBLED: VarInt = VarInt::from_u32(3);
-    /// The link table is full.
-    pub(crate) const FULL: VarInt = VarInt::from_u32(4);
-    /// The peer broke the protocol.
-    pub(crate) const PROTOCOL: VarInt = VarInt::from_u32(5);
-    /// Too many want the same.
-    pub(crate) const BUSY: VarInt = VarInt::from_u32(6);
-    /// The Node of the peer's certificate is gone.
-    pub(crate) const REVOKED: VarInt = VarInt::from_u32(7);
-}
 
 /// Shared by the handle and its tasks.
 pub(crate) struct Shared {
@@ -53,7 +33,6 @@ pub(crate) struct Shared {
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) events: mpsc::Sender<Event>,
     pub(crate) counters: Arc<Counters>,
-    pub(crate) outage: Arc<Outage>,
     pub(crate) pool: Mutex<Pool<Connection>>,
     pub(crate) admission: Admission,
     /// Members that a dial is under way to; bounded by `dial_queue`.
@@ -122,9 +101,4 @@ impl Wire for Connection {
     fn is_open(&self) -> bool {
         self.close_reason().is_none()
     }
-}
-
-/// Locks; a panic elsewhere leaves these simple collections consistent.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! The UDP socket beneath QUIC: lean, filtering, and able to lose or delay packets on purpose.
+//! The UDP socket beneath QUIC: keeps receive buffers small, drops garbage and counts traffic.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -6,13 +6,13 @@ use std::fmt;
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
-use crate::outage::{Late, Outage, keep};
+use crate::lock::lock;
 use crate::stats::Counters;
 
 /// Largest UDP payload of a member in bytes: the smallest path MTU of QUIC
@@ -46,50 +46,20 @@ thread_local! {
 /// receive offload on whatever is said here.
 pub(crate) struct LeanSocket {
     inner: Arc<dyn AsyncUdpSocket>,
-    outage: Arc<Outage>,
     counters: Arc<Counters>,
     /// Datagrams of bursts that found no buffer. At most the 64 segments of each
     /// burst (the kernel's `UDP_GRO_CNT_MAX`), since nothing is received before
-    /// it is empty again; or all that came in while the member was held.
+    /// it is empty again.
     surplus: Mutex<VecDeque<(RecvMeta, Vec<u8>)>>,
 }
 
 impl LeanSocket {
-    pub(crate) fn new(
-        inner: Arc<dyn AsyncUdpSocket>,
-        outage: Arc<Outage>,
-        counters: Arc<Counters>,
-    ) -> Self {
+    pub(crate) fn new(inner: Arc<dyn AsyncUdpSocket>, counters: Arc<Counters>) -> Self {
         Self {
             inner,
-            outage,
             counters,
             surplus: Mutex::default(),
         }
-    }
-
-    /// What sends a packet when it may pass. If the socket does not take it then, it is lost, as on
-    /// any network.
-    fn send_later(&self, transmit: &Transmit<'_>) -> Late {
-        let (inner, counters) = (self.inner.clone(), self.counters.clone());
-        let contents = transmit.contents.to_vec();
-        let &Transmit {
-            destination,
-            ecn,
-            segment_size,
-            src_ip,
-            ..
-        } = transmit;
-        Box::new(move || {
-            let transmit = Transmit {
-                destination,
-                ecn,
-                contents: &contents,
-                segment_size,
-                src_ip,
-            };
-            let _ = send(&*inner, &counters, &transmit);
-        })
     }
 
     /// Whether a member can have sent this; counts what it refuses.
@@ -131,7 +101,7 @@ impl LeanSocket {
                     fill(buf, slot, meta, datagram);
                     filled += 1;
                 }
-                None => keep(surplus, (meta, datagram.to_vec())),
+                None => surplus.push_back((meta, datagram.to_vec())),
             }
         }
         filled
@@ -144,13 +114,13 @@ impl AsyncUdpSocket for LeanSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        if self.outage.loses_to(transmit.destination.ip()) {
-            return Ok(());
-        }
-        if self.outage.holds(|| self.send_later(transmit)) {
-            return Ok(());
-        }
-        send(&*self.inner, &self.counters, transmit)
+        self.inner.try_send(transmit)?;
+        let bytes = transmit.contents.len();
+        // Several datagrams may be handed over at once, all of one size but the last.
+        let each = transmit.segment_size.unwrap_or(bytes).max(1);
+        self.counters.udp_sent.add(bytes.div_ceil(each) as u64);
+        self.counters.udp_sent_bytes.add(bytes as u64);
+        Ok(())
     }
 
     fn poll_recv(
@@ -159,11 +129,7 @@ impl AsyncUdpSocket for LeanSocket {
         bufs: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let mut surplus = self.surplus.lock().unwrap_or_else(PoisonError::into_inner);
-        // A held member has no room for anything, and so all of it is surplus.
-        let no_room: (&mut [IoSliceMut<'_>], &mut [RecvMeta]) = (&mut [], &mut []);
-        let is_held = self.outage.holds_until_woken(cx.waker());
-        let (bufs, metas) = if is_held { no_room } else { (bufs, metas) };
+        let mut surplus = lock(&self.surplus);
         let mut filled = 0;
         for (buf, slot) in bufs.iter_mut().zip(metas.iter_mut()) {
             let Some((meta, datagram)) = surplus.pop_front() else {
@@ -182,9 +148,6 @@ impl AsyncUdpSocket for LeanSocket {
                 let received = ready!(self.inner.poll_recv(cx, &mut places, &mut from))?;
                 let mut filled = 0;
                 for (burst, from) in bursts.iter().zip(&from).take(received) {
-                    if self.outage.loses_from(from.addr.ip()) {
-                        continue;
-                    }
                     let burst = burst.get(..from.len).unwrap_or_default();
                     let (bufs, metas) = (&mut bufs[filled..], &mut metas[filled..]);
                     filled += self.split(burst, from, &mut surplus, bufs, metas);
@@ -213,24 +176,9 @@ impl fmt::Debug for LeanSocket {
     }
 }
 
-/// Sends a packet, and counts it.
-fn send(
-    socket: &dyn AsyncUdpSocket,
-    counters: &Counters,
-    transmit: &Transmit<'_>,
-) -> io::Result<()> {
-    socket.try_send(transmit)?;
-    let bytes = transmit.contents.len();
-    // Several datagrams may be handed over at once, all of one size but the last.
-    let each = transmit.segment_size.unwrap_or(bytes).max(1);
-    counters.udp_sent.add(bytes.div_ceil(each) as u64);
-    counters.udp_sent_bytes.add(bytes as u64);
-    Ok(())
-}
-
 /// `datagram` has at most [`UDP_PAYLOAD_MAX`] bytes and quinn's buffers at least
 /// that, as the endpoint is configured; a smaller one would cut it off.
-fn fill(buf: &mut IoSliceMut<'_>, slot: &mut RecvMeta, meta: RecvMeta, datagram: &[u8]) {
+pub(crate) fn fill(buf: &mut IoSliceMut<'_>, slot: &mut RecvMeta, meta: RecvMeta, datagram: &[u8]) {
     let len = datagram.len().min(buf.len());
     if let (Some(to), Some(from)) = (buf.get_mut(..len), datagram.get(..len)) {
         to.copy_from_slice(from);

@@ -1,41 +1,24 @@
 //! State syncs over streams: one request, then the parts of its answer.
-//!
-//! Each message is preceded by its length as a big-endian `u32`.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use quinn::{Connection, RecvStream, SendStream};
-use swimlet_protocol::codec::{decode_stream, encode_stream};
-use swimlet_protocol::stream::{STREAM_MESSAGE_BYTES_MAX, StreamMessage, SyncPart, SyncRequest};
+use swimlet_protocol::stream::{StreamMessage, SyncPart, SyncRequest};
 use swimlet_protocol::{Identity, MemberKey};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::timeout;
 
+use crate::code;
 use crate::event::{Event, RefusedReason};
-use crate::revocation;
-use crate::shared::{Shared, code, lock};
+use crate::lock::lock;
+use crate::revocation_sync;
+use crate::shared::Shared;
+use crate::stream::{SyncError, broke, read, write};
 
 /// Most parts of one answer: 64 parts of 512 members are 32,768 members, twice
 /// what the membership is capped at.
 const PARTS_MAX: usize = 64;
-
-/// Why a sync failed.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum SyncError {
-    #[error("too many syncs are in flight")]
-    TooMany,
-    #[error("timed out")]
-    Timeout,
-    #[error("the stream failed: {0}")]
-    Stream(String),
-    #[error("protocol violation by the peer: {0}")]
-    Protocol(String),
-    #[error("the peer sent a message under another member's identity")]
-    Impersonation,
-    #[error("the local member did not reply")]
-    NoReply,
-}
 
 /// Asks `peer` for a sync and queues the parts of its answer as events.
 pub(crate) async fn ask(
@@ -140,7 +123,7 @@ async fn answer(
     let request = match read(&mut receive).await? {
         StreamMessage::SyncRequest(request) => request,
         StreamMessage::RevokedRequest(theirs) => {
-            return revocation::answer(shared, &theirs, send).await;
+            return revocation_sync::answer(shared, &theirs, send).await;
         }
         _ => {
             return Err(SyncError::Protocol(
@@ -187,37 +170,4 @@ fn closed_by_last(mut parts: Vec<SyncPart>) -> Vec<SyncPart> {
         part.more = index < last;
     }
     parts
-}
-
-pub(crate) async fn write(send: &mut SendStream, message: &StreamMessage) -> Result<(), SyncError> {
-    let bytes = encode_stream(message).map_err(|error| SyncError::Protocol(error.to_string()))?;
-    // At most STREAM_MESSAGE_BYTES_MAX, as encoded.
-    let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-    send.write_all(&len.to_be_bytes()).await.map_err(broke)?;
-    send.write_all(&bytes).await.map_err(broke)
-}
-
-pub(crate) async fn read(receive: &mut RecvStream) -> Result<StreamMessage, SyncError> {
-    let mut len = [0; 4];
-    receive.read_exact(&mut len).await.map_err(broke)?;
-    let len = u32::from_be_bytes(len) as usize;
-    if len > STREAM_MESSAGE_BYTES_MAX {
-        return Err(SyncError::Protocol(format!(
-            "a message of {len} bytes exceeds the limit of {STREAM_MESSAGE_BYTES_MAX}"
-        )));
-    }
-    // Grows with what really arrives: a length alone reserves nothing.
-    let mut bytes = Vec::new();
-    while bytes.len() < len {
-        match receive.read_chunk(len - bytes.len(), true).await {
-            Ok(Some(chunk)) => bytes.extend_from_slice(&chunk.bytes),
-            Ok(None) => return Err(SyncError::Protocol("a truncated message".to_owned())),
-            Err(error) => return Err(broke(error)),
-        }
-    }
-    decode_stream(&bytes).map_err(|error| SyncError::Protocol(error.to_string()))
-}
-
-pub(crate) fn broke(error: impl std::fmt::Display) -> SyncError {
-    SyncError::Stream(error.to_string())
 }

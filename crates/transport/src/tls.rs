@@ -10,7 +10,6 @@
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
 use quinn::{Connection, ConnectionError, TransportErrorCode};
@@ -18,10 +17,7 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{
     ClientConfig, Resumption, WantsClientCert, verify_server_cert_signed_by_trust_anchor,
 };
-use rustls::crypto::ring::cipher_suite::{
-    TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384, TLS13_CHACHA20_POLY1305_SHA256,
-};
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::ParsedCertificate;
@@ -32,10 +28,8 @@ use rustls::{
 };
 use swimlet_protocol::revocation::UidHash;
 use swimlet_protocol::{Identity, Role};
-use x509_parser::extensions::GeneralName;
-use x509_parser::oid_registry::OID_X509_SERIALNUMBER;
-use x509_parser::prelude::{FromDer, X509Certificate};
 
+use crate::certificate::{identity_of, node_uid, not_before_ignored, provider, refusal_of};
 use crate::config::Config;
 use crate::credentials::{Snapshot, Trust};
 use crate::event::Refusal;
@@ -72,23 +66,6 @@ struct PeerVerifier {
     enrols: bool,
     provider: Arc<CryptoProvider>,
     outcome: Outcome,
-}
-
-/// The one crypto provider, with AES-128-GCM first: the cheapest where the CPU has AES.
-pub(crate) fn provider() -> Arc<CryptoProvider> {
-    static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
-    PROVIDER
-        .get_or_init(|| {
-            Arc::new(CryptoProvider {
-                cipher_suites: vec![
-                    TLS13_AES_128_GCM_SHA256,
-                    TLS13_AES_256_GCM_SHA384,
-                    TLS13_CHACHA20_POLY1305_SHA256,
-                ],
-                ..ring::default_provider()
-            })
-        })
-        .clone()
 }
 
 /// The client's side of one dial.
@@ -170,51 +147,7 @@ pub(crate) fn is_enrolment(connection: &Connection) -> bool {
     data.and_then(|data| data.protocol).as_deref() == Some(ENROL_ALPN)
 }
 
-/// Whether others who trust the same CAs would accept this certificate now.
-pub(crate) fn would_be_accepted(
-    trust: &Trust,
-    leaf: &CertificateDer<'_>,
-    intermediates: &[CertificateDer<'_>],
-) -> Result<(), Refusal> {
-    let now = not_before_ignored(UnixTime::now(), leaf, intermediates)?;
-    let verified = trust.clients.verify_client_cert(leaf, intermediates, now);
-    verified.map(|_| ()).map_err(refusal_of)
-}
-
-/// The member that a certificate names.
-pub(crate) fn identity_of(certificate: &CertificateDer<'_>) -> Result<Identity, Refusal> {
-    let parsed = parse(certificate)?;
-    let names = parsed
-        .subject_alternative_name()
-        .map_err(|error| Refusal::NoIdentity(error.to_string()))?
-        .ok_or_else(|| Refusal::NoIdentity("it has no subject alternative name".to_owned()))?;
-    let mut uris = names
-        .value
-        .general_names
-        .iter()
-        .filter_map(|name| match name {
-            GeneralName::URI(uri) => Some(*uri),
-            _ => None,
-        });
-    match (uris.next(), uris.next()) {
-        (Some(uri), None) => uri
-            .parse::<Identity>()
-            .map_err(|error| Refusal::NoIdentity(error.to_string())),
-        (None, _) => Err(Refusal::NoIdentity("it has no URI SAN".to_owned())),
-        (Some(_), Some(_)) => Err(Refusal::NoIdentity("it has several URI SANs".to_owned())),
-    }
-}
-
-/// The UID of the Node that a certificate was signed for: the `serialNumber` of its subject. Those
-/// that people made have none, nor have aggregators, and cannot be revoked.
-fn node_uid(certificate: &CertificateDer<'_>) -> Result<Option<UidHash>, Refusal> {
-    let parsed = parse(certificate)?;
-    let mut found = parsed.subject().iter_by_oid(&OID_X509_SERIALNUMBER);
-    let uid = found.next().and_then(|attribute| attribute.as_str().ok());
-    Ok(uid.map(UidHash::of))
-}
-
-/// The same of the peer at the other end of a connection.
+/// The Node UID in the certificate of a connection's peer.
 pub(crate) fn node_uid_of(connection: &Connection) -> Option<UidHash> {
     let chain = connection.peer_identity()?;
     let chain = chain.downcast::<Vec<CertificateDer<'static>>>().ok()?;
@@ -226,16 +159,6 @@ pub(crate) fn disowns_us(error: &ConnectionError, peer: &Outcome) -> bool {
     let revoked = TransportErrorCode::crypto(AlertDescription::CertificateRevoked.into());
     matches!(error, ConnectionError::ConnectionClosed(close) if close.error_code == revoked)
         && matches!(peer.get(), Some(Ok(peer)) if peer.role == Role::Aggregator)
-}
-
-/// A certificate's validity, in seconds since 1970; times before that count as 0.
-pub(crate) fn validity_of(certificate: &CertificateDer<'_>) -> Result<(u64, u64), Refusal> {
-    let parsed = parse(certificate)?;
-    let seconds = |time: i64| u64::try_from(time).unwrap_or(0);
-    Ok((
-        seconds(parsed.validity().not_before.timestamp()),
-        seconds(parsed.validity().not_after.timestamp()),
-    ))
 }
 
 impl PeerVerifier {
@@ -424,48 +347,5 @@ impl fmt::Debug for PeerVerifier {
             .field("own", &self.own)
             .field("expect", &self.expect)
             .finish_non_exhaustive()
-    }
-}
-
-fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Refusal> {
-    X509Certificate::from_der(certificate)
-        .map(|(_, parsed)| parsed)
-        .map_err(|error| Refusal::Invalid(error.to_string()))
-}
-
-/// The time to verify at: now, but not before the chain begins to be valid.
-///
-/// A node whose clock restarted years in the past must be able to rejoin, and
-/// "not valid yet" protects nothing here: the CA did sign the certificate.
-/// Expiry counts all the same.
-fn not_before_ignored(
-    now: UnixTime,
-    leaf: &CertificateDer<'_>,
-    intermediates: &[CertificateDer<'_>],
-) -> Result<UnixTime, Refusal> {
-    let (mut begin, _) = validity_of(leaf)?;
-    for certificate in intermediates {
-        begin = begin.max(validity_of(certificate)?.0);
-    }
-    Ok(UnixTime::since_unix_epoch(Duration::from_secs(
-        now.as_secs().max(begin),
-    )))
-}
-
-fn refusal_of(error: rustls::Error) -> Refusal {
-    let rustls::Error::InvalidCertificate(error) = error else {
-        return Refusal::Invalid(error.to_string());
-    };
-    match error {
-        // A foreign CA that bears our CA's name shows as a bad signature.
-        CertificateError::UnknownIssuer | CertificateError::BadSignature => Refusal::ForeignCa,
-        CertificateError::Expired
-        | CertificateError::ExpiredContext { .. }
-        | CertificateError::NotValidYet
-        | CertificateError::NotValidYetContext { .. } => Refusal::Expired,
-        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            Refusal::Usage
-        }
-        other => Refusal::Invalid(other.to_string()),
     }
 }

@@ -1,5 +1,8 @@
 //! The handle.
 
+#[cfg(feature = "test-hooks")]
+mod hooks;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,23 +13,25 @@ use bytes::Bytes;
 use quinn::SendDatagramError;
 use swimlet_protocol::codec::encode_frame;
 use swimlet_protocol::stream::{SyncPart, SyncRequest};
-use swimlet_protocol::{Frame, Identity, MemberKey};
+use swimlet_protocol::{Frame, Identity, MemberKey, NodeName};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use crate::accept::{self, Admission};
+use crate::accept;
+use crate::admission::Admission;
+use crate::code;
 use crate::config::{Config, StartError};
 use crate::credentials::{Credentials, CredentialsError, Reloaded, Store, Validity};
 use crate::endpoint::{self, Bound};
 use crate::event::{DialError, Event, EventReceiver, JoinError, SendError};
-use crate::outage::Outage;
+use crate::lock::lock;
 use crate::pool::Pool;
 use crate::revocation::Revocations;
-use crate::shared::{Shared, code, lock};
+use crate::shared::Shared;
 use crate::stats::{Counters, Stats};
-use crate::{dial, enrol, revocation, sync};
+use crate::{check, dial, enrol, revocation_sync, sync};
 
 /// How long a shutdown waits for its goodbyes to go out.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(1);
@@ -67,7 +72,9 @@ impl Transport {
         if !shared.store.is_fixed() {
             shared.tasks.spawn(watch_credentials(shared.clone()));
         }
-        shared.tasks.spawn(revocation::keep_current(shared.clone()));
+        shared
+            .tasks
+            .spawn(revocation_sync::keep_current(shared.clone()));
         let stop = Arc::new(shared.cancel.clone().drop_guard());
         let transport = Self {
             shared,
@@ -200,6 +207,30 @@ impl Transport {
         sum.checked_div(count)
     }
 
+    /// Checks a kubelet port from this member's host; see [`check::kubelet_reply`].
+    pub async fn check_kubelet(
+        &self,
+        port: SocketAddr,
+        node: Option<&NodeName>,
+        time_is_up: impl Future<Output = ()>,
+    ) -> check::Reply {
+        #[cfg(feature = "test-hooks")]
+        if self.is_parted_from(port.ip()) {
+            time_is_up.await;
+            return swimlet_protocol::frame::PortAnswer::Silent.into();
+        }
+        check::kubelet_reply(port, node, time_is_up).await
+    }
+
+    /// Returns when `host` last answered a mesh packet with an ICMP error, which shows that its
+    /// kernel was running. An error is kept for at least 10 s. Always `None` for a loopback address,
+    /// and on systems other than Linux.
+    #[must_use]
+    pub fn last_icmp_error(&self, host: IpAddr) -> Option<std::time::Instant> {
+        let endpoints = self.shared.endpoints.iter();
+        endpoints.filter_map(|it| it.icmp_senders.last(host)).max()
+    }
+
     /// Incoming handshakes in progress.
     #[must_use]
     pub fn handshakes(&self) -> usize {
@@ -240,52 +271,6 @@ impl Transport {
     /// If changed files cannot be used; the former credentials stay in use.
     pub async fn reload(&self) -> Result<bool, CredentialsError> {
         reload(&self.shared).await
-    }
-
-    /// Simulates a crash for demos and tests: the sockets stay open, and all packets in both
-    /// directions are dropped. A closed socket would send an error, and a closed link would notify
-    /// the peer.
-    pub fn fall_silent(&self) {
-        self.shared.outage.lose_all(true, true);
-    }
-
-    /// Like [`fall_silent`](Self::fall_silent), but permanent. The links close without notifying
-    /// the peers, and only the sockets remain until [`shutdown`](Self::shutdown).
-    pub fn die(&self) {
-        self.fall_silent();
-        self.shared.close_all(code::STOPPING);
-    }
-
-    /// Drops all incoming packets but keeps sending, so this member considers all others dead. For
-    /// tests and measurements.
-    pub fn fall_deaf(&self) {
-        self.shared.outage.lose_all(true, false);
-    }
-
-    /// Delays all packets in both directions while timers keep running, like a process blocked on
-    /// I/O (Lifeguard, arXiv 1707.00788 §V). For tests and measurements.
-    pub fn hold(&self) {
-        self.shared.outage.hold();
-    }
-
-    /// Ends [`fall_silent`](Self::fall_silent), [`fall_deaf`](Self::fall_deaf) and
-    /// [`hold`](Self::hold), and releases the delayed packets.
-    pub fn wake_up(&self) {
-        self.shared.outage.lose_all(false, false);
-        self.shared.outage.release();
-    }
-
-    /// Simulates a partition by dropping all packets to and from these hosts until the next call;
-    /// an empty list heals it. For demos and tests.
-    pub fn part_from(&self, hosts: impl IntoIterator<Item = IpAddr>) {
-        self.shared.outage.part_from(hosts.into_iter().collect());
-    }
-
-    /// Whether packets to `host` are lost by [`part_from`](Self::part_from): for connections beside
-    /// the mesh's, which have sockets of their own.
-    #[must_use]
-    pub fn is_parted_from(&self, host: IpAddr) -> bool {
-        self.shared.outage.is_parted_from(host)
     }
 
     /// Completes when the transport has stopped: by [`shutdown`](Self::shutdown),
@@ -356,14 +341,10 @@ fn shared(config: Config, store: Store, events: mpsc::Sender<Event>) -> Result<S
     let transport = endpoint::transport_config(&config)?;
     let server = endpoint::server_config(&config, transport.clone(), store.current())?;
     let counters = Arc::new(Counters::default());
-    let outage = Arc::new(Outage::default());
     let endpoints = config
         .listen
         .iter()
-        .map(|&address| {
-            let (server, outage) = (server.clone(), outage.clone());
-            endpoint::bind(&config, address, server, outage, counters.clone())
-        })
+        .map(|&address| endpoint::bind(&config, address, server.clone(), counters.clone()))
         .collect::<Result<Vec<Bound>, StartError>>()?;
     let own = config.identity.key();
     Ok(Shared {
@@ -375,7 +356,6 @@ fn shared(config: Config, store: Store, events: mpsc::Sender<Event>) -> Result<S
         endpoints,
         events,
         counters,
-        outage,
         pool: Mutex::new(Pool::new(own, config.links_max)),
         admission: Admission::new(&config),
         dialling: Mutex::new(BTreeSet::new()),

@@ -41,7 +41,7 @@ fn certificate(
 /// Checks a port that finishes TLS with this certificate and then answers `answer`.
 async fn check_server(common_name: &str, names: &[&str], answer: &[u8]) -> PortAnswer {
     let (certificate, key) = certificate(common_name, names);
-    let config = ServerConfig::builder_with_provider(tls::provider())
+    let config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .with_no_client_auth()
@@ -211,7 +211,7 @@ async fn healthz_is_200_and_nothing_else() {
 /// Guards that what this host lacks is never held against another one.
 #[test]
 fn a_connection_that_was_never_tried_says_nothing() {
-    let answer = |errno| of_failure(&io::Error::from_raw_os_error(errno));
+    let answer = |errno| reply::of_failure(&std::io::Error::from_raw_os_error(errno));
     // Linux: EPERM, ENFILE, EMFILE, EADDRNOTAVAIL, ENETUNREACH, ENOBUFS.
     for ours in [1, 23, 24, 99, 101, 105] {
         assert_eq!(answer(ours), PortAnswer::Untried, "{ours}");

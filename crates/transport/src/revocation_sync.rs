@@ -1,4 +1,4 @@
-//! How members learn which certificates are worth nothing: on a stream, from an aggregator.
+//! Fetches the revocation list from aggregators over a stream, and serves it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,20 +9,20 @@ use swimlet_protocol::{Bounded, Role, StreamMessage};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::shared::Shared;
-use crate::sync::{SyncError, broke, read, write};
+use crate::stream::{SyncError, broke, read, write};
 
 /// Most hours in one answer: all of ours and all of theirs.
 const ANSWERS_MAX: usize = 2 * REVOKED_HOURS_MAX;
 
-/// Asks an aggregator again and again, until the transport stops.
+/// Fetches the list periodically until the transport stops.
 pub(crate) async fn keep_current(shared: Arc<Shared>) {
     tokio::select! {
-        () = ask_for_ever(&shared) => {}
+        () = fetch_periodically(&shared) => {}
         () = shared.cancel.cancelled() => {}
     }
 }
 
-async fn ask_for_ever(shared: &Shared) {
+async fn fetch_periodically(shared: &Shared) {
     let begun = Instant::now();
     let interval = shared.config.revocation_interval;
     let revocations = &shared.config.revocations;
@@ -39,7 +39,7 @@ async fn ask_for_ever(shared: &Shared) {
     }
 }
 
-/// Until the next question: members that started together ask apart.
+/// The delay until the next fetch, spread out among members that started together.
 fn pause(interval: Duration, learnt: bool, key: u64) -> Duration {
     if learnt {
         interval.mul_f64(0.5 + key as f64 / u64::MAX as f64)
@@ -48,7 +48,7 @@ fn pause(interval: Duration, learnt: bool, key: u64) -> Duration {
     }
 }
 
-/// Asks the aggregators that there are links to: one as an agent, all as one of them. Whether any
+/// Fetches from linked aggregators: an agent from one, an aggregator from all. Returns whether any
 /// answered.
 async fn learn(shared: &Shared) -> bool {
     let is_agent = shared.config.identity.role == Role::Agent;
@@ -90,7 +90,7 @@ async fn ask(shared: &Shared, aggregator: &Connection) -> Result<(), SyncError> 
     ))
 }
 
-/// Answers a member that asks us.
+/// Serves a member's request for the list.
 pub(crate) async fn answer(
     shared: &Shared,
     theirs: &[HourDigest],
@@ -102,7 +102,7 @@ pub(crate) async fn answer(
         ));
     }
     let revocations = &shared.config.revocations;
-    // One that has just started knows less than who asks: the stream's end sends him elsewhere.
+    // A new aggregator's list is incomplete. An empty stream makes the member try another one.
     if revocations.is_complete() {
         for hour in revocations.differing(theirs) {
             write(&mut send, &StreamMessage::Revoked(Some(hour))).await?;

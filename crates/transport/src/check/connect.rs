@@ -1,0 +1,72 @@
+//! A TCP connect that reads who sent an ICMP error.
+//!
+//! The error number alone misleads. Linux reports a live host's "administratively prohibited" as
+//! `EHOSTUNREACH`, like a dead host, and a router's "no route" as `ENETUNREACH`, like a route that is
+//! missing here.
+
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+
+use nix::libc::EINPROGRESS;
+use socket2::{Domain, Socket, Type};
+use swimlet_protocol::frame::PortAnswer;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+
+use super::reply::{Reply, of_failure};
+use crate::icmp::{IcmpError, queue_errors};
+
+/// ICMP "destination unreachable", and its codes for filtered traffic (RFC 1812, section 5.2.7.1).
+const PROHIBITED_V4: (u8, [u8; 3]) = (3, [9, 10, 13]);
+/// The same for ICMPv6 (RFC 4443, section 3.1).
+const PROHIBITED_V6: (u8, [u8; 3]) = (1, [1, 5, 6]);
+
+/// Connects, or returns what the failure says about the host.
+pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Reply> {
+    let failed = |error| Reply::from(of_failure(&error));
+    let stream = send_syn(address).map_err(failed)?;
+    let ready = stream.ready(Interest::WRITABLE | Interest::ERROR);
+    ready.await.map_err(failed)?;
+    // The kernel queues the ICMP error before it sets the socket's error, so read them in reverse.
+    // Before Linux 5.8, TCP queues none.
+    let error = stream.take_error().map_err(failed)?;
+    match (IcmpError::read(&stream).ok().flatten(), error) {
+        (Some(icmp), _) => Err(Reply {
+            rejected: icmp.sender == address.ip(),
+            ..says_about(&icmp, address.ip()).into()
+        }),
+        (None, Some(error)) => Err(failed(error)),
+        (None, None) => Ok(stream),
+    }
+}
+
+/// Tokio's own connect closes a socket that fails, and its error queue with it.
+fn send_syn(address: SocketAddr) -> io::Result<TcpStream> {
+    let kind = Type::STREAM.nonblocking();
+    let socket = Socket::new(Domain::for_address(address), kind, None)?;
+    // A kernel that refuses the option still reports the error number.
+    let _ = queue_errors(&socket, address);
+    match socket.connect(&address.into()) {
+        Err(error) if error.raw_os_error() != Some(EINPROGRESS) => Err(error),
+        _ => TcpStream::from_std(socket.into()),
+    }
+}
+
+fn says_about(icmp: &IcmpError, host: IpAddr) -> PortAnswer {
+    if icmp.sender == host {
+        return PortAnswer::Refuses;
+    }
+    let (kind, codes) = match host {
+        IpAddr::V4(_) => PROHIBITED_V4,
+        IpAddr::V6(_) => PROHIBITED_V6,
+    };
+    if icmp.details.ee_type == kind && codes.contains(&icmp.details.ee_code) {
+        // A firewall on the path answers the same whether the host is alive or not.
+        return PortAnswer::Untried;
+    }
+    let error = io::Error::from_raw_os_error(icmp.details.ee_errno.cast_signed());
+    match error.kind() {
+        ErrorKind::NetworkUnreachable => PortAnswer::Silent,
+        _ => of_failure(&error),
+    }
+}

@@ -1,0 +1,41 @@
+//! The result of a port check.
+
+use std::io::{self, ErrorKind};
+
+use swimlet_protocol::NodeName;
+use swimlet_protocol::frame::PortAnswer;
+
+/// The result of a kubelet port check, with what is known about who answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reply {
+    /// How the port responded.
+    pub answer: PortAnswer,
+    /// The possible Node names in a certificate that does not name the expected node, at most 16.
+    /// Empty unless the server proved that it holds the certificate's key.
+    pub other_names: Vec<NodeName>,
+    /// Whether the answer is an ICMP error from the checked host. Hosts limit the rate of those.
+    pub rejected: bool,
+}
+
+impl From<PortAnswer> for Reply {
+    fn from(answer: PortAnswer) -> Self {
+        Self {
+            answer,
+            other_names: Vec::new(),
+            rejected: false,
+        }
+    }
+}
+
+/// What a connection that failed says of the host. Most reasons say nothing of it: no descriptor or
+/// port of ours was left, we have no route, or our own firewall forbids it.
+pub(super) fn of_failure(error: &io::Error) -> PortAnswer {
+    match error.kind() {
+        ErrorKind::ConnectionRefused
+        | ErrorKind::ConnectionReset
+        | ErrorKind::ConnectionAborted => PortAnswer::Refuses,
+        ErrorKind::TimedOut | ErrorKind::HostUnreachable => PortAnswer::Silent,
+        _ => PortAnswer::Untried,
+    }
+}

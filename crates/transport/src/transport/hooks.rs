@@ -1,0 +1,65 @@
+//! Fault injection for the demo, tests and benchmarks.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::Transport;
+use crate::code;
+use crate::outage::Outage;
+
+impl Transport {
+    /// Simulates a crash for demos and tests: the sockets stay open, and all packets in both
+    /// directions are dropped. A closed socket would send an error, and a closed link would notify
+    /// the peer.
+    pub fn fall_silent(&self) {
+        self.outages()
+            .for_each(|outage| outage.lose_all(true, true));
+    }
+
+    /// Like [`fall_silent`](Self::fall_silent), but permanent. The links close without notifying
+    /// the peers, and only the sockets remain until [`shutdown`](Self::shutdown).
+    pub fn die(&self) {
+        self.fall_silent();
+        self.shared.close_all(code::STOPPING);
+    }
+
+    /// Drops all incoming packets but keeps sending, so this member considers all others dead. For
+    /// tests and measurements.
+    pub fn fall_deaf(&self) {
+        self.outages()
+            .for_each(|outage| outage.lose_all(true, false));
+    }
+
+    /// Delays all packets in both directions while timers keep running, like a process blocked on
+    /// I/O (Lifeguard, arXiv 1707.00788 §V). For tests and measurements.
+    pub fn hold(&self) {
+        self.outages().for_each(|outage| outage.hold());
+    }
+
+    /// Ends [`fall_silent`](Self::fall_silent), [`fall_deaf`](Self::fall_deaf) and
+    /// [`hold`](Self::hold), and releases the delayed packets.
+    pub fn wake_up(&self) {
+        self.outages()
+            .for_each(|outage| outage.lose_all(false, false));
+        self.outages().for_each(|outage| outage.release());
+    }
+
+    /// Simulates a partition by dropping all packets to and from these hosts until the next call;
+    /// an empty list heals it. For demos and tests.
+    pub fn part_from(&self, hosts: impl IntoIterator<Item = IpAddr>) {
+        let hosts: BTreeSet<_> = hosts.into_iter().collect();
+        self.outages()
+            .for_each(|outage| outage.part_from(hosts.clone()));
+    }
+
+    /// Whether packets to `host` are lost by [`part_from`](Self::part_from): for connections beside
+    /// the mesh's, which have sockets of their own.
+    #[must_use]
+    pub fn is_parted_from(&self, host: IpAddr) -> bool {
+        self.outages().any(|outage| outage.is_parted_from(host))
+    }
+
+    fn outages(&self) -> impl Iterator<Item = &Outage> {
+        self.shared.endpoints.iter().map(|bound| &*bound.outage)
+    }
+}
