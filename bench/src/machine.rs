@@ -1,17 +1,16 @@
 //! How busy the machine was, and with whose work.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use procfs::process::{Process, Stat, all_processes};
+use procfs::{CurrentSI, KernelStats};
 use serde::{Deserialize, Serialize};
-use swimlet_report::{TICKS_PER_S, cpu_of_s};
 
 /// Where others take more than this part of the machine, times and processor time mean little.
 const OTHERS_MAX: f64 = 0.15;
 /// Where all of the machine together is busier than this, everybody waits for the processor.
 const ALL_MAX: f64 = 0.8;
-const OWN_THREADS: &str = "/proc/self/task";
 
 /// What the processors did over a time, in cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -40,7 +39,7 @@ impl Watch {
             began: now(),
             all: Ticks::now().busy_s(),
             own: own_cpu_s(),
-            threads: threads_cpu_s(Path::new(OWN_THREADS)),
+            threads: threads_cpu_s(std::process::id()),
         }
     }
 
@@ -66,7 +65,7 @@ impl Watch {
     /// Cores that the threads of that name kept busy since.
     pub(crate) fn threads(&self, name: &str) -> f64 {
         let before = self.threads.get(name).copied().unwrap_or_default();
-        let after = threads_cpu_s(Path::new(OWN_THREADS))
+        let after = threads_cpu_s(std::process::id())
             .get(name)
             .copied()
             .unwrap_or_default();
@@ -77,20 +76,19 @@ impl Watch {
 /// Looks at another process from its making on.
 #[derive(Debug)]
 pub(crate) struct ProcessWatch {
-    folder: PathBuf,
+    process: u32,
     threads: BTreeMap<String, f64>,
 }
 
 impl ProcessWatch {
     pub(crate) fn start(process: u32) -> Self {
-        let folder = PathBuf::from(format!("/proc/{process}/task"));
-        let threads = threads_cpu_s(&folder);
-        Self { folder, threads }
+        let threads = threads_cpu_s(process);
+        Self { process, threads }
     }
 
     /// Processor time since of the threads of that name, or of all where none bears it.
     pub(crate) fn cpu_s(&self, name: &str) -> f64 {
-        let after = threads_cpu_s(&self.folder);
+        let after = threads_cpu_s(self.process);
         let counts = |thread: &str| thread == name || !after.contains_key(name);
         let sum = |threads: &BTreeMap<String, f64>| {
             let counted = threads.iter().filter(|(thread, _)| counts(thread));
@@ -137,10 +135,9 @@ pub(crate) fn resident_mb() -> f64 {
 
 /// The same of another process.
 pub(crate) fn resident_of_mb(process: u32) -> f64 {
-    let status = read(&format!("/proc/{process}/status"));
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kib = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
-    kib.unwrap_or_default() * 1_024.0 / 1_000_000.0
+    let status = Process::new(process.cast_signed()).and_then(|it| it.status());
+    let kib = status.ok().and_then(|status| status.vmrss);
+    kib.unwrap_or_default() as f64 * 1_024.0 / 1_000_000.0
 }
 
 /// What all processors together did since the machine's start, in hundredths of a second.
@@ -157,15 +154,17 @@ pub(crate) struct Ticks {
 
 impl Ticks {
     pub(crate) fn now() -> Self {
-        let stat = read("/proc/stat");
-        let fields = stat.lines().next().unwrap_or_default().split_whitespace();
-        let mut ticks = fields.filter_map(|field| field.parse().ok());
-        // user, nice, system, idle, iowait, irq, softirq, steal (proc_stat(5)); guests are in user.
-        let ticks: [f64; 8] = std::array::from_fn(|_| ticks.next().unwrap_or_default());
+        let (busy, idle, nice) = KernelStats::current().map_or((0, 0, 0), |stats| {
+            let cpu = stats.total;
+            // Guests are included in `user`.
+            let overhead: u64 = [cpu.irq, cpu.softirq, cpu.steal].iter().flatten().sum();
+            let idle = cpu.idle + cpu.iowait.unwrap_or_default();
+            (cpu.user + cpu.system + overhead, idle, cpu.nice)
+        });
         Self {
-            all: ticks.iter().sum(),
-            idle: ticks[3] + ticks[4],
-            nice: ticks[1],
+            all: (busy + idle + nice) as f64,
+            idle: idle as f64,
+            nice: nice as f64,
             own_s: swimlet_report::cpu_s(),
             at: now(),
         }
@@ -181,7 +180,7 @@ impl Ticks {
     }
 
     fn busy_s(self) -> f64 {
-        (self.all - self.idle) / TICKS_PER_S
+        seconds(self.all - self.idle)
     }
 }
 
@@ -200,51 +199,41 @@ pub(crate) fn descendants() -> impl Iterator<Item = u32> {
 /// Processor time of this process and of those that it started, the ended ones included.
 fn own_cpu_s() -> f64 {
     let own = own_processes();
-    own.values().map(|stat| cpu_of_s(stat, 4)).sum()
+    let ticks = |stat: &Stat| (stat.utime + stat.stime) as f64 + (stat.cutime + stat.cstime) as f64;
+    seconds(own.values().map(ticks).sum())
 }
 
-/// This process and its descendants, with the texts of their `stat`.
-fn own_processes() -> BTreeMap<u32, String> {
-    let mut all = BTreeMap::new();
-    for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let process = entry.file_name().to_str().and_then(|it| it.parse().ok());
-        if let Some(process) = process {
-            all.insert(process, read(&format!("/proc/{process}/stat")));
-        }
-    }
-    let own = std::process::id();
-    let descends = |process: u32| {
-        std::iter::successors(Some(process), |it| parent(all.get(it)?)).any(|it| it == own)
-    };
-    let own = all.iter().filter(|(process, _)| descends(**process));
+/// This process and its descendants.
+fn own_processes() -> BTreeMap<u32, Stat> {
+    let stats = all_processes().into_iter().flatten();
+    let stats = stats.filter_map(|process| process.ok()?.stat().ok());
+    let all: BTreeMap<_, _> = stats.map(|it| (it.pid.cast_unsigned(), it)).collect();
+    let parent = |process: &u32| Some(all.get(process)?.ppid.cast_unsigned());
+    let is_own =
+        |process| std::iter::successors(Some(process), parent).any(|it| it == std::process::id());
+    let own = all.iter().filter(|(process, _)| is_own(**process));
     own.map(|(process, stat)| (*process, stat.clone()))
         .collect()
 }
 
-/// Who started the process of that `stat`: its second field after the name (proc_pid_stat(5)).
-fn parent(stat: &str) -> Option<u32> {
-    let rest = stat.rsplit(')').next()?;
-    rest.split_whitespace().nth(1)?.parse().ok()
-}
-
-/// Processor time of all threads of a process, by their names.
-fn threads_cpu_s(folder: &Path) -> BTreeMap<String, f64> {
+/// The CPU time of a process's threads in seconds, by thread name.
+fn threads_cpu_s(process: u32) -> BTreeMap<String, f64> {
     let mut all = BTreeMap::new();
-    for thread in std::fs::read_dir(folder).into_iter().flatten() {
-        let Ok(thread) = thread else { continue };
-        let path = thread.path();
-        let file = |name| std::fs::read_to_string(path.join(name)).unwrap_or_default();
-        // In nanoseconds, where `stat` counts hundredths of a second: too coarse for one agent.
-        let nanos = file("schedstat");
-        let nanos = nanos.split(' ').next().and_then(|it| it.parse().ok());
-        let cpu = nanos.map_or_else(|| cpu_of_s(&file("stat"), 2), |nanos: f64| nanos / 1e9);
-        *all.entry(file("comm").trim().to_owned()).or_default() += cpu;
+    let threads = Process::new(process.cast_signed()).and_then(|it| it.tasks());
+    for thread in threads.into_iter().flatten().flatten() {
+        let Ok(stat) = thread.stat() else { continue };
+        // `stat` counts hundredths of a second, which is too coarse for one agent.
+        let cpu = match thread.schedstat() {
+            Ok(scheduled) => scheduled.sum_exec_runtime as f64 / 1e9,
+            Err(_) => seconds((stat.utime + stat.stime) as f64),
+        };
+        *all.entry(stat.comm.trim().to_owned()).or_default() += cpu;
     }
     all
 }
 
-fn read(path: &str) -> String {
-    std::fs::read_to_string(path).unwrap_or_default()
+fn seconds(ticks: f64) -> f64 {
+    ticks / procfs::ticks_per_second() as f64
 }
 
 #[expect(
@@ -296,13 +285,14 @@ mod tests {
     #[test]
     fn work_shows_as_our_own() {
         let watch = Watch::start();
-        let name = read("/proc/thread-self/comm").trim().to_owned();
+        let name = std::fs::read_to_string("/proc/thread-self/comm").unwrap();
+        let name = name.trim();
         // Ticks are coarse.
         while own_cpu_s() - watch.own < 0.2 {
             std::hint::spin_loop();
         }
         assert!(watch.load().own > 0.0);
-        assert!(watch.threads(&name) > 0.0, "{name}");
+        assert!(watch.threads(name) > 0.0, "{name}");
         assert!(resident_mb() > 1.0);
     }
 

@@ -1,23 +1,26 @@
-//! Figures for people.
+//! The results of a run as text.
 
 use std::fmt::Write as _;
 
+use comfy_table::{Cell, CellAlignment, Table, presets};
+
 use crate::figures::{Figure, Findings, Unit};
 
-/// All phases with their figures, and what they are to reach.
+/// All phases with their figures and targets.
 pub(crate) fn of(findings: &Findings) -> String {
-    let figures = findings.phases.iter().flat_map(|phase| &phase.figures);
-    let width = figures.map(|figure| figure.name.chars().count()).max();
-    let width = width.unwrap_or_default();
     let mut text = String::new();
     for phase in &findings.phases {
+        let mut table = Table::new();
+        table.load_preset(presets::NOTHING);
+        table.add_rows(phase.figures.iter().map(|figure| {
+            [
+                Cell::new(format!(" {}", figure.name)),
+                Cell::new(shown(figure.value, figure.unit)).set_alignment(CellAlignment::Right),
+                Cell::new(bar(figure, findings.quick)),
+            ]
+        }));
         // Writing to a string cannot fail.
-        let _ = writeln!(text, "{}", phase.name);
-        for figure in &phase.figures {
-            let bar = bar(figure, findings.quick);
-            let value = shown(figure.value, figure.unit);
-            let _ = writeln!(text, "  {:width$}  {value:>16}  {bar}", figure.name);
-        }
+        let _ = writeln!(text, "{}\n{}", phase.name, table.trim_fmt());
         if let Some(why) = phase.load.distrust()
             && !findings.is_simulated()
         {

@@ -131,7 +131,7 @@ async fn rested(
     rest.await;
     let after = Sent::ask(admin).await?;
     let seconds = span.watch.seconds();
-    let descriptors = std::fs::read_dir(format!("/proc/{process}/fd"))?.count();
+    let descriptors = procfs::process::Process::new(process.cast_signed())?.fd_count()?;
     let memory_most = if nodes <= 500 { 25.0 } else { 40.0 };
     let datagrams = after.datagrams - before.datagrams;
     let own_ms = watch.cpu_s("") * 1_000.0 / seconds;

@@ -41,7 +41,7 @@ use pace::Pace;
 use swimlet_aggregator::{self as aggregator, Aggregator};
 use swimlet_demo::loopback::{AGGREGATORS, Loopback, Place};
 use swimlet_member::activity::{Activity, Notification, Subscriber};
-use swimlet_member::round_trips::{self, RoundTrips};
+use swimlet_member::round_trips::RoundTrips;
 use swimlet_member::start::Tasks;
 use swimlet_member::swarm::Shared;
 use swimlet_process::os::{descriptor_limit, raise_descriptor_limit};
@@ -364,11 +364,7 @@ impl Swarm {
     /// Within what time so many percent of the probes were answered that were answered since the
     /// last call.
     pub(crate) fn probe_times(&self, percents: &[u64]) -> Vec<Option<Duration>> {
-        let steps = self.builder.shared.round_trips.take();
-        percents
-            .iter()
-            .map(|percent| round_trips::percentile(&steps, *percent))
-            .collect()
+        self.builder.shared.round_trips.take(percents)
     }
 
     /// Queries every running member and returns a summary of the mesh.

@@ -1,69 +1,55 @@
-//! How long answers to probes take, of all members of a process together.
+//! Round-trip times of probes, over all members of a benchmark process.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use hdrhistogram::Histogram;
 use swimlet_protocol::{Few, MemberKey, Moment};
 
-/// Steps of each doubling: what is told is at most a fifth too long.
-const STEPS: usize = 4;
-/// Doublings of a microsecond that are told apart, up to a minute.
-const DOUBLINGS: usize = 26;
+/// Significant decimal digits: a reported time is at most 1% too long.
+const DIGITS: u8 = 2;
 
-/// A histogram of round trips.
+/// A shared histogram of round trips, in microseconds.
 #[derive(Debug)]
-pub struct RoundTrips([AtomicU64; STEPS * DOUBLINGS]);
+pub struct RoundTrips(Mutex<Histogram<u64>>);
 
-/// A member's probes that wait for their answers, one for each subject.
+/// A member's unanswered probes, one for each subject.
 pub(super) struct Stopwatch {
     sent: Few<MemberKey, (u32, Moment)>,
     into: Arc<RoundTrips>,
 }
 
 impl Default for RoundTrips {
+    #[expect(clippy::expect_used, reason = "up to five digits are valid")]
     fn default() -> Self {
-        Self([const { AtomicU64::new(0) }; STEPS * DOUBLINGS])
+        Self(Mutex::new(
+            Histogram::new(DIGITS).expect("a valid precision"),
+        ))
     }
 }
 
 impl RoundTrips {
     fn count(&self, took: Duration) {
-        if let Some(step) = self.0.get(step_of(took)) {
-            step.fetch_add(1, Ordering::Relaxed);
-        }
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        // The histogram grows as needed, and rejects only times of thousands of years.
+        let _ = self.histogram().record(micros);
     }
 
-    /// Takes what was counted since the last call.
-    pub fn take(&self) -> Vec<u64> {
-        self.0
-            .iter()
-            .map(|step| step.swap(0, Ordering::Relaxed))
-            .collect()
+    /// Returns these percentiles of the round trips since the last call; `None` if there were none.
+    pub fn take(&self, percents: &[u64]) -> Vec<Option<Duration>> {
+        let mut histogram = self.histogram();
+        let percentile = |&percent: &u64| {
+            let micros = histogram.value_at_percentile(percent as f64);
+            (!histogram.is_empty()).then_some(Duration::from_micros(micros))
+        };
+        let times = percents.iter().map(percentile).collect();
+        histogram.reset();
+        times
     }
-}
 
-/// Within what time so many percent of these round trips were over; `None` if there are none.
-pub fn percentile(steps: &[u64], percent: u64) -> Option<Duration> {
-    let all: u64 = steps.iter().sum();
-    let wanted = (all * percent).div_ceil(100).max(1);
-    let mut seen = 0;
-    let step = steps.iter().position(|count| {
-        seen += count;
-        seen >= wanted
-    })?;
-    Some(end_of(step))
-}
-
-/// The first step that ends after `took`.
-fn step_of(took: Duration) -> usize {
-    let micros = (took.as_secs_f64() * 1_000_000.0).max(1.0);
-    let step = (micros.log2() * STEPS as f64) as usize + 1;
-    step.min(STEPS * DOUBLINGS - 1)
-}
-
-fn end_of(step: usize) -> Duration {
-    Duration::from_secs_f64((step as f64 / STEPS as f64).exp2() / 1_000_000.0)
+    fn histogram(&self) -> MutexGuard<'_, Histogram<u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Stopwatch {
@@ -78,7 +64,7 @@ impl Stopwatch {
         self.sent.insert(to, (seq, now));
     }
 
-    /// An answer to an older probe is none: its subject was given up as late.
+    /// Ignores an answer to an older probe, which has already timed out.
     pub(super) fn answered(&mut self, now: Moment, from: MemberKey, seq: u32) {
         if let Some((sent_seq, sent)) = self.sent.remove(&from)
             && sent_seq == seq
@@ -107,16 +93,11 @@ mod tests {
         stopwatch.answered(at(401), peer, 99);
         stopwatch.sent(at(500), peer, 101);
         stopwatch.answered(at(700), peer, 101);
-        let steps = round_trips.take();
-        assert_eq!(steps.iter().sum::<u64>(), 100, "the late one is left out");
-        let within = |percent, ms: std::ops::Range<u64>| {
-            let found = percentile(&steps, percent).unwrap();
-            let range = Duration::from_millis(ms.start)..Duration::from_millis(ms.end);
-            assert!(range.contains(&found), "{percent}: {found:?}");
-        };
-        within(50, 1..2);
-        within(99, 1..2);
-        within(100, 200..240);
-        assert_eq!(percentile(&round_trips.take(), 50), None);
+        let count = round_trips.histogram().len();
+        assert_eq!(count, 100, "the late one is left out");
+        let times = round_trips.take(&[50, 99, 100]).into_iter().flatten();
+        let millis: Vec<_> = times.map(|time| time.as_millis()).collect();
+        assert_eq!(millis, [1, 1, 200]);
+        assert_eq!(round_trips.take(&[50]), [None]);
     }
 }
