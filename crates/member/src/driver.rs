@@ -29,7 +29,7 @@ use super::gauges;
 use super::handle::{Command, Handle};
 use super::log::{MeshLog, Name, port_result};
 use super::outbox::Outbox;
-use super::rejections::Rejections;
+use super::rejections::{Check, Rejections};
 use super::state::PEERS_MAX;
 #[cfg(feature = "test-hooks")]
 use crate::{round_trips::Stopwatch, swarm::Shared};
@@ -91,6 +91,7 @@ struct Checked {
     token: u64,
     port: SocketAddr,
     node: Option<NodeName>,
+    started: Moment,
     reply: check::Reply,
 }
 
@@ -292,12 +293,17 @@ impl Driver {
             }
             return PortAnswer::Untried;
         }
-        // On a path that never worked, a timeout is no evidence anyway.
-        if reply.rejected && self.member.verifier().baseline().holds(now, port) {
-            self.rejections.note(now, port);
-        }
         debug!(%port, node, result = port_result(reply.answer), "checked a kubelet port");
-        self.rejections.correct(now, port, reply.answer)
+        let icmp_error = self.transport.last_icmp_error(port.ip());
+        let check = Check {
+            port,
+            started: checked.started,
+            answer: reply.answer,
+            rejected: reply.rejected,
+            in_baseline: self.member.verifier().baseline().holds(now, port),
+            mesh_icmp_error: icmp_error.map(|at| now.before(at.elapsed())),
+        };
+        self.rejections.correct(now, &check)
     }
 
     fn on_command(&mut self, command: Command) {
@@ -365,7 +371,7 @@ impl Driver {
 
     fn check(&mut self, token: u64, port: SocketAddr, node: Option<NodeName>, limit: Duration) {
         let transport = self.transport.clone();
-        let time_is_up = self.clock.sleep(limit);
+        let (started, time_is_up) = (self.clock.now(), self.clock.sleep(limit));
         #[cfg(feature = "test-hooks")]
         let place = self
             .shared
@@ -382,6 +388,7 @@ impl Driver {
                 token,
                 port,
                 node,
+                started,
                 reply,
             }
         });

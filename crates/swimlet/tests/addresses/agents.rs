@@ -16,24 +16,24 @@ use swimlet_transport::ca::Authority;
 use crate::network::{Host, Network};
 use crate::{Running, SOON};
 
-const DAY: Duration = Duration::from_secs(24 * 3_600);
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 3_600);
 const IGNORED: &str = "ignored another host's answer";
 
 /// A network with the agent `verifier` on the host of that name. It is the seed of all others.
-struct Mesh {
-    network: Network,
+pub(crate) struct Mesh {
+    pub(crate) network: Network,
     folder: PathBuf,
-    authority: Authority,
+    pub(crate) authority: Authority,
 }
 
-struct Agent<'a> {
+pub(crate) struct Agent<'a> {
     host: &'a Host,
     process: Running,
     log: PathBuf,
 }
 
 impl Mesh {
-    fn new(test: &str) -> Self {
+    pub(crate) fn new(test: &str) -> Self {
         let folder = format!("swimlet-addresses-{}-{test}", std::process::id());
         let folder = std::env::temp_dir().join(folder);
         std::fs::create_dir_all(&folder).unwrap();
@@ -44,15 +44,15 @@ impl Mesh {
         }
     }
 
-    fn verifier(&self) -> Agent<'_> {
+    pub(crate) fn verifier(&self) -> Agent<'_> {
         self.start(&self.network.verifier, "verifier", "10.0.1.2")
     }
 
-    fn node(&self, advertise: &str) -> Agent<'_> {
+    pub(crate) fn node(&self, advertise: &str) -> Agent<'_> {
         self.start(&self.network.node, "node", advertise)
     }
 
-    fn start<'a>(&self, host: &'a Host, name: &str, advertise: &str) -> Agent<'a> {
+    pub(crate) fn start<'a>(&self, host: &'a Host, name: &str, advertise: &str) -> Agent<'a> {
         let file = |what: &str| self.folder.join(format!("{name}.{what}"));
         let identity = format!("spiffe://test/node/{name}").parse().unwrap();
         let issued = self.authority.issue(&identity, DAY).unwrap();
@@ -63,7 +63,10 @@ impl Mesh {
         host.enter();
         let process = Command::new(env!("CARGO_BIN_EXE_swimlet"))
             .args(["agent", "--cluster-id=test", "--log-level=debug"])
-            .args(["--seeds=10.0.1.2:10270", "--admin-bind=127.0.0.1:10272"])
+            .args([
+                "--seeds=10.0.1.2:10270,[fd00:1::2]:10270",
+                "--admin-bind=127.0.0.1:10272",
+            ])
             .arg(format!("--name={name}"))
             .arg(format!("--advertise={advertise}"))
             .arg(format!("--cert-file={}", file("crt").display()))
@@ -107,12 +110,12 @@ impl Agent<'_> {
             .await;
     }
 
-    async fn shows(&self, series: &str, value: f64) {
+    pub(crate) async fn shows(&self, series: &str, value: f64) {
         let shows = async || Ok(metric(&self.get("/metrics").await?, series)? == value);
         self.wait(series, shows).await;
     }
 
-    async fn has_a_peer(&self) {
+    pub(crate) async fn has_a_peer(&self) {
         self.shows("swimlet_mesh_members{state=\"alive\"}", 1.0)
             .await;
     }
@@ -127,7 +130,7 @@ impl Agent<'_> {
 }
 
 /// Serves a kubelet port with a self-signed certificate for `name`, on all addresses of `host`.
-fn kubelet(host: &Host, name: &str) {
+pub(crate) fn kubelet(host: &Host, name: &str) {
     let issued = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     let key = PrivatePkcs8KeyDer::from(issued.signing_key.serialize_der());
     let config =

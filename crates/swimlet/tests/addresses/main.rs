@@ -9,6 +9,7 @@
 )]
 
 mod agents;
+mod firewall;
 mod icmp;
 mod network;
 

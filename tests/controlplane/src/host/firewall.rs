@@ -51,6 +51,15 @@ impl Host {
         self.add_rules(&[(Direction::In, rule)])
     }
 
+    /// Answers everything from other hosts with an ICMP "administratively prohibited".
+    ///
+    /// # Errors
+    /// As for [`Host::block_udp`].
+    pub fn reject_all(&self) -> Result<()> {
+        let rule = "iifname \"eth0\" reject with icmpx admin-prohibited";
+        self.add_rules(&[(Direction::In, rule.to_owned())])
+    }
+
     /// Drops everything from and to `peers`.
     ///
     /// # Errors

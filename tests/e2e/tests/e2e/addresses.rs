@@ -1,11 +1,15 @@
-//! Nodes whose addresses mislead: only an ExternalIP, or a floating address.
+//! Nodes whose addresses mislead: only an ExternalIP, a floating address, a rejecting firewall.
 
 use std::process::Command;
+use std::time::Duration;
 
 use serde_json::json;
 use swimlet_e2e::{Ledger, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Node, eventually};
+
+/// Five detection times, and less than the 50 s after which any node without heartbeats is marked.
+const REJECTING: Duration = Duration::from_secs(25);
 
 fn ip(node: &Node, arguments: &str) {
     node.run(Command::new("ip").args(arguments.split(' ')))
@@ -60,5 +64,16 @@ pub(crate) async fn floating_address(world: World) -> World {
     ip(&heir, &format!("address del {}/32 dev lo", dead.address()));
     world.revive(&dead).await;
     ledger.check(&world, &[(dead.name(), 1)]);
+    world
+}
+
+/// Scenario 31: the node's firewall rejects everything, so no heartbeat protects it either.
+pub(crate) async fn rejecting_firewall(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.victim(0);
+    node.reject_all().unwrap();
+    ledger.holds(&world, REJECTING, &[]).await;
+    node.heal().unwrap();
+    world.settled().await;
     world
 }

@@ -92,6 +92,7 @@ const STAGES: &[Stage] = stages! {
         "chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
     }
     enforcing(5, 1) => {
+        "addresses_a_node_whose_firewall_rejects_everything_is_not_marked": addresses::rejecting_firewall,
         "addresses_a_node_with_only_an_external_ip_is_marked": addresses::external_ip_only,
         "addresses_a_dead_node_whose_address_floats_to_another_host_is_marked": addresses::floating_address,
     }
