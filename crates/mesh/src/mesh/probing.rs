@@ -171,6 +171,11 @@ impl Mesh {
             .on_request(now, from, request, &self.links, table, rt)
         {
             self.probe(now, subject, true);
+        } else if self.local.is_aggregator() && request.silent_ms == 0 {
+            // The subject never answered this observer, and may have no path to any of them. With a
+            // link, this aggregator can vouch for it when the observer asks again.
+            let health = self.prober.health();
+            self.links.dial_paced(now, subject, health, table, rt);
         }
     }
 

@@ -203,7 +203,14 @@ fn a_tenth_of_the_links_that_never_connect_costs_nobody_its_life() {
 
 #[test]
 fn a_member_that_few_of_its_observers_reach_is_watched_by_others() {
-    let mut net = Net::formed(51, 3, 40);
+    for seed in 40..64 {
+        // The size decides the new member's name, and with it its observers and its aggregator.
+        cut_off_from_observers(seed, 36 + seed as usize % 8);
+    }
+}
+
+fn cut_off_from_observers(seed: u64, agents: usize) {
+    let mut net = Net::formed(seed, 3, agents);
     // The next one: its observers are those of its name.
     let lonely = net.nodes.len();
     let mut observers = {
@@ -221,8 +228,8 @@ fn a_member_that_few_of_its_observers_reach_is_watched_by_others() {
     // It starts anew behind a policy that closes the paths of all of them.
     net.split(&[lonely], &observers);
     net.restart(lonely, Generation(1_800_000_000_000), lonely);
-    net.run(150 * SECOND);
     let since = net.now;
+    net.run(150 * SECOND);
     let others = |net: &Net| {
         let key = net.key(lonely);
         let mut living = net.living();
@@ -230,14 +237,18 @@ fn a_member_that_few_of_its_observers_reach_is_watched_by_others() {
         living.retain(|&i| net.nodes[i].mesh.subjects().contains(&key));
         living.len()
     };
-    assert!(others(&net) >= INBOUND_MIN, "{} watch it", others(&net));
+    assert!(
+        others(&net) >= INBOUND_MIN,
+        "seed {seed}: {} watch it",
+        others(&net)
+    );
     net.run(60 * SECOND);
-    assert_eq!(wronged(&net, since, &[]), []);
+    assert_eq!(wronged(&net, since, &[]), [], "seed {seed}");
     let death = net.now;
     net.kill(lonely);
     // Whoever took an observer's place probes it as rarely as an observer: once in ten seconds.
     net.run(11 * SECOND);
-    assert!(accusers(&net, death, lonely) >= ACCUSERS_MIN);
+    assert!(accusers(&net, death, lonely) >= ACCUSERS_MIN, "seed {seed}");
 }
 
 #[test]
