@@ -26,6 +26,10 @@ pub(crate) struct AntiEntropy {
     requested_at: Option<Moment>,
     /// Whether the last response was empty, as it is when the peer's rate limit applies.
     deferred: bool,
+    /// Whether this agent's table may still lack most members. That holds from its start until an
+    /// aggregator has sent its table or shown an equal digest: a join may be deferred, and another
+    /// agent may have just started too.
+    catching_up: bool,
     /// Limits the members per second in this member's responses.
     budget: Budget,
     /// The agents whose whole tables this aggregator requested after its start. At most
@@ -45,16 +49,21 @@ pub(crate) struct Response {
 }
 
 impl AntiEntropy {
-    pub(crate) fn new(now: Moment) -> Self {
+    pub(crate) fn new(now: Moment, local: &Local) -> Self {
         Self {
             stable: (0, now),
             pending: None,
             requested_at: None,
             deferred: false,
+            catching_up: !local.is_aggregator(),
             budget: Budget::new(now, SYNC_MEMBERS_RATE, SYNC_MEMBERS_BURST),
             recovery_asked: BTreeSet::new(),
             recovery_responses: 0,
         }
+    }
+
+    pub(crate) const fn set_caught_up(&mut self) {
+        self.catching_up = false;
     }
 
     /// Returns the peer whose response is outstanding.
@@ -75,13 +84,17 @@ impl AntiEntropy {
         if self.stable.0 != ours {
             self.stable = (ours, now);
         }
-        let link = links.get_mut(from);
-        let Some(since) = link.and_then(|link| link.record_digest(now, ours == theirs)) else {
+        let Some(link) = links.get_mut(from) else {
             return false;
         };
-        // While updates are arriving, they will probably remove the difference.
+        let Some(since) = link.record_digest(now, ours == theirs) else {
+            self.catching_up &= link.role() != Role::Aggregator;
+            return false;
+        };
+        // While updates are arriving, they will probably remove the difference. They do not bring
+        // the members that joined before this one.
         let is_stable = now.since(self.stable.1) >= DIFFER_AFTER;
-        let patience = if is_stable || self.deferred {
+        let patience = if is_stable || self.deferred || self.catching_up {
             DIFFER_AFTER
         } else {
             DIFFER_MAX
@@ -89,9 +102,12 @@ impl AntiEntropy {
         if now.since(since) < patience || self.pending.is_some() {
             return false;
         }
-        let limited = self
-            .requested_at
-            .is_some_and(|at| now.since(at) < SYNC_INTERVAL);
+        let interval = if self.catching_up && self.deferred {
+            DIFFER_AFTER
+        } else {
+            SYNC_INTERVAL
+        };
+        let limited = self.requested_at.is_some_and(|at| now.since(at) < interval);
         rt.stats.syncs_deferred += u64::from(limited);
         !limited
     }
@@ -186,6 +202,7 @@ impl AntiEntropy {
             self.deferred = part.members.is_empty();
             let counts = from_agent && !self.deferred;
             self.recovery_responses = self.recovery_responses.saturating_add(counts.into());
+            self.catching_up &= self.deferred || role != Some(Role::Aggregator);
             self.cancel(from);
         }
         response

@@ -33,6 +33,10 @@ pub(crate) struct Link {
 }
 
 impl Link {
+    pub(crate) const fn role(&self) -> Role {
+        self.role
+    }
+
     /// Returns whether the next frame is to carry this member's record.
     pub(crate) const fn take_hello(&mut self) -> bool {
         let due = self.hellos > 0;

@@ -87,6 +87,7 @@ impl Mesh {
         let mut mesh = Self::sharing(now, config, members.commons());
         mesh.table = members.table_of(mesh.key(), now);
         mesh.joins.set_joined(&mut mesh.rt.timers);
+        mesh.anti_entropy.set_caught_up();
         mesh.rt.timers.set(Timer::Repair, now);
         mesh
     }
@@ -115,6 +116,7 @@ impl Mesh {
         }
         Self {
             rt,
+            anti_entropy: AntiEntropy::new(now, &local),
             local,
             table: Table::new(key, commons, config.seed),
             suspicions: Suspicions::default(),
@@ -124,7 +126,6 @@ impl Mesh {
             links: Links::new(now),
             home: Home::default(),
             joins: Joins::new(now, config.seeds, config.peers),
-            anti_entropy: AntiEntropy::new(now),
             gossip: Gossip::new(now, key),
             broadcasts: Broadcasts::default(),
             reports: Reports::default(),

@@ -1,4 +1,3 @@
-
 use super::*;
 
 fn member(i: u64, role: Role) -> Member {

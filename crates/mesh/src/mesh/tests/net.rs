@@ -68,6 +68,8 @@ pub(super) struct Net {
     pub(super) lossy: BTreeMap<usize, f64>,
     /// Members sent in answers to syncs.
     pub(super) synced: usize,
+    /// The number of upcoming sync responses to empty, as the responder's rate limit does.
+    pub(super) deferred_syncs: usize,
     /// How long a datagram takes beside some milliseconds.
     pub(super) distance: Duration,
     /// How long a handshake takes.
@@ -117,6 +119,7 @@ impl Net {
             mute: BTreeSet::new(),
             lossy: BTreeMap::new(),
             synced: 0,
+            deferred_syncs: 0,
             distance: Duration::ZERO,
             handshake: Duration::from_millis(5),
             trace: None,
@@ -463,7 +466,11 @@ impl Net {
                     );
                 }
             }
-            Output::SyncReply { token, parts } => {
+            Output::SyncReply { token, mut parts } => {
+                if self.deferred_syncs > 0 {
+                    self.deferred_syncs -= 1;
+                    parts = crate::anti_entropy::parts(Vec::new());
+                }
                 let (asking, start, answering) = self.streams.remove(&token).unwrap();
                 let from = self.key(answering);
                 for part in parts {

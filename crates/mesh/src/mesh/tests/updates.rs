@@ -235,3 +235,73 @@ fn restarted_aggregators_are_told_whom_the_mesh_gave_up_without_them() {
         .any(|(_, i, event)| i >= 3 && matches!(event, Event::Remembered { .. }));
     assert!(!agents_told, "agents have no judge");
 }
+
+/// Restarts an agent every half second, as a roll-out does, until `joiner` knows all members.
+/// Returns how long that took.
+fn roll_until_caught_up(net: &mut Net, joiner: usize) -> Duration {
+    let start = net.now;
+    net.seeds = (0..3).map(net::address).collect();
+    for round in 0..180 {
+        if net.nodes[joiner].mesh.stats().members as usize + 1 == net.nodes.len() {
+            break;
+        }
+        let node = 3 + round % 20;
+        net.restart(node, Generation(1_800_000_000_000 + round as u64), node);
+        net.run(SECOND / 2);
+    }
+    net.now - start
+}
+
+/// During a roll-out updates never pause, and they name only the agents that restart.
+#[test]
+fn an_agent_that_joins_through_a_new_agent_soon_gets_the_whole_table() {
+    let catch_up = |seed, trusts_first_table| {
+        let mut net = Net::formed(seed, 3, 100);
+        // The first agent's join is deferred, so it knows only an aggregator when the second asks.
+        net.deferred_syncs = 1;
+        let first = net.add(Role::Agent);
+        net.run(SECOND / 4);
+        net.seeds = vec![net::address(first)];
+        let second = net.add(Role::Agent);
+        net.run(SECOND / 4);
+        assert!(net.nodes[second].mesh.stats().members < 10);
+        if trusts_first_table {
+            net.nodes[second].mesh.anti_entropy.set_caught_up();
+        }
+        roll_until_caught_up(&mut net, second)
+    };
+    for seed in 0..5 {
+        // A link must show differing digests twice, and its exchanges are up to 12.5 s apart.
+        let took = catch_up(seed, false);
+        assert!(took <= 15 * SECOND, "seed {seed}: {took:?}");
+    }
+    let took = catch_up(0, true);
+    assert!(took >= 30 * SECOND, "{took:?}");
+}
+
+#[test]
+fn a_new_agent_retries_deferred_syncs_within_seconds() {
+    let mut net = Net::formed(5, 3, 60);
+    net.deferred_syncs = 4;
+    let joiner = net.add(Role::Agent);
+    let knows_all = |net: &Net| net.nodes[joiner].mesh.stats().members == 63;
+    assert!(net.run_until(25 * SECOND, knows_all));
+    assert_eq!(net.deferred_syncs, 0);
+}
+
+/// An aggregator's table is complete, so a roll-out is no reason to fetch it again.
+#[test]
+fn an_agent_that_joins_through_an_aggregator_needs_no_second_sync() {
+    let mut net = Net::formed(6, 3, 60);
+    let joiner = net.add(Role::Agent);
+    for round in 0..60 {
+        // It misses one restart, so its digest differs throughout.
+        net.mute = (0..63)
+            .filter(|_| round == 2)
+            .map(|i| (i, joiner))
+            .collect();
+        net.restart(3 + round, Generation(1_800_000_000_000), 3 + round);
+        net.run(SECOND / 2);
+    }
+    assert_eq!(net.nodes[joiner].mesh.stats().syncs, 0);
+}
