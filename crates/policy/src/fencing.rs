@@ -1,0 +1,266 @@
+//! The fencing section of a policy.
+//!
+//! Device addresses are listed in the policy by node name. They never come from a Node's labels,
+//! annotations or status, which its kubelet can write.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::{Limit, Mode, OBJECT_NAME};
+
+/// When and how the nodes of a pool are fenced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Fencing {
+    /// Observe only reports what the fencer would do. Enforce cuts power and releases pods.
+    #[serde(default)]
+    pub mode: Mode,
+    /// How many nodes of the pool may be fenced at once: a count, or a percentage that rounds up.
+    /// A node counts until it returns or its Node is deleted.
+    #[serde(default = "one_node", deserialize_with = "limit_or_one_node")]
+    pub max_fenced: Limit,
+    /// The minimum time between the starts of two fences in the pool.
+    #[serde(default = "number::<60>")]
+    #[schemars(with = "i32", range(min = 0, max = 86400))]
+    pub cooldown_seconds: u32,
+    /// How long a node must stay unreachable before its power is cut. A machine that is off already
+    /// is released without this delay.
+    #[serde(default = "number::<60>")]
+    #[schemars(with = "i32", range(min = 0, max = 86400))]
+    pub power_off_delay_seconds: u32,
+    /// Whether to power a machine on once its pods and volume attachments are gone: Never,
+    /// AfterPowerOff (only if the fencer cut its power) or Always.
+    #[serde(default)]
+    pub power_on: PowerOn,
+    /// How often one node may be fenced within repeatWindowSeconds. Further fences need an
+    /// operator's confirmation.
+    #[serde(default = "number::<3>")]
+    #[schemars(with = "i32", range(min = 1, max = 32))]
+    pub repeat_limit: u32,
+    /// The period over which repeatLimit counts.
+    #[serde(default = "number::<86400>")]
+    #[schemars(with = "i32", range(min = 1, max = 2592000))]
+    pub repeat_window_seconds: u32,
+    /// The ways to prove that a machine is off, in order of preference. An operator's confirmation
+    /// is accepted too, so the list may be empty. Nothing is released while any method reports
+    /// that the machine is on.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 8),
+        extend("x-kubernetes-list-type" = "atomic", "x-kubernetes-validations" = [{
+            "rule": "self.all(a, self.exists_one(b, a.name == b.name))",
+            "message": "method names must be unique",
+        }])
+    )]
+    pub methods: Vec<Method>,
+}
+
+const fn one_node() -> Limit {
+    Limit::Count(1)
+}
+
+/// kube makes an optional int-or-string nullable, so the API server stores an explicit null.
+fn limit_or_one_node<'de, D: Deserializer<'de>>(from: D) -> Result<Limit, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_else(one_node))
+}
+
+const fn number<const N: u32>() -> u32 {
+    N
+}
+
+/// When the fencer powers a released machine on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum PowerOn {
+    /// Leave it off.
+    #[default]
+    Never,
+    /// Only if the fencer cut its power.
+    AfterPowerOff,
+    /// Also if the fencer found it off.
+    Always,
+}
+
+/// One way to prove that a machine is off.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[schemars(extend("x-kubernetes-validations" = [
+    {
+        "rule": "(self.type == 'Redfish') == has(self.redfish)",
+        "message": "redfish must be set for the type Redfish, and for no other",
+    },
+    {
+        "rule": "(self.type == 'FenceAgent') == has(self.fenceAgent)",
+        "message": "fenceAgent must be set for the type FenceAgent, and for no other",
+    },
+    {
+        "rule": "self.name != 'operator'",
+        "message": "the name operator is reserved for an operator's confirmation",
+    },
+]))]
+#[non_exhaustive]
+pub struct Method {
+    /// The method's name in status and Events.
+    #[schemars(length(max = 63), pattern(OBJECT_NAME))]
+    pub name: String,
+    /// Redfish, FenceAgent or CloudShutdownTaint.
+    #[serde(rename = "type")]
+    pub type_: MethodType,
+    /// Never change the power state: release a node only if its machine is off by itself.
+    /// CloudShutdownTaint is always read-only.
+    #[serde(default)]
+    pub read_only: bool,
+    /// How long the machine may take to power off before the next method is tried.
+    #[serde(default = "number::<60>")]
+    #[schemars(with = "i32", range(min = 5, max = 600))]
+    pub timeout_seconds: u32,
+    /// The settings of the type Redfish.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub redfish: Option<Redfish>,
+    /// The settings of the type FenceAgent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence_agent: Option<FenceAgent>,
+}
+
+/// The kind of a fencing method.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub enum MethodType {
+    /// A BMC's Redfish API.
+    Redfish,
+    /// A ClusterLabs fence agent.
+    FenceAgent,
+    /// The taint that the cloud controller manager sets on a stopped instance.
+    CloudShutdownTaint,
+}
+
+/// The BMCs of a pool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Redfish {
+    /// A Secret in swimlet's namespace with the keys username, password and ca.crt. The BMC's
+    /// certificate is always verified against ca.crt.
+    #[schemars(length(max = 253), pattern(OBJECT_NAME))]
+    pub secret_name: String,
+    /// The BMC of each node. The method does not apply to other nodes.
+    #[schemars(
+        length(min = 1, max = 5000),
+        extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["node"])
+    )]
+    pub targets: Vec<RedfishTarget>,
+}
+
+/// The BMC of one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct RedfishTarget {
+    /// The Node's name.
+    #[schemars(length(max = 253), pattern(OBJECT_NAME))]
+    pub node: String,
+    /// The BMC's https URL. If the BMC manages several systems, include the system's path, such as
+    /// /redfish/v1/Systems/1.
+    #[schemars(length(max = 512), pattern(r"^https://[^/@?#\s]+(/[^?#\s]*)?$"))]
+    pub url: String,
+    /// The UUID that the BMC must report for the system. Defaults to the Node's
+    /// status.nodeInfo.systemUUID.
+    #[serde(rename = "systemUUID")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern(r"^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$"))]
+    pub system_uuid: Option<String>,
+    /// Replaces the method's Secret for this node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), pattern(OBJECT_NAME))]
+    pub secret_name: Option<String>,
+}
+
+/// A fence agent and its devices.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct FenceAgent {
+    /// The program, such as fence_ipmilan. It must be in the fencer's image and on its allow-list.
+    #[schemars(length(max = 63), pattern(r"^fence_[a-z0-9_]+$"))]
+    pub program: String,
+    /// The agent's parameters for all nodes. Put credentials into the Secret.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 32))]
+    pub parameters: BTreeMap<String, String>,
+    /// A Secret in swimlet's namespace. Each of its keys is a parameter, such as password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), pattern(OBJECT_NAME))]
+    pub secret_name: Option<String>,
+    /// The device of each node. The method does not apply to other nodes.
+    #[schemars(
+        length(min = 1, max = 5000),
+        extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["node"])
+    )]
+    pub targets: Vec<AgentTarget>,
+}
+
+/// The fence agent's parameters for one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct AgentTarget {
+    /// The Node's name.
+    #[schemars(length(max = 253), pattern(OBJECT_NAME))]
+    pub node: String,
+    /// The parameters that identify the machine, such as ip or plug. They override the method's.
+    #[schemars(extend("minProperties" = 1, "maxProperties" = 32))]
+    pub parameters: BTreeMap<String, String>,
+    /// Replaces the method's Secret for this node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), pattern(OBJECT_NAME))]
+    pub secret_name: Option<String>,
+}
+
+/// The health of a pool's fence devices, which the fencer checks while their nodes are Ready.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct FencingStatus {
+    /// The metadata.generation that was checked.
+    pub observed_generation: i64,
+    /// When the check ended.
+    #[schemars(with = "String", extend("format" = "date-time"))]
+    pub last_check_time: Time,
+    /// The number of devices that passed the check.
+    pub healthy_devices: i32,
+    /// The devices that failed it.
+    #[serde(default)]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub problems: Vec<DeviceProblem>,
+}
+
+impl FencingStatus {
+    /// Returns the result of a check that has found no device yet.
+    #[must_use]
+    pub const fn new(observed_generation: i64, last_check_time: Time) -> Self {
+        Self {
+            observed_generation,
+            last_check_time,
+            healthy_devices: 0,
+            problems: Vec::new(),
+        }
+    }
+}
+
+/// A fence device that failed its check.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct DeviceProblem {
+    /// The Node's name.
+    pub node: String,
+    /// The method's name.
+    pub method: String,
+    /// The cause, in CamelCase. A device with the reason WrongMachine is not used until it passes
+    /// a check.
+    pub reason: String,
+    /// The cause, in words.
+    pub message: String,
+}

@@ -1,0 +1,32 @@
+//! swimlet's custom resources, in the API group `swimlet.dev/v1alpha1`.
+//!
+//! A [`NodeLivenessPolicy`] configures marking and fencing for a pool of nodes, and [`resolve`]
+//! finds the settings that apply to one node. A [`NodeFence`] records the fencing of one node.
+//! This crate does no I/O.
+//!
+//! The doc comments of the types become the descriptions in `daemonset/crds`. To regenerate those
+//! files, run this crate's tests with `SWIMLET_BLESS=1`.
+
+mod condition;
+mod fence;
+mod fencing;
+mod limit;
+mod policy;
+mod resolve;
+mod selector;
+
+pub use condition::{Condition, ConditionStatus};
+pub use fence::{Confirmation, NodeFence, NodeFenceSpec, NodeFenceStatus, Phase, Unfence};
+pub use fencing::{
+    AgentTarget, DeviceProblem, FenceAgent, Fencing, FencingStatus, Method, MethodType, PowerOn,
+    Redfish, RedfishTarget,
+};
+pub use limit::Limit;
+pub use policy::{
+    Mode, NodeLivenessPolicy, NodeLivenessPolicySpec, NodeLivenessPolicyStatus, Profile,
+};
+pub use resolve::{Defaults, Resolved, resolve};
+pub use selector::{LabelSelector, Operator, Requirement};
+
+/// The pattern of a Kubernetes object's name.
+const OBJECT_NAME: &str = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$";

@@ -1,0 +1,488 @@
+# Generated from crates/policy. Do not edit.
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata:
+  name: nodelivenesspolicies.swimlet.dev
+spec:
+  group: swimlet.dev
+  names:
+    categories:
+    - swimlet
+    kind: NodeLivenessPolicy
+    plural: nodelivenesspolicies
+    shortNames:
+    - nlp
+    singular: nodelivenesspolicy
+  scope: Cluster
+  versions:
+  - additionalPrinterColumns:
+    - jsonPath: .spec.mode
+      name: Mode
+      type: string
+    - jsonPath: .spec.profile
+      name: Profile
+      type: string
+    - jsonPath: .spec.fencing.mode
+      name: Fencing
+      type: string
+    - jsonPath: .status.selectedNodes
+      name: Nodes
+      type: integer
+    - jsonPath: .status.markedNodes
+      name: Marked
+      type: integer
+    - jsonPath: .status.conditions[?(@.type=="Overlapping")].status
+      name: Overlapping
+      type: string
+    - jsonPath: .metadata.creationTimestamp
+      name: Age
+      type: date
+    name: v1alpha1
+    schema:
+      openAPIV3Schema:
+        description: Configures how swimlet marks and fences the nodes of one pool.
+        properties:
+          spec:
+            description: How swimlet treats the failed nodes of one pool.
+            properties:
+              fencing:
+                description: >-
+                  Releases the pods and volumes of an unreachable node once its machine is proven
+                  to be off. Needs the fencer. If unset, the pool is never fenced.
+                nullable: true
+                properties:
+                  cooldownSeconds:
+                    default: 60
+                    description: The minimum time between the starts of two fences in the pool.
+                    format: int32
+                    maximum: 86400.0
+                    minimum: 0.0
+                    type: integer
+                  maxFenced:
+                    default: 1
+                    description: "How many nodes of the pool may be fenced at once: a count, or a percentage that rounds up. A node counts until it returns or its Node is deleted."
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                    x-kubernetes-validations:
+                    - message: must be a count, or a percentage from 0% to 100%
+                      rule: "type(self) == int ? self >= 0 && self <= 1000000 : self.matches('^(100|[1-9]?[0-9])%$')"
+                  methods:
+                    description: >-
+                      The ways to prove that a machine is off, in order of preference. An operator's
+                      confirmation is accepted too, so the list may be empty. Nothing is released while
+                      any method reports that the machine is on.
+                    items:
+                      description: One way to prove that a machine is off.
+                      properties:
+                        fenceAgent:
+                          description: The settings of the type FenceAgent.
+                          nullable: true
+                          properties:
+                            parameters:
+                              additionalProperties:
+                                type: string
+                              description: The agent's parameters for all nodes. Put credentials into the Secret.
+                              maxProperties: 32
+                              type: object
+                            program:
+                              description: >-
+                                The program, such as fence_ipmilan. It must be in the fencer's image and on its
+                                allow-list.
+                              maxLength: 63
+                              pattern: ^fence_[a-z0-9_]+$
+                              type: string
+                            secretName:
+                              description: >-
+                                A Secret in swimlet's namespace. Each of its keys is a parameter, such as
+                                password.
+                              maxLength: 253
+                              nullable: true
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                              type: string
+                            targets:
+                              description: The device of each node. The method does not apply to other nodes.
+                              items:
+                                description: The fence agent's parameters for one node.
+                                properties:
+                                  node:
+                                    description: The Node's name.
+                                    maxLength: 253
+                                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                    type: string
+                                  parameters:
+                                    additionalProperties:
+                                      type: string
+                                    description: >-
+                                      The parameters that identify the machine, such as ip or plug. They override the
+                                      method's.
+                                    maxProperties: 32
+                                    minProperties: 1
+                                    type: object
+                                  secretName:
+                                    description: Replaces the method's Secret for this node.
+                                    maxLength: 253
+                                    nullable: true
+                                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                    type: string
+                                required:
+                                - node
+                                - parameters
+                                type: object
+                              maxItems: 5000
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-map-keys:
+                              - node
+                              x-kubernetes-list-type: map
+                          required:
+                          - program
+                          - targets
+                          type: object
+                        name:
+                          description: The method's name in status and Events.
+                          maxLength: 63
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                          type: string
+                        readOnly:
+                          default: false
+                          description: "Never change the power state: release a node only if its machine is off by itself. CloudShutdownTaint is always read-only."
+                          type: boolean
+                        redfish:
+                          description: The settings of the type Redfish.
+                          nullable: true
+                          properties:
+                            secretName:
+                              description: >-
+                                A Secret in swimlet's namespace with the keys username, password and ca.crt.
+                                The BMC's certificate is always verified against ca.crt.
+                              maxLength: 253
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                              type: string
+                            targets:
+                              description: The BMC of each node. The method does not apply to other nodes.
+                              items:
+                                description: The BMC of one node.
+                                properties:
+                                  node:
+                                    description: The Node's name.
+                                    maxLength: 253
+                                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                    type: string
+                                  secretName:
+                                    description: Replaces the method's Secret for this node.
+                                    maxLength: 253
+                                    nullable: true
+                                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                    type: string
+                                  systemUUID:
+                                    description: >-
+                                      The UUID that the BMC must report for the system. Defaults to the Node's
+                                      status.nodeInfo.systemUUID.
+                                    nullable: true
+                                    pattern: ^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$
+                                    type: string
+                                  url:
+                                    description: >-
+                                      The BMC's https URL. If the BMC manages several systems, include the system's
+                                      path, such as /redfish/v1/Systems/1.
+                                    maxLength: 512
+                                    pattern: ^https://[^/@?#\s]+(/[^?#\s]*)?$
+                                    type: string
+                                required:
+                                - node
+                                - url
+                                type: object
+                              maxItems: 5000
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-map-keys:
+                              - node
+                              x-kubernetes-list-type: map
+                          required:
+                          - secretName
+                          - targets
+                          type: object
+                        timeoutSeconds:
+                          default: 60
+                          description: How long the machine may take to power off before the next method is tried.
+                          format: int32
+                          maximum: 600.0
+                          minimum: 5.0
+                          type: integer
+                        type:
+                          description: Redfish, FenceAgent or CloudShutdownTaint.
+                          enum:
+                          - Redfish
+                          - FenceAgent
+                          - CloudShutdownTaint
+                          type: string
+                      required:
+                      - name
+                      - type
+                      type: object
+                      x-kubernetes-validations:
+                      - message: redfish must be set for the type Redfish, and for no other
+                        rule: (self.type == 'Redfish') == has(self.redfish)
+                      - message: fenceAgent must be set for the type FenceAgent, and for no other
+                        rule: (self.type == 'FenceAgent') == has(self.fenceAgent)
+                      - message: the name operator is reserved for an operator's confirmation
+                        rule: self.name != 'operator'
+                    maxItems: 8
+                    type: array
+                    x-kubernetes-list-type: atomic
+                    x-kubernetes-validations:
+                    - message: method names must be unique
+                      rule: self.all(a, self.exists_one(b, a.name == b.name))
+                  mode:
+                    default: Observe
+                    description: >-
+                      Observe only reports what the fencer would do. Enforce cuts power and releases
+                      pods.
+                    enum:
+                    - Observe
+                    - Enforce
+                    type: string
+                  powerOffDelaySeconds:
+                    default: 60
+                    description: >-
+                      How long a node must stay unreachable before its power is cut. A machine that
+                      is off already is released without this delay.
+                    format: int32
+                    maximum: 86400.0
+                    minimum: 0.0
+                    type: integer
+                  powerOn:
+                    default: Never
+                    description: "Whether to power a machine on once its pods and volume attachments are gone: Never, AfterPowerOff (only if the fencer cut its power) or Always."
+                    enum:
+                    - Never
+                    - AfterPowerOff
+                    - Always
+                    type: string
+                  repeatLimit:
+                    default: 3
+                    description: >-
+                      How often one node may be fenced within repeatWindowSeconds. Further fences
+                      need an operator's confirmation.
+                    format: int32
+                    maximum: 32.0
+                    minimum: 1.0
+                    type: integer
+                  repeatWindowSeconds:
+                    default: 86400
+                    description: The period over which repeatLimit counts.
+                    format: int32
+                    maximum: 2592000.0
+                    minimum: 1.0
+                    type: integer
+                type: object
+              maxMarked:
+                description: "How many nodes of the pool may be marked at once: a count, or a percentage that rounds up. The cluster-wide circuit breakers apply in any case."
+                nullable: true
+                x-kubernetes-int-or-string: true
+                x-kubernetes-validations:
+                - message: must be a count, or a percentage from 0% to 100%
+                  rule: "type(self) == int ? self >= 0 && self <= 1000000 : self.matches('^(100|[1-9]?[0-9])%$')"
+              mode:
+                description: >-
+                  Observe only reports failed nodes. Enforce marks them Ready=Unknown. Replaces
+                  the aggregators' mode for this pool.
+                enum:
+                - Observe
+                - Enforce
+                type: string
+              nodeSelector:
+                description: >-
+                  The nodes of the pool; {} selects all nodes. A node that several policies
+                  select gets the most cautious settings and is never fenced. A kubelet can change its
+                  own labels, except for those under node-restriction.kubernetes.io/ and
+                  node-role.kubernetes.io/.
+                properties:
+                  matchExpressions:
+                    description: Further requirements on labels.
+                    items:
+                      description: A requirement on one label.
+                      properties:
+                        key:
+                          description: The label's key.
+                          maxLength: 317
+                          minLength: 1
+                          type: string
+                        operator:
+                          description: In, NotIn, Exists or DoesNotExist.
+                          enum:
+                          - In
+                          - NotIn
+                          - Exists
+                          - DoesNotExist
+                          type: string
+                        values:
+                          description: The values for In and NotIn.
+                          items:
+                            maxLength: 63
+                            type: string
+                          maxItems: 1024
+                          type: array
+                      required:
+                      - key
+                      - operator
+                      type: object
+                      x-kubernetes-validations:
+                      - message: In and NotIn need values; Exists and DoesNotExist take none
+                        rule: >-
+                          (self.operator in ['In', 'NotIn']) == (has(self.values) && size(self.values) >
+                          0)
+                    maxItems: 32
+                    type: array
+                  matchLabels:
+                    additionalProperties:
+                      type: string
+                    description: Labels that must have exactly these values.
+                    maxProperties: 32
+                    type: object
+                type: object
+                x-kubernetes-map-type: atomic
+              profile:
+                description: A detection profile. Profiles are ordered from the least to the most cautious.
+                enum:
+                - Fast
+                - Default
+                - Cautious
+                nullable: true
+                type: string
+            required:
+            - mode
+            - nodeSelector
+            type: object
+            x-kubernetes-validations:
+            - message: fencing.mode Enforce needs mode Enforce, because only marked nodes are fenced
+              rule: self.mode == 'Enforce' || !has(self.fencing) || self.fencing.mode == 'Observe'
+          status:
+            description: >-
+              The state of the pool. The fencer writes `fencing`, and the leading aggregator
+              the rest.
+            nullable: true
+            properties:
+              conditions:
+                description: Overlapping is True if another policy selects some of the same nodes.
+                items:
+                  description: One aspect of an object's state.
+                  properties:
+                    lastTransitionTime:
+                      description: When the status last changed.
+                      format: date-time
+                      type: string
+                    message:
+                      description: The cause of the status, in words.
+                      maxLength: 32768
+                      type: string
+                    observedGeneration:
+                      description: The metadata.generation that the condition describes.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    reason:
+                      description: The cause of the status, in CamelCase.
+                      maxLength: 1024
+                      type: string
+                    status:
+                      description: True, False or Unknown.
+                      enum:
+                      - "True"
+                      - "False"
+                      - Unknown
+                      type: string
+                    type:
+                      description: The aspect, in CamelCase.
+                      maxLength: 316
+                      type: string
+                  required:
+                  - lastTransitionTime
+                  - message
+                  - reason
+                  - status
+                  - type
+                  type: object
+                maxItems: 16
+                type: array
+                x-kubernetes-list-map-keys:
+                - type
+                x-kubernetes-list-type: map
+              fencing:
+                description: The result of the latest check of the fence devices.
+                nullable: true
+                properties:
+                  healthyDevices:
+                    description: The number of devices that passed the check.
+                    format: int32
+                    type: integer
+                  lastCheckTime:
+                    description: When the check ended.
+                    format: date-time
+                    type: string
+                  observedGeneration:
+                    description: The metadata.generation that was checked.
+                    format: int64
+                    type: integer
+                  problems:
+                    default: []
+                    description: The devices that failed it.
+                    items:
+                      description: A fence device that failed its check.
+                      properties:
+                        message:
+                          description: The cause, in words.
+                          type: string
+                        method:
+                          description: The method's name.
+                          type: string
+                        node:
+                          description: The Node's name.
+                          type: string
+                        reason:
+                          description: >-
+                            The cause, in CamelCase. A device with the reason WrongMachine is not used
+                            until it passes a check.
+                          type: string
+                      required:
+                      - message
+                      - method
+                      - node
+                      - reason
+                      type: object
+                    type: array
+                    x-kubernetes-list-type: atomic
+                required:
+                - healthyDevices
+                - lastCheckTime
+                - observedGeneration
+                type: object
+              markedNodes:
+                description: The number of selected nodes that swimlet has marked Ready=Unknown.
+                format: int32
+                nullable: true
+                type: integer
+              observedGeneration:
+                description: The metadata.generation that the node counts describe.
+                format: int64
+                nullable: true
+                type: integer
+              overlappingNodes:
+                description: The number of selected nodes that another policy selects too.
+                format: int32
+                nullable: true
+                type: integer
+              selectedNodes:
+                description: The number of nodes that the policy selects.
+                format: int32
+                nullable: true
+                type: integer
+            type: object
+        required:
+        - spec
+        title: NodeLivenessPolicy
+        type: object
+    served: true
+    storage: true
+    subresources:
+      status: {}
