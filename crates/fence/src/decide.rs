@@ -1,0 +1,414 @@
+//! The next action of one fence.
+
+use std::time::Duration;
+
+use crate::{
+    Device, Facts, Fence, OPERATOR, Phase, Policy, Power, PowerOn, Ready, Reason, Verdict, budget,
+};
+
+/// How long a power reading is proof, counted from its request. A machine that is powered on right
+/// after the reading needs longer than this to boot and start a pod.
+pub const PROOF_MAX_AGE: Duration = Duration::from_secs(15);
+/// How long an operator's confirmation is proof, in seconds. It cannot be read again.
+pub const CONFIRMATION_MAX_AGE_S: i64 = 300;
+/// The minimum time between two power commands. Some BMCs reject a command that follows another.
+pub const COMMAND_INTERVAL: Duration = Duration::from_secs(5);
+/// How long after the end of an attempt a device may still cut the power, in seconds.
+const LATE_POWER_OFF_S: i64 = 60;
+/// The start times that are kept: the largest `repeatLimit`.
+const START_TIMES_MAX: usize = 32;
+
+/// What the caller does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Nothing, until the Node, its fence or a policy changes.
+    Idle,
+    /// Nothing now; decide again soon.
+    Wait,
+    /// Store this state, unless the stored one has changed since it was read.
+    Save(Fence),
+    /// Read the power state from every method, and then the other facts again.
+    ReadPower,
+    /// Cut the power with this method.
+    PowerOff(String),
+    /// Power the machine on with this method.
+    PowerOn(String),
+    /// Add swimlet's taint, unless the Node has changed since it was read.
+    Taint,
+    /// Delete the pods that were read, by UID.
+    ReleasePods,
+    /// Remove swimlet's taint, and no other.
+    Untaint,
+}
+
+/// Returns the next action for a node. `fence` is `None` if the node has no stored fence.
+#[must_use]
+pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
+    // One rule removes the taint, however the fence ended and even if its object was deleted.
+    if facts.node.taint.ours && !fence.is_some_and(|fence| fence.phase.allows_taint()) {
+        return Action::Untaint;
+    }
+    let Some(fence) = fence.filter(|fence| !fence.phase.has_ended()) else {
+        return begin(fence, facts);
+    };
+    let step = Step { fence, facts };
+    let released = matches!(fence.phase, Phase::Released | Phase::Returning);
+    if facts.unfence == Some(fence.episode) {
+        let phase = if released {
+            Phase::Completed
+        } else {
+            Phase::Aborted
+        };
+        return step.enter(phase, Reason::Unfenced);
+    }
+    if released {
+        return step.await_return();
+    }
+    if let Some(action) = step.on_sign_of_life() {
+        return action;
+    }
+    let next = step.permission().and_then(|policy| match fence.phase {
+        Phase::PoweringOff => step.power_off(policy),
+        Phase::Releasing => step.release(),
+        _ => step.admit(policy),
+    });
+    next.unwrap_or_else(|reason| step.wait(reason))
+}
+
+/// Opens a new episode if the node is unreachable and its policy has fencing.
+fn begin(previous: Option<&Fence>, facts: &Facts) -> Action {
+    let node = &facts.node;
+    let unfenced = |it: &Fence| it.reason == Reason::Unfenced && it.heartbeat == node.heartbeat;
+    let Ok(policy) = &facts.policy else {
+        return Action::Idle;
+    };
+    if matches!(node.ready, Ready::True | Ready::False) || previous.is_some_and(unfenced) {
+        return Action::Idle;
+    }
+    let unreachable = match facts.leader.map(|leader| leader.verdict) {
+        Some(Verdict::Unreachable) => true,
+        Some(Verdict::Running) => false,
+        Some(Verdict::Undecided) | None => node.ready == Ready::Marked,
+    };
+    if !unreachable {
+        return Action::Wait;
+    }
+    Action::Save(Fence {
+        phase: Phase::Pending,
+        reason: Reason::NotConfirmed,
+        episode: previous.map_or(1, |it| it.episode.saturating_add(1)),
+        heartbeat: node.heartbeat.clone(),
+        boot_id: node.boot_id.clone(),
+        policy: Some(policy.name.clone()),
+        method: None,
+        power_off_time: None,
+        start_times: previous
+            .map(|it| it.start_times.clone())
+            .unwrap_or_default(),
+    })
+}
+
+/// What the readings and the operator say together.
+enum Proof<'a> {
+    /// There is no fresh reading.
+    Unread,
+    /// The machine is off, according to this method.
+    Off(&'a str),
+    /// At least one of these devices reports that the machine is on.
+    On(&'a [Device]),
+    /// No method can tell.
+    Missing,
+}
+
+/// One decision about a fence that has not ended.
+struct Step<'a> {
+    fence: &'a Fence,
+    facts: &'a Facts,
+}
+
+impl<'a> Step<'a> {
+    fn save(&self, change: impl FnOnce(&mut Fence)) -> Action {
+        let mut next = self.fence.clone();
+        change(&mut next);
+        if next == *self.fence {
+            Action::Wait
+        } else {
+            Action::Save(next)
+        }
+    }
+
+    fn enter(&self, phase: Phase, reason: Reason) -> Action {
+        self.save(|next| (next.phase, next.reason) = (phase, reason))
+    }
+
+    /// Records why the fence cannot continue. If it has not acted yet, it gives up its place.
+    fn wait(&self, reason: Reason) -> Action {
+        match self.fence.phase {
+            Phase::Admitted => self.enter(Phase::Pending, reason),
+            phase => self.enter(phase, reason),
+        }
+    }
+
+    /// Enters `PoweringOff` or `Releasing` with a method.
+    fn act(&self, phase: Phase, reason: Reason, method: &str) -> Action {
+        self.save(|next| {
+            if next.phase == Phase::Admitted {
+                next.start_times.push(self.facts.now);
+                let excess = next.start_times.len().saturating_sub(START_TIMES_MAX);
+                next.start_times.drain(..excess);
+            }
+            if phase == Phase::PoweringOff {
+                next.power_off_time = Some(self.facts.now);
+            }
+            (next.phase, next.reason) = (phase, reason);
+            next.method = Some(method.to_owned());
+        })
+    }
+
+    fn is_running(&self) -> bool {
+        let leader = self.facts.leader;
+        matches!(self.facts.node.ready, Ready::True | Ready::False)
+            || leader.is_some_and(|leader| leader.verdict == Verdict::Running)
+    }
+
+    /// Returns whether the node sent a heartbeat or answered a peer during this episode.
+    fn has_answered(&self) -> bool {
+        let last_answer = self.facts.leader.and_then(|leader| leader.last_answer);
+        self.facts.node.heartbeat != self.fence.heartbeat
+            || last_answer.is_some_and(|age| age < self.facts.watched)
+    }
+
+    fn on_sign_of_life(&self) -> Option<Action> {
+        let (fence, facts) = (self.fence, self.facts);
+        let running = self.is_running();
+        if !running && !self.has_answered() && fence.reason != Reason::NodeAlive {
+            return None;
+        }
+        // A power command cannot be recalled. While one may still take effect, the fence keeps its
+        // place in the budget.
+        let timeout = facts.policy.as_ref().map_or(0, |it| it.longest_timeout_s);
+        let in_flight = |began: i64| facts.now - began < timeout + LATE_POWER_OFF_S;
+        if fence.phase != Phase::PoweringOff || !fence.power_off_time.is_some_and(in_flight) {
+            return Some(self.enter(Phase::Aborted, Reason::NodeAlive));
+        }
+        if running {
+            return Some(self.wait(Reason::NodeAlive));
+        }
+        Some(self.save(|next| {
+            next.reason = Reason::PoweringOff;
+            next.episode = next.episode.saturating_add(1);
+            next.heartbeat.clone_from(&facts.node.heartbeat);
+            next.boot_id.clone_from(&facts.node.boot_id);
+        }))
+    }
+
+    /// Checks what every step needs before the release is complete, and before a power-on.
+    fn permission(&self) -> Result<&'a Policy, Reason> {
+        let node = &self.facts.node;
+        let policy = self.facts.policy.as_ref().map_err(|reason| *reason)?;
+        let leader = self.facts.leader.ok_or(Reason::NotConfirmed)?;
+        let blocks = [
+            (node.held, Reason::Held),
+            (leader.paused, Reason::Paused),
+            (node.in_maintenance, Reason::Maintenance),
+            (leader.circuit_breaker, Reason::CircuitBreaker),
+            (node.taint.foreign, Reason::ForeignTaint),
+            (leader.verdict != Verdict::Unreachable, Reason::NotConfirmed),
+            // In observe mode swimlet may have marked nothing.
+            (
+                policy.enforce && node.ready != Ready::Marked,
+                Reason::NotMarked,
+            ),
+            (
+                !policy.enforce && self.fence.phase != Phase::Pending,
+                Reason::Observing,
+            ),
+        ];
+        let block = blocks.into_iter().find(|(applies, _)| *applies);
+        block.map_or(Ok(policy), |(_, reason)| Err(reason))
+    }
+
+    fn is_confirmed(&self) -> bool {
+        self.facts.confirmed_off.is_some_and(|(episode, time)| {
+            episode == self.fence.episode && (self.facts.now - time).abs() <= CONFIRMATION_MAX_AGE_S
+        })
+    }
+
+    fn devices(&self) -> Option<&'a [Device]> {
+        let readings = self.facts.readings.as_ref()?;
+        (readings.age <= PROOF_MAX_AGE).then_some(&readings.devices[..])
+    }
+
+    fn proof(&self) -> Proof<'a> {
+        let Some(devices) = self.devices() else {
+            return Proof::Unread;
+        };
+        let reporting = |power| devices.iter().find(|device| device.power == power);
+        // `On` wins: a machine with two power supplies runs while one outlet is off.
+        match (reporting(Power::On), reporting(Power::Off)) {
+            (Some(_), _) => Proof::On(devices),
+            (None, Some(device)) => Proof::Off(&device.method),
+            (None, None) if self.is_confirmed() => Proof::Off(OPERATOR),
+            (None, None) => Proof::Missing,
+        }
+    }
+
+    /// Returns the device that may cut the power now, preferring those from index `from` on.
+    fn switch(
+        &self,
+        policy: &Policy,
+        devices: &'a [Device],
+        from: usize,
+    ) -> Result<&'a Device, Reason> {
+        let mut order = devices.iter().skip(from).chain(devices);
+        let device = order.find(|device| device.can_switch && device.power == Power::On);
+        let device = device.ok_or(Reason::StillOn)?;
+        if self.facts.node.control_plane && !self.facts.node.quorum_without_it {
+            return Err(Reason::QuorumAtRisk);
+        }
+        // The delay counts from the first reading of `On`, so that a machine that an operator has
+        // just powered on gets the time to boot.
+        let on_for = self.facts.readings.as_ref().map(|it| it.on_for);
+        if on_for.unwrap_or_default() < policy.power_off_delay {
+            return Err(Reason::PowerOffDelay);
+        }
+        Ok(device)
+    }
+
+    fn command(&self, command: Action) -> Action {
+        let since = self.facts.since_command;
+        if since.is_some_and(|since| since < COMMAND_INTERVAL) {
+            Action::Wait
+        } else {
+            command
+        }
+    }
+
+    /// The phases `Pending` and `Admitted`.
+    fn admit(&self, policy: &Policy) -> Result<Action, Reason> {
+        let (fence, facts) = (self.fence, self.facts);
+        let recent = |start: &&i64| facts.now - **start < policy.repeat_window_s;
+        let repeats = fence.start_times.iter().filter(recent).count();
+        if repeats >= policy.repeat_limit && !self.is_confirmed() {
+            return Err(Reason::RepeatLimit);
+        }
+        let admitted =
+            fence.phase == Phase::Admitted && fence.policy.as_ref() == Some(&policy.name);
+        // Of admitted fences that compete, those later in the alphabet give up their place.
+        budget::check(fence, facts, policy, |other| {
+            !admitted || other.name < facts.node.name
+        })?;
+        let (phase, reason, method) = match self.proof() {
+            Proof::Unread => return Ok(Action::ReadPower),
+            Proof::Missing => return Err(Reason::NoProof),
+            Proof::Off(method) => (Phase::Releasing, Reason::ProvenOff, method),
+            Proof::On(devices) => {
+                let device = self.switch(policy, devices, 0)?;
+                (Phase::PoweringOff, Reason::PoweringOff, &*device.method)
+            }
+        };
+        if !policy.enforce {
+            let off = phase == Phase::Releasing;
+            return Err(if off {
+                Reason::WouldRelease
+            } else {
+                Reason::WouldPowerOff
+            });
+        }
+        if !admitted {
+            return Ok(self.save(|next| {
+                (next.phase, next.reason) = (Phase::Admitted, Reason::Admitted);
+                next.policy = Some(policy.name.clone());
+            }));
+        }
+        if budget::check(fence, facts, policy, |_| true).is_err() {
+            return Ok(Action::Wait);
+        }
+        Ok(self.act(phase, reason, method))
+    }
+
+    /// The phase `PoweringOff`. Each method has its timeout, and after the last comes the first.
+    fn power_off(&self, policy: &Policy) -> Result<Action, Reason> {
+        let (fence, facts) = (self.fence, self.facts);
+        let elapsed = facts.now - fence.power_off_time.unwrap_or_default();
+        let devices = match self.proof() {
+            Proof::Unread => return Ok(Action::ReadPower),
+            Proof::Off(method) => return Ok(self.act(Phase::Releasing, Reason::ProvenOff, method)),
+            Proof::Missing => return Err(Reason::NoProof),
+            Proof::On(devices) => devices,
+        };
+        let is_current = |device: &Device| fence.method.as_ref() == Some(&device.method);
+        let current = devices.iter().position(is_current).unwrap_or_default();
+        let timed_out = elapsed >= devices[current].timeout_s;
+        let device = self.switch(policy, devices, current + usize::from(timed_out))?;
+        let reason = if timed_out || fence.reason == Reason::PowerOffTimedOut {
+            Reason::PowerOffTimedOut
+        } else {
+            Reason::PoweringOff
+        };
+        if timed_out || !is_current(device) || fence.reason != reason {
+            return Ok(self.act(Phase::PoweringOff, reason, &device.method));
+        }
+        Ok(self.command(Action::PowerOff(device.method.clone())))
+    }
+
+    /// The phase `Releasing`.
+    fn release(&self) -> Result<Action, Reason> {
+        let node = &self.facts.node;
+        if node.taint.ours && !node.has_pods {
+            return Ok(self.enter(Phase::Released, Reason::AwaitingReturn));
+        }
+        Ok(match self.proof() {
+            Proof::Unread => Action::ReadPower,
+            Proof::Missing => return Err(Reason::NoProof),
+            Proof::On(_) => self.enter(Phase::Aborted, Reason::ProofLost),
+            Proof::Off(_) if node.taint.ours => Action::ReleasePods,
+            Proof::Off(_) => Action::Taint,
+        })
+    }
+
+    /// The phases `Released` and `Returning`.
+    fn await_return(&self) -> Action {
+        let (fence, node) = (self.fence, &self.facts.node);
+        let rebooted = node.boot_id != fence.boot_id;
+        // A node that has rebooted and is unreachable again may be running, so the proof is void.
+        if rebooted && node.ready != Ready::False {
+            return self.enter(Phase::Completed, Reason::Returned);
+        }
+        if !node.taint.ours {
+            return self.enter(Phase::Completed, Reason::Unfenced);
+        }
+        if !rebooted && node.ready == Ready::True {
+            return self.wait(Reason::NotRebooted);
+        }
+        let wanted = match self.facts.policy.as_ref().map(|policy| policy.power_on) {
+            Ok(PowerOn::Always) => true,
+            Ok(PowerOn::AfterPowerOff) => fence.power_off_time.is_some(),
+            Ok(PowerOn::Never) | Err(_) => false,
+        };
+        if !wanted || fence.phase == Phase::Returning || self.is_running() {
+            return self.wait(Reason::AwaitingReturn);
+        }
+        self.power_on().unwrap_or_else(|reason| self.wait(reason))
+    }
+
+    fn power_on(&self) -> Result<Action, Reason> {
+        self.permission()?;
+        if self.facts.node.has_pods || self.facts.node.has_attachments {
+            return Err(Reason::AwaitingDetach);
+        }
+        let devices = match (self.proof(), self.devices()) {
+            (Proof::On(_), _) => return Ok(self.enter(Phase::Returning, Reason::AwaitingReturn)),
+            (_, None) => return Ok(Action::ReadPower),
+            (_, Some(devices)) => devices,
+        };
+        let device = devices
+            .iter()
+            .find(|it| it.can_switch && it.power == Power::Off);
+        let device = device.ok_or(Reason::CannotPowerOn)?;
+        Ok(self.command(Action::PowerOn(device.method.clone())))
+    }
+}
+
+#[cfg(test)]
+mod tests;

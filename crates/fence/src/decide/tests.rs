@@ -1,0 +1,201 @@
+//! Cases that the simulation's honest devices and fixed policies do not reach.
+
+use super::*;
+use crate::{Leader, Memory, Node, Readings, Taint};
+
+fn fence(phase: Phase, reason: Reason) -> Fence {
+    Fence {
+        phase,
+        reason,
+        episode: 1,
+        heartbeat: "h".to_owned(),
+        boot_id: "b".to_owned(),
+        policy: Some("pool".to_owned()),
+        method: Some("m0".to_owned()),
+        power_off_time: Some(1000),
+        start_times: Vec::new(),
+    }
+}
+
+fn facts(powers: &[Power]) -> Facts {
+    let device = |(index, power): (usize, &Power)| Device {
+        method: format!("m{index}"),
+        power: *power,
+        can_switch: true,
+        timeout_s: 60,
+    };
+    Facts {
+        now: 1000,
+        watched: Duration::from_secs(60),
+        since_command: None,
+        node: Node {
+            name: "n".to_owned(),
+            ready: Ready::Marked,
+            heartbeat: "h".to_owned(),
+            boot_id: "b".to_owned(),
+            taint: Taint::default(),
+            held: false,
+            in_maintenance: false,
+            control_plane: false,
+            quorum_without_it: true,
+            has_pods: true,
+            has_attachments: false,
+        },
+        policy: Ok(Policy {
+            name: "pool".to_owned(),
+            enforce: true,
+            max_fenced: 1,
+            cooldown_s: 0,
+            power_off_delay: Duration::from_secs(60),
+            longest_timeout_s: 60,
+            power_on: PowerOn::Never,
+            repeat_limit: 3,
+            repeat_window_s: 600,
+        }),
+        leader: Some(Leader {
+            verdict: Verdict::Unreachable,
+            last_answer: None,
+            paused: false,
+            circuit_breaker: false,
+        }),
+        others: Vec::new(),
+        readings: Some(Readings {
+            age: Duration::ZERO,
+            on_for: Duration::from_secs(60),
+            devices: powers.iter().enumerate().map(device).collect(),
+        }),
+        confirmed_off: None,
+        unfence: None,
+    }
+}
+
+fn saved(fence: &Fence, facts: &Facts) -> Fence {
+    match decide(Some(fence), facts) {
+        Action::Save(next) => next,
+        other => panic!("expected a new state, got {other:?}"),
+    }
+}
+
+#[test]
+fn a_policy_that_stops_fencing_stops_a_fence_in_progress() {
+    let mut observing = facts(&[Power::Off]).policy.unwrap();
+    observing.enforce = false;
+    for (policy, reason) in [
+        (Err(Reason::NoPolicy), Reason::NoPolicy),
+        (
+            Err(Reason::OverlappingPolicies),
+            Reason::OverlappingPolicies,
+        ),
+        (Ok(observing), Reason::Observing),
+    ] {
+        let mut facts = facts(&[Power::Off]);
+        facts.policy = policy;
+        for phase in [Phase::PoweringOff, Phase::Releasing] {
+            assert_eq!(
+                saved(&fence(phase, Reason::ProvenOff), &facts),
+                fence(phase, reason)
+            );
+        }
+    }
+}
+
+#[test]
+fn the_taint_goes_on_return_even_without_a_policy_or_a_leader() {
+    let mut facts = facts(&[]);
+    (facts.policy, facts.leader) = (Err(Reason::NoPolicy), None);
+    (facts.node.taint.ours, facts.node.ready) = (true, Ready::True);
+    let released = fence(Phase::Released, Reason::AwaitingReturn);
+    assert_eq!(
+        saved(&released, &facts),
+        fence(Phase::Released, Reason::NotRebooted)
+    );
+    facts.node.boot_id = "new".to_owned();
+    assert_eq!(
+        decide(Some(&saved(&released, &facts)), &facts),
+        Action::Untaint
+    );
+}
+
+#[test]
+fn methods_take_turns_after_their_timeouts() {
+    let mut facts = facts(&[Power::On, Power::Unknown, Power::On]);
+    let mut fence = fence(Phase::PoweringOff, Reason::PoweringOff);
+    for method in ["m0", "m2", "m0"] {
+        assert_eq!(
+            decide(Some(&fence), &facts),
+            Action::PowerOff(method.to_owned())
+        );
+        facts.now += 60;
+        fence = saved(&fence, &facts);
+        assert_eq!(fence.reason, Reason::PowerOffTimedOut);
+    }
+}
+
+#[test]
+fn a_confirmation_needs_its_episode_its_time_and_no_contradiction() {
+    let fence = fence(Phase::Releasing, Reason::ProvenOff);
+    for (confirmed, power, taints) in [
+        ((1, 700), Power::Unknown, true),
+        ((1, 699), Power::Unknown, false),
+        ((1, 1301), Power::Unknown, false),
+        ((0, 1000), Power::Unknown, false),
+        ((1, 1000), Power::On, false),
+    ] {
+        let mut facts = facts(&[power]);
+        facts.confirmed_off = Some(confirmed);
+        assert_eq!(
+            decide(Some(&fence), &facts) == Action::Taint,
+            taints,
+            "{confirmed:?}"
+        );
+    }
+}
+
+#[test]
+fn any_sign_of_life_overrules_a_device_that_reports_off() {
+    let signs: [fn(&mut Facts); 4] = [
+        |facts| facts.node.ready = Ready::False,
+        |facts| facts.node.heartbeat = "later".to_owned(),
+        |facts| facts.leader.as_mut().unwrap().verdict = Verdict::Running,
+        |facts| facts.leader.as_mut().unwrap().last_answer = Some(Duration::from_secs(59)),
+    ];
+    for sign in signs {
+        let mut facts = facts(&[Power::Off]);
+        facts.node.taint.ours = true;
+        let releasing = fence(Phase::Releasing, Reason::ProvenOff);
+        assert_eq!(decide(Some(&releasing), &facts), Action::ReleasePods);
+        sign(&mut facts);
+        let aborted = saved(&releasing, &facts);
+        assert_eq!(aborted, fence(Phase::Aborted, Reason::NodeAlive));
+        assert_eq!(decide(Some(&aborted), &facts), Action::Untaint);
+    }
+}
+
+#[test]
+fn an_unfenced_node_is_not_fenced_again_before_its_next_heartbeat() {
+    let mut facts = facts(&[Power::Off]);
+    facts.unfence = Some(1);
+    let ended = saved(&fence(Phase::Released, Reason::AwaitingReturn), &facts);
+    assert_eq!(decide(Some(&ended), &facts), Action::Idle);
+    facts.node.heartbeat = "later".to_owned();
+    assert_eq!(saved(&ended, &facts).episode, 2);
+}
+
+#[test]
+fn a_machine_that_is_powered_on_again_gets_the_whole_delay() {
+    let pending = fence(Phase::Pending, Reason::NotConfirmed);
+    let mut memory = Memory::default();
+    let mut read_at = |second, power| {
+        let (mut facts, now) = (facts(&[power]), Duration::from_secs(second));
+        let devices = facts.readings.take().unwrap().devices;
+        memory.recall(now, Some((String::new(), 1)), &mut facts);
+        memory.record(now, devices);
+        memory.recall(now, Some((String::new(), 1)), &mut facts);
+        saved(&pending, &facts).reason
+    };
+    assert_eq!(read_at(0, Power::On), Reason::PowerOffDelay);
+    assert_eq!(read_at(50, Power::Off), Reason::Admitted);
+    assert_eq!(read_at(100, Power::On), Reason::PowerOffDelay);
+    assert_eq!(read_at(159, Power::On), Reason::PowerOffDelay);
+    assert_eq!(read_at(160, Power::On), Reason::Admitted);
+}

@@ -1,0 +1,188 @@
+//! Everything that a decision depends on.
+
+use std::time::Duration;
+
+use crate::{Phase, Reason};
+
+/// The state of one node and its surroundings. The caller reads all of it after `readings`, so
+/// that a sign of life is always newer than the proof that it refutes.
+#[derive(Clone, Debug)]
+pub struct Facts {
+    /// Unix time in seconds.
+    pub now: i64,
+    /// How long this process has known the current episode, on a monotonic clock.
+    pub watched: Duration,
+    /// The time since this process last sent a power command for the node.
+    pub since_command: Option<Duration>,
+    /// The Node.
+    pub node: Node,
+    /// The node's policy, or why it has none that fences.
+    pub policy: Result<Policy, Reason>,
+    /// The leading aggregator's answer; `None` if there was none.
+    pub leader: Option<Leader>,
+    /// The fences of all other nodes, read after this node's own.
+    pub others: Vec<Other>,
+    /// The power state; `None` if it has not been read since the last release step or command.
+    pub readings: Option<Readings>,
+    /// The episode and the Unix time of an operator's confirmation that the machine is off.
+    pub confirmed_off: Option<(i64, i64)>,
+    /// The episode that an operator has asked to end.
+    pub unfence: Option<i64>,
+}
+
+/// The Node and the objects that belong to it.
+#[derive(Clone, Debug)]
+pub struct Node {
+    /// The Node's name.
+    pub name: String,
+    /// Its Ready condition.
+    pub ready: Ready,
+    /// A value that changes whenever the kubelet writes the Node or renews its Lease.
+    pub heartbeat: String,
+    /// The boot ID that the kubelet reported last.
+    pub boot_id: String,
+    /// Whether it has the `out-of-service` taint.
+    pub taint: Taint,
+    /// Whether an operator has put it on hold.
+    pub held: bool,
+    /// Whether a condition announces maintenance.
+    pub in_maintenance: bool,
+    /// Whether it is a control-plane node.
+    pub control_plane: bool,
+    /// Whether the other Ready control-plane nodes are a majority of all control-plane nodes.
+    pub quorum_without_it: bool,
+    /// Whether it has pods to release. Read only in the phases that allow the taint.
+    pub has_pods: bool,
+    /// Whether volumes are attached to it. Read only in the phase `Released`.
+    pub has_attachments: bool,
+}
+
+/// A Node's Ready condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ready {
+    /// `True`.
+    True,
+    /// `False`, or no condition yet.
+    False,
+    /// `Unknown`, with the reason `NodeUnreachableFromPeers`. A kubelet can write that too.
+    Marked,
+    /// `Unknown`, with another reason.
+    Unknown,
+}
+
+/// Who has set the `out-of-service` taint.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Taint {
+    /// The fencer.
+    pub ours: bool,
+    /// An operator or another controller.
+    pub foreign: bool,
+}
+
+/// The fencing settings of a pool.
+#[derive(Clone, Debug)]
+pub struct Policy {
+    /// The policy's name.
+    pub name: String,
+    /// False in observe mode.
+    pub enforce: bool,
+    /// How many nodes of the pool may be fenced at once.
+    pub max_fenced: usize,
+    /// The minimum time between the starts of two fences in the pool, in seconds.
+    pub cooldown_s: i64,
+    /// How long a node must be silent and on before its power is cut.
+    pub power_off_delay: Duration,
+    /// The longest [`Device::timeout_s`] of the policy's methods.
+    pub longest_timeout_s: i64,
+    /// When a released machine is powered on.
+    pub power_on: PowerOn,
+    /// How often one node may be fenced within `repeat_window_s`.
+    pub repeat_limit: usize,
+    /// The period over which `repeat_limit` counts, in seconds.
+    pub repeat_window_s: i64,
+}
+
+/// When a released machine is powered on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PowerOn {
+    /// It stays off.
+    Never,
+    /// Only if the fencer cut its power.
+    AfterPowerOff,
+    /// Also if the fencer found it off.
+    Always,
+}
+
+/// What the leading aggregator reports.
+#[derive(Clone, Copy, Debug)]
+pub struct Leader {
+    /// Its verdict on this very Node object.
+    pub verdict: Verdict,
+    /// The time since the node last answered a peer.
+    pub last_answer: Option<Duration>,
+    /// Whether an operator has paused swimlet.
+    pub paused: bool,
+    /// Whether a circuit breaker has tripped.
+    pub circuit_breaker: bool,
+}
+
+/// The leader's verdict, as far as fencing depends on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// The host sends no packets.
+    Unreachable,
+    /// The host or its kubelet is known to run.
+    Running,
+    /// The leader cannot tell.
+    Undecided,
+}
+
+/// The fence of another node.
+#[derive(Clone, Debug)]
+pub struct Other {
+    /// That node's name.
+    pub name: String,
+    /// The fence's phase.
+    pub phase: Phase,
+    /// Whether the fence counts against this node's policy.
+    pub same_pool: bool,
+    /// Whether that node is a control-plane node.
+    pub control_plane: bool,
+    /// When that node's latest fence started, as Unix time.
+    pub last_start: Option<i64>,
+}
+
+/// One reading of every method that applies to the node.
+#[derive(Clone, Debug)]
+pub struct Readings {
+    /// The time since the first request was sent.
+    pub age: Duration,
+    /// The time since the machine was first read as on in this episode, and not as off since.
+    pub on_for: Duration,
+    /// The results, in the policy's order.
+    pub devices: Vec<Device>,
+}
+
+/// The result of one method.
+#[derive(Clone, Debug)]
+pub struct Device {
+    /// The method's name.
+    pub method: String,
+    /// The power state that it reported.
+    pub power: Power,
+    /// Whether the method may change the power state.
+    pub can_switch: bool,
+    /// How long the machine may take to power off, in seconds.
+    pub timeout_s: i64,
+}
+
+/// The power state of a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Power {
+    /// It is off. This is the only state that proves anything.
+    Off,
+    /// It is on, or between two states.
+    On,
+    /// The device failed, or belongs to another machine.
+    Unknown,
+}

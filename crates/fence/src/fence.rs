@@ -1,0 +1,70 @@
+//! The stored state of a fence.
+
+use crate::Reason;
+
+/// The method name of an operator's confirmation.
+pub const OPERATOR: &str = "operator";
+
+/// The status of a `NodeFence`. Times are Unix time in seconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fence {
+    /// How far the fence has got.
+    pub phase: Phase,
+    /// Why it is in that phase.
+    pub reason: Reason,
+    /// Identifies one uninterrupted silence of the node.
+    pub episode: i64,
+    /// [`Node::heartbeat`](crate::Node::heartbeat) when the episode began.
+    pub heartbeat: String,
+    /// The node's boot ID when the episode began.
+    pub boot_id: String,
+    /// The policy whose budget the fence uses.
+    pub policy: Option<String>,
+    /// The method that cuts the power or gave the proof.
+    pub method: Option<String>,
+    /// When the latest attempt to cut the power began.
+    pub power_off_time: Option<i64>,
+    /// When the latest fences of this node started, oldest first.
+    pub start_times: Vec<i64>,
+}
+
+/// How far a fence has got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Phase {
+    /// Nothing has been done to the node.
+    Pending,
+    /// The fence has reserved a place in the budget, and has not acted yet.
+    Admitted,
+    /// The power is being cut.
+    PoweringOff,
+    /// The machine is off; the taint and the pod deletions are in progress.
+    Releasing,
+    /// The pods are released.
+    Released,
+    /// The machine is on again, and the node is not Ready yet.
+    Returning,
+    /// The fence has ended after a release.
+    Completed,
+    /// The fence has ended before its release was complete.
+    Aborted,
+}
+
+impl Phase {
+    /// Returns whether the fence has ended.
+    #[must_use]
+    pub const fn has_ended(self) -> bool {
+        matches!(self, Self::Completed | Self::Aborted)
+    }
+
+    /// Returns whether the node may have swimlet's taint.
+    #[must_use]
+    pub const fn allows_taint(self) -> bool {
+        matches!(self, Self::Releasing | Self::Released | Self::Returning)
+    }
+
+    /// Returns whether the fence has started to act on the node and has not ended.
+    #[must_use]
+    pub const fn is_acting(self) -> bool {
+        self.allows_taint() || matches!(self, Self::PoweringOff)
+    }
+}

@@ -1,0 +1,29 @@
+//! The rules of fencing, without I/O.
+//!
+//! [`decide`] takes the stored state of one node's [`Fence`] and the current [`Facts`], and returns
+//! one [`Action`]. The caller performs it, reads everything again and repeats. No decision depends
+//! on the outcome of an earlier call, so a fencer can be killed at any point.
+//!
+//! ```text
+//! Pending ◄─► Admitted ─► PoweringOff ─► Releasing ─► Released ─► Returning
+//!    │           │  └──────────┼────────────▲ │          │            │
+//!    └───────────┴─► Aborted ◄─┴──────────────┘          └► Completed ◄┘
+//! ```
+//!
+//! Silence only starts a fence. Only a fresh reading of `Off`, or an operator's confirmation,
+//! releases anything.
+
+mod budget;
+mod decide;
+mod facts;
+mod fence;
+mod memory;
+mod reason;
+
+pub use decide::{Action, COMMAND_INTERVAL, CONFIRMATION_MAX_AGE_S, PROOF_MAX_AGE, decide};
+pub use facts::{
+    Device, Facts, Leader, Node, Other, Policy, Power, PowerOn, Readings, Ready, Taint, Verdict,
+};
+pub use fence::{Fence, OPERATOR, Phase};
+pub use memory::Memory;
+pub use reason::Reason;

@@ -1,0 +1,356 @@
+//! Drives the fencing rules through random schedules, and checks invariants against the true state
+//! of the machines.
+//!
+//! Two fencers run at once, as if the election had failed. Each acts on facts that are up to two
+//! seconds old, loses writes, stalls and is killed at random. A failure prints its seed.
+
+mod world;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swimlet_fence::{Action, Fence, Memory, Phase, PowerOn, Ready, Reason, decide};
+use world::{Bmc, World};
+
+/// What a fencer keeps in memory about one node.
+#[derive(Default)]
+struct Worker {
+    busy_until: i64,
+    memory: Memory,
+    next: Option<Decided>,
+}
+
+/// An action, and the versions of the objects that it was decided on.
+struct Decided {
+    action: Action,
+    node_uid: u64,
+    node_version: u64,
+    fence_version: u64,
+    pod: Option<u64>,
+}
+
+/// What the schedules reached, so that the test cannot pass by doing nothing.
+#[derive(Default)]
+struct Coverage {
+    reasons: BTreeSet<Reason>,
+    killed_in: BTreeSet<Phase>,
+    recreated_in: BTreeSet<Phase>,
+    releases: u32,
+}
+
+struct Run<'a> {
+    seed: u64,
+    world: World,
+    /// Each fencer's workers, by node.
+    fencers: [Vec<Worker>; 2],
+    /// Whether fencers stall and lose writes.
+    faulty: bool,
+    coverage: &'a mut Coverage,
+}
+
+fn seconds(count: i64) -> Duration {
+    Duration::from_secs(count as u64)
+}
+
+impl Run<'_> {
+    #[track_caller]
+    fn require(&self, holds: bool, node: usize, invariant: &str) {
+        let World {
+            now, hosts, api, ..
+        } = &self.world;
+        let (seed, host, api) = (self.seed, &hosts[node], &api[node]);
+        assert!(
+            holds,
+            "seed {seed}, {now} s: {invariant}\n{host:?}\n{api:#?}"
+        );
+    }
+
+    fn phase(&self, node: usize) -> Option<Phase> {
+        self.world.api[node].fence.as_ref().map(|fence| fence.phase)
+    }
+
+    fn second(&mut self) {
+        self.world.tick();
+        let nodes = 0..self.world.hosts.len();
+        if self.faulty && self.world.random.one_in(3) {
+            let before: Vec<_> = (nodes.clone())
+                .map(|n| (self.world.api[n].uid, self.phase(n)))
+                .collect();
+            self.world.disturb();
+            for (api, (uid, phase)) in self.world.api.iter().zip(before) {
+                self.coverage
+                    .recreated_in
+                    .extend(phase.filter(|_| api.uid != uid));
+            }
+        }
+        for fencer in 0..2 {
+            let killed = self.faulty && self.world.random.one_in(150);
+            let back_at = self.world.now + self.world.random.below(60);
+            for node in nodes.clone() {
+                let mut worker = std::mem::take(&mut self.fencers[fencer][node]);
+                if killed {
+                    self.coverage.killed_in.extend(self.phase(node));
+                    worker = Worker::default();
+                    worker.busy_until = back_at;
+                }
+                self.work(&mut worker, node);
+                self.fencers[fencer][node] = worker;
+            }
+        }
+    }
+
+    fn work(&mut self, worker: &mut Worker, node: usize) {
+        let now = self.world.now;
+        if now < worker.busy_until {
+            return;
+        }
+        if let Some(decided) = worker.next.take() {
+            self.perform(worker, node, decided);
+            if self.faulty && self.world.random.one_in(8) {
+                worker.busy_until = now + self.world.random.below(60);
+                return;
+            }
+        }
+        let api = &self.world.api[node];
+        let episode = (api.fence.as_ref()).map(|it| (api.fence_uid.to_string(), it.episode));
+        let mut facts = self.world.facts(node);
+        worker.memory.recall(seconds(now), episode, &mut facts);
+        let action = decide(api.fence.as_ref(), &facts);
+        self.check_decision(node, &action);
+        worker.next = Some(Decided {
+            action,
+            node_uid: api.uid,
+            node_version: api.node_version,
+            fence_version: api.fence_version,
+            pod: api.pod,
+        });
+        worker.busy_until = now + 1 + self.world.random.below(2);
+    }
+
+    /// The invariants about what was true when an action was decided.
+    fn check_decision(&self, node: usize, action: &Action) {
+        let world = &self.world;
+        let (api, policy) = (&world.api[node], &world.policies[node % 2]);
+        let silent = seconds(world.now - world.hosts[node].last_answer);
+        let require = |holds, invariant| self.require(holds, node, invariant);
+        match action {
+            Action::PowerOff(_) => {
+                require(
+                    silent >= policy.power_off_delay,
+                    "the power is cut only after the delay",
+                );
+                require(
+                    node >= 3 || world.quorum_without(node),
+                    "etcd keeps its quorum",
+                );
+                require(!world.read_only, "a read-only method sends no command");
+            }
+            Action::PowerOn(_) => {
+                let drained = api.pod.is_none() && world.now >= api.attached_until;
+                require(
+                    drained,
+                    "a machine is powered on only without pods and volumes",
+                );
+                require(
+                    policy.power_on != PowerOn::Never,
+                    "the policy allows the power-on",
+                );
+                require(!world.read_only, "a read-only method sends no command");
+            }
+            Action::ReleasePods => require(api.node.taint.ours, "the taint comes before the pods"),
+            Action::Taint => {}
+            _ => return,
+        }
+        require(policy.enforce, "observe mode changes nothing");
+        require(silent >= seconds(5), "the leader has confirmed the failure");
+        require(
+            api.node.ready == Ready::Marked,
+            "swimlet has marked the node",
+        );
+        let held = api.node.held || api.node.in_maintenance || api.node.taint.foreign;
+        require(
+            !held && !world.paused && !world.circuit_breaker,
+            "nothing blocks the fence",
+        );
+        require(
+            self.phase(node).is_some_and(Phase::is_acting),
+            "the fence is in the budget",
+        );
+    }
+
+    fn perform(&mut self, worker: &mut Worker, node: usize, decided: Decided) {
+        let now = self.world.now;
+        let lost = self.faulty && self.world.random.one_in(10);
+        worker.memory.attempted(seconds(now), &decided.action);
+        if decided.action == Action::ReadPower {
+            return worker
+                .memory
+                .record(seconds(now), self.world.read_power(node));
+        }
+        let delay = 1 + self.world.random.below(15);
+        let (host, api) = (&mut self.world.hosts[node], &mut self.world.api[node]);
+        let (runs, obeys) = (host.runs(now), host.bmc == Bmc::Working);
+        let node_is_current = api.node_version == decided.node_version;
+        match decided.action {
+            _ if lost => {}
+            Action::Save(fence) if api.fence_version == decided.fence_version => {
+                self.save(node, fence)
+            }
+            Action::PowerOff(_) => {
+                host.off_at = host.off_at.or(obeys.then_some(now + delay));
+            }
+            Action::PowerOn(_) if obeys => host.power_on(now),
+            Action::Taint | Action::Untaint if node_is_current => {
+                api.node.taint.ours = decided.action == Action::Taint;
+                api.node_version += 1;
+                let tainted = api.node.taint.ours;
+                self.require(!(tainted && runs), node, "a running host is never tainted");
+            }
+            Action::ReleasePods if api.uid == decided.node_uid && api.pod == decided.pod => {
+                let double_run = host.runs_pod.is_some();
+                (api.pod, api.attached_until) = (None, now + delay);
+                self.coverage.releases += 1;
+                self.require(
+                    !double_run,
+                    node,
+                    "a pod and its replacement never run at once",
+                );
+                self.require(!runs, node, "nothing is released while the host runs");
+            }
+            _ => {}
+        }
+    }
+
+    fn save(&mut self, node: usize, fence: Fence) {
+        self.coverage.reasons.insert(fence.reason);
+        let starts = self.phase(node) == Some(Phase::Admitted) && fence.phase.is_acting();
+        let api = &mut self.world.api[node];
+        let earlier = api.fence.replace(fence.clone()).map(|it| it.start_times);
+        api.fence_version += 1;
+
+        let world = &self.world;
+        let policy = &world.policies[node % 2];
+        let require = |holds, invariant| self.require(holds, node, invariant);
+        let acting = |n: &usize| self.phase(*n).is_some_and(Phase::is_acting);
+        let pool = (node % 2..world.api.len()).step_by(2);
+        require(
+            pool.clone().filter(acting).count() <= policy.max_fenced,
+            "the budget holds",
+        );
+        require(
+            (0..3).filter(acting).count() <= 1,
+            "one control-plane node at a time",
+        );
+        if fence.phase == Phase::Aborted && fence.reason == Reason::NodeAlive {
+            let in_flight = fence.power_off_time.is_some_and(|at| world.now - at < 20);
+            let cut = in_flight && world.hosts[node].off_at.is_some() && fence.method.is_some();
+            let pending = cut && world.hosts[node].runs(world.now);
+            require(
+                !pending,
+                "a fence keeps its place while its power command is in flight",
+            );
+        }
+        if let (true, Some(start)) = (starts, fence.start_times.last()) {
+            let others = pool
+                .filter(|n| *n != node)
+                .filter_map(|n| world.api[n].fence.as_ref());
+            let mut starts = others.flat_map(|other| &other.start_times);
+            require(
+                starts.all(|it| (start - it).abs() >= policy.cooldown_s),
+                "the cool-down holds",
+            );
+            let earlier = earlier.unwrap_or_default();
+            let repeats = earlier.iter().filter(|it| start - **it < 600).count();
+            let allowed =
+                repeats < policy.repeat_limit || world.facts(node).confirmed_off.is_some();
+            require(allowed, "repeated fences stop");
+        }
+    }
+
+    /// Once the faults end, a failed node is released unless a limit or its policy prevents that.
+    fn check_progress(&self, node: usize) {
+        let Some(fence) = &self.world.api[node].fence else {
+            return;
+        };
+        let explained = match fence.phase {
+            Phase::Pending => matches!(
+                fence.reason,
+                Reason::NotMarked
+                    | Reason::BudgetExhausted
+                    | Reason::ControlPlaneBusy
+                    | Reason::QuorumAtRisk
+                    | Reason::RepeatLimit
+                    | Reason::StillOn
+                    | Reason::WouldPowerOff
+                    | Reason::WouldRelease
+            ),
+            Phase::PoweringOff => matches!(fence.reason, Reason::QuorumAtRisk | Reason::NotMarked),
+            Phase::Admitted | Phase::Releasing => false,
+            Phase::Released | Phase::Returning | Phase::Completed | Phase::Aborted => true,
+        };
+        self.require(explained, node, "every fence makes progress");
+    }
+}
+
+fn simulate(seed: u64, coverage: &mut Coverage) {
+    let world = World::new(seed);
+    let nodes = 0..world.hosts.len();
+    let mut run = Run {
+        seed,
+        fencers: [(); 2].map(|()| nodes.clone().map(|_| Worker::default()).collect()),
+        world,
+        faulty: true,
+        coverage,
+    };
+    (0..1200).for_each(|_| run.second());
+
+    run.faulty = false;
+    run.world.calm();
+    (0..1000).for_each(|_| run.second());
+    nodes.clone().for_each(|node| run.check_progress(node));
+
+    // A fence that is cutting the power goes on, so a machine may need another repair.
+    for _ in 0..4 {
+        run.world.repair_machines();
+        (0..100).for_each(|_| run.second());
+    }
+    for node in nodes {
+        run.require(
+            !run.world.api[node].node.taint.ours,
+            node,
+            "no taint is stuck",
+        );
+        run.require(
+            run.phase(node).is_none_or(Phase::has_ended),
+            node,
+            "every fence ends",
+        );
+    }
+}
+
+#[test]
+fn a_thousand_random_schedules_keep_the_invariants() {
+    let mut coverage = Coverage::default();
+    for seed in 0..1000 {
+        simulate(seed, &mut coverage);
+    }
+    assert!(coverage.releases > 1000, "{} releases", coverage.releases);
+    assert_eq!(coverage.killed_in.len(), 8, "{:?}", coverage.killed_in);
+    assert_eq!(
+        coverage.recreated_in.len(),
+        8,
+        "{:?}",
+        coverage.recreated_in
+    );
+    let unseen = Reason::ALL
+        .iter()
+        .filter(|it| !coverage.reasons.contains(it));
+    // These need a changed policy or a false proof. The unit tests cover them.
+    let expected = [
+        "NoPolicy",
+        "OverlappingPolicies",
+        "Observing",
+        "NotRebooted",
+    ];
+    assert_eq!(unseen.map(|it| it.as_str()).collect::<Vec<_>>(), expected);
+}
