@@ -7,6 +7,11 @@
 //! The doc comments of the types become the descriptions in `daemonset/crds`. To regenerate those
 //! files, run this crate's tests with `SWIMLET_BLESS=1`.
 
+#![allow(
+    clippy::duplicated_attributes,
+    reason = "kube's printer columns repeat their type"
+)]
+
 mod condition;
 mod fence;
 mod fencing;
