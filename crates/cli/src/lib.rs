@@ -1,4 +1,5 @@
-//! The client commands: `status`, `explain`, `doctor`, `dashboard` and `mark-pods`.
+//! The client commands: `status`, `explain`, `doctor`, `dashboard`, `mark-pods`, `fence` and
+//! `unfence`.
 //!
 //! They use the operator's kubeconfig, and reach the aggregators' `/v1` through the API server's pod
 //! proxy. Operators need them most while something is broken. So each command first gathers its
@@ -10,6 +11,7 @@ pub mod config;
 mod dashboard;
 mod doctor;
 mod explain;
+mod fence;
 mod mark_pods;
 mod oidc;
 mod requests;
@@ -34,6 +36,7 @@ enum Request {
     Doctor,
     Dashboard(dashboard::Options),
     MarkPods(mark_pods::Options),
+    Fence(fence::Options),
 }
 
 /// A parsed client command.
@@ -49,6 +52,7 @@ impl Invocation {
             "doctor" => Request::Doctor,
             "dashboard" => Request::Dashboard(dashboard::Options::parse(flags)),
             "mark-pods" => Request::MarkPods(mark_pods::Options::parse(flags)),
+            "fence" | "unfence" => Request::Fence(fence::Options::parse(name, flags)?),
             _ => return None,
         }))
     }
@@ -56,7 +60,7 @@ impl Invocation {
 
 /// The subcommands with their flags.
 #[must_use]
-pub fn commands() -> [Command; 5] {
+pub fn commands() -> [Command; 7] {
     [
         Command::new("status")
             .about("Show members, zones, leader, mode, circuit breakers and verdicts")
@@ -84,6 +88,8 @@ pub fn commands() -> [Command; 5] {
             .args(arguments(For::Client)),
         dashboard::command(),
         mark_pods::command(),
+        fence::fence_command(),
+        fence::unfence_command(),
     ]
 }
 
@@ -105,6 +111,7 @@ pub async fn run(
             served.map(|()| ExitCode::SUCCESS)
         }
         Request::MarkPods(options) => mark_pods::run(&cluster, options, config.output).await,
+        Request::Fence(options) => fence::run(&cluster, options, config.output).await,
         _ => Ok(status::run(&cluster, config.output).await),
     }
 }

@@ -66,7 +66,7 @@ impl MemberConfig {
     pub fn parse(layers: &Layers, errors: &mut Errors) -> Option<Self> {
         let role = match layers.role() {
             For::Aggregator => Role::Aggregator,
-            For::Agent | For::Both | For::Client => Role::Agent,
+            For::Agent | For::Both | For::Fencer | For::Client => Role::Agent,
         };
         let cluster = layers.required::<ClusterId>("cluster-id", errors);
         let name = layers.required::<NodeName>("name", errors);

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use swimlet_telemetry::catalogue::{ALL, Kind, Label, Metric, On};
+use swimlet_telemetry::catalogue::{ALL, Kind, Label, Metric, On, fencer};
 
 const HEAD: &str = "| name | kind | labels | on | meaning |\n| --- | --- | --- | --- | --- |\n";
 /// More values than this are listed under the table.
@@ -14,23 +14,23 @@ pub fn renewed(page: &str) -> Option<String> {
     let (before, rest) = page.split_once(HEAD)?;
     let after = rest.find("\n\n").map_or("", |end| &rest[end + 1..]);
     let mut table = String::new();
-    for metric in ALL {
+    let members = ALL.iter().map(|metric| match metric.on {
+        On::All => (metric, "all"),
+        On::Agents => (metric, "agents"),
+        On::Aggregators => (metric, "aggregators"),
+    });
+    for (metric, on) in members.chain(fencer::ALL.iter().map(|metric| (metric, "fencers"))) {
         // Writing to a String cannot fail.
-        let _ = row(&mut table, metric);
+        let _ = row(&mut table, metric, on);
     }
     Some(format!("{before}{HEAD}{table}{after}"))
 }
 
-fn row(table: &mut String, metric: &Metric) -> std::fmt::Result {
+fn row(table: &mut String, metric: &Metric, on: &str) -> std::fmt::Result {
     let kind = match metric.kind {
         Kind::Counter => "counter",
         Kind::Gauge => "gauge",
         Kind::Histogram => "histogram",
-    };
-    let on = match metric.on {
-        On::All => "all",
-        On::Agents => "agents",
-        On::Aggregators => "aggregators",
     };
     let labels: Vec<_> = metric.labels.iter().map(values).collect();
     let labels = labels.join("; ");

@@ -10,7 +10,7 @@ use swimlet_agent::config::AgentConfig;
 use swimlet_aggregator::config::AggregatorConfig;
 use swimlet_cli::Invocation;
 use swimlet_cli::config::ClientConfig;
-use swimlet_member::config::MemberConfig;
+use swimlet_fencer::config::FencerConfig;
 use swimlet_process::os::raise_descriptor_limit;
 use swimlet_process::settings::{Errors, For, Layers, arguments};
 use swimlet_process::supervisor::Shutdown;
@@ -53,6 +53,7 @@ pub(crate) fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode, 
     let done = match matches.subcommand() {
         Some(("agent", flags)) => run_agent(flags),
         Some(("aggregator", flags)) => run_aggregator(flags),
+        Some(("fencer", flags)) => run_fencer(flags),
         #[cfg(feature = "demo")]
         Some(("demo", flags)) => run_demo(flags),
         Some(("completions", flags)) => {
@@ -105,6 +106,14 @@ pub(crate) fn command(by_kubectl: bool) -> Command {
                 )
                 .args(arguments(For::Aggregator)),
         )
+        .subcommand(
+            Command::new("fencer")
+                .about(
+                    "Run a fencer; the elected leader proves that an unreachable machine is off and \
+                     releases its pods",
+                )
+                .args(arguments(For::Fencer)),
+        )
         .subcommands(swimlet_cli::commands())
         .subcommands(cfg_select! { feature = "demo" => Some(swimlet_demo::command()), _ => None::<Command>, })
         .subcommands(manual::commands())
@@ -115,7 +124,8 @@ fn run_agent(flags: &ArgMatches) -> Result<(), Failure> {
     let (layers, errors) = layers(For::Agent, flags);
     let config = AgentConfig::parse(&layers, errors).map_err(usage)?;
     let runtime = single_threaded().map_err(|error| Failure::Run(error.into()))?;
-    start(&config.member.clone(), runtime, |shutdown| {
+    let log = (config.member.log_format, config.member.log_level.clone());
+    start(log, runtime, |shutdown| {
         swimlet_agent::run(config, shutdown)
     })
 }
@@ -124,8 +134,18 @@ fn run_aggregator(flags: &ArgMatches) -> Result<(), Failure> {
     let (layers, errors) = layers(For::Aggregator, flags);
     let config = AggregatorConfig::parse(&layers, errors).map_err(usage)?;
     let shown = shown(&layers);
-    start(&config.member.clone(), runtime()?, |shutdown| {
+    let log = (config.member.log_format, config.member.log_level.clone());
+    start(log, runtime()?, |shutdown| {
         swimlet_aggregator::run(config, shown, shutdown)
+    })
+}
+
+fn run_fencer(flags: &ArgMatches) -> Result<(), Failure> {
+    let (layers, errors) = layers(For::Fencer, flags);
+    let config = FencerConfig::parse(&layers, errors).map_err(usage)?;
+    let log = (config.log_format, config.log_level.clone());
+    start(log, runtime()?, |shutdown| {
+        swimlet_fencer::run(config, shutdown)
     })
 }
 
@@ -168,14 +188,14 @@ fn usage(errors: Errors) -> Failure {
 
 /// Starts logging and listens for signals, then runs a role: a SIGTERM during its start counts.
 fn start<F>(
-    config: &MemberConfig,
+    (format, level): (logs::Format, logs::Level),
     runtime: Runtime,
     role: impl FnOnce(Shutdown) -> F,
 ) -> Result<(), Failure>
 where
     F: Future<Output = anyhow::Result<()>>,
 {
-    logs::start(config.log_format, &config.log_level)
+    logs::start(format, &level)
         .map_err(|error| Failure::Run(anyhow::anyhow!("cannot set up logging: {error}")))?;
     raise_descriptor_limit();
     let done = runtime.block_on(async {
@@ -198,7 +218,7 @@ fn runtime() -> Result<Runtime, Failure> {
 fn supports(os: &str, subcommand: &str) -> Result<(), String> {
     let systems = match (subcommand, os) {
         (_, "linux") | ("demo", "macos") => return Ok(()),
-        ("agent" | "aggregator", _) => "Linux",
+        ("agent" | "aggregator" | "fencer", _) => "Linux",
         ("demo", _) => "Linux and macOS",
         _ => return Ok(()),
     };
@@ -221,13 +241,13 @@ mod tests {
             names.join(" ")
         };
         assert_eq!(refused("linux"), "");
-        assert_eq!(refused("macos"), "agent aggregator");
+        assert_eq!(refused("macos"), "agent aggregator fencer");
         assert_eq!(
             refused("windows"),
             if cfg!(feature = "demo") {
-                "agent aggregator demo"
+                "agent aggregator fencer demo"
             } else {
-                "agent aggregator"
+                "agent aggregator fencer"
             }
         );
         let message = supports("macos", "agent").unwrap_err();

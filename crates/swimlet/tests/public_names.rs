@@ -198,7 +198,7 @@ fn accepted_keys(command: &[&str], mut keys: Vec<String>) -> Vec<String> {
     let file = std::env::temp_dir().join(name);
     std::fs::write(&file, settings.to_string()).unwrap();
     let mut args = vec!["--config", file.to_str().unwrap()];
-    if command == ["explain"] {
+    if matches!(command, ["explain" | "fence" | "unfence"]) {
         args.push("some-node");
     }
     let output = swimlet(command, &args);
@@ -212,7 +212,7 @@ fn accepted_keys(command: &[&str], mut keys: Vec<String>) -> Vec<String> {
 }
 
 fn monitoring(names: &mut Names) {
-    for metric in catalogue::ALL {
+    for metric in catalogue::ALL.iter().chain(catalogue::fencer::ALL) {
         names.add("metric", metric.name);
         for label in metric.labels {
             let name = format!("{} {}", metric.name, label.name);

@@ -61,6 +61,22 @@ impl Metrics {
         Ok(Self(handle))
     }
 
+    /// Like [`install`](Self::install), for a fencer.
+    ///
+    /// # Errors
+    /// If a recorder was installed before.
+    pub fn install_fencer() -> Result<Self, BuildError> {
+        use catalogue::fencer::{ACTION_NAMES, ACTIONS, OUTCOMES};
+        let handle = builder()?.install_recorder()?;
+        introduce_process("fencer");
+        for action in ACTION_NAMES {
+            for outcome in OUTCOMES {
+                metrics::counter!(ACTIONS, "action" => *action, "outcome" => *outcome).increment(0);
+            }
+        }
+        Ok(Self(handle))
+    }
+
     /// All metrics, as Prometheus scrapes them.
     #[must_use]
     pub fn render(&self) -> String {
@@ -167,11 +183,15 @@ fn builder() -> Result<PrometheusBuilder, BuildError> {
 
 /// Records what and since when this process is, and everything that is to be there from the start.
 fn introduce(role: Role) {
+    introduce_process(command(role));
+    catalogue::start_at_zero(role);
+}
+
+fn introduce_process(command: &'static str) {
     catalogue::describe();
     let version = env!("CARGO_PKG_VERSION");
-    metrics::gauge!(catalogue::BUILD_INFO, "version" => version, "role" => command(role)).set(1.0);
+    metrics::gauge!(catalogue::BUILD_INFO, "version" => version, "role" => command).set(1.0);
     metrics::gauge!(catalogue::START_TIME).set(unix_time());
-    catalogue::start_at_zero(role);
 }
 
 /// The command that the role runs as.

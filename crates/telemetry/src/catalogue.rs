@@ -128,7 +128,7 @@ macro_rules! catalogue {
 }
 
 catalogue! {
-    BUILD_INFO = All Gauge "swimlet_build_info" { "version": OPEN, "role": &["agent", "aggregator"] } "Always 1. The labels give the version and role of this process.";
+    BUILD_INFO = All Gauge "swimlet_build_info" { "version": OPEN, "role": &["agent", "aggregator", "fencer"] } "Always 1. The labels give the version and role of this process.";
     START_TIME = All Gauge "swimlet_start_time_seconds" {} "Start time of this process, as Unix time in seconds.";
     MEMBERS = All Gauge "swimlet_mesh_members" { "state": &["alive", "suspect", "down", "left"] } "Other mesh members known to this member, by state.";
     LOCAL_HEALTH = All Gauge "swimlet_mesh_local_health" {} "Lifeguard local health score, from 0 (healthy) to 8. Above 4, this member's failure reports are ignored.";
@@ -179,9 +179,40 @@ pub const DETECTION_BUCKETS: [f64; 12] = [
 /// up after 4 s.
 pub const WRITE_TIME_BUCKETS: [f64; 8] = [0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 4.0];
 
+/// The metrics of a fencer, which is no member of the mesh. It also has [`BUILD_INFO`] and
+/// [`START_TIME`].
+pub mod fencer {
+    use super::{Kind, Label, Metric, On};
+
+    /// The phases of a `NodeFence`.
+    pub const PHASES: &[&str] = &[
+        "Pending",
+        "Admitted",
+        "PoweringOff",
+        "Releasing",
+        "Released",
+        "Returning",
+        "Completed",
+        "Aborted",
+    ];
+    /// What a fencer does to a machine, a Node or its pods.
+    pub const ACTION_NAMES: &[&str] =
+        &["power_off", "power_on", "taint", "untaint", "release_pods"];
+    /// How an action ends.
+    pub const OUTCOMES: &[&str] = &["done", "conflict", "failed"];
+
+    catalogue! {
+        LEADER = All Gauge "swimlet_fencer_leader" {} "1 if this fencer is the leader, otherwise 0.";
+        FENCES = All Gauge "swimlet_fences" { "phase": PHASES } "NodeFence objects, by phase. Every fencer reports the same number.";
+        STALLED = All Gauge "swimlet_fences_stalled" {} "Fences that are unlikely to continue without an operator.";
+        DEVICES = All Gauge "swimlet_fence_devices" { "state": &["healthy", "failing"] } "Fence devices, by the result of their latest check.";
+        ACTIONS = All Counter "swimlet_fencer_actions_total" { "action": ACTION_NAMES, "outcome": OUTCOMES } "Power commands, taint changes and pod releases, by outcome.";
+    }
+}
+
 /// Describes every metric to the installed recorder.
 pub fn describe() {
-    for metric in ALL {
+    for metric in ALL.iter().chain(fencer::ALL) {
         match metric.kind {
             Kind::Counter => describe_counter!(metric.name, metric.help),
             Kind::Gauge => describe_gauge!(metric.name, metric.help),

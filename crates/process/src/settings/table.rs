@@ -11,6 +11,8 @@ pub enum For {
     Agent,
     /// Aggregators only.
     Aggregator,
+    /// Fencers only.
+    Fencer,
     /// The client commands, such as `status` and `doctor`.
     Client,
 }
@@ -228,6 +230,69 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "Name of the leader election Lease",
     },
     Setting {
+        key: "admin-bind",
+        role: For::Fencer,
+        value: "ADDR",
+        default: Some("0.0.0.0:10274"),
+        help: "TCP listen address for /livez, /readyz and /metrics",
+    },
+    Setting {
+        key: "log-format",
+        role: For::Fencer,
+        value: "FORMAT",
+        default: Some("text"),
+        help: "Log format: text or json",
+    },
+    Setting {
+        key: "log-level",
+        role: For::Fencer,
+        value: "LEVEL",
+        default: Some("info"),
+        help: "Log level: error, warn, info, debug, trace, or a filter by target",
+    },
+    Setting {
+        key: "node-name",
+        role: For::Fencer,
+        value: "NAME",
+        default: None,
+        help: "Node this fencer runs on, so that the other fencer takes over early if that node fails",
+    },
+    Setting {
+        key: "kubeconfig",
+        role: For::Fencer,
+        value: "FILE",
+        default: Some(""),
+        help: "Path to a kubeconfig; empty uses the pod's ServiceAccount",
+    },
+    Setting {
+        key: "lease-namespace",
+        role: For::Fencer,
+        value: "NAMESPACE",
+        default: Some("swimlet-system"),
+        help: "Namespace of the aggregators, the leader election Leases and the Secrets of fence devices",
+    },
+    Setting {
+        key: "lease-name",
+        role: For::Fencer,
+        value: "NAME",
+        default: Some("swimlet-aggregator"),
+        help: "Name of the aggregators' Lease, used to find their leader",
+    },
+    Setting {
+        key: "token-file",
+        role: For::Fencer,
+        value: "FILE",
+        default: Some("/var/run/secrets/swimlet/token"),
+        help: "ServiceAccount token (audience swimlet) that the fencer sends to the leading aggregator",
+    },
+    Setting {
+        key: "fence-agents",
+        role: For::Fencer,
+        value: "FILE,…",
+        default: Some(""),
+        help: "Absolute paths of the fence agents that a policy may run",
+    },
+    Setting {
         key: "kubeconfig",
         role: For::Client,
         value: "FILE",
@@ -286,7 +351,8 @@ impl Setting {
 
     /// Whether `role` has it.
     pub(super) fn is_for(&self, role: For) -> bool {
-        self.role == role || (self.role == For::Both && role != For::Client)
+        self.role == role
+            || (self.role == For::Both && matches!(role, For::Agent | For::Aggregator))
     }
 
     /// Whether its flag may be repeated. Its values may contain commas, as LDAP group names do, so

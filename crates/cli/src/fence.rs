@@ -1,0 +1,187 @@
+//! `swimlet fence` and `swimlet unfence`: an operator's commands for the fencer.
+//!
+//! Both only write the `NodeFence`'s spec, for the episode that they have read. The fencer decides.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail, ensure};
+use clap::{Arg, ArgMatches, Command};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+use swimlet_cluster::Fault;
+use swimlet_policy::{NodeFence, NodeFenceStatus, Phase};
+use swimlet_process::settings::{For, arguments};
+use swimlet_process::terminal::{say, switch};
+use swimlet_protocol::NodeName;
+
+use super::cluster::Cluster;
+use super::text::{Page, Tone, clean};
+use crate::config::Output;
+
+const PERMISSIONS: &str =
+    "Uses your credentials, which need get and patch on nodefences.swimlet.dev.";
+/// How long to wait for the fencer, which first gives a silent device 10 s per step.
+const POLLS: u32 = 120;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The commands' own arguments.
+#[derive(Debug)]
+pub(crate) struct Options {
+    node: String,
+    request: Request,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Request {
+    Fence { prompt: bool },
+    Unfence,
+}
+
+fn node_argument() -> Arg {
+    Arg::new("node")
+        .value_name("NODE")
+        .required(true)
+        .help("Name of the Node")
+}
+
+pub(super) fn fence_command() -> Command {
+    Command::new("fence")
+        .about("Confirm that an unreachable node's machine is off, so that the fencer releases its pods")
+        .after_help(format!(
+            "This command does not cut the power. If the machine is running, two copies of a pod \
+             can write to the same data. {PERMISSIONS} Exits with 0 if the pods are released within \
+             a minute, otherwise with 1."
+        ))
+        .arg(node_argument())
+        .arg(switch("yes", "Confirm that the machine is off without a prompt"))
+        .args(arguments(For::Client))
+}
+
+pub(super) fn unfence_command() -> Command {
+    Command::new("unfence")
+        .about("End a node's fence and remove swimlet's out-of-service taint")
+        .after_help(format!(
+            "The node is not fenced again before its next heartbeat. {PERMISSIONS} Exits with 0 if \
+             the fence ends within a minute, otherwise with 1."
+        ))
+        .arg(node_argument())
+        .args(arguments(For::Client))
+}
+
+impl Options {
+    pub(crate) fn parse(command: &str, flags: &ArgMatches) -> Option<Self> {
+        let request = match command {
+            "fence" => Request::Fence {
+                prompt: !flags.get_flag("yes"),
+            },
+            _ => Request::Unfence,
+        };
+        Some(Self {
+            node: flags.get_one::<String>("node")?.clone(),
+            request,
+        })
+    }
+}
+
+impl Request {
+    fn is_done(self, phase: Phase) -> bool {
+        match self {
+            Self::Fence { .. } => matches!(phase, Phase::Released | Phase::Returning),
+            Self::Unfence => has_ended(phase),
+        }
+    }
+}
+
+fn has_ended(phase: Phase) -> bool {
+    matches!(phase, Phase::Completed | Phase::Aborted)
+}
+
+pub(super) async fn run(
+    cluster: &Cluster,
+    options: Options,
+    output: Output,
+) -> anyhow::Result<ExitCode> {
+    let Options { node, request } = options;
+    node.parse::<NodeName>().context("invalid node name")?;
+    let api = Api::<NodeFence>::all(cluster.client.clone());
+    let (uid, mut status) = read(cluster, &api, &node).await?;
+    let episode = status.episode;
+    if !request.is_done(status.phase) {
+        let spec = match request {
+            Request::Unfence => json!({"unfence": {"episode": episode}}),
+            Request::Fence { prompt } => {
+                let open = !has_ended(status.phase) && status.reason != "NodeAlive";
+                ensure!(open, "{node} has no open fence: {}", clean(&status.message));
+                if prompt {
+                    confirm(&node)?;
+                }
+                json!({"confirmedOff": {"episode": episode, "time": Time(cluster.now())}})
+            }
+        };
+        let patch = Patch::Merge(json!({"metadata": {"uid": uid}, "spec": spec}));
+        let written = cluster
+            .call(api.patch(&node, &PatchParams::default(), &patch))
+            .await;
+        written.map_err(|fault| {
+            anyhow!("cannot update the NodeFence: {}", clean(&fault.to_string()))
+        })?;
+    }
+    for _ in 0..POLLS {
+        if request.is_done(status.phase) || has_ended(status.phase) || status.episode != episode {
+            break;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        (_, status) = read(cluster, &api, &node).await?;
+    }
+    super::print(output, &status, || page(&node, &status));
+    Ok(if request.is_done(status.phase) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
+}
+
+/// Returns the UID and the status of the node's fence.
+async fn read(
+    cluster: &Cluster,
+    api: &Api<NodeFence>,
+    node: &str,
+) -> anyhow::Result<(Option<String>, NodeFenceStatus)> {
+    match cluster.call(api.get(node)).await {
+        Ok(NodeFence {
+            metadata,
+            status: Some(status),
+            ..
+        }) => Ok((metadata.uid, status)),
+        Ok(_) | Err(Fault::NotFound) => bail!(
+            "{node} has no NodeFence. The fencer creates one for an unreachable node that exactly \
+             one NodeLivenessPolicy selects, if that policy has fencing"
+        ),
+        Err(fault) => bail!("cannot read the NodeFence: {}", clean(&fault.to_string())),
+    }
+}
+
+fn confirm(node: &str) -> anyhow::Result<()> {
+    say(&format!(
+        "The pods and volumes of {node} will move to other nodes. If its machine is running, data \
+         can be corrupted.\nType the node's name to confirm that the machine is off: "
+    ));
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    ensure!(answer.trim() == node, "not confirmed; nothing was changed");
+    Ok(())
+}
+
+fn page(node: &str, status: &NodeFenceStatus) -> Page {
+    let mut page = Page::default();
+    page.row("Node", node, Tone::Plain);
+    page.row("Phase", &format!("{:?}", status.phase), Tone::Plain);
+    page.row(
+        "Reason",
+        &format!("{}: {}", status.reason, status.message),
+        Tone::Plain,
+    );
+    page
+}

@@ -1,0 +1,389 @@
+//! The loop for each node: read the facts, decide, act.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Node;
+use kube::runtime::Controller;
+use kube::runtime::controller::{self, Action as Next};
+use kube::runtime::reflector::ObjectRef;
+use kube::{Api, ResourceExt};
+use swimlet_cluster::Fault;
+use swimlet_fence::{Action, Fence, Memory, Phase, Power, Ready, Reason, decide};
+use swimlet_policy::{Method, NodeFence};
+use swimlet_telemetry::catalogue::fencer::ACTIONS;
+use tokio::time::Instant;
+
+use crate::device::{self, Problem, READ_TIMEOUT, State};
+use crate::observe::{self, Observed};
+use crate::{Context, health, release, status};
+
+/// The nodes that are handled at once. A silent device blocks one of them for 10 s.
+const NODES_AT_ONCE: u16 = 16;
+/// The actions per turn. A whole release takes about ten.
+const STEPS_MAX: usize = 24;
+/// How long after the first read an action may start, and its API requests may run.
+const FACTS_MAX_AGE: Duration = Duration::from_secs(5);
+/// How long after its last absence the cloud's shutdown taint is proof.
+const SHUTDOWN_TAINT_MAX_AGE: Duration = Duration::from_secs(60);
+/// The polling interval while a workload waits, and otherwise.
+const SOON: Duration = Duration::from_secs(1);
+const LATER: Duration = Duration::from_secs(5);
+/// The polling interval of an unready node that has no fence, in case a policy appears.
+const RARELY: Duration = Duration::from_secs(30);
+
+struct Reconciler {
+    context: Arc<Context>,
+    origin: Instant,
+    /// The nodes with an open fence; at most one entry per Node or `NodeFence`.
+    open: Arc<Mutex<HashMap<String, Progress>>>,
+}
+
+/// What this process remembers about one fence.
+#[derive(Clone, Default)]
+struct Progress {
+    memory: Memory,
+    /// The episode, and when the node last lacked the cloud's shutdown taint in it.
+    without_shutdown_taint: Option<(Episode, Instant)>,
+    /// The errors of the latest readings, and of the latest action.
+    read_errors: Vec<String>,
+    action_error: Option<String>,
+}
+
+/// Identifies the `NodeFence` with the policy's version, and the episode. A changed policy may name
+/// other devices, so it voids the readings.
+type Episode = Option<(String, i64)>;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs the controller. Followers run it too, to keep their cache of Nodes warm.
+pub(crate) async fn run(controller: Controller<Node>, context: Arc<Context>) {
+    let open = Arc::<Mutex<HashMap<String, Progress>>>::default();
+    let noted = open.clone();
+    let node_of = move |object: NodeFence| {
+        lock(&noted).entry(object.name_any()).or_default();
+        Some(ObjectRef::new(&object.name_any()))
+    };
+    let fences = Api::<NodeFence>::all(context.client.clone());
+    let reconciler = Arc::new(Reconciler {
+        context,
+        origin: Instant::now(),
+        open: open.clone(),
+    });
+    let retry = |node: Arc<Node>, fault: &Fault, _| {
+        tracing::warn!(
+            node = node.name_any(),
+            "cannot read the state of the fence: {fault}"
+        );
+        Next::requeue(SOON)
+    };
+    let reconcile =
+        |node: Arc<Node>, this: Arc<Reconciler>| async move { this.reconcile(&node).await };
+    let results = controller
+        .with_config(controller::Config::default().concurrency(NODES_AT_ONCE))
+        .watches(fences, crate::watch_config(), node_of)
+        .run(reconcile, retry, reconciler);
+    results
+        .for_each(|result| {
+            match result {
+                Err(controller::Error::ObjectNotFound(node)) => {
+                    drop(lock(&open).remove(&node.name))
+                }
+                Err(controller::Error::QueueError(error)) => {
+                    tracing::warn!("a watch failed: {error}")
+                }
+                _ => {}
+            }
+            std::future::ready(())
+        })
+        .await;
+}
+
+impl Reconciler {
+    async fn reconcile(&self, node: &Node) -> Result<Next, Fault> {
+        let name = node.name_any();
+        let known = lock(&self.open).remove(&name);
+        let is_up = matches!(observe::ready(node), Ready::True | Ready::False);
+        if is_up && known.is_none() && !release::taint(node).ours {
+            return Ok(Next::await_change());
+        }
+        if !self.context.leadership.leads() {
+            // Only the entry is kept: what this process knew is stale by the time it leads.
+            lock(&self.open).insert(name, Progress::default());
+            return Ok(Next::requeue(SOON));
+        }
+        let mut progress = known.unwrap_or_default();
+        let delay = self.advance(node, &mut progress).await;
+        if !matches!(delay, Ok(None)) {
+            lock(&self.open).insert(name, progress);
+        }
+        Ok(Next::requeue(delay?.unwrap_or(if is_up {
+            SOON
+        } else {
+            RARELY
+        })))
+    }
+
+    /// Acts until the fence has to wait. Returns the time to wait; `None` if no fence is open.
+    async fn advance(
+        &self,
+        node: &Node,
+        progress: &mut Progress,
+    ) -> Result<Option<Duration>, Fault> {
+        for _ in 0..STEPS_MAX {
+            let deadline = Instant::now() + FACTS_MAX_AGE;
+            let Some(mut seen) = observe::observe(&self.context, node).await? else {
+                return Ok(None);
+            };
+            if let Some(object) = &seen.object
+                && Some(&object.spec.node_uid) != seen.node.metadata.uid.as_ref()
+            {
+                status::delete(&self.context, object).await?;
+                continue;
+            }
+            progress.recall(self.origin.elapsed(), &mut seen);
+            let action = decide(seen.fence.as_ref(), &seen.facts);
+            if Instant::now() >= deadline {
+                return Err(Fault::Timeout(FACTS_MAX_AGE));
+            }
+            if !self.context.leadership.leads() {
+                break;
+            }
+            progress.memory.attempted(self.origin.elapsed(), &action);
+            match action {
+                Action::Idle => return Ok(None),
+                Action::Wait => return self.wait(&seen, progress).await.map(Some),
+                Action::ReadPower => self.read_power(&seen, progress).await,
+                Action::Save(fence) => match self.save(&seen, &fence, progress).await {
+                    Err(Fault::Conflict | Fault::AlreadyExists) => {}
+                    result => result?,
+                },
+                action => {
+                    if !self.perform(&seen, &action, deadline, progress).await {
+                        return self.wait(&seen, progress).await.map(Some);
+                    }
+                }
+            }
+        }
+        Ok(Some(SOON))
+    }
+
+    /// Keeps the status message current, and returns how long to wait.
+    async fn wait(&self, seen: &Observed, progress: &Progress) -> Result<Duration, Fault> {
+        let Some(fence) = seen.fence.as_ref().filter(|fence| !fence.phase.has_ended()) else {
+            return Ok(if seen.facts.node.taint.ours {
+                SOON
+            } else {
+                LATER
+            });
+        };
+        let stored = seen
+            .object
+            .as_ref()
+            .and_then(|object| object.status.as_ref());
+        if stored.is_some_and(|status| status.message != progress.message(seen, fence)) {
+            self.save(seen, fence, progress).await?;
+        }
+        let urgent = fence.phase == Phase::Releasing
+            || matches!(
+                fence.reason,
+                Reason::NotConfirmed
+                    | Reason::Admitted
+                    | Reason::PoweringOff
+                    | Reason::PowerOffDelay
+            );
+        Ok(if urgent { SOON } else { LATER })
+    }
+
+    async fn save(&self, seen: &Observed, fence: &Fence, progress: &Progress) -> Result<(), Fault> {
+        let message = progress.message(seen, fence);
+        status::save(
+            &self.context,
+            &seen.node,
+            seen.object.as_ref(),
+            fence,
+            &message,
+        )
+        .await?;
+        let before = seen.fence.as_ref().map(|old| (old.phase, old.reason));
+        if before != Some((fence.phase, fence.reason)) {
+            status::announce(&self.context, &seen.node, fence, &message).await;
+        }
+        Ok(())
+    }
+
+    async fn read_power(&self, seen: &Observed, progress: &mut Progress) {
+        let began = self.origin.elapsed();
+        let new_taint = progress.has_new_shutdown_taint(seen);
+        let read = async |method: &Method| {
+            let Some(device) = device::open(&self.context, method, &seen.node, new_taint).await?
+            else {
+                return Ok(None);
+            };
+            let policy = seen.policy.as_ref();
+            match policy.and_then(|policy| health::wrong_machine(policy, &seen.node, method)) {
+                Some(problem) => Err(problem),
+                None => device.read().await.map(Some),
+            }
+        };
+        let reads = methods(seen)
+            .iter()
+            .map(|method| device::within(READ_TIMEOUT, read(method)));
+        let results = join_all(reads.collect::<Vec<_>>()).await;
+        progress.read_errors.clear();
+        let mut devices = Vec::new();
+        for (method, result) in methods(seen).iter().zip(results) {
+            let power = match result {
+                Ok(None) => continue,
+                Ok(Some(State::Off)) => Power::Off,
+                Ok(Some(State::On)) => Power::On,
+                Err(problem) => {
+                    progress
+                        .read_errors
+                        .push(format!("{}: {problem}", method.name));
+                    Power::Unknown
+                }
+            };
+            devices.push(swimlet_fence::Device {
+                method: method.name.clone(),
+                power,
+                can_switch: device::can_switch(method),
+                timeout_s: method.timeout_seconds.into(),
+            });
+        }
+        progress.memory.record(began, devices);
+    }
+
+    /// Changes the machine, the Node or its pods, and returns whether that succeeded.
+    async fn perform(
+        &self,
+        seen: &Observed,
+        action: &Action,
+        deadline: Instant,
+        progress: &mut Progress,
+    ) -> bool {
+        let (context, node) = (&*self.context, &seen.node);
+        let (name, result) = match action {
+            Action::PowerOff(method) => ("power_off", self.switch(seen, method, State::Off).await),
+            Action::PowerOn(method) => ("power_on", self.switch(seen, method, State::On).await),
+            Action::Taint => (
+                "taint",
+                until(deadline, release::set_taint(context, node, true)).await,
+            ),
+            Action::Untaint => (
+                "untaint",
+                until(deadline, release::set_taint(context, node, false)).await,
+            ),
+            Action::ReleasePods => (
+                "release_pods",
+                until(deadline, release::release(context, &seen.pods)).await,
+            ),
+            Action::Idle | Action::Wait | Action::Save(_) | Action::ReadPower => return true,
+        };
+        let outcome = match &result {
+            Ok(true) => "done",
+            Ok(false) => "conflict",
+            Err(_) => "failed",
+        };
+        tracing::info!(
+            node = node.name_any(),
+            action = name,
+            outcome,
+            error = result.as_ref().err(),
+            "fence action"
+        );
+        metrics::counter!(ACTIONS, "action" => name, "outcome" => outcome).increment(1);
+        progress.action_error = result.err().map(|error| format!("{name} failed: {error}"));
+        progress.action_error.is_none()
+    }
+
+    async fn switch(&self, seen: &Observed, name: &str, to: State) -> Result<bool, String> {
+        let method = methods(seen)
+            .iter()
+            .find(|it| it.name == name && device::can_switch(it));
+        let method = method.ok_or("the method cannot switch the power")?;
+        let switch = async {
+            match device::open(&self.context, method, &seen.node, false).await? {
+                Some(device) => device.switch(to).await,
+                None => Err(Problem::new(
+                    "Misconfigured",
+                    "the method has no target for the node",
+                )),
+            }
+        };
+        let result =
+            device::within(Duration::from_secs(method.timeout_seconds.into()), switch).await;
+        result
+            .map(|()| true)
+            .map_err(|problem| format!("{name}: {problem}"))
+    }
+}
+
+/// Runs writes until their facts are too old. Returns false for a conflict, which is no failure.
+async fn until(
+    deadline: Instant,
+    writes: impl Future<Output = Result<(), Fault>>,
+) -> Result<bool, String> {
+    match tokio::time::timeout_at(deadline, writes).await {
+        Ok(Ok(())) => Ok(true),
+        Ok(Err(Fault::Conflict)) => Ok(false),
+        Ok(Err(fault)) => Err(fault.to_string()),
+        Err(_) => Err("the API server is too slow".to_owned()),
+    }
+}
+
+fn methods(seen: &Observed) -> &[Method] {
+    let fencing = seen
+        .policy
+        .as_ref()
+        .and_then(|policy| policy.spec.fencing.as_ref());
+    fencing.map_or(&[], |fencing| &fencing.methods)
+}
+
+fn episode(seen: &Observed) -> Episode {
+    let policy = seen
+        .policy
+        .as_ref()
+        .map(|policy| (&policy.metadata.uid, policy.metadata.generation));
+    let key = format!("{}/{policy:?}", seen.object.as_ref()?.uid()?);
+    Some((key, seen.fence.as_ref()?.episode))
+}
+
+impl Progress {
+    fn recall(&mut self, now: Duration, seen: &mut Observed) {
+        self.memory.recall(now, episode(seen), &mut seen.facts);
+        if !release::has_shutdown_taint(&seen.node) {
+            self.without_shutdown_taint = Some((episode(seen), Instant::now()));
+        }
+    }
+
+    fn has_new_shutdown_taint(&self, seen: &Observed) -> bool {
+        let recent = |(then, at): &(Episode, Instant)| {
+            *then == episode(seen) && at.elapsed() <= SHUTDOWN_TAINT_MAX_AGE
+        };
+        release::has_shutdown_taint(&seen.node)
+            && self.without_shutdown_taint.as_ref().is_some_and(recent)
+    }
+
+    /// Returns the reason in words, with the errors that led to it.
+    fn message(&self, seen: &Observed, fence: &Fence) -> String {
+        let errors: Vec<_> = match fence.reason {
+            Reason::NotConfirmed => seen.leader_error.iter().collect(),
+            Reason::NoProof | Reason::StillOn | Reason::CannotPowerOn => {
+                self.read_errors.iter().collect()
+            }
+            Reason::PoweringOff
+            | Reason::PowerOffTimedOut
+            | Reason::ProvenOff
+            | Reason::AwaitingReturn => self.action_error.iter().collect(),
+            _ => Vec::new(),
+        };
+        let errors = errors.into_iter().map(|error| format!(" ({error})"));
+        fence.reason.message().to_owned() + &errors.collect::<String>()
+    }
+}

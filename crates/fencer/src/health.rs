@@ -1,0 +1,219 @@
+//! Checks the fence devices while their nodes are Ready, so that a broken one is found before it is
+//! needed. The results go into each policy's status.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::{Patch, PatchParams};
+use kube::runtime::reflector::ObjectRef;
+use kube::{Api, ResourceExt};
+use serde_json::json;
+use swimlet_cluster::Fault;
+use swimlet_cluster::fault::timed;
+use swimlet_fence::{Ready, Verdict};
+use swimlet_policy::{
+    DeviceProblem, FencingStatus, Method, MethodType, NodeFence, NodeLivenessPolicy,
+};
+use swimlet_telemetry::admin::Readiness;
+use swimlet_telemetry::catalogue::fencer::{DEVICES, FENCES, PHASES, STALLED};
+
+use crate::device::{self, Problem, READ_TIMEOUT, State};
+use crate::observe::{self, list};
+use crate::{CALL_TIMEOUT, Context, leader, status};
+
+/// The readiness condition: the fencer can read both of its resources.
+pub(crate) const READY: &str = "api";
+const TICK: Duration = Duration::from_secs(10);
+const CHECK_EVERY_S: i64 = 300;
+const CHECKS_AT_ONCE: usize = 4;
+/// How long a node must outlive a reading of `Off` before the device is blamed. A node that has
+/// just crashed is Ready for some seconds.
+const OUTLIVE: Duration = Duration::from_secs(30);
+/// The problems that a status lists, apart from wrong machines. An object may have 1.5 MB.
+const PROBLEMS_MAX: usize = 500;
+const WRONG_MACHINE: &str = "WrongMachine";
+
+pub(crate) async fn run(context: Arc<Context>, readiness: Readiness) {
+    let gauges = async {
+        loop {
+            let result = count(&context).await;
+            readiness.set(READY, result.is_ok());
+            if let Err(fault) = result {
+                tracing::warn!(
+                    "cannot list fences and policies; check that the CRDs are installed: {fault}"
+                );
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    };
+    let checks = async {
+        while context.nodes.wait_until_ready().await.is_ok() {
+            if let Err(fault) = check_due(&context).await {
+                tracing::warn!("cannot check the fence devices: {fault}");
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    };
+    tokio::select! {
+        () = gauges => {}
+        () = checks => {}
+    }
+}
+
+fn last_check(policy: &NodeLivenessPolicy) -> Option<&FencingStatus> {
+    policy.status.as_ref()?.fencing.as_ref()
+}
+
+/// Returns a problem if the device reported `Off` for this node while the node was running.
+pub(crate) fn wrong_machine(
+    policy: &NodeLivenessPolicy,
+    node: &Node,
+    method: &Method,
+) -> Option<Problem> {
+    let name = node.name_any();
+    let mut problems = last_check(policy)?.problems.iter();
+    let found = problems
+        .find(|it| it.reason == WRONG_MACHINE && it.node == name && it.method == method.name)?;
+    Some(Problem::new(WRONG_MACHINE, found.message.clone()))
+}
+
+async fn count(context: &Context) -> Result<(), Fault> {
+    let (fences, policies) = tokio::try_join!(list::<NodeFence>(context), list(context))?;
+    let fences: Vec<_> = fences.iter().filter_map(status::fence).collect();
+    for phase in PHASES {
+        let count = fences
+            .iter()
+            .filter(|it| format!("{:?}", it.phase) == *phase)
+            .count();
+        metrics::gauge!(FENCES, "phase" => *phase).set(count as f64);
+    }
+    let stalled = fences.iter().filter(|fence| fence.reason.is_stalled());
+    metrics::gauge!(STALLED).set(stalled.count() as f64);
+    let checks = || policies.iter().filter_map(last_check);
+    let healthy: f64 = checks().map(|check| f64::from(check.healthy_devices)).sum();
+    let failing: usize = checks().map(|check| check.problems.len()).sum();
+    metrics::gauge!(DEVICES, "state" => "healthy").set(healthy);
+    metrics::gauge!(DEVICES, "state" => "failing").set(failing as f64);
+    Ok(())
+}
+
+async fn check_due(context: &Context) -> Result<(), Fault> {
+    if !context.leadership.leads() {
+        return Ok(());
+    }
+    let api = Api::<NodeLivenessPolicy>::all(context.client.clone());
+    for policy in list::<NodeLivenessPolicy>(context).await? {
+        let is_current = |last: &FencingStatus| {
+            Some(last.observed_generation) == policy.metadata.generation
+                && (Timestamp::now().as_second() - last.last_check_time.0.as_second()).abs()
+                    < CHECK_EVERY_S
+        };
+        let status = match (&policy.spec.fencing, last_check(&policy)) {
+            (None, None) => continue,
+            (Some(_), Some(last)) if is_current(last) => continue,
+            (None, Some(_)) => None,
+            (Some(fencing), _) => Some(check(context, &policy, &fencing.methods).await),
+        };
+        if context.leadership.leads() {
+            let patch = Patch::Merge(
+                json!({"metadata": {"uid": policy.uid()}, "status": {"fencing": status}}),
+            );
+            timed(
+                CALL_TIMEOUT,
+                api.patch_status(&policy.name_any(), &PatchParams::default(), &patch),
+            )
+            .await?;
+        }
+    }
+    Ok(())
+}
+
+async fn read(context: &Context, method: &Method, node: &Node) -> Result<State, Problem> {
+    let read = async {
+        match device::open(context, method, node, false).await? {
+            Some(device) => device.read().await,
+            None => Err(Problem::new(
+                "NoTarget",
+                "the method has no target for the node",
+            )),
+        }
+    };
+    device::within(READ_TIMEOUT, read).await
+}
+
+/// Returns whether the node has run without interruption since `before` was read.
+async fn still_runs(context: &Context, before: &Node) -> bool {
+    let now = context.nodes.get(&ObjectRef::from_obj(before));
+    let same = |now: &Node| {
+        observe::ready(now) == Ready::True && observe::boot_id(now) == observe::boot_id(before)
+    };
+    now.is_some_and(|now| same(&now))
+        && leader::ask(context, before)
+            .await
+            .is_ok_and(|it| it.verdict == Verdict::Running)
+}
+
+async fn check(
+    context: &Context,
+    policy: &NodeLivenessPolicy,
+    methods: &[Method],
+) -> FencingStatus {
+    let mut nodes = context.nodes.state();
+    nodes.retain(|node| policy.spec.node_selector.matches(node.labels()));
+    nodes.sort_by_key(|node| node.name_any());
+    let methods = methods
+        .iter()
+        .filter(|it| it.type_ != MethodType::CloudShutdownTaint);
+    let devices: Vec<_> = methods
+        .flat_map(|method| nodes.iter().map(move |node| (method, &**node)))
+        .collect();
+    let mut reads = Vec::new();
+    for (index, &(method, node)) in devices.iter().enumerate() {
+        if observe::ready(node) == Ready::True {
+            reads.push(async move { (index, read(context, method, node).await) });
+        }
+    }
+    let mut results: HashMap<_, _> = stream::iter(reads)
+        .buffer_unordered(CHECKS_AT_ONCE)
+        .collect()
+        .await;
+    if results.values().any(|result| *result == Ok(State::Off)) {
+        tokio::time::sleep(OUTLIVE).await;
+    }
+
+    let generation = policy.metadata.generation.unwrap_or_default();
+    let mut status = FencingStatus::new(generation, Time(Timestamp::now()));
+    for (index, (method, node)) in devices.into_iter().enumerate() {
+        let problem = match results.remove(&index) {
+            Some(Ok(State::On)) => {
+                status.healthy_devices += 1;
+                continue;
+            }
+            Some(Ok(State::Off)) if still_runs(context, node).await => Some(Problem::new(
+                WRONG_MACHINE,
+                "the device reported Off while the node was running; check its address",
+            )),
+            // Only a reading of `On` clears a wrong machine.
+            Some(Err(problem)) => wrong_machine(policy, node, method).or(Some(problem)),
+            Some(Ok(State::Off)) | None => wrong_machine(policy, node, method),
+        };
+        let has_room = status.problems.len() < PROBLEMS_MAX;
+        if let Some(problem) = problem.filter(|it| has_room || it.reason == WRONG_MACHINE) {
+            tracing::warn!(
+                node = node.name_any(),
+                method = method.name,
+                "a fence device fails: {problem}"
+            );
+            let mut entry = DeviceProblem::default();
+            (entry.node, entry.method) = (node.name_any(), method.name.clone());
+            (entry.reason, entry.message) = (problem.reason.to_owned(), problem.message);
+            status.problems.push(entry);
+        }
+    }
+    status
+}

@@ -1,0 +1,124 @@
+//! Asks the leading aggregator about a node.
+//!
+//! A kubelet can write swimlet's reason into its own Ready condition, so the Node alone proves
+//! nothing. Only the holder of the aggregators' Lease is asked, whatever others claim. The fencer
+//! connects to its pod directly, because the pod proxy would open every port of every node.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, ensure};
+use http::Request;
+use http_body_util::Full;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::api::ListParams;
+use kube::{Api, ResourceExt};
+use serde::de::DeserializeOwned;
+use swimlet_api::v1;
+use swimlet_cluster::PAUSE_ANNOTATION;
+use swimlet_fence::{Leader, Verdict};
+use tokio::net::TcpStream;
+
+use crate::Context;
+
+const AGGREGATORS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=aggregator";
+/// Shorter than other calls: the leader may have died with the node, and its successor is near.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// The verdicts for which the host or its kubelet is known to run.
+const RUNNING: [&str; 5] = [
+    "Alive",
+    "KubeletDown",
+    "ApiCutOff",
+    "MeshCutOff",
+    "AgentMissing",
+];
+
+/// Returns the leader's current view of this Node object.
+pub(crate) async fn ask(context: &Context, node: &Node) -> anyhow::Result<Leader> {
+    let answer = tokio::time::timeout(TIMEOUT, query(context, node)).await;
+    answer.context("the leading aggregator did not answer")?
+}
+
+async fn query(context: &Context, node: &Node) -> anyhow::Result<Leader> {
+    let Context { client, config, .. } = context;
+    let leases = Api::<Lease>::namespaced(client.clone(), &config.namespace);
+    let lease = leases.get(&config.lease_name).await?;
+    let holder = lease
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.holder_identity.as_ref());
+    let (name, _) = holder
+        .and_then(|it| it.rsplit_once('_'))
+        .context("no aggregator leads")?;
+    let address = address(context, name).await?;
+    let token = tokio::fs::read_to_string(&config.token_file).await;
+    let token = token.with_context(|| format!("cannot read {}", config.token_file.display()))?;
+
+    let status: v1::Status = get(address, token.trim(), "status").await?;
+    let path = format!("nodes/{}", node.name_any());
+    let report: v1::NodeReport = get(address, token.trim(), &path).await?;
+    ensure!(
+        report.leads && report.told_by == name,
+        "the aggregator {name} does not lead"
+    );
+    let current = status.edge.api_answers && status.edge.nodes_fresh;
+    ensure!(current, "the leading aggregator has lost the API server");
+    let standing = report
+        .standing
+        .filter(|it| Some(&it.uid) == node.metadata.uid.as_ref());
+    let standing = standing.context("the leading aggregator does not know this Node")?;
+    // The verdict is the last conclusion, and `found` is the evidence of this moment.
+    let found = report.found.map(|found| found.verdict).unwrap_or_default();
+    let verdict = if RUNNING.contains(&&*standing.verdict) || RUNNING.contains(&&*found) {
+        Verdict::Running
+    } else if standing.verdict == "Unreachable" {
+        Verdict::Unreachable
+    } else {
+        Verdict::Undecided
+    };
+    let pause = lease.annotations().get(PAUSE_ANNOTATION);
+    Ok(Leader {
+        verdict,
+        last_answer: standing.heard_ms_ago.map(Duration::from_millis),
+        paused: status.paused.is_some() || pause.is_some_and(|value| value != "false"),
+        circuit_breaker: status.brakes.iter().any(|name| name != "paused"),
+    })
+}
+
+/// Finds the admin port of an aggregator. The manifests name an aggregator after its node.
+async fn address(context: &Context, name: &str) -> anyhow::Result<SocketAddr> {
+    let pods = Api::<Pod>::namespaced(context.client.clone(), &context.config.namespace);
+    let fields = format!("spec.nodeName={name},status.phase=Running");
+    let pods = pods
+        .list(&ListParams::default().labels(AGGREGATORS).fields(&fields))
+        .await?;
+    let address = pods.into_iter().find_map(|pod| {
+        let containers = pod.spec?.containers.into_iter();
+        let mut ports = containers.flat_map(|container| container.ports.unwrap_or_default());
+        let port = ports.find(|port| port.name.as_deref() == Some("admin"))?;
+        let ip = pod.status?.pod_ip?.parse().ok()?;
+        Some(SocketAddr::new(ip, port.container_port.try_into().ok()?))
+    });
+    address.with_context(|| format!("no aggregator pod runs on the node {name}"))
+}
+
+async fn get<T: DeserializeOwned>(
+    address: SocketAddr,
+    token: &str,
+    path: &str,
+) -> anyhow::Result<T> {
+    let request = Request::get(format!("/v1/{path}"))
+        .header(http::header::HOST, address.to_string())
+        .header(v1::TOKEN_HEADER, token)
+        .body(Full::default())?;
+    let stream = TcpStream::connect(address).await;
+    let stream =
+        stream.with_context(|| format!("cannot reach the leading aggregator at {address}"))?;
+    let response = crate::http::exchange(stream, request)
+        .await
+        .map_err(|error| anyhow!(error))?;
+    let code = response.status();
+    ensure!(code.is_success(), "the leading aggregator answered {code}");
+    Ok(serde_json::from_slice(response.body())?)
+}

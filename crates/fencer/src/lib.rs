@@ -1,0 +1,142 @@
+//! The fencer: a controller that proves an unreachable machine off, and then releases its pods.
+//!
+//! [`swimlet_fence`] makes every decision. This crate reads the facts and performs the actions.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `controller` | the loop for each node: read, decide, act |
+//! | `observe`, `leader` | the facts, from the API server and the leading aggregator |
+//! | [`device`] | Redfish, fence agents and the cloud shutdown taint |
+//! | `status`, `release` | writes to the `NodeFence`, and to the Node and its pods |
+//! | `health` | periodic checks of the devices, and the gauges |
+//! | `election` | leader election among the fencers |
+
+pub mod config;
+mod controller;
+pub mod device;
+mod election;
+mod health;
+mod http;
+mod leader;
+mod observe;
+mod release;
+mod status;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use k8s_openapi::api::core::v1::Node;
+use kube::runtime::events::{Recorder, Reporter};
+use kube::runtime::reflector::Store;
+use kube::runtime::{Controller, watcher};
+use kube::{Api, Client, ResourceExt};
+use swimlet_cluster::{Clients, Source};
+use swimlet_fence::Ready;
+use swimlet_process::supervisor::{self, Shutdown};
+use swimlet_telemetry::admin::{self, Metrics, Readiness};
+use tokio::task::JoinSet;
+
+use crate::config::FencerConfig;
+use crate::election::Leadership;
+
+/// The longest wait for the API server or an aggregator.
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// The duration of a watch, which bounds how long a dead connection goes unnoticed.
+const WATCH_SECONDS: u32 = 30;
+
+/// What the fencer's tasks share.
+struct Context {
+    config: FencerConfig,
+    client: Client,
+    /// All Nodes, from a watch. The node that is being fenced is always read live.
+    nodes: Store<Node>,
+    leadership: Leadership,
+    events: Recorder,
+}
+
+fn watch_config() -> watcher::Config {
+    watcher::Config::default().timeout(WATCH_SECONDS)
+}
+
+/// Runs a fencer until it is told to stop.
+///
+/// # Errors
+/// If it cannot start, or one of its tasks ends.
+pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()> {
+    let metrics = Metrics::install_fencer().context("cannot set up metrics")?;
+    let readiness = Readiness::new(&[health::READY]);
+    let listener = admin::bind(config.admin_bind).await?;
+    let kubeconfig = |path| Source::Kubeconfig {
+        path,
+        context: None,
+    };
+    let source = config
+        .kubeconfig
+        .clone()
+        .map_or(Source::InCluster, kubeconfig);
+    let clients = Clients::connect(&source).await?;
+    let identity = format!(
+        "{}_{:016x}",
+        config.node_name,
+        swimlet_process::random_seed()
+    );
+    tracing::info!(identity, "fencer started");
+
+    let controller = Controller::new(Api::<Node>::all(clients.main.clone()), watch_config());
+    let reporter = Reporter {
+        controller: "swimlet.dev/fencer".to_owned(),
+        instance: Some(identity.chars().take(128).collect()),
+    };
+    let (candidate, leadership) =
+        election::Candidate::new(clients.election, &config.namespace, identity);
+    let context = Arc::new(Context {
+        config,
+        nodes: controller.store(),
+        leadership,
+        events: Recorder::new(clients.main.clone(), reporter),
+        client: clients.main,
+    });
+
+    let stop = shutdown.stop_token();
+    // Work ends before the Lease is released, so that a successor never overlaps with it.
+    let (stop_work, resigned) = (stop.child_token(), stop.child_token());
+    let mut tasks = JoinSet::new();
+    let serve = supervisor::serve_admin(listener, admin::router(metrics, readiness.clone()), stop);
+    tasks.spawn(async move {
+        serve.await;
+        "admin endpoint"
+    });
+    let (nodes, stopping, done) = (context.nodes.clone(), stop_work.clone(), resigned.clone());
+    tasks.spawn(async move {
+        let _done = done.drop_guard();
+        candidate.run(|| marked_nodes(&nodes), stopping).await;
+        "election"
+    });
+    let fences = stop_work
+        .clone()
+        .run_until_cancelled_owned(controller::run(controller, context.clone()));
+    tasks.spawn(async move {
+        fences.await;
+        "controller"
+    });
+    let checks = stop_work
+        .clone()
+        .run_until_cancelled_owned(health::run(context, readiness));
+    tasks.spawn(async move {
+        checks.await;
+        "device checks"
+    });
+    supervisor::supervise(tasks, shutdown, || async move {
+        stop_work.cancel();
+        resigned.cancelled().await;
+    })
+    .await
+}
+
+/// The nodes that swimlet has found unreachable. A leader on one of them is replaced early.
+fn marked_nodes(nodes: &Store<Node>) -> Vec<String> {
+    let nodes = nodes.state().into_iter();
+    let marked = nodes.filter(|node| observe::ready(node) == Ready::Marked);
+    marked.map(|node| node.name_any()).collect()
+}

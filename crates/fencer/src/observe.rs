@@ -1,0 +1,269 @@
+//! Reads the facts about one node. Everything about the node itself is a live read.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
+use k8s_openapi::api::storage::v1::VolumeAttachment;
+use kube::api::ListParams;
+use kube::runtime::reflector::ObjectRef;
+use kube::{Api, ResourceExt};
+use swimlet_cluster::fault::timed;
+use swimlet_cluster::{Fault, Hold};
+use swimlet_fence::{self as rules, Facts, Fence, Other, Phase, Policy, Ready, Reason};
+use swimlet_policy::{Mode, NodeFence, NodeLivenessPolicy, PowerOn, resolve};
+use swimlet_verdict::{Lifecycle, Verdict};
+
+use crate::{CALL_TIMEOUT, Context, leader, release, status};
+
+/// NodeRestriction keeps a kubelet from adding or removing these labels.
+const CONTROL_PLANE_LABELS: [&str; 3] = [
+    "node-role.kubernetes.io/control-plane",
+    "node-role.kubernetes.io/master",
+    "node-role.kubernetes.io/etcd",
+];
+
+/// The facts, and the objects that they came from.
+pub(crate) struct Observed {
+    pub(crate) node: Node,
+    pub(crate) object: Option<NodeFence>,
+    pub(crate) fence: Option<Fence>,
+    /// The policy that fences the node.
+    pub(crate) policy: Option<NodeLivenessPolicy>,
+    /// The pods to release.
+    pub(crate) pods: Vec<Pod>,
+    /// Why the leader gave no answer.
+    pub(crate) leader_error: Option<String>,
+    pub(crate) facts: Facts,
+}
+
+/// Reads the facts; `None` if the Node is gone.
+pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<Observed>, Fault> {
+    let (client, name) = (&context.client, cached.name_any());
+    // One list is a consistent snapshot of this fence and all others, which the budget needs.
+    let (fences, policies) = tokio::try_join!(list::<NodeFence>(context), list(context))?;
+    let object = fences.iter().find(|it| it.name_any() == name).cloned();
+    let fence = object.as_ref().and_then(status::fence);
+    let phase = fence.as_ref().map(|fence| fence.phase);
+    let pods = match phase {
+        Some(Phase::Releasing | Phase::Released) => release::pods(context, &name).await?,
+        _ => Vec::new(),
+    };
+    let has_attachments = match &fence {
+        Some(fence) if fence.phase == Phase::Released => {
+            has_attachments(context, &name, &policies).await?
+        }
+        _ => false,
+    };
+    // The signs of life come last, so that they are the newest facts.
+    let leader = leader::ask(context, cached).await;
+    let nodes = Api::<Node>::all(client.clone());
+    let leases = Api::<Lease>::namespaced(client.clone(), "kube-node-lease");
+    let (node, lease) = tokio::try_join!(
+        timed(CALL_TIMEOUT, nodes.get_opt(&name)),
+        timed(CALL_TIMEOUT, leases.get_opt(&name)),
+    )?;
+    // A Node that was created again is reconciled when the watch shows it.
+    let Some(node) = node.filter(|node| node.metadata.uid == cached.metadata.uid) else {
+        return Ok(None);
+    };
+    let all = context.nodes.state();
+    let resolved = resolve(&policies, node.labels());
+    let policy = resolved.fencing().map(|(policy, _)| policy.clone());
+    let spec = object.as_ref().map(|object| &object.spec);
+    let facts = Facts {
+        now: Timestamp::now().as_second(),
+        watched: Duration::ZERO,
+        since_command: None,
+        node: rules::Node {
+            has_pods: !pods.is_empty(),
+            has_attachments,
+            ..node_facts(&node, lease, &all)
+        },
+        policy: policy
+            .as_ref()
+            .and_then(|policy| settings(policy, &all))
+            .ok_or(if resolved.overlaps() {
+                Reason::OverlappingPolicies
+            } else {
+                Reason::NoPolicy
+            }),
+        leader: leader.as_ref().ok().copied(),
+        others: others(context, &name, &fences, policy.as_ref()),
+        readings: None,
+        confirmed_off: spec
+            .and_then(|spec| spec.confirmed_off.as_ref())
+            .map(|it| (it.episode, it.time.0.as_second())),
+        unfence: spec.and_then(|spec| Some(spec.unfence.as_ref()?.episode)),
+    };
+    let leader_error = leader.err().map(|error| format!("{error:#}"));
+    Ok(Some(Observed {
+        node,
+        object,
+        fence,
+        policy,
+        pods,
+        leader_error,
+        facts,
+    }))
+}
+
+/// Lists all objects of a cluster-scoped kind.
+pub(crate) async fn list<K>(context: &Context) -> Result<Vec<K>, Fault>
+where
+    K: kube::Resource<DynamicType = ()> + Clone + serde::de::DeserializeOwned + std::fmt::Debug,
+{
+    let api = Api::<K>::all(context.client.clone());
+    Ok(timed(CALL_TIMEOUT, api.list(&ListParams::default()))
+        .await?
+        .items)
+}
+
+/// The API server cannot filter attachments by node, so they are listed only if a power-on may
+/// depend on them.
+async fn has_attachments(
+    context: &Context,
+    node: &str,
+    policies: &[NodeLivenessPolicy],
+) -> Result<bool, Fault> {
+    let mut settings = policies
+        .iter()
+        .filter_map(|policy| policy.spec.fencing.as_ref());
+    if settings.all(|fencing| fencing.power_on == PowerOn::Never) {
+        return Ok(false);
+    }
+    let attachments = list::<VolumeAttachment>(context).await?;
+    Ok(attachments.iter().any(|it| it.spec.node_name == node))
+}
+
+fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
+    node.status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten())
+}
+
+pub(crate) fn ready(node: &Node) -> Ready {
+    let ready = conditions(node).find(|condition| condition.type_ == "Ready");
+    match ready.map(|it| (&*it.status, it.reason.as_deref())) {
+        Some(("True", _)) => Ready::True,
+        Some(("Unknown", reason)) if reason == Verdict::Unreachable.reason() => Ready::Marked,
+        Some(("Unknown", _)) => Ready::Unknown,
+        _ => Ready::False,
+    }
+}
+
+pub(crate) fn boot_id(node: &Node) -> String {
+    let info = node
+        .status
+        .as_ref()
+        .and_then(|status| status.node_info.as_ref());
+    info.map(|info| info.boot_id.chars().take(64).collect())
+        .unwrap_or_default()
+}
+
+fn is_control_plane(labels: &BTreeMap<String, String>) -> bool {
+    CONTROL_PLANE_LABELS
+        .iter()
+        .any(|label| labels.contains_key(*label))
+}
+
+/// Returns whether the node's Ready peers are a majority in each of its control-plane roles. Some
+/// distributions run etcd and the API server on different nodes.
+fn quorum_without(node: &Node, all: &[Arc<Node>]) -> bool {
+    let mut roles = CONTROL_PLANE_LABELS
+        .iter()
+        .filter(|it| node.labels().contains_key(**it));
+    roles.all(|role| {
+        let peers = all.iter().filter(|other| {
+            other.metadata.name != node.metadata.name && other.labels().contains_key(*role)
+        });
+        2 * peers
+            .clone()
+            .filter(|peer| ready(peer) == Ready::True)
+            .count()
+            > peers.count() + 1
+    })
+}
+
+fn node_facts(node: &Node, lease: Option<Lease>, all: &[Arc<Node>]) -> rules::Node {
+    let condition = conditions(node).find(|condition| condition.type_ == "Ready");
+    let times = [
+        condition.and_then(|it| Some(it.last_heartbeat_time.as_ref()?.0)),
+        condition.and_then(|it| Some(it.last_transition_time.as_ref()?.0)),
+        lease.and_then(|lease| Some(lease.spec?.renew_time?.0)),
+    ];
+    let is_lifecycle =
+        |it: &NodeCondition| Lifecycle::ALL.iter().any(|kind| kind.as_str() == it.type_);
+    rules::Node {
+        name: node.name_any(),
+        ready: ready(node),
+        heartbeat: times
+            .map(|time| time.unwrap_or_default().as_microsecond().to_string())
+            .join("/"),
+        boot_id: boot_id(node),
+        taint: release::taint(node),
+        held: Hold::among(node.annotations()).is_some_and(|hold| hold.stands(Timestamp::now())),
+        in_maintenance: conditions(node).any(|it| it.status == "True" && is_lifecycle(it)),
+        control_plane: is_control_plane(node.labels()),
+        quorum_without_it: quorum_without(node, all),
+        has_pods: false,
+        has_attachments: false,
+    }
+}
+
+fn settings(policy: &NodeLivenessPolicy, all: &[Arc<Node>]) -> Option<Policy> {
+    let fencing = policy.spec.fencing.as_ref()?;
+    let pool = all
+        .iter()
+        .filter(|node| policy.spec.node_selector.matches(node.labels()));
+    let timeouts = fencing.methods.iter().map(|method| method.timeout_seconds);
+    Some(Policy {
+        name: policy.name_any(),
+        enforce: policy.spec.mode == Mode::Enforce && fencing.mode == Mode::Enforce,
+        max_fenced: fencing.max_fenced.of(pool.count()),
+        cooldown_s: fencing.cooldown_seconds.into(),
+        power_off_delay: Duration::from_secs(fencing.power_off_delay_seconds.into()),
+        longest_timeout_s: timeouts.max().unwrap_or_default().into(),
+        power_on: match fencing.power_on {
+            PowerOn::Never => rules::PowerOn::Never,
+            PowerOn::AfterPowerOff => rules::PowerOn::AfterPowerOff,
+            PowerOn::Always => rules::PowerOn::Always,
+        },
+        repeat_limit: fencing.repeat_limit as usize,
+        repeat_window_s: fencing.repeat_window_seconds.into(),
+    })
+}
+
+fn others(
+    context: &Context,
+    name: &str,
+    fences: &[NodeFence],
+    policy: Option<&NodeLivenessPolicy>,
+) -> Vec<Other> {
+    let other = |object: &NodeFence| {
+        let fence = status::fence(object)?;
+        let node = context.nodes.get(&ObjectRef::new(&object.name_any()));
+        let labels = node.as_ref().map(|node| node.labels());
+        // A fence counts where it started and where its node is now, so neither a new label nor a
+        // renamed policy frees its place.
+        let same_pool = policy.is_some_and(|policy| {
+            fence.policy == policy.metadata.name
+                || labels.is_some_and(|labels| policy.spec.node_selector.matches(labels))
+        });
+        Some(Other {
+            name: object.name_any(),
+            phase: fence.phase,
+            same_pool,
+            control_plane: labels.is_some_and(is_control_plane),
+            last_start: fence.start_times.last().copied(),
+        })
+    };
+    fences
+        .iter()
+        .filter(|it| it.name_any() != name)
+        .filter_map(other)
+        .collect()
+}

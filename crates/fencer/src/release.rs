@@ -1,0 +1,226 @@
+//! The `out-of-service` taint, and the release of a node's pods.
+//!
+//! The taint has the effect `NoSchedule`. With `NoExecute`, the taint eviction controller deletes
+//! pods by name, and so hits a StatefulSet's replacement. Volumes are detached for either effect.
+
+use futures::{StreamExt, stream};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, Pod, PodCondition, Taint, Toleration};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::{DeleteParams, ListParams, Patch, PatchParams, Preconditions};
+use kube::{Api, ResourceExt};
+use serde_json::json;
+use swimlet_cluster::Fault;
+use swimlet_cluster::fault::timed;
+
+use crate::{CALL_TIMEOUT, Context};
+
+const TAINT_KEY: &str = "node.kubernetes.io/out-of-service";
+/// The value that tells the fencer's taint from one that an operator has set.
+const TAINT_VALUE: &str = "swimlet";
+const TAINT_EFFECT: &str = "NoSchedule";
+const SHUTDOWN_TAINT: &str = "node.cloudprovider.kubernetes.io/shutdown";
+/// The reason of the `DisruptionTarget` condition on a released pod.
+const POD_REASON: &str = "DeletionByNodeFence";
+/// The API server's write throughput does not grow beyond this.
+const PODS_AT_ONCE: usize = 16;
+
+fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
+    node.spec
+        .iter()
+        .flat_map(|spec| spec.taints.iter().flatten())
+}
+
+fn is_ours(taint: &Taint) -> bool {
+    taint.key == TAINT_KEY
+        && taint.value.as_deref() == Some(TAINT_VALUE)
+        && taint.effect == TAINT_EFFECT
+}
+
+pub(crate) fn taint(node: &Node) -> swimlet_fence::Taint {
+    swimlet_fence::Taint {
+        ours: taints(node).any(is_ours),
+        foreign: taints(node).any(|taint| taint.key == TAINT_KEY && !is_ours(taint)),
+    }
+}
+
+pub(crate) fn has_shutdown_taint(node: &Node) -> bool {
+    taints(node).any(|taint| taint.key == SHUTDOWN_TAINT)
+}
+
+fn patch_params() -> PatchParams {
+    PatchParams {
+        field_manager: Some("swimlet-fencer".to_owned()),
+        ..PatchParams::default()
+    }
+}
+
+/// Adds or removes the fencer's taint. Fails with a conflict if the Node has changed.
+pub(crate) async fn set_taint(context: &Context, node: &Node, present: bool) -> Result<(), Fault> {
+    let mut taints: Vec<_> = taints(node)
+        .filter(|taint| !is_ours(taint))
+        .cloned()
+        .collect();
+    taints.extend(present.then(|| Taint {
+        key: TAINT_KEY.to_owned(),
+        value: Some(TAINT_VALUE.to_owned()),
+        effect: TAINT_EFFECT.to_owned(),
+        time_added: None,
+    }));
+    let patch = Patch::Merge(json!({
+        "metadata": {"uid": node.uid(), "resourceVersion": node.resource_version()},
+        "spec": {"taints": taints},
+    }));
+    let nodes = Api::<Node>::all(context.client.clone());
+    timed(
+        CALL_TIMEOUT,
+        nodes.patch(&node.name_any(), &patch_params(), &patch),
+    )
+    .await
+    .map(drop)
+}
+
+/// Lists the node's pods that are still to be released.
+pub(crate) async fn pods(context: &Context, node: &str) -> Result<Vec<Pod>, Fault> {
+    let pods = Api::<Pod>::all(context.client.clone());
+    let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
+    let pods = timed(CALL_TIMEOUT, pods.list(&on_node)).await?;
+    Ok(pods.into_iter().filter(needs_release).collect())
+}
+
+fn conditions(pod: &Pod) -> impl Iterator<Item = &PodCondition> {
+    pod.status
+        .iter()
+        .flat_map(|status| status.conditions.iter().flatten())
+}
+
+fn has_ended(pod: &Pod) -> bool {
+    let phase = pod
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref());
+    matches!(phase, Some("Failed" | "Succeeded"))
+}
+
+/// The effect is ignored: a pod that tolerates `NoExecute` has asked to stay, and the replacement of
+/// one that tolerates `NoSchedule` could land on the same node.
+fn tolerates_taint(toleration: &Toleration) -> bool {
+    let key = toleration.key.as_deref().unwrap_or_default();
+    if toleration.operator.as_deref() == Some("Exists") {
+        return key.is_empty() || key == TAINT_KEY;
+    }
+    key == TAINT_KEY
+}
+
+fn needs_release(pod: &Pod) -> bool {
+    let mut tolerations = pod
+        .spec
+        .iter()
+        .flat_map(|spec| spec.tolerations.iter().flatten());
+    let is_mirror = pod
+        .annotations()
+        .contains_key("kubernetes.io/config.mirror");
+    // A pod without conditions was created with a nodeName, and no kubelet has seen it. It may be a
+    // replacement, and its own replacement would come to this node again.
+    if is_mirror || tolerations.any(tolerates_taint) || conditions(pod).next().is_none() {
+        return false;
+    }
+    if !has_ended(pod) {
+        return true;
+    }
+    // A pod that ended by itself stays as a record, unless its deletion waits for the kubelet.
+    match pod.metadata.deletion_grace_period_seconds {
+        Some(seconds) => seconds > 0,
+        None => conditions(pod).any(|it| it.reason.as_deref() == Some(POD_REASON)),
+    }
+}
+
+/// Releases the pods. One failure does not stop the others.
+pub(crate) async fn release(context: &Context, pods: &[Pod]) -> Result<(), Fault> {
+    let releases: Vec<_> = pods.iter().map(|pod| release_pod(context, pod)).collect();
+    let results: Vec<_> = stream::iter(releases)
+        .buffer_unordered(PODS_AT_ONCE)
+        .collect()
+        .await;
+    // A conflict means that the name has a new UID: the pod's own controller was faster.
+    let failed = |result: &Result<(), Fault>| {
+        !matches!(result, Ok(()) | Err(Fault::NotFound | Fault::Conflict))
+    };
+    results.into_iter().find(failed).unwrap_or(Ok(()))
+}
+
+/// Does what the pod garbage collector would do up to 20 s later. A Job needs the terminal phase.
+async fn release_pod(context: &Context, pod: &Pod) -> Result<(), Fault> {
+    let api = Api::<Pod>::namespaced(context.client.clone(), &pod.namespace().unwrap_or_default());
+    let name = pod.name_any();
+    if !has_ended(pod) {
+        let patch = Patch::Strategic(json!({
+            "metadata": {"uid": pod.uid(), "resourceVersion": pod.resource_version()},
+            "status": {"phase": "Failed", "conditions": [{
+                "type": "DisruptionTarget",
+                "status": "True",
+                "reason": POD_REASON,
+                "message": "swimlet fenced the node: its machine is off",
+                "lastTransitionTime": Time(Timestamp::now()),
+            }]},
+        }));
+        timed(
+            CALL_TIMEOUT,
+            api.patch_status(&name, &patch_params(), &patch),
+        )
+        .await?;
+    }
+    let this_pod = Preconditions {
+        uid: pod.uid(),
+        resource_version: None,
+    };
+    let now = DeleteParams::default()
+        .grace_period(0)
+        .preconditions(this_pod);
+    timed(CALL_TIMEOUT, api.delete(&name, &now)).await.map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn only_pods_that_hold_up_a_workload_are_released() {
+        let released = |metadata: Value, toleration: Value, phase: &str, reason: Option<&str>| {
+            let conditions =
+                reason.map(|reason| [json!({"type": "", "status": "", "reason": reason})]);
+            let pod = json!({
+                "metadata": metadata,
+                "spec": {"containers": [], "tolerations": [toleration]},
+                "status": {"phase": phase, "conditions": conditions},
+            });
+            needs_release(&serde_json::from_value(pod).unwrap())
+        };
+        let usual = || json!({"key": "node.kubernetes.io/unreachable", "operator": "Exists"});
+        let grace = |seconds| json!({"deletionGracePeriodSeconds": seconds});
+        let mirror = json!({"annotations": {"kubernetes.io/config.mirror": ""}});
+        assert!(released(json!({}), usual(), "Running", Some("")));
+        assert!(released(json!({}), usual(), "Pending", Some("")));
+        assert!(released(grace(0), usual(), "Running", Some("")));
+        assert!(released(grace(30), usual(), "Failed", Some("")));
+        assert!(released(json!({}), usual(), "Failed", Some(POD_REASON)));
+        assert!(!released(grace(0), usual(), "Failed", Some(POD_REASON)));
+        assert!(!released(json!({}), usual(), "Succeeded", Some("")));
+        assert!(!released(json!({}), usual(), "Pending", None));
+        assert!(!released(mirror, usual(), "Running", Some("")));
+        assert!(!released(
+            json!({}),
+            json!({"operator": "Exists"}),
+            "Running",
+            Some("")
+        ));
+        assert!(!released(
+            json!({}),
+            json!({"key": TAINT_KEY}),
+            "Running",
+            Some("")
+        ));
+    }
+}

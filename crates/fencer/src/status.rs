@@ -1,0 +1,152 @@
+//! Stores a [`Fence`] in its `NodeFence`, and reports each change as an Event.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::{DeleteParams, PostParams, Preconditions};
+use kube::runtime::events::{Event, EventType};
+use kube::{Api, Resource, ResourceExt};
+use swimlet_cluster::Fault;
+use swimlet_cluster::fault::timed;
+use swimlet_fence::{Fence, Phase, Reason};
+use swimlet_policy::{self as api, Condition, NodeFence, NodeFenceSpec, NodeFenceStatus};
+
+use crate::{CALL_TIMEOUT, Context};
+
+/// An Event's note may have 1,024 bytes.
+const NOTE_BYTES_MAX: usize = 1000;
+
+const PHASES: [(Phase, api::Phase); 8] = [
+    (Phase::Pending, api::Phase::Pending),
+    (Phase::Admitted, api::Phase::Admitted),
+    (Phase::PoweringOff, api::Phase::PoweringOff),
+    (Phase::Releasing, api::Phase::Releasing),
+    (Phase::Released, api::Phase::Released),
+    (Phase::Returning, api::Phase::Returning),
+    (Phase::Completed, api::Phase::Completed),
+    (Phase::Aborted, api::Phase::Aborted),
+];
+
+/// Returns the stored state; `None` if the object has no status yet.
+pub(crate) fn fence(object: &NodeFence) -> Option<Fence> {
+    let status = object.status.as_ref()?;
+    Some(Fence {
+        phase: PHASES.iter().find(|(_, stored)| *stored == status.phase)?.0,
+        // A later release may have written a reason that this one does not know.
+        reason: Reason::parse(&status.reason).unwrap_or(Reason::NotConfirmed),
+        episode: status.episode,
+        heartbeat: status.heartbeat.clone(),
+        boot_id: status.boot_id.clone(),
+        policy: status.policy.clone(),
+        method: status.method.clone(),
+        power_off_time: status
+            .power_off_time
+            .as_ref()
+            .map(|time| time.0.as_second()),
+        start_times: status
+            .start_times
+            .iter()
+            .map(|time| time.0.as_second())
+            .collect(),
+    })
+}
+
+fn update(status: &mut NodeFenceStatus, fence: &Fence, message: &str) {
+    let now = Time(Timestamp::now());
+    let time = |second| Time(Timestamp::from_second(second).unwrap_or_default());
+    let phase = PHASES.iter().find(|(phase, _)| *phase == fence.phase);
+    let phase = phase.map(|(_, stored)| *stored).unwrap_or_default();
+    if status.phase != phase || status.phase_time.is_none() {
+        status.phase_time = Some(now.clone());
+    }
+    status.phase = phase;
+    status.reason = fence.reason.as_str().to_owned();
+    status.message = message.to_owned();
+    status.episode = fence.episode;
+    status.heartbeat.clone_from(&fence.heartbeat);
+    status.boot_id.clone_from(&fence.boot_id);
+    status.policy.clone_from(&fence.policy);
+    status.method.clone_from(&fence.method);
+    status.power_off_time = fence.power_off_time.map(time);
+    status.start_times = fence.start_times.iter().copied().map(time).collect();
+    let released = matches!(fence.phase, Phase::Released | Phase::Returning);
+    for (type_, applies) in [
+        ("Released", released),
+        ("Stalled", fence.reason.is_stalled()),
+    ] {
+        Condition::new(type_, applies, &status.reason, message, now.clone())
+            .set_in(&mut status.conditions);
+    }
+}
+
+/// Stores the state, and creates the object if needed. Fails with a conflict if the object has
+/// changed since it was read.
+pub(crate) async fn save(
+    context: &Context,
+    node: &Node,
+    object: Option<&NodeFence>,
+    fence: &Fence,
+    message: &str,
+) -> Result<(), Fault> {
+    let (fences, params) = (Api::all(context.client.clone()), PostParams::default());
+    let name = node.name_any();
+    let mut object = match object {
+        Some(object) => object.clone(),
+        None => {
+            let mut new = NodeFence::new(&name, NodeFenceSpec::new(node.uid().unwrap_or_default()));
+            // The garbage collector deletes the fence with its Node.
+            new.owner_references_mut().extend(node.owner_ref(&()));
+            timed(CALL_TIMEOUT, fences.create(&params, &new)).await?
+        }
+    };
+    update(object.status.get_or_insert_default(), fence, message);
+    timed(CALL_TIMEOUT, fences.replace_status(&name, &params, &object))
+        .await
+        .map(drop)
+}
+
+/// Deletes the fence of an earlier Node of the same name.
+pub(crate) async fn delete(context: &Context, object: &NodeFence) -> Result<(), Fault> {
+    let fences = Api::<NodeFence>::all(context.client.clone());
+    let this = Preconditions {
+        uid: object.uid(),
+        resource_version: None,
+    };
+    let params = DeleteParams::default().preconditions(this);
+    timed(CALL_TIMEOUT, fences.delete(&object.name_any(), &params))
+        .await
+        .map(drop)
+}
+
+/// Logs a new phase or reason, and records it as an Event on the Node.
+pub(crate) async fn announce(context: &Context, node: &Node, fence: &Fence, message: &str) {
+    let (phase, reason) = (format!("{:?}", fence.phase), fence.reason.as_str());
+    tracing::info!(
+        node = node.name_any(),
+        phase,
+        reason,
+        method = fence.method,
+        "{message}"
+    );
+    let note = format!("{reason}: {message}");
+    let event = Event {
+        type_: if fence.reason.is_stalled() {
+            EventType::Warning
+        } else {
+            EventType::Normal
+        },
+        reason: format!("Fence{phase}"),
+        note: Some(note[..note.floor_char_boundary(NOTE_BYTES_MAX)].to_owned()),
+        // The recorder merges Events that differ only in their note.
+        action: reason.to_owned(),
+        secondary: None,
+    };
+    if let Err(fault) = timed(
+        CALL_TIMEOUT,
+        context.events.publish(&event, &node.object_ref(&())),
+    )
+    .await
+    {
+        tracing::warn!(node = node.name_any(), "cannot record an Event: {fault}");
+    }
+}

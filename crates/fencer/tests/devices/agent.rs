@@ -1,0 +1,79 @@
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use swimlet_fencer::device::{Agent, Credentials, Device, Problem, State};
+
+use crate::{PASSWORD, map};
+
+/// Records its input, and answers as its parameters `prints` and `exits` say.
+const SCRIPT: &str = r#"#!/bin/sh
+echo "arguments: $#, HOME: $HOME" > "$0.log"
+while read -r line; do
+  echo "$line" >> "$0.log"
+  echo "$line" >&2
+  case $line in prints=*) echo "${line#*=}" ;; exits=*) code=${line#*=} ;; esac
+done
+exit "$code"
+"#;
+
+fn agent(program: &Path, parameters: &[(&str, &str)]) -> Result<Agent, Problem> {
+    let secret = Credentials(map(&[("password", &format!("{PASSWORD}\n"))]));
+    Agent::new(
+        "fence_test",
+        &[program.to_owned()],
+        &map(parameters),
+        &secret,
+    )
+}
+
+#[tokio::test]
+async fn off_needs_both_the_exit_code_and_the_status_line() {
+    let directory =
+        PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("agent-{}", std::process::id()));
+    let program = directory.join("fence_test");
+    std::fs::create_dir_all(&directory).unwrap();
+    std::fs::write(&program, SCRIPT).unwrap();
+    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755)).unwrap();
+    for (exits, prints, state) in [
+        ("2", "Status: OFF", Some(State::Off)),
+        ("0", "Status: ON", Some(State::On)),
+        ("0", "Status: OFF", Some(State::On)),
+        ("2", "Failed: Unrecognised action", None),
+        ("1", "Status: OFF", None),
+        ("1", PASSWORD, None),
+    ] {
+        let agent = agent(&program, &[("exits", exits), ("prints", prints)]).unwrap();
+        let read = agent.read().await;
+        assert!(!format!("{read:?}").contains(PASSWORD));
+        assert_eq!(read.ok(), state, "{exits} {prints}");
+        assert_eq!(agent.switch(State::Off).await.is_ok(), exits == "0");
+    }
+    agent(&program, &[("exits", "0")])
+        .unwrap()
+        .switch(State::On)
+        .await
+        .unwrap();
+    assert_eq!(
+        std::fs::read_to_string(directory.join("fence_test.log")).unwrap(),
+        format!("arguments: 0, HOME: \naction=on\nexits=0\npassword={PASSWORD}\n")
+    );
+    std::fs::remove_dir_all(directory).unwrap();
+}
+
+#[test]
+fn unlisted_programs_and_unsafe_parameters_are_rejected() {
+    let program = Path::new("/nonexistent/fence_test");
+    assert!(agent(program, &[("plug", "1")]).is_ok());
+    assert!(agent(Path::new("/nonexistent/fence_other"), &[("plug", "1")]).is_err());
+    for parameter in [
+        ("action", "reboot"),
+        (" action", "reboot"),
+        ("missing-as-off", "1"),
+        ("ipmitool_path", "x"),
+        ("plug", "1\naction=reboot"),
+        ("plug=1", ""),
+        ("password", "in the policy"),
+    ] {
+        assert!(agent(program, &[parameter]).is_err(), "{parameter:?}");
+    }
+}
