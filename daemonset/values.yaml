@@ -104,3 +104,37 @@ aggregator:
   dnsConfig: {}
   podSecurityContext: {}
   securityContext: {}
+
+# Releases the pods and volumes of a failed node once its machine is proven to be off. It does nothing until a
+# NodeLivenessPolicy enables fencing: see docs/operate/fencing.md. Values without a comment work as for the aggregator.
+fencer:
+  enabled: false
+  # The Secrets in swimlet's namespace that policies may name.
+  secrets: [swimlet-fencing]
+  # An image with swimlet and fence agents. Empty uses `image`, which is enough for Redfish.
+  image: ""
+  # Absolute paths of the fence agents that policies may run, such as /usr/sbin/fence_ipmilan.
+  agents: []
+  resources: {}
+  priorityClassName: system-cluster-critical
+
+  # The node that runs a fencer can read the credentials of every fence device.
+  nodeSelector: {}
+  affinity: {}
+  tolerations:
+    - key: node-role.kubernetes.io/control-plane
+      operator: Exists
+      effect: NoSchedule
+    - key: CriticalAddonsOnly
+      operator: Exists
+  topologySpreadConstraints: []
+
+  annotations: {}
+  podLabels: {}
+  podAnnotations: {}
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  dnsConfig: {}
+  podSecurityContext: {}
+  securityContext: {}

@@ -4,6 +4,7 @@ labels:
   - pairs:
       app.kubernetes.io/part-of: swimlet
 resources:
+  - ../crds
   - namespace.yaml
   - rbac.yaml
   - access.yaml

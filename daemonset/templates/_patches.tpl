@@ -6,7 +6,7 @@
 {{- .Values.namespace | default (eq .Release.Namespace "default" | ternary "swimlet-system" .Release.Namespace) }}
 {{- end }}
 
-{{- /* What the values say, as patches of the files in base/. */ -}}
+{{- /* What the values say, as patches of the files in base/ and components/fencer/. */ -}}
 {{- define "swimlet.values" -}}
 {{- /* `helm upgrade --reuse-values` from an older chart leaves this value unset. */ -}}
 {{- $heartbeatRequests := .Values.heartbeatRequests | default "auto" -}}
@@ -28,6 +28,37 @@ aggregator.yaml:
   spec:
     replicas: {{ .Values.aggregators }}
     template: {{- include "swimlet.pod" (list . .Values.clusterId .Values.mode .Values.profile $heartbeatRequests) | nindent 6 }}
+{{- $fencer := .Values.fencer | default dict }}
+fencer.yaml:
+  spec:
+    template:
+      spec:
+        containers:
+          - name: swimlet
+            image: {{ $fencer.image | default .Values.image | quote }}
+            {{- with .Values.imagePullPolicy }}
+            imagePullPolicy: {{ . }}
+            {{- end }}
+            {{- with $fencer.agents }}
+            env:
+              - name: SWIMLET_FENCE_AGENTS
+                value: {{ join "," . | quote }}
+            {{- end }}
+        {{- with .Values.imagePullSecrets }}
+        imagePullSecrets:
+          {{- range . }}
+          - name: {{ . | quote }}
+          {{- end }}
+        {{- end }}
+{{- /* An empty list of names would allow every Secret. */}}
+{{- with $fencer.secrets }}
+fencer-secrets.yaml:
+  rules:
+    - apiGroups: [""]
+      resources: [secrets]
+      resourceNames: {{ toJson . }}
+      verbs: [get]
+{{- end }}
 {{- end }}
 
 {{- /* Of the values, and the settings that these pods read at their start: with others they are replaced. */ -}}

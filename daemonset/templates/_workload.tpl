@@ -1,5 +1,5 @@
 {{- /*
-Applies the values `agent` or `aggregator` (.role) to its DaemonSet or Deployment (.object), in place. Any value can be
+Applies the values `agent`, `aggregator` or `fencer` (.role) to its workload (.object), in place. Any value can be
 missing, because `helm upgrade --reuse-values` from an older chart ignores the defaults in values.yaml.
 */ -}}
 {{- define "swimlet.workload" -}}
@@ -24,7 +24,7 @@ missing, because `helm upgrade --reuse-values` from an older chart ignores the d
 {{- if kindIs "string" $values.priorityClassName }}{{ $_ := set $pod "priorityClassName" $values.priorityClassName }}{{ end }}
 
 {{- include "swimlet.tolerations" $context }}
-{{- include "swimlet.ports" $context }}
+{{- if ne .role "fencer" }}{{ include "swimlet.ports" $context }}{{ end }}
 {{- include "swimlet.extraEnv" $context }}
 {{- if eq .role "aggregator" }}{{ include "swimlet.controlPlane" $context }}{{ end }}
 {{- end }}

@@ -10,6 +10,7 @@ chosen components, as kustomize does, and then what the values say. A test holds
   {{- fail (printf "certificates is pod-certificates, which Kubernetes has from 1.35 on, and this is %s: use enrolment" .Capabilities.KubeVersion.Version) }}
 {{- end }}
 {{- $components := without (list .Values.size .Values.certificates) "medium" "enrolment" }}
+{{- if (.Values.fencer | default dict).enabled }}{{ $components = append $components "fencer" }}{{ end }}
 {{- $values := include "swimlet.values" . | fromYaml }}
 {{- $namespace := include "swimlet.namespace" . }}
 {{- $labels := merge (dict "app.kubernetes.io/part-of" "swimlet") (.Values.commonLabels | default dict) }}

@@ -19,3 +19,4 @@ patches:
   - path: pods.yaml
     target:
       kind: DaemonSet|Deployment
+      name: swimlet-(agent|aggregator)

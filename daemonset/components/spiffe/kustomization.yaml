@@ -16,3 +16,4 @@ patches:
   - path: pods.yaml
     target:
       kind: DaemonSet|Deployment
+      name: swimlet-(agent|aggregator)

@@ -11,7 +11,8 @@ use serde_json::Value;
 use swimlet_packaging::{RELEASES, kustomize, reduce};
 
 fn main() -> Result<()> {
-    let objects = kustomize("daemonset")?;
+    let mut objects = kustomize("daemonset/overlays/fencer")?;
+    objects.retain(|object| object["kind"] != "CustomResourceDefinition");
     let mut before = BTreeMap::new();
     for (release, patch) in RELEASES {
         let path = sources(patch)?.join("api/openapi-spec/swagger.json");

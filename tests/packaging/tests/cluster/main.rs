@@ -15,9 +15,10 @@ use serde_json::{Value, json};
 use swimlet_packaging::{helm, kustomize, repository};
 use swimlet_rig::{ControlPlane, Options, User};
 
-const OVERLAYS: [&str; 6] = [
+const OVERLAYS: [&str; 7] = [
     "control-plane",
     "enforce",
+    "fencer",
     "small",
     "large",
     "pod-certificates",

@@ -17,11 +17,16 @@ use serde_json::{Value, json};
 use swimlet_packaging::{RELEASES, Schemas, kustomize, render, repository, template};
 
 /// Each installation, the chart's values for the same, and the oldest release that takes it.
-const INSTALLATIONS: [(&str, &str, &str); 7] = [
+const INSTALLATIONS: [(&str, &str, &str); 8] = [
     ("daemonset", "{}", "1.33"),
     (
         "daemonset/overlays/enforce",
         r#"{"mode": "enforce"}"#,
+        "1.33",
+    ),
+    (
+        "daemonset/overlays/fencer",
+        r#"{"fencer": {"enabled": true}}"#,
         "1.33",
     ),
     ("daemonset/overlays/small", r#"{"size": "small"}"#, "1.33"),
@@ -94,6 +99,11 @@ fn the_chart_and_kustomize_make_the_same_objects() {
     for (folder, values, _) in INSTALLATIONS {
         let mut by_kustomize = by_name(kustomize(folder).unwrap());
         assert!(by_kustomize.remove("Namespace//swimlet-system").is_some());
+        // Helm installs the same files from crds/, outside the release.
+        for crd in ["nodefences", "nodelivenesspolicies"] {
+            let name = format!("CustomResourceDefinition//{crd}.swimlet.dev");
+            assert!(by_kustomize.remove(&name).is_some());
+        }
         let mut by_helm = by_name(template(values).unwrap());
         // The settings that pods have read, which kustomize does not note.
         for object in by_helm.values_mut() {
@@ -145,6 +155,19 @@ fn heartbeat_requests_default_to_auto_and_a_change_replaces_only_the_aggregators
     let changed = default.keys().filter(|name| default[*name] != never[*name]);
     let aggregator = "Deployment/swimlet-system/swimlet-aggregator";
     assert_eq!(changed.collect::<Vec<_>>(), [config, aggregator]);
+}
+
+#[test]
+fn the_fencer_reads_only_the_listed_secrets() {
+    for (secrets, expected) in [
+        (json!(["a", "b"]), json!(["a", "b"])),
+        (json!([]), json!(["swimlet-fencing"])),
+    ] {
+        let values = json!({"fencer": {"enabled": true, "secrets": secrets}});
+        let objects = by_name(template(&values.to_string()).unwrap());
+        let rules = &objects["Role/swimlet-system/swimlet-fencer-secrets"]["rules"];
+        assert_eq!(rules[0]["resourceNames"], expected);
+    }
 }
 
 /// The same with what watches swimlet.
@@ -202,6 +225,8 @@ fn wrong_values_are_refused_with_what_to_do() {
         (r#"{"mod": "enforce"}"#, "mod"),
         (r#"{"mode": "write"}"#, "mode"),
         (r#"{"clusterId": "Prod 1"}"#, "clusterId"),
+        (r#"{"fencer": {"secrets": ["swimlet-ca"]}}"#, "secrets"),
+        (r#"{"fencer": {"agents": ["fence_ipmilan"]}}"#, "agents"),
         (r#"{"aggregators": -1}"#, "aggregators"),
         (
             r#"{"mode": "enforce", "aggregators": 0}"#,
@@ -296,5 +321,7 @@ fn manifests_and_chart_are_of_this_version() {
 }
 
 fn is_built_in(object: &Value) -> bool {
+    // A CRD's schema is recursive. The end-to-end tests install the CRDs on a real API server.
     object["apiVersion"] != "spire.spiffe.io/v1alpha1"
+        && object["kind"] != "CustomResourceDefinition"
 }
