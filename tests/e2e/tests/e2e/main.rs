@@ -14,6 +14,7 @@ mod chart;
 mod control_plane;
 mod deaths;
 mod faults;
+mod fencing;
 mod leases_off;
 mod machines;
 mod observe;
@@ -65,6 +66,13 @@ const STAGES: &[Stage] = stages! {
         "scenario_21_the_leader_is_killed_and_a_death_is_still_written_once": deaths::leader_killed,
         "the_leaders_node_fails": deaths::leaders_node_fails,
         "a_node_dies_while_all_aggregators_restart": deaths::aggregators_restarted,
+    }
+    fencing::cluster() => {
+        "fencing_a_crashed_node_is_released_and_returns": fencing::crash,
+        "fencing_a_running_node_is_released_only_once_it_is_off": fencing::cut_off,
+        "fencing_by_a_fence_agent": fencing::fence_agent,
+        "fencing_is_confined_by_validation_and_admission": fencing::admission,
+        "fencing_without_a_bmc_needs_an_operator": fencing::operator,
     }
     regimes::with_slow_leases() => {
         "the_relaxed_regime_in_proportion": regimes::relaxed,
