@@ -36,6 +36,13 @@ rules:
   - apiGroups: [""]
     resources: [pods/status]
     verbs: [patch]
+  # Follow the policies of node pools, and report how many nodes each selects.
+  - apiGroups: [swimlet.dev]
+    resources: [nodelivenesspolicies]
+    verbs: [list, watch]
+  - apiGroups: [swimlet.dev]
+    resources: [nodelivenesspolicies/status]
+    verbs: [patch]
   # Authenticate and authorize certificate requests and /v1 callers. Without these two rules, all are denied.
   - apiGroups: [authentication.k8s.io]
     resources: [tokenreviews]

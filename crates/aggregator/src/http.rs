@@ -18,6 +18,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use swimlet_cluster::pools::PoolSummary;
 use swimlet_cluster::{EdgeHandle, Mode, RegimeReport};
 use swimlet_protocol::{Identity, NodeName};
 use swimlet_telemetry::catalogue;
@@ -117,6 +118,9 @@ async fn status(State(sources): State<Sources>) -> Response {
     let certificate = sources.transport.certificate_validity();
     let expires = certificate.until.duration_since(UNIX_EPOCH);
     let head = head(&sources);
+    let pools = sources.edge.pools();
+    let enforced = pools.iter().find(|it| it.mode == Mode::Enforce && it.selected > 0);
+    let mode = enforced.map_or(sources.mode, |pool| pool.mode);
     Json(v1::Status {
         version: head.version,
         name: head.name,
@@ -125,6 +129,7 @@ async fn status(State(sources): State<Sources>) -> Response {
         holder: head.holder,
         mode: head.mode,
         profile: head.profile,
+        policies: pools.iter().map(policy).collect(),
         paused: head.paused,
         edge: head.edge,
         mesh: mesh(&members, &picture, &paths, &sources.transport),
@@ -135,7 +140,7 @@ async fn status(State(sources): State<Sources>) -> Response {
         silences: picture.silences,
         regime: regime(&sources.edge.regime().borrow()),
         heartbeat_requests: Some(v1::HeartbeatRequests {
-            enabled: request_view::are_enabled(sources.mode, &sources.settings),
+            enabled: request_view::are_enabled(mode, &sources.settings),
             ..picture.requests
         }),
         certificate_expires: expires.unwrap_or_default().as_secs(),
@@ -144,6 +149,15 @@ async fn status(State(sources): State<Sources>) -> Response {
         settings: sources.settings,
     })
     .into_response()
+}
+
+fn policy(pool: &PoolSummary) -> v1::Policy {
+    v1::Policy {
+        name: pool.name.clone(),
+        mode: pool.mode.to_string(),
+        nodes: pool.selected,
+        overlapping: pool.overlapping,
+    }
 }
 
 fn regime(report: &RegimeReport) -> v1::RegimeStatus {
@@ -221,6 +235,7 @@ async fn node(State(sources): State<Sources>, Named(name): Named) -> Response {
     let members = sources.member.view().await;
     let is_agent = |member: &v1::Member| member.role == "agent" && member.name == name.as_str();
     let member = members.into_iter().find(is_agent);
+    let mode = sources.edge.mode(&name);
     let question = |reply| Question::Node(name, reply);
     let Some(mut report) = view::ask(&sources.questions, question).await else {
         return stopped();
@@ -228,7 +243,7 @@ async fn node(State(sources): State<Sources>, Named(name): Named) -> Response {
     report.member = member;
     report.told_by = sources.identity.name.to_string();
     report.leads = sources.edge.leadership().leads();
-    report.mode = sources.mode.to_string();
+    report.mode = mode.to_string();
     for past in &mut report.past {
         past.by.clone_from(&report.told_by);
     }

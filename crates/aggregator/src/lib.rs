@@ -204,6 +204,7 @@ pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Aggregato
     let member = started.handle;
     let (edge, handle, edge_events) = Edge::new(spec.clients, spec.edge);
     let edge = edge
+        .with_policies(spec.profile)
         .with_heartbeat_requests(spec.heartbeat_requests)
         .telling(revoke_deleted(started.transport.revocations().clone()));
     let edge_stop = CancellationToken::new();

@@ -42,10 +42,12 @@ pub struct Status {
     pub leads: bool,
     /// The Lease holder when it was last read; empty after a release.
     pub holder: Option<String>,
-    /// observe or enforce.
+    /// observe or enforce, for nodes that no policy selects.
     pub mode: String,
     /// default, fast or cautious.
     pub profile: String,
+    /// The NodeLivenessPolicies, by name.
+    pub policies: Vec<Policy>,
     /// Why writes are paused, if they are.
     pub paused: Option<String>,
     /// Circuit breakers that have tripped. They restrict which nodes are marked.
@@ -74,6 +76,21 @@ pub struct Status {
     pub ca_rotation: Option<String>,
     /// Every setting with its value and where it came from.
     pub settings: Value,
+}
+
+/// One NodeLivenessPolicy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Policy {
+    /// The policy's name.
+    pub name: String,
+    /// observe or enforce.
+    pub mode: String,
+    /// How many nodes it selects.
+    pub nodes: usize,
+    /// How many of them another policy selects too.
+    pub overlapping: usize,
 }
 
 /// The state of an aggregator's Kubernetes client.
@@ -332,7 +349,7 @@ pub struct NodeReport {
     pub told_by: String,
     /// Whether that aggregator is the leader.
     pub leads: bool,
-    /// observe or enforce.
+    /// observe or enforce: the mode of the node's policy, or else the aggregator's.
     pub mode: String,
     /// Null if no Node has that name; `past` may still have entries.
     pub standing: Option<Standing>,

@@ -201,6 +201,11 @@ fn judging(page: &mut Page, status: &v1::Status) {
         &format!("{mode}; profile {}", status.profile),
         Tone::Plain,
     );
+    for policy in &status.policies {
+        let nodes = count(policy.nodes as u64, "node");
+        let text = format!("{}: {} on {nodes}", policy.name, policy.mode);
+        page.row("Policy", &text, Tone::Plain);
+    }
     if let Some(reason) = &status.paused {
         page.row(
             "Paused",

@@ -9,6 +9,7 @@ use crate::authority::Authority;
 use crate::client::Clients;
 use crate::config::EdgeConfig;
 use crate::events::EventSink;
+use crate::pools::Summaries;
 use crate::store::NodeStore;
 
 /// The context that each module's `task` function builds its task from.
@@ -21,6 +22,7 @@ pub(crate) struct Context {
     pub(crate) events: EventSink,
     /// The number of Nodes that wait for the writer. Pods and Events yield to them.
     pub(crate) backlog: watch::Sender<usize>,
+    pub(crate) pools: watch::Sender<Summaries>,
     /// The judge's inputs. The channel closes only when the process is stopping.
     pub(crate) out: mpsc::Sender<Input>,
 }

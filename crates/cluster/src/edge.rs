@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use swimlet_verdict::{ApiHealth, Input, WatchHealth};
+use swimlet_verdict::{ApiHealth, Input, Profile, WatchHealth};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -24,7 +24,7 @@ use crate::events::{Announcer, EventSink};
 use crate::heartbeats::{self, HeartbeatRequests};
 use crate::nodes::{self, Fate, FateTeller};
 use crate::store::{Change, NodeStore};
-use crate::{access, leases, pods, regime, writer};
+use crate::{access, leases, pods, policy_watch, regime, writer};
 
 /// The maximum number of inputs that wait for the judge. When the queue is full the watch waits, so
 /// nothing is lost, and a cache that lags far behind becomes stale.
@@ -40,6 +40,7 @@ pub struct Edge {
     tasks: Vec<(&'static str, BoxFuture<'static, ()>)>,
     store: Arc<NodeStore>,
     heartbeat_requests: watch::Sender<HeartbeatRequests>,
+    default_profile: watch::Sender<Option<Profile>>,
 }
 
 /// The reason that the Kubernetes client tasks stopped unexpectedly.
@@ -80,6 +81,7 @@ impl Edge {
             config,
             events,
             backlog,
+            pools: watch::Sender::new(None),
             out,
         });
         let wish = watch::Sender::new(Wish::AT_START);
@@ -95,6 +97,7 @@ impl Edge {
             tasks: Vec::new(),
             store: Arc::clone(&context.store),
             heartbeat_requests: watch::Sender::new(HeartbeatRequests::Never),
+            default_profile: watch::Sender::new(None),
         };
         edge.add("events", event_sender.run());
         let handle = edge.add_tasks(&context, &notices, wish, stats);
@@ -111,6 +114,8 @@ impl Edge {
     ) -> EdgeHandle {
         let (health, watch) = watch::channel(WatchHealth::Stale);
         self.add("node watch", nodes::task(context, health, &stats.watch));
+        let policies = policy_watch::run(Arc::clone(context), self.default_profile.subscribe());
+        self.add("policies", policies);
         let (decisions, task) = writer::task(context, &stats.writer);
         self.add("writer", task);
         self.add("pod marker", pods::task(context, &stats.pods));
@@ -135,6 +140,7 @@ impl Edge {
             pause: notices.pause.subscribe(),
             holder: notices.holder.subscribe(),
             api: notices.api.subscribe(),
+            pools: context.pools.subscribe(),
             decisions,
             lease_reads,
             requests,
@@ -169,6 +175,13 @@ impl Edge {
     /// pods are those in the namespace of the leader election's Lease.
     pub fn with_heartbeat_requests(self, setting: HeartbeatRequests) -> Self {
         self.heartbeat_requests.send_replace(setting);
+        self
+    }
+
+    /// Follows the cluster's `NodeLivenessPolicy` objects; without this call they are ignored.
+    /// `default_profile` applies where a policy sets none.
+    pub fn with_policies(self, default_profile: Profile) -> Self {
+        self.default_profile.send_replace(Some(default_profile));
         self
     }
 

@@ -9,6 +9,7 @@
 //! | [`client`] | the API client: no automatic retries, a request limit, Retry-After exposed |
 //! | [`nodes`] | the Node watch, which keeps the Node store that the other tasks read |
 //! | [`policy`] | resolving a Node's labels to its mode and profile |
+//! | [`pools`] | the settings and node counts of `NodeLivenessPolicy` objects |
 //! | [`election`] | leader election over a Lease, with the pause annotation |
 //! | [`writer`] | marking Nodes `Ready=Unknown`, following KEP-6371 |
 //! | [`pods`] | setting `Ready=False` on a marked Node's pods, as the in-tree controller would |
@@ -53,6 +54,8 @@ mod node;
 pub mod nodes;
 pub mod pods;
 pub mod policy;
+mod policy_watch;
+pub mod pools;
 pub mod regime;
 mod store;
 pub mod tokens;

@@ -106,7 +106,7 @@ pub(crate) struct ListWatch {
     /// The delay before the next step.
     delay: Option<Duration>,
     backoff: Backoff,
-    forbidden_backoff: Option<Backoff>,
+    unavailable_backoff: Option<Backoff>,
 }
 
 enum State {
@@ -196,14 +196,14 @@ impl ListWatch {
             listed_at: Instant::now(),
             delay: None,
             backoff: Backoff::new(Duration::from_millis(500), Duration::from_secs(10), seed),
-            forbidden_backoff: None,
+            unavailable_backoff: None,
         }
     }
 
-    /// After a 403, waits by `backoff` and starts over with a list. For a collection that swimlet
+    /// After a 403 or 404, waits by `backoff` and starts over with a list. For a collection that swimlet
     /// can do without.
-    pub(crate) fn when_forbidden(mut self, backoff: Backoff) -> Self {
-        self.forbidden_backoff = Some(backoff);
+    pub(crate) fn when_unavailable(mut self, backoff: Backoff) -> Self {
+        self.unavailable_backoff = Some(backoff);
         self
     }
 
@@ -257,7 +257,7 @@ impl ListWatch {
     async fn open<K>(&mut self) -> Event<K> {
         match self.collection.watch(&self.version).await {
             Ok(watch) => {
-                self.forbidden_backoff.iter_mut().for_each(Backoff::reset);
+                self.unavailable_backoff.iter_mut().for_each(Backoff::reset);
                 self.state = State::Watch(watch);
                 Event::Alive
             }
@@ -349,8 +349,8 @@ impl ListWatch {
     }
 
     fn back_off(&mut self, verb: &'static str, fault: Fault) -> Failure {
-        let retry_in = match (&fault, &mut self.forbidden_backoff) {
-            (Fault::Forbidden { .. }, Some(backoff)) => {
+        let retry_in = match (&fault, &mut self.unavailable_backoff) {
+            (Fault::Forbidden { .. } | Fault::NotFound, Some(backoff)) => {
                 self.state = State::StartList;
                 backoff.next(None)
             }

@@ -243,6 +243,17 @@ impl NodeStore {
         }
     }
 
+    /// Yields each Node's labels, and whether swimlet has marked it. The lock is taken for each Node.
+    pub(crate) fn labels_and_marks(&self) -> impl Iterator<Item = (Labels, bool)> {
+        let nodes = std::iter::once_with(|| self.all()).flatten();
+        nodes.filter_map(|node| {
+            let mut state = lock(&self.state);
+            let entry = state.get(&node)?;
+            let is_marked = entry.outage.as_ref().is_some_and(|it| it.outage.ours);
+            Some((entry.labels.to_map(), is_marked))
+        })
+    }
+
     /// Resolves the policy of a Node that was read live, and may be newer than the stored one.
     pub(crate) fn resolve(&self, labels: &Labels) -> Option<Policy> {
         lock(&self.state).resolver.resolve(labels)

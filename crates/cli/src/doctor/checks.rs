@@ -4,6 +4,7 @@
 mod leases;
 mod network;
 mod pods;
+mod policies;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -64,6 +65,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         profile(facts),
         regime(status),
     ]);
+    checks.extend(policies::policies(status));
     checks.extend(network::receive_buffers(facts, status));
     let calm = checks.iter().all(|check| check.health == Health::Fine);
     // Enforce mode works without heartbeat requests, so this check does not delay it.

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use swimlet_verdict::{
+use swimlet_protocol::NodeName;
+use swimlet_verdict::{Mode, 
     ApiHealth, Decision, HeartbeatRequest, Input, LeaseRead, NodeRef, Notice, Policy, Verdict,
     WatchHealth, WriteOutcome,
 };
@@ -18,6 +19,7 @@ use crate::leases::{LeaseQuestions, LeaseStats};
 use crate::nodes::WatchStats;
 use crate::pods::PodStats;
 use crate::policy::PolicyResolver;
+use crate::pools::{PoolSummary, Summaries};
 use crate::regime::RegimeReport;
 use crate::store::NodeStore;
 use crate::writer::{Queue, WriterStats};
@@ -38,6 +40,7 @@ pub struct EdgeHandle {
     pub(super) watch: watch::Receiver<WatchHealth>,
     pub(super) access: watch::Receiver<Option<Arc<[Access]>>>,
     pub(super) regime: watch::Receiver<Arc<RegimeReport>>,
+    pub(super) pools: watch::Receiver<Summaries>,
     pub(super) stats: EdgeStats,
 }
 
@@ -121,6 +124,18 @@ impl EdgeHandle {
     #[must_use]
     pub fn policy(&self, node: &NodeRef) -> Option<Policy> {
         self.store.policy(node)
+    }
+
+    /// Returns the node counts of every `NodeLivenessPolicy`, sorted by name.
+    #[must_use]
+    pub fn pools(&self) -> Arc<[PoolSummary]> {
+        self.pools.borrow().clone().unwrap_or_default()
+    }
+
+    /// Returns the mode of the Node with this name: its policy's, or else the aggregator's.
+    #[must_use]
+    pub fn mode(&self, node: &NodeName) -> Mode {
+        self.store.mode(node)
     }
 
     /// Returns the Nodes whose policy changed since the last call on any handle. A Node may appear

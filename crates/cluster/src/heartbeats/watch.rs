@@ -60,7 +60,7 @@ impl PodWatch {
         let seed = self.context.seed(5);
         let forbidden = Backoff::new(Duration::from_secs(2), FORBIDDEN_RETRY_MAX, seed);
         let mut events = ListWatch::new(pods, seed)
-            .when_forbidden(forbidden)
+            .when_unavailable(forbidden)
             .events();
         let mode_changes = stream::unfold(self.context.store.modes(), |mut modes| async move {
             modes.changed().await.ok()?;

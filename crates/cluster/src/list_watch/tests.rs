@@ -85,7 +85,7 @@ async fn a_server_that_expires_every_watch_is_not_listed_in_a_busy_loop() {
 #[tokio::test(start_paused = true)]
 async fn an_optional_collection_is_listed_again_slowly_after_a_403() {
     const SLOW: Duration = Duration::from_secs(60);
-    let optional = |it: ListWatch| it.when_forbidden(Backoff::new(SLOW, SLOW, 1));
+    let optional = |it: ListWatch| it.when_unavailable(Backoff::new(SLOW, SLOW, 1));
     let (log, took) = run(&[LIST, FORBIDDEN, LIST], optional).await;
     assert_eq!(log[4..], ["watch failed", "GET ", "page of 0"]);
     assert!(took >= SLOW, "{took:?}");

@@ -21,6 +21,7 @@ mod observe;
 mod outages;
 mod partitions;
 mod pending;
+mod policies;
 mod quiet;
 mod regimes;
 mod revoked;
@@ -113,6 +114,9 @@ const STAGES: &[Stage] = stages! {
     }
     World::start(Setup::new(4, 1), Mode::Observe) => {
         "observe_changes_nothing_and_says_what_it_would_do": observe::death,
+    }
+    World::start(Setup::new(5, 1), Mode::Observe) => {
+        "policies_set_the_mode_of_a_pool_and_overlaps_are_cautious": policies::pools,
     }
     regimes::with_unsafe_leases() => {
         "scenario_35_slow_leases_under_a_short_grace_period": regimes::unsafe_leases,

@@ -1,5 +1,6 @@
 //! Whether heartbeat requests work, and the steps that turn node Leases off and on again.
 
+use super::policies::all_are_enforced;
 use super::super::super::requests::{coverage, with_agent};
 use super::super::super::text::count;
 use super::super::{Check, Health};
@@ -38,7 +39,7 @@ pub(super) fn heartbeat_requests(status: &v1::Status) -> Check {
     // While requests work for some nodes, only the others are at risk.
     let requests = status.heartbeat_requests.as_ref();
     let partly = requests.is_some_and(|it| it.enabled && it.askable > 0 && !it.failing);
-    let enforces = status.mode == "enforce";
+    let enforces = all_are_enforced(status);
     let health = if partly && enforces {
         Health::Odd
     } else {
@@ -47,7 +48,7 @@ pub(super) fn heartbeat_requests(status: &v1::Status) -> Check {
     let observes = if enforces {
         ""
     } else {
-        " and the mode is observe"
+        " and the mode is observe for some or all nodes"
     };
     let reason = format!(
         "{}. Leases are slow or off{observes}, so failures can take minutes to detect. Fix this \
@@ -109,7 +110,7 @@ fn work(requests: &v1::HeartbeatRequests) -> bool {
 
 /// Whether swimlet can take the place of node Leases.
 fn is_ready(status: &v1::Status) -> bool {
-    status.mode == "enforce" && status.heartbeat_requests.as_ref().is_some_and(work)
+    all_are_enforced(status) && status.heartbeat_requests.as_ref().is_some_and(work)
 }
 
 /// Returns the next step towards turning Leases off, or the advice not to take it.

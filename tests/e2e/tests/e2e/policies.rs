@@ -1,0 +1,62 @@
+//! `NodeLivenessPolicy` objects override the installation's mode for a pool.
+
+use serde_json::{Value, json};
+use swimlet_e2e::{Ledger, SOON, World};
+use swimlet_rig::eventually;
+
+/// swimlet is installed in observe mode. One policy enforces on two nodes, and another observes one
+/// of them. Only the node without an overlap is marked.
+pub(crate) async fn pools(world: World) -> World {
+    let (enforced, shared) = (world.victim(0), world.victim(1));
+    apply(&world, "both", "Enforce", &[enforced.name(), shared.name()]).await;
+    apply(&world, "one", "Observe", &[shared.name()]).await;
+    let status = wait_status(&world, "both", "overlappingNodes", 1).await;
+    assert_eq!(status["selectedNodes"], 2);
+    let condition = &status["conditions"][0];
+    assert_eq!(condition["status"], "True", "{status}");
+    assert!(condition["message"].to_string().contains("by: one."));
+
+    let ledger = Ledger::open(&world);
+    world.kill(&enforced);
+    world.wait_unreachable(enforced.name()).await;
+    wait_status(&world, "both", "markedNodes", 1).await;
+    world.revive(&enforced).await;
+    world.kill(&shared);
+    world
+        .wait_event("Node", shared.name(), "WouldSetReadyUnknown")
+        .await;
+    ledger.check(&world, &[(enforced.name(), 1)]);
+
+    // Without the overlap, the open case is enforced too.
+    let delete = ["delete", "nodelivenesspolicy", "one"];
+    world.control_plane.kubectl(&delete).await.unwrap();
+    world.wait_unreachable(shared.name()).await;
+    wait_status(&world, "both", "overlappingNodes", 0).await;
+    world
+}
+
+async fn apply(world: &World, name: &str, mode: &str, nodes: &[&str]) {
+    let hosts = json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": nodes });
+    let policy = json!({
+        "apiVersion": "swimlet.dev/v1alpha1",
+        "kind": "NodeLivenessPolicy",
+        "metadata": { "name": name },
+        "spec": { "nodeSelector": { "matchExpressions": [hosts] }, "mode": mode },
+    });
+    let file = std::env::temp_dir().join(format!("policy-{}-{name}.json", std::process::id()));
+    std::fs::write(&file, policy.to_string()).unwrap();
+    let apply = ["apply", "-f", file.to_str().unwrap()];
+    world.control_plane.kubectl(&apply).await.unwrap();
+    std::fs::remove_file(file).unwrap();
+}
+
+/// Waits until a count in the policy's status has this value, and returns the status.
+async fn wait_status(world: &World, name: &str, field: &str, count: u32) -> Value {
+    let what = format!("{field} of the policy {name} to be {count}");
+    let get = ["get", "nodelivenesspolicy", name, "-o", "json"];
+    let status = eventually(SOON, &what, async || {
+        let policy: Value = serde_json::from_str(&world.control_plane.kubectl(&get).await?)?;
+        Ok((policy["status"][field] == count).then(|| policy["status"].clone()))
+    });
+    status.await.unwrap()
+}
