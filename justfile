@@ -69,7 +69,7 @@ hostile-report:
 
 # Fuzz what decodes strangers' bytes, so many seconds each; a line each under target/reports/.
 fuzz seconds="60" *targets:
-    fuzz/run {{seconds}} {{targets}}
+    tests/fuzz/run {{seconds}} {{targets}}
 
 # Upgrade from a commit to the working tree: by Helm on a real cluster, then fifty members on loopback.
 upgrade $SWIMLET_FORMER_COMMIT:

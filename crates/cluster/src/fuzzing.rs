@@ -1,4 +1,4 @@
-//! Entry points that decode API server responses, only for the fuzz targets in `fuzz/`.
+//! Entry points that decode API server responses, only for the fuzz targets in `tests/fuzz/`.
 
 use std::sync::LazyLock;
 

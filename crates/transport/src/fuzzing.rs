@@ -1,4 +1,4 @@
-//! Entry points that parse unauthenticated input, only for the fuzz targets in `fuzz/`.
+//! Entry points that parse unauthenticated input, only for the fuzz targets in `tests/fuzz/`.
 
 use std::sync::LazyLock;
 

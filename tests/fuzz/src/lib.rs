@@ -1,7 +1,7 @@
 //! Whatever a stranger can send: one function for each kind, which must return whatever it is given.
 //!
-//! `fuzz/run` hands them to libFuzzer. `corpus/` has a file of inputs for each function, in the
-//! format of `fuzz/pack`, and `tests/corpus.rs` replays them with every `cargo test`.
+//! `tests/fuzz/run` hands them to libFuzzer. `corpus/` has a file of inputs for each function, in the
+//! format of `tests/fuzz/pack`, and `tests/corpus.rs` replays them with every `cargo test`.
 
 use std::fmt::Debug;
 use std::str::from_utf8;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use swimlet_fuzz::TARGETS;
 
-/// Decodes a line that `fuzz/pack` wrote.
+/// Decodes a line that `tests/fuzz/pack` wrote.
 fn unescape(line: &str) -> Vec<u8> {
     let mut pieces = line.split("\\x");
     let mut bytes = pieces.next().unwrap().as_bytes().to_vec();
