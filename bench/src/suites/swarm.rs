@@ -60,6 +60,9 @@ pub(crate) struct Options {
     /// The run ends when it takes more memory, in megabytes.
     #[arg(long, default_value_t = MEMORY_MAX_MB)]
     memory: f64,
+    /// The largest UDP receive buffer, in KiB. The default is that of many Linux distributions.
+    #[arg(long, value_name = "KIB", default_value_t = 208)]
+    receive_buffer: u16,
     /// Leave out the roll-out and all deaths.
     #[arg(long)]
     only_rest: bool,
@@ -93,6 +96,8 @@ pub(crate) fn run(
     options: &Options,
     progress: &mut Progress,
 ) -> anyhow::Result<Findings> {
+    swimlet_transport::RECEIVE_BUFFER_LIMIT
+        .get_or_init(|| usize::from(options.receive_buffer) * 1_024);
     let bare_ms = bare(options.nodes(how), how, progress)?;
     let (members, beside) = (runtime(MEMBERS)?, runtime(BESIDE)?);
     // While they start they have less room than ever after.

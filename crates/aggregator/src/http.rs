@@ -119,7 +119,9 @@ async fn status(State(sources): State<Sources>) -> Response {
     let expires = certificate.until.duration_since(UNIX_EPOCH);
     let head = head(&sources);
     let pools = sources.edge.pools();
-    let enforced = pools.iter().find(|it| it.mode == Mode::Enforce && it.selected > 0);
+    let enforced = pools
+        .iter()
+        .find(|it| it.mode == Mode::Enforce && it.selected > 0);
     let mode = enforced.map_or(sources.mode, |pool| pool.mode);
     Json(v1::Status {
         version: head.version,

@@ -121,10 +121,10 @@ impl NodeWatch {
                 }
             }
             Event::Listed => {
-self.finish_list().await?;
-// The cache is stale until this returns, so the judge decides nothing.
-crate::policy_watch::first_list(&self.context).await;
-}
+                self.finish_list().await?;
+                // The cache is stale until this returns, so the judge decides nothing.
+                crate::policy_watch::first_list(&self.context).await;
+            }
             Event::Alive => {}
             Event::Applied(view) => {
                 count(&self.stats.events);

@@ -22,8 +22,8 @@ use tokio::time::MissedTickBehavior;
 
 use crate::context::Context;
 use crate::fault::Fault;
-use crate::pools::{self, PoolSummary, Pools};
 use crate::list_watch::{Collection, Event, Failure, ListWatch, Watched};
+use crate::pools::{self, PoolSummary, Pools};
 
 /// The longest delay between attempts while the CRD or the permission is missing.
 const UNAVAILABLE_RETRY_MAX: Duration = Duration::from_secs(30);

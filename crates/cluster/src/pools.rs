@@ -48,7 +48,8 @@ impl Pools {
         });
         let settings = |(policy, pool): (&NodeLivenessPolicy, &PoolSummary)| {
             let spec = &policy.spec;
-            let mut settings = Policy::new(pool.mode, spec.profile.map_or(default_profile, profile));
+            let mut settings =
+                Policy::new(pool.mode, spec.profile.map_or(default_profile, profile));
             if let Some(max_marked) = spec.max_marked {
                 settings = settings.in_pool(&pool.name, limit(max_marked));
             }
@@ -63,7 +64,10 @@ impl Pools {
 
     /// Returns the most cautious mode, profile and limit of the policies that select a node.
     fn resolve(&self, labels: &Labels) -> Option<Policy> {
-        let mut selecting = self.0.iter().filter(|(selector, _)| selector.matches(labels));
+        let mut selecting = self
+            .0
+            .iter()
+            .filter(|(selector, _)| selector.matches(labels));
         let mut resolved = selecting.next()?.1.clone();
         for (_, other) in selecting {
             if other.mode == Mode::Observe {
@@ -101,7 +105,10 @@ pub(crate) fn summarize(
         let selects = |policy: &NodeLivenessPolicy| policy.spec.node_selector.matches(&labels);
         let pairs = pools.iter_mut().zip(policies);
         let mut selecting: Vec<_> = pairs.filter(|(_, policy)| selects(policy)).collect();
-        let names: Vec<_> = selecting.iter().map(|(pool, _)| pool.name.clone()).collect();
+        let names: Vec<_> = selecting
+            .iter()
+            .map(|(pool, _)| pool.name.clone())
+            .collect();
         for (pool, _) in &mut selecting {
             pool.selected += 1;
             pool.marked += usize::from(is_marked);
@@ -155,14 +162,21 @@ mod tests {
 
     fn example() -> (Pools, Vec<PoolSummary>) {
         let policies = [
-            policy("a", "a", json!({ "mode": "Enforce", "profile": "Fast", "maxMarked": 3 })),
+            policy(
+                "a",
+                "a",
+                json!({ "mode": "Enforce", "profile": "Fast", "maxMarked": 3 }),
+            ),
             policy("b", "b", json!({ "mode": "Observe", "maxMarked": "10%" })),
             policy("c", "c", json!({ "mode": "Enforce", "maxMarked": "0%" })),
         ];
         let nodes = [("a", true), ("a b", false), ("b", false), ("x", true)];
         let nodes = nodes.map(|(keys, is_marked)| (labels(keys), is_marked));
         let summaries = summarize(&policies, nodes.into_iter());
-        (Pools::new(&policies, &summaries, Profile::Cautious), summaries)
+        (
+            Pools::new(&policies, &summaries, Profile::Cautious),
+            summaries,
+        )
     }
 
     #[test]
@@ -182,7 +196,10 @@ mod tests {
         let cautious = Policy::new(Mode::Observe, Profile::Cautious).in_pool("b", tenth);
         assert_eq!(pools.resolve(&labels("a b")), Some(cautious));
         let observed = pools.resolve(&labels("b c")).unwrap();
-        assert_eq!((observed.mode, &*observed.pool.unwrap().name), (Mode::Observe, "c"));
+        assert_eq!(
+            (observed.mode, &*observed.pool.unwrap().name),
+            (Mode::Observe, "c")
+        );
 
         let counts = |pool: &PoolSummary| (pool.selected, pool.marked, pool.overlapping);
         let all: Vec<_> = summaries.iter().map(counts).collect();

@@ -29,6 +29,9 @@ use crate::tls;
 const WINDOW_BYTES: u32 = 16 * 1024;
 /// Datagram buffer of a link, in each direction: seven full frames.
 const DATAGRAM_BUFFER_BYTES: usize = 8 * 1024;
+/// A benchmark hook that limits the receive buffers of this process, as `net.core.rmem_max` does.
+#[cfg(feature = "test-hooks")]
+pub static RECEIVE_BUFFER_LIMIT: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
 /// What may wait in the socket. An aggregator hears thousands of agents at once, when it has told all of them
 /// something and when they all come back; the kernel counts 768 bytes for the smallest packet.
 const RECEIVE_BUFFER_BYTES: usize = 4 * 1024 * 1024;
@@ -184,7 +187,12 @@ fn udp_socket(address: SocketAddr) -> io::Result<UdpSocket> {
         socket.set_only_v6(true)?;
     }
     // Linux grants what `net.core.rmem_max` allows, and says nothing of the rest.
-    socket.set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
+    let wanted = RECEIVE_BUFFER_BYTES;
+    #[cfg(feature = "test-hooks")]
+    let wanted = RECEIVE_BUFFER_LIMIT
+        .get()
+        .map_or(wanted, |limit| wanted.min(*limit));
+    socket.set_recv_buffer_size(wanted)?;
     socket.bind(&address.into())?;
     Ok(socket.into())
 }

@@ -54,6 +54,8 @@ mod udp;
 
 pub use config::{Config, StartError};
 pub use credentials::{Credentials, CredentialsError, Validity};
+#[cfg(feature = "test-hooks")]
+pub use endpoint::RECEIVE_BUFFER_LIMIT;
 pub use enrol::Enrolment;
 pub use event::{
     DialError, Event, EventReceiver, JoinError, LinkLoss, Refusal, RefusedReason, SendError,

@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use swimlet_protocol::NodeName;
-use swimlet_verdict::{Mode, 
-    ApiHealth, Decision, HeartbeatRequest, Input, LeaseRead, NodeRef, Notice, Policy, Verdict,
-    WatchHealth, WriteOutcome,
+use swimlet_verdict::{
+    ApiHealth, Decision, HeartbeatRequest, Input, LeaseRead, Mode, NodeRef, Notice, Policy,
+    Verdict, WatchHealth, WriteOutcome,
 };
 use tokio::sync::watch;
 

@@ -10,10 +10,10 @@ use serde_json::json;
 use swimlet_policy::{Condition, NodeLivenessPolicy, NodeLivenessPolicyStatus as Status};
 use tokio::sync::watch;
 
-use crate::pools::PoolSummary;
 use crate::FIELD_MANAGER;
 use crate::context::Context;
 use crate::fault::{self, Fault};
+use crate::pools::PoolSummary;
 
 /// The timeout for one patch.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -43,7 +43,10 @@ pub(super) async fn write_forever(
             match write(&api, &pool.name, status).await {
                 Ok(()) | Err(Fault::NotFound) => {}
                 Err(fault) => {
-                    tracing::warn!(policy = pool.name, "cannot write a policy's status: {fault}");
+                    tracing::warn!(
+                        policy = pool.name,
+                        "cannot write a policy's status: {fault}"
+                    );
                     pause = FAILURE_PAUSE;
                 }
             }
@@ -61,7 +64,10 @@ fn status_of(policy: &NodeLivenessPolicy, pool: &PoolSummary, now: Timestamp) ->
     status.marked_nodes = count(pool.marked);
     status.overlapping_nodes = count(pool.overlapping);
     let (reason, message) = if pool.overlapping == 0 {
-        ("NoOverlap", "No other policy selects these nodes.".to_owned())
+        (
+            "NoOverlap",
+            "No other policy selects these nodes.".to_owned(),
+        )
     } else {
         let others: Vec<_> = pool.overlaps_with.iter().take(NAMED_MAX).cloned().collect();
         let message = format!(
@@ -82,7 +88,9 @@ fn status_of(policy: &NodeLivenessPolicy, pool: &PoolSummary, now: Timestamp) ->
 /// Applies the aggregator's fields, and leaves the fencer's alone.
 async fn write(api: &Api<NodeLivenessPolicy>, name: &str, mut status: Status) -> Result<(), Fault> {
     status.fencing = None;
-    status.conditions.retain(|it| it.type_ == Status::OVERLAPPING);
+    status
+        .conditions
+        .retain(|it| it.type_ == Status::OVERLAPPING);
     let patch = Patch::Apply(json!({
         "apiVersion": NodeLivenessPolicy::api_version(&()),
         "kind": NodeLivenessPolicy::kind(&()),

@@ -1,9 +1,9 @@
 //! Whether heartbeat requests work, and the steps that turn node Leases off and on again.
 
-use super::policies::all_are_enforced;
 use super::super::super::requests::{coverage, with_agent};
 use super::super::super::text::count;
 use super::super::{Check, Health};
+use super::policies::all_are_enforced;
 use super::some;
 use swimlet_api::v1;
 

@@ -49,7 +49,10 @@ mod tests {
     #[test]
     fn empty_and_overlapping_policies_are_findings() {
         let reason = |policy| policies(&status(&policy)).unwrap().reason;
-        assert_eq!(reason(json!({ "name": "a", "mode": "enforce", "nodes": 2 })), "a: enforce on 2 nodes");
+        assert_eq!(
+            reason(json!({ "name": "a", "mode": "enforce", "nodes": 2 })),
+            "a: enforce on 2 nodes"
+        );
         assert_eq!(reason(json!({ "name": "a" })), "a selects no node");
         let shared = reason(json!({ "name": "a", "nodes": 2, "overlapping": 1 }));
         assert!(shared.starts_with("a shares 1 node with"), "{shared}");
@@ -59,7 +62,8 @@ mod tests {
     /// Without Leases, nothing would detect the failures in an observed pool.
     #[test]
     fn an_observed_pool_keeps_the_cluster_from_counting_as_enforced() {
-        let enforced = |mode, nodes| all_are_enforced(&status(&json!({ "mode": mode, "nodes": nodes })));
+        let enforced =
+            |mode, nodes| all_are_enforced(&status(&json!({ "mode": mode, "nodes": nodes })));
         assert!(enforced("enforce", 1) && enforced("observe", 0));
         assert!(!enforced("observe", 1));
     }
