@@ -2,7 +2,7 @@
 
 mod handle;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -37,7 +37,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Edge {
     /// The only task that has work to do after the stop: it releases the Lease.
     election: Candidate,
-    tasks: Vec<(&'static str, BoxFuture<'static, ()>)>,
+    /// Never locked. The mutex only makes `Edge` `Sync`.
+    tasks: Mutex<Vec<(&'static str, BoxFuture<'static, ()>)>>,
     store: Arc<NodeStore>,
     heartbeat_requests: watch::Sender<HeartbeatRequests>,
     default_profile: watch::Sender<Option<Profile>>,
@@ -94,7 +95,7 @@ impl Edge {
                 Arc::clone(&stats.election),
                 context.config.seed,
             ),
-            tasks: Vec::new(),
+            tasks: Mutex::default(),
             store: Arc::clone(&context.store),
             heartbeat_requests: watch::Sender::new(HeartbeatRequests::Never),
             default_profile: watch::Sender::new(None),
@@ -159,7 +160,8 @@ impl Edge {
     }
 
     fn add(&mut self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.push((name, task.boxed()));
+        let tasks = self.tasks.get_mut().unwrap_or_else(PoisonError::into_inner);
+        tasks.push((name, task.boxed()));
     }
 
     /// Registers a callback that learns, by UID, which Nodes exist and which were deleted.
@@ -195,7 +197,11 @@ impl Edge {
     pub async fn run(self, stop: CancellationToken) -> Result<(), EdgeError> {
         let mut tasks = JoinSet::new();
         tasks.spawn(self.election.run(stop.clone()).map(|()| "election"));
-        for (name, task) in self.tasks {
+        for (name, task) in self
+            .tasks
+            .into_inner()
+            .unwrap_or_else(PoisonError::into_inner)
+        {
             tasks.spawn(
                 stop.clone()
                     .run_until_cancelled_owned(task)
