@@ -1,7 +1,9 @@
 //! Sends and answers probes, and acts on what the prober finds.
 
+use std::net::SocketAddr;
+
 use swimlet_protocol::frame::{Ack, Finding, Probe, ProbeOutcome, ProbeReport, ProbeRequest};
-use swimlet_protocol::{Frame, MemberKey, MemberState, Moment};
+use swimlet_protocol::{Frame, MemberKey, MemberState, Moment, Role};
 
 use super::Mesh;
 use crate::api::Event;
@@ -42,12 +44,34 @@ impl Mesh {
                 if ask_others {
                     self.ask_others(now, peer);
                 }
+                if self.is_aggregator(peer) {
+                    self.probe_agent_beside(now, peer);
+                }
             }
             Some(Timeout::NeverAnswered { repeatedly: true }) => {
                 self.home.on_failure(now, peer, &mut self.rt.timers);
             }
             Some(Timeout::Missed(miss)) => self.on_miss(now, peer, miss),
             Some(Timeout::NeverAnswered { repeatedly: false }) | None => {}
+        }
+    }
+
+    /// Probes the agent on a silent aggregator's host, if it is a subject.
+    ///
+    /// In a small cluster that aggregator is one of the agent's few observers. Its turn is lost when
+    /// the host fails, which would leave the agent unprobed for seconds.
+    fn probe_agent_beside(&mut self, now: Moment, aggregator: MemberKey) {
+        let Some(host) = self.table.record(aggregator) else {
+            return;
+        };
+        let is_on_host =
+            |address: &SocketAddr| host.addresses.iter().any(|it| it.ip() == address.ip());
+        let agent = self.prober.subjects().find(|&key| {
+            let record = self.table.record(key);
+            record.is_some_and(|it| it.role == Role::Agent && it.addresses.iter().any(is_on_host))
+        });
+        if let Some(agent) = agent {
+            self.probe(now, agent, false);
         }
     }
 

@@ -298,7 +298,7 @@ fn an_api_outage_ends_without_a_false_word() {
 fn a_seed_repeats_its_run() {
     /// A change of how members or judge behave changes it: then take the new one over. If nothing
     /// changed, this machine runs the simulator differently, and no seed means anything.
-    const TRACE: u64 = 0x9a0e_da63_52cb_6ecb;
+    const TRACE: u64 = 0xd467_4a76_145b_8275;
     let run = |seed: u64| {
         let mut world = formed(20, seed);
         world.inject(Fault::Weather {
