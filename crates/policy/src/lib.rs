@@ -5,7 +5,7 @@
 //! This crate does no I/O.
 //!
 //! The doc comments of the types become the descriptions in `daemonset/crds`. To regenerate those
-//! files, run this crate's tests with `SWIMLET_BLESS=1`.
+//! files, run this crate's tests with `RENEW=1`.
 
 #![allow(
     clippy::duplicated_attributes,

@@ -162,7 +162,8 @@ impl Run<'_> {
             _ => return,
         }
         require(policy.enforce, "observe mode changes nothing");
-        require(silent >= seconds(5), "the leader has confirmed the failure");
+        let confirmed = silent >= seconds(5) && !world.leader_down && !world.undecided;
+        require(confirmed, "the leader has confirmed the failure");
         require(
             api.node.ready == Ready::Marked,
             "swimlet has marked the node",
@@ -224,6 +225,7 @@ impl Run<'_> {
     fn save(&mut self, node: usize, fence: Fence) {
         self.coverage.reasons.insert(fence.reason);
         let starts = self.phase(node) == Some(Phase::Admitted) && fence.phase.is_acting();
+        let was_cutting = self.phase(node) == Some(Phase::PoweringOff);
         let api = &mut self.world.api[node];
         let earlier = api.fence.replace(fence.clone()).map(|it| it.start_times);
         api.fence_version += 1;
@@ -242,11 +244,8 @@ impl Run<'_> {
             "one control-plane node at a time",
         );
         if fence.phase == Phase::Aborted && fence.reason == Reason::NodeAlive {
-            let in_flight = fence.power_off_time.is_some_and(|at| world.now - at < 20);
-            let cut = in_flight && world.hosts[node].off_at.is_some() && fence.method.is_some();
-            let pending = cut && world.hosts[node].runs(world.now);
             require(
-                !pending,
+                world.hosts[node].off_at.is_none() || !was_cutting,
                 "a fence keeps its place while its power command is in flight",
             );
         }

@@ -84,7 +84,9 @@ pub(crate) struct World {
     pub(crate) read_only: bool,
     pub(crate) paused: bool,
     pub(crate) circuit_breaker: bool,
-    leader_down: bool,
+    pub(crate) leader_down: bool,
+    /// The leader has too few verifiers to tell.
+    pub(crate) undecided: bool,
 }
 
 impl Host {
@@ -167,6 +169,7 @@ impl World {
             paused: false,
             circuit_breaker: false,
             leader_down: false,
+            undecided: false,
             random,
         }
     }
@@ -253,7 +256,7 @@ impl World {
             25 => api.node.held = random.one_in(3),
             26 => api.node.in_maintenance = random.one_in(3),
             27 => (self.paused, self.circuit_breaker) = (random.one_in(6), random.one_in(6)),
-            28 => self.leader_down = random.one_in(5),
+            28 => (self.leader_down, self.undecided) = (random.one_in(6), random.one_in(6)),
             29 => {
                 api.node.taint.foreign = random.one_in(4);
                 api.node_version += 1;
@@ -265,6 +268,7 @@ impl World {
     /// Ends every fault except for those of the machines.
     pub(crate) fn calm(&mut self) {
         (self.paused, self.circuit_breaker, self.leader_down) = (false, false, false);
+        self.undecided = false;
         for (host, api) in self.hosts.iter_mut().zip(&mut self.api) {
             (host.bmc, host.outlet_off) = (Bmc::Working, false);
             (api.node.held, api.node.in_maintenance) = (false, false);
@@ -317,6 +321,7 @@ impl World {
             verdict: match silent {
                 0 => Verdict::Running,
                 1..DETECTION_S => Verdict::Undecided,
+                _ if self.undecided => Verdict::Undecided,
                 _ => Verdict::Unreachable,
             },
             last_answer: Some(Duration::from_secs(silent as u64)),

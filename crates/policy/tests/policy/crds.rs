@@ -31,12 +31,12 @@ fn the_committed_definitions_are_current() {
         unwrap_descriptions(&mut crd);
         crd.sort_all_objects();
         let generated = HEADER.to_owned() + &serde_saphyr::to_string(&crd).unwrap();
-        if std::env::var_os("SWIMLET_BLESS").is_some() {
+        if std::env::var_os("RENEW").is_some() {
             std::fs::write(&path, &generated).unwrap();
         }
         assert!(
             std::fs::read_to_string(&path).is_ok_and(|committed| committed == generated),
-            "{} is out of date; run this test with SWIMLET_BLESS=1",
+            "{} is out of date; run this test with RENEW=1",
             path.display()
         );
     }
