@@ -11,6 +11,7 @@ use swimlet_telemetry::logs::{self, Format, Level};
 use crate::figures::Findings;
 use crate::hosts::Host;
 use crate::progress::Progress;
+use crate::suites::How;
 use crate::{compare, hosts, plot, suites, table};
 
 /// Bad input, as `sysexits.h` numbers it.
@@ -97,17 +98,6 @@ enum Suite {
         #[arg(long, value_name = "FOLDER")]
         into: Option<PathBuf>,
     },
-}
-
-/// How any suite is run.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct How {
-    /// Small, to see that it works: the figures mean little.
-    #[arg(long)]
-    pub(crate) quick: bool,
-    /// Where the report goes; without it to target/reports/.
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
 }
 
 pub(crate) fn main() -> ExitCode {

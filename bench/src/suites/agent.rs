@@ -12,7 +12,6 @@ use clap::Args;
 use swimlet_rig::{http_get, metric};
 
 use super::swarm::{Span, whole};
-use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Unit, with_headers};
 use crate::governor::governed;
 use crate::hosts::{BESIDE, MEMBERS, runtime};
@@ -20,6 +19,7 @@ use crate::limits::{Limits, within};
 use crate::machine::{ProcessWatch, resident_of_mb};
 use crate::progress::Progress;
 use crate::quic::{self, Alone};
+use crate::suites::How;
 
 /// By this name this program is the product.
 pub(crate) const PRODUCT: &str = "swimlet";

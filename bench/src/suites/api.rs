@@ -23,13 +23,13 @@ use tokio::time::sleep;
 
 use super::reports;
 use super::swarm::{Run, Span};
-use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Series, Unit, percentile};
 use crate::governor::governed;
 use crate::hosts::{BESIDE, MEMBERS, runtime};
 use crate::limits::{Limits, within};
 use crate::machine::{ProcessWatch, Watch, now};
 use crate::progress::Progress;
+use crate::suites::How;
 
 /// How often kubelets renew their Leases: a quarter of `nodeLeaseDurationSeconds`.
 struct Regime {

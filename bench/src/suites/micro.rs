@@ -6,11 +6,11 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, bail};
 
 use super::reports::{LIMITS, cargo_bench};
-use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Unit};
 use crate::limits::blocking_within;
 use crate::machine::Watch;
 use crate::progress::Progress;
+use crate::suites::How;
 
 /// Counts between the entrance to the bench's function of that name and its exit.
 ///

@@ -23,12 +23,12 @@ use tokio::process::Command;
 use tokio::sync::{Barrier, Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
-use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Series, Unit, percentile};
 use crate::limits::{Limits, within};
 use crate::machine::{Load, Ticks, Watch, cores};
 use crate::plot::CPU_OF_A_MEMBER;
 use crate::progress::Progress;
+use crate::suites::How;
 use crate::suites::reports::cargo;
 use cluster::{Anomaly, Cluster, Harm, Patience, Rest, Wronged};
 use rounds::Entrant;

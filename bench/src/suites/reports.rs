@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde_json::Value;
 
-use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Series, Unit};
 use crate::limits::{Limits, blocking_within};
 use crate::machine::Watch;
 use crate::progress::Progress;
+use crate::suites::How;
 
 /// What the rig runs.
 pub(super) const KUBERNETES: &str = "Kubernetes 1.37.2";

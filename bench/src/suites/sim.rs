@@ -11,11 +11,11 @@ use swimlet_sim::measure::{
 };
 use swimlet_sim::{Profile, TopologyError};
 
-use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Series, Unit};
 use crate::limits::{Limits, blocking_within};
 use crate::machine::Watch;
 use crate::progress::Progress;
+use crate::suites::How;
 
 /// The size for which there are aims.
 const AIMED_AT: u32 = 5_000;

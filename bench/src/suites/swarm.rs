@@ -8,7 +8,6 @@ use anyhow::bail;
 use clap::Args;
 use tokio::time::sleep;
 
-use crate::cli::How;
 use crate::figures::{Figure, Findings, Phase, Series, Unit, percentile, with_headers};
 use crate::governor::governed;
 use crate::hosts::{BESIDE, MEMBERS, runtime};
@@ -16,6 +15,7 @@ use crate::limits::{Limits, within};
 use crate::machine::{Watch, now, resident_mb};
 use crate::progress::Progress;
 use crate::quic;
+use crate::suites::How;
 
 /// How often members are asked what they see: asking thousands costs a little too.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

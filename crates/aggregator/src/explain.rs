@@ -12,7 +12,8 @@ use swimlet_verdict::{
 };
 
 use super::history::{Entry, History};
-use super::view::{ms, standing};
+use super::units::ms;
+use super::view::standing;
 use swimlet_api::v1;
 
 /// What `judge` holds about `name` at `now`, and what it decided before.

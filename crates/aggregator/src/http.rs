@@ -27,9 +27,11 @@ use swimlet_verdict::{ApiHealth, Profile, WatchHealth};
 use tokio::sync::{mpsc, watch};
 
 use super::live::{Board, NoAnswer};
+use super::query::{self, Question};
 use super::request_view;
 use super::reviews::{Refusal, Reviews};
-use super::view::{self, Question};
+use super::units::NAMED_MAX;
+use super::view;
 use swimlet_api::v1;
 use swimlet_api::v1::live::Head;
 use swimlet_member::handle::Handle;
@@ -108,7 +110,7 @@ async fn admit(State(reviews): State<Arc<Reviews>>, request: Request, next: Next
 
 async fn status(State(sources): State<Sources>) -> Response {
     let (picture, members) = tokio::join!(
-        view::ask(&sources.questions, Question::Picture),
+        query::ask(&sources.questions, Question::Picture),
         sources.member.view()
     );
     let Some(picture) = picture else {
@@ -208,7 +210,7 @@ fn mesh(
         agents: count("agent"),
         aggregators: count("aggregator"),
         without_node: without_node
-            .take(view::NAMED_MAX)
+            .take(NAMED_MAX)
             .map(|member| member.name.clone())
             .collect(),
         paths: paths.len() as u64,
@@ -239,7 +241,7 @@ async fn node(State(sources): State<Sources>, Named(name): Named) -> Response {
     let member = members.into_iter().find(is_agent);
     let mode = sources.edge.mode(&name);
     let question = |reply| Question::Node(name, reply);
-    let Some(mut report) = view::ask(&sources.questions, question).await else {
+    let Some(mut report) = query::ask(&sources.questions, question).await else {
         return stopped();
     };
     report.member = member;
@@ -253,7 +255,7 @@ async fn node(State(sources): State<Sources>, Named(name): Named) -> Response {
 }
 
 async fn verdicts(State(sources): State<Sources>) -> Response {
-    answer(view::ask(&sources.questions, Question::Verdicts).await)
+    answer(query::ask(&sources.questions, Question::Verdicts).await)
 }
 
 async fn live(State(sources): State<Sources>, Query(After { after }): Query<After>) -> Response {

@@ -17,8 +17,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::history::History;
-use super::live::Sample;
-use super::view::{self, Question};
+use super::query::Question;
+use super::sample::Sample;
+use super::view;
 use super::{explain, log, unreachable};
 use swimlet_member::activity::{Activity, Subscriber};
 use swimlet_member::handle::Handle;

@@ -12,8 +12,11 @@ mod http;
 mod judging;
 mod live;
 mod log;
+mod query;
 mod request_view;
 mod reviews;
+mod sample;
+mod units;
 mod unreachable;
 mod view;
 
@@ -44,6 +47,7 @@ use crate::enrol::registrar::Registrar;
 pub use http::authentication_only;
 use judging::{Judging, Parts};
 use live::Board;
+use query::Question;
 use reviews::Reviews;
 use swimlet_api::v1;
 use swimlet_member::activity::Subscriber;
@@ -53,7 +57,6 @@ use swimlet_member::handle::Handle;
 use swimlet_member::start::{self, Tasks};
 use swimlet_process::random_seed;
 use swimlet_process::supervisor::{self, Shutdown};
-use view::Question;
 
 /// Questions of `/v1` waiting for the judge.
 const QUESTIONS_MAX: usize = 16;
@@ -243,13 +246,13 @@ pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Aggregato
 impl Aggregator {
     /// What its judge holds; `None` if it has stopped.
     pub async fn judged(&self) -> Option<v1::Verdicts> {
-        view::ask(&self.questions, Question::Verdicts).await
+        query::ask(&self.questions, Question::Verdicts).await
     }
 
     /// Everything that its judge holds about one node; `None` if it has stopped.
     pub async fn explain(&self, node: &NodeName) -> Option<v1::NodeReport> {
         let question = |reply| Question::Node(node.clone(), reply);
-        view::ask(&self.questions, question).await
+        query::ask(&self.questions, question).await
     }
 
     /// Whether it holds the Lease.

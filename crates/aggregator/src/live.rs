@@ -7,16 +7,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_protocol::{Moment, NodeName, Zone};
-use swimlet_roles::Aggregator;
+use swimlet_protocol::{Moment, NodeName};
 use swimlet_telemetry::Clock;
-use swimlet_verdict::{ReadyStatus, Rule, Verdict};
 use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio::time::sleep;
 
 use super::explain;
-use super::history::{Episode, History};
-use super::view::{self, Question, ms};
+use super::history::Episode;
+use super::query::{self, Question};
+use super::sample::{Sample, Seen};
+use super::units::ms;
 use swimlet_api::v1::live::{self as v1, Cell, Head, Live};
 use swimlet_process::random_seed;
 
@@ -30,28 +30,6 @@ const OPEN_FOR: Duration = Duration::from_secs(3);
 const OPEN_MAX: usize = 32;
 /// Deleted Nodes remembered. A page that was away for longer gets everything anew.
 const GONE_MAX: usize = 1_024;
-
-/// What the judge's task tells at one look.
-#[derive(Debug, Default)]
-pub(crate) struct Sample {
-    nodes: BTreeMap<NodeName, Seen>,
-    brakes: Vec<String>,
-    seen: (u32, u32),
-    changes: u64,
-    /// `None` if they are as they were.
-    episodes: Option<Vec<Episode>>,
-}
-
-/// One Node, as the page shows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Seen {
-    zone: Zone,
-    verdict: Verdict,
-    rule: Rule,
-    ready: Option<ReadyStatus>,
-    suspected: bool,
-    since: Moment,
-}
 
 /// Why a page gets no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,39 +63,6 @@ struct State {
     episodes: (u64, Vec<Episode>),
 }
 
-impl Sample {
-    /// What `aggregator` holds now, and the episodes unless they changed `changes` times before.
-    pub(super) fn take(aggregator: &Aggregator, history: &History, changes: u64) -> Self {
-        let judge = aggregator.judge();
-        let brakes = judge.brakes();
-        let places = aggregator.nodes().map(|node| {
-            let ready = node.ready.as_ref().map(|ready| ready.status);
-            (&node.node.name, (&node.zone, ready))
-        });
-        let places: BTreeMap<_, _> = places.collect();
-        let nodes = judge.standings().map(|standing| {
-            let place = places.get(&standing.node.name).copied();
-            let (zone, ready) = place.map_or_else(Default::default, |(z, r)| (z.clone(), r));
-            let seen = Seen {
-                zone,
-                verdict: standing.verdict,
-                rule: standing.rule,
-                ready,
-                suspected: standing.suspected,
-                since: standing.since,
-            };
-            (standing.node.name, seen)
-        });
-        Self {
-            nodes: nodes.collect(),
-            brakes: view::brakes_on(&brakes),
-            seen: (brakes.seen.alive, brakes.seen.of),
-            changes: history.changes(),
-            episodes: (history.changes() != changes).then(|| history.episodes()),
-        }
-    }
-}
-
 impl Board {
     /// An empty board.
     pub(super) fn new(clock: Clock) -> Self {
@@ -146,7 +91,7 @@ impl Board {
                 let now = self.clock.now();
                 if state.is_due(now) {
                     let question = |reply| Question::Live(state.changes, reply);
-                    let sample = view::ask(questions, question).await;
+                    let sample = query::ask(questions, question).await;
                     state.learn(now, sample.ok_or(NoAnswer::Stopped)?, head());
                 }
                 let after = after.and_then(|after| self.number(after, &state));

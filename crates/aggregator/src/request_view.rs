@@ -6,7 +6,7 @@ use swimlet_protocol::Moment;
 use swimlet_telemetry::catalogue;
 use swimlet_verdict::{RequestStats, RequestStatus, Standing, Verdict};
 
-use super::view::{NAMED_MAX, ms};
+use super::units::{NAMED_MAX, ms};
 use swimlet_api::v1;
 
 /// Counts nodes by the state of their heartbeat requests.

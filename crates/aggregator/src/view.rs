@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use swimlet_cluster::edge::EdgeStats;
 use swimlet_cluster::{EdgeHandle, RegimeReport};
@@ -15,26 +14,10 @@ use swimlet_verdict::{
     Brake, Brakes, Judge, NodeRef, NodeSeen, Notice, Profile, ReadyStatus, Regime, Rule, Silences,
     Standing, Verdict,
 };
-use tokio::sync::{mpsc, oneshot};
 
-use super::live::Sample;
 use super::request_view::{self, Census};
+use super::units::{NAMED_MAX, ms};
 use swimlet_api::v1;
-
-/// Names in a list for people; a count tells of the rest.
-pub(super) const NAMED_MAX: usize = 20;
-
-/// A question about what the judge holds now, with the place for its answer.
-pub(crate) enum Question {
-    /// Where every Node stands.
-    Verdicts(oneshot::Sender<v1::Verdicts>),
-    /// The cluster at a glance.
-    Picture(oneshot::Sender<Picture>),
-    /// What the status page shows, with the episodes if they changed since this count of changes.
-    Live(u64, oneshot::Sender<Sample>),
-    /// Everything about one Node.
-    Node(NodeName, oneshot::Sender<v1::NodeReport>),
-}
 
 /// The cluster at a glance.
 #[derive(Clone, Debug, Default)]
@@ -48,16 +31,6 @@ pub(crate) struct Picture {
     pub(crate) kubelets: Vec<(NodeName, Vec<SocketAddr>)>,
     /// Every Node's name.
     pub(crate) names: BTreeSet<String>,
-}
-
-/// Asks the judge's task; `None` if it has stopped.
-pub(crate) async fn ask<T>(
-    questions: &mpsc::Sender<Question>,
-    question: impl FnOnce(oneshot::Sender<T>) -> Question,
-) -> Option<T> {
-    let (reply, answer) = oneshot::channel();
-    questions.send(question(reply)).await.ok()?;
-    answer.await.ok()
 }
 
 /// Where every Node stands at `now`.
@@ -184,11 +157,6 @@ pub(super) fn standing(judge: &Judge, standing: Standing, now: Moment) -> v1::St
         heard_ms_ago: standing.heard.map(|at| ms(now.since(at))),
         summary: standing.summary,
     }
-}
-
-/// Whole milliseconds.
-pub(super) fn ms(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn silences(silences: &Silences, now: Moment) -> v1::SilencesSeen {

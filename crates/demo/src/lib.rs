@@ -10,6 +10,7 @@ pub mod loopback;
 mod observer;
 mod outcome;
 mod scenario;
+mod seen;
 mod story;
 mod teller;
 

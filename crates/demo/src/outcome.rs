@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::incident::{Seen, Written};
-use super::story::shown;
-use super::teller::millis;
+use super::seen::{Seen, Written};
+use super::teller::{joined, millis, shown};
 
 /// What became of an incident.
 pub(super) struct Outcome {
@@ -80,12 +79,6 @@ fn wrote(written: &BTreeMap<String, Written>) -> String {
         format!("Ready=Unknown ({reason}) on {who}, within {latest}.")
     };
     listed(&by_reason.into_iter().map(line).collect::<Vec<_>>())
-}
-
-/// Node names on one line, for an error message.
-pub(super) fn joined(names: impl IntoIterator<Item = impl ToString>) -> String {
-    let names: Vec<_> = names.into_iter().map(|name| name.to_string()).collect();
-    format!("[{}]", names.join(", "))
 }
 
 /// One below the other, in the column of the texts.

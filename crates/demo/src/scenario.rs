@@ -10,8 +10,9 @@ use swimlet_verdict::Verdict;
 
 use super::cluster::{DemoCluster, DemoNode};
 use super::incident::Incident;
-use super::outcome::{Outcome, joined};
-use super::story::{Story, shown};
+use super::outcome::Outcome;
+use super::story::Story;
+use super::teller::{joined, shown};
 
 /// For nodes to be written, by the slowest way that a scenario shows: on silent heartbeats.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -17,8 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::Options;
 use super::cluster::DemoCluster;
 use super::observer::{self, Picture};
-use super::outcome::joined;
-use super::teller::{Teller, Tone, millis};
+use super::teller::{Teller, Tone, joined, millis, shown};
 use swimlet_member::activity::{Activity, Notification, Subscriber};
 use swimlet_process::supervisor::Shutdown;
 
@@ -436,8 +435,4 @@ async fn ready_to_judge(cluster: &DemoCluster) -> bool {
         }
     }
     true
-}
-
-pub(super) fn shown(duration: Duration) -> String {
-    format!("{:.1} s", duration.as_secs_f64())
 }

@@ -97,3 +97,14 @@ impl Teller {
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
+
+/// Node names on one line, for an error message.
+pub(super) fn joined(names: impl IntoIterator<Item = impl ToString>) -> String {
+    let names: Vec<_> = names.into_iter().map(|name| name.to_string()).collect();
+    format!("[{}]", names.join(", "))
+}
+
+/// A duration in seconds, for people.
+pub(super) fn shown(duration: Duration) -> String {
+    format!("{:.1} s", duration.as_secs_f64())
+}

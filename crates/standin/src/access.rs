@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::error::{ApiError, json_response};
 use crate::requests::{RequestRecord, Verb};
 use crate::resource::Resource;
-use crate::server::Shared;
+use crate::store::Store;
 
 /// Tokens that are remembered; the oldest goes first.
 const TOKENS_MAX: usize = 1_024;
@@ -133,16 +133,22 @@ impl Call {
     }
 
     /// Answers it.
-    pub(crate) async fn answer(&self, shared: &Shared, parts: &Parts, body: Bytes) -> Response {
+    pub(crate) async fn answer(
+        &self,
+        store: &Store,
+        tokens: &Tokens,
+        parts: &Parts,
+        body: Bytes,
+    ) -> Response {
         let review = || {
             serde_json::from_slice::<Value>(&body)
                 .map_err(|error| ApiError::bad_request(format!("the body is not JSON: {error}")))
         };
         let answer = match self {
             Self::TokenRequest { namespace, account } => {
-                review().and_then(|asked| shared.tokens.issue(shared, namespace, account, asked))
+                review().and_then(|asked| tokens.issue(store, namespace, account, asked))
             }
-            Self::TokenReview => review().map(|asked| shared.tokens.review(asked)),
+            Self::TokenReview => review().map(|asked| tokens.review(asked)),
             // There is no authorization here, so everybody may everything.
             Self::AccessReview => review().map(|mut asked| {
                 asked["status"] =
@@ -155,7 +161,7 @@ impl Call {
                 port,
                 path,
             } => {
-                let passed = pass_on(shared, (namespace, pod), port, path, parts, body).await;
+                let passed = pass_on(store, (namespace, pod), port, path, parts, body).await;
                 return passed.unwrap_or_else(IntoResponse::into_response);
             }
         };
@@ -185,7 +191,7 @@ impl Tokens {
     /// Every account there could be is taken for there.
     fn issue(
         &self,
-        shared: &Shared,
+        store: &Store,
         namespace: &str,
         account: &str,
         mut asked: Value,
@@ -200,7 +206,7 @@ impl Tokens {
         }
         let expires = Timestamp::now().saturating_add(SignedDuration::from_secs(seconds));
         let expires = expires.unwrap_or(Timestamp::MAX);
-        let text = format!("standin.{account}.{}", shared.store.fresh_suffix());
+        let text = format!("standin.{account}.{}", store.fresh_suffix());
         asked["status"] = json!({"token": text, "expirationTimestamp": expires.to_string()});
         let mut tokens = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if tokens.len() >= TOKENS_MAX {
@@ -211,7 +217,7 @@ impl Tokens {
             username: format!("system:serviceaccount:{namespace}:{account}"),
             namespace: namespace.to_owned(),
             audiences: texts(&asked["spec"]["audiences"]),
-            extra: place_of(shared, namespace, &asked["spec"]["boundObjectRef"]),
+            extra: place_of(store, namespace, &asked["spec"]["boundObjectRef"]),
             expires,
         });
         Ok(asked)
@@ -244,10 +250,10 @@ impl Tokens {
 }
 
 /// The pod that a token is bound to and its node, as a TokenReview names them.
-fn place_of(shared: &Shared, namespace: &str, bound: &Value) -> Value {
+fn place_of(store: &Store, namespace: &str, bound: &Value) -> Value {
     let read = |resource, key: (&str, &str)| {
         let key = (key.0.to_owned(), key.1.to_owned());
-        shared.store.read(resource, &key)
+        store.read(resource, &key)
     };
     let name = bound["name"].as_str().unwrap_or_default();
     let pod = match bound["kind"].as_str() {
@@ -266,7 +272,7 @@ fn place_of(shared: &Shared, namespace: &str, bound: &Value) -> Value {
 
 /// Passes a request on to a pod, without the caller's credential, and its answer back.
 async fn pass_on(
-    shared: &Shared,
+    store: &Store,
     (namespace, pod): (&str, &str),
     port: &str,
     path: &str,
@@ -274,7 +280,7 @@ async fn pass_on(
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let key = (namespace.to_owned(), pod.to_owned());
-    let object = shared.store.read(Resource::Pods, &key);
+    let object = store.read(Resource::Pods, &key);
     let object = object.ok_or_else(|| ApiError::not_found("pods", pod))?;
     let address = object["status"]["podIP"].as_str().unwrap_or_default();
     let uri: Uri = format!("http://{address}:{port}")

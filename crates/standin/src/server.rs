@@ -108,7 +108,10 @@ async fn vouch(shared: &Shared, call: &access::Call, parts: &Parts, body: Body) 
             None => match &shared.upstream {
                 Some(upstream) => upstream.pass_on(parts, body.into()).await,
                 None => match admit(shared, parts) {
-                    Ok(()) => call.answer(shared, parts, body).await,
+                    Ok(()) => {
+                        call.answer(&shared.store, &shared.tokens, parts, body)
+                            .await
+                    }
                     Err(refusal) => refusal.into_response(),
                 },
             },

@@ -1,6 +1,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use swimlet_verdict::{ReadyStatus, Rule, Verdict};
+
 use super::*;
 
 fn at(ms: u64) -> Moment {

@@ -1,0 +1,65 @@
+//! A copy of the judge's state, for the status page.
+
+use std::collections::BTreeMap;
+
+use swimlet_protocol::{Moment, NodeName, Zone};
+use swimlet_roles::Aggregator;
+use swimlet_verdict::{ReadyStatus, Rule, Verdict};
+
+use super::history::{Episode, History};
+use super::view;
+
+/// The judge's state at one moment.
+#[derive(Debug, Default)]
+pub(crate) struct Sample {
+    pub(super) nodes: BTreeMap<NodeName, Seen>,
+    pub(super) brakes: Vec<String>,
+    pub(super) seen: (u32, u32),
+    pub(super) changes: u64,
+    /// `None` if they have not changed.
+    pub(super) episodes: Option<Vec<Episode>>,
+}
+
+/// One Node, as the page shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Seen {
+    pub(super) zone: Zone,
+    pub(super) verdict: Verdict,
+    pub(super) rule: Rule,
+    pub(super) ready: Option<ReadyStatus>,
+    pub(super) suspected: bool,
+    pub(super) since: Moment,
+}
+
+impl Sample {
+    /// What `aggregator` holds now, and the episodes unless they changed `changes` times before.
+    pub(super) fn take(aggregator: &Aggregator, history: &History, changes: u64) -> Self {
+        let judge = aggregator.judge();
+        let brakes = judge.brakes();
+        let places = aggregator.nodes().map(|node| {
+            let ready = node.ready.as_ref().map(|ready| ready.status);
+            (&node.node.name, (&node.zone, ready))
+        });
+        let places: BTreeMap<_, _> = places.collect();
+        let nodes = judge.standings().map(|standing| {
+            let place = places.get(&standing.node.name).copied();
+            let (zone, ready) = place.map_or_else(Default::default, |(z, r)| (z.clone(), r));
+            let seen = Seen {
+                zone,
+                verdict: standing.verdict,
+                rule: standing.rule,
+                ready,
+                suspected: standing.suspected,
+                since: standing.since,
+            };
+            (standing.node.name, seen)
+        });
+        Self {
+            nodes: nodes.collect(),
+            brakes: view::brakes_on(&brakes),
+            seen: (brakes.seen.alive, brakes.seen.of),
+            changes: history.changes(),
+            episodes: (history.changes() != changes).then(|| history.episodes()),
+        }
+    }
+}
