@@ -89,27 +89,10 @@ fn flag<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
 
 /// A duration as Go's flags take it, such as `1m30s`.
 fn go_duration(text: &str) -> Option<Duration> {
-    let mut rest = text;
-    let mut sum = Duration::ZERO;
-    while !rest.is_empty() {
-        let unit_at = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, tail) = rest.split_at(unit_at);
-        let unit_ends = tail
-            .find(|c: char| c.is_ascii_digit() || c == '.')
-            .unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(unit_ends);
-        let seconds = match unit {
-            "h" => 3600.0,
-            "m" => 60.0,
-            "s" => 1.0,
-            "ms" => 0.001,
-            _ => return None,
-        };
-        let part = number.parse::<f64>().ok()? * seconds;
-        sum = sum.checked_add(Duration::try_from_secs_f64(part).ok()?)?;
-        rest = tail;
-    }
-    (!text.is_empty()).then_some(sum)
+    // jiff also accepts spaces and signs.
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
+    let parsed: jiff::SignedDuration = text.parse().ok().filter(|_| is_plain)?;
+    parsed.try_into().ok()
 }
 
 #[cfg(test)]
