@@ -189,10 +189,7 @@ impl Reports {
 
 /// Checks an incoming self-report, and passes a valid one to the judge. Returns whether it did.
 pub(crate) fn accept_self_report(report: &SelfReport, table: &Table, rt: &mut Runtime) -> bool {
-    if table
-        .member_in(report.node, report.generation, &mut rt.stats)
-        .is_none()
-    {
+    if !table.knows(report.node, report.generation, &mut rt.stats) {
         return false;
     }
     if is_expired(report.age_ms) {

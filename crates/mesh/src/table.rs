@@ -96,19 +96,25 @@ impl Table {
         self.by_id(self.directory.names().id(key)?)
     }
 
-    /// Returns a member if it is known in this generation, and otherwise counts a dropped message.
+    /// Returns whether a member is known in this generation, and otherwise counts a dropped message.
+    pub(crate) fn knows(&self, key: MemberKey, generation: Generation, stats: &mut Stats) -> bool {
+        match self.record(key) {
+            None => stats.dropped_unknown += 1,
+            Some(record) if record.generation != generation => stats.dropped_generation += 1,
+            Some(_) => return true,
+        }
+        false
+    }
+
+    /// Like [`Self::knows`], but returns the member.
     pub(crate) fn member_in(
         &self,
         key: MemberKey,
         generation: Generation,
         stats: &mut Stats,
     ) -> Option<Member> {
-        match self.member(key) {
-            None => stats.dropped_unknown += 1,
-            Some(member) if member.generation() != generation => stats.dropped_generation += 1,
-            member => return member,
-        }
-        None
+        self.knows(key, generation, stats)
+            .then(|| self.member(key))?
     }
 
     /// Returns the number of members that are not gone, including the table's owner.

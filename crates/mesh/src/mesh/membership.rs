@@ -91,11 +91,7 @@ impl Mesh {
             }
             return;
         }
-        if self
-            .table
-            .member_in(subject, generation, &mut self.rt.stats)
-            .is_none()
-        {
+        if !self.table.knows(subject, generation, &mut self.rt.stats) {
             return;
         }
         match (self.source(from, subject), state) {
@@ -144,11 +140,7 @@ impl Mesh {
     }
 
     pub(super) fn on_leave(&mut self, now: Moment, from: MemberKey, leave: Leave) {
-        if self
-            .table
-            .member_in(from, leave.generation, &mut self.rt.stats)
-            .is_some()
-        {
+        if self.table.knows(from, leave.generation, &mut self.rt.stats) {
             self.set_state(now, from, MemberState::Left, Some(from));
         }
     }
