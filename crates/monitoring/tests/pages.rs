@@ -14,7 +14,7 @@ use std::path::Path;
 use common::{files, is_history, pages, read, root};
 
 /// Where the tests of a prefix are.
-const ROOMS: [(&str, &str); 16] = [
+const ROOMS: [(&str, &str); 18] = [
     ("mesh", "crates/mesh"),
     ("verdict", "crates/verdict"),
     ("roles", "crates/roles"),
@@ -30,6 +30,8 @@ const ROOMS: [(&str, &str); 16] = [
     ("agent", "crates/agent"),
     ("aggregator", "crates/aggregator"),
     ("cli", "crates/cli"),
+    ("fence", "crates/fence"),
+    ("fencer", "crates/fencer"),
     ("e2e", "tests/e2e/tests/e2e"),
 ];
 
