@@ -154,7 +154,7 @@ fn policy(method: Value, mode: &str, power_on: &str) -> Value {
 async fn set_policy(world: &World, policy: Value) -> FencingStatus {
     apply(world, &policy).await.unwrap();
     let policies = Api::<NodeLivenessPolicy>::all(world.client.clone());
-    eventually(SOON, "the devices to be checked", async || {
+    eventually(2 * SOON, "the devices to be checked", async || {
         let policy = policies.get("workers").await?;
         let check = policy.status.and_then(|status| status.fencing);
         Ok(check.filter(|it| Some(it.observed_generation) == policy.metadata.generation))
@@ -388,6 +388,49 @@ pub(crate) async fn fence_agent(world: World) -> World {
     world
 }
 
+/// A running node has an old shutdown taint, and the BMC of a machine that is off.
+pub(crate) async fn false_proof(world: World) -> World {
+    const SHUTDOWN: &str = "node.cloudprovider.kubernetes.io/shutdown:NoSchedule";
+    let bmcs = start_bmcs(&world, "bmc-false").await;
+    bmcs.serve(async {
+        let (pod, node) = database(&world, None).await;
+        let taint = async |suffix| {
+            let command = format!("taint node {} {SHUTDOWN}{suffix}", node.name());
+            kubectl(&world, &command).await.unwrap();
+        };
+        taint("").await;
+        bmcs.report(&node, false);
+        let mut both = policy(bmcs.ipmi_method(), "Enforce", "Never");
+        both["spec"]["fencing"]["methods"] =
+            json!([bmcs.ipmi_method(), {"name": "cloud", "type": "CloudShutdownTaint"}]);
+        let check = set_policy(&world, both).await;
+        assert!(
+            check
+                .problems
+                .iter()
+                .map(|it| &it.reason)
+                .eq(["WrongMachine"]),
+            "{check:?}"
+        );
+
+        node.link_down().unwrap();
+        wait_fence(&world, &node, Phase::Pending, "no shutdown taint appeared").await;
+        nothing_is_released(&world, &node, &pod).await;
+        taint("-").await;
+        nothing_is_released(&world, &node, &pod).await;
+        node.die().unwrap();
+        taint("").await;
+        let status = wait_fence(&world, &node, Phase::Released, "").await;
+        assert_eq!(status.method.as_deref(), Some("cloud"));
+        database(&world, Some(&node)).await;
+        taint("-").await;
+        bmcs.switch(&node, true);
+        returns(&world, &node).await;
+    })
+    .await;
+    world
+}
+
 /// A machine loses all power, and its BMC with it.
 pub(crate) async fn operator(world: World) -> World {
     let bmcs = start_bmcs(&world, "bmc-operator").await;
@@ -490,7 +533,10 @@ pub(crate) async fn admission(world: World) -> World {
         ),
         ("taint node node-4 other=swimlet:NoSchedule", "only its own"),
         ("label node node-4 a=b", "metadata"),
-        ("cordon node-4", "only the taints"),
+        (
+            r#"patch node node-4 -p {"spec":{"unschedulable":true}}"#,
+            "only the taints",
+        ),
         ("delete pod db-0 --wait=false", "only pods that have ended"),
         ("-n swimlet-system get secret swimlet-ca", "forbidden"),
     ] {

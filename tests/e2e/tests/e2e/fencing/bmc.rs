@@ -115,12 +115,17 @@ impl Bmcs {
         if !on {
             node.die().unwrap();
         }
-        let new = self.file(node, "new");
-        fs::write(&new, if on { "1" } else { "0" }).unwrap();
-        fs::rename(new, self.file(node, "power")).unwrap();
+        self.report(node, on);
         if on {
             node.power_on().unwrap();
         }
+    }
+
+    /// Changes only what the BMC reports.
+    pub(super) fn report(&self, node: &Node, on: bool) {
+        let new = self.file(node, "new");
+        fs::write(&new, if on { "1" } else { "0" }).unwrap();
+        fs::rename(new, self.file(node, "power")).unwrap();
     }
 
     /// Runs `test` while the BMCs' commands are carried out.
