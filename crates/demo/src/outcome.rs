@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::seen::{Seen, Written};
-use super::teller::{joined, millis, shown};
+use super::teller::{millis, shown};
 
 /// What became of an incident.
 pub(super) struct Outcome {
