@@ -87,6 +87,7 @@ impl Page {
     }
 
     /// What is on it, for the fuzz targets.
+    #[cfg(feature = "test-hooks")]
     pub(super) fn into_text(self) -> String {
         self.0
     }
