@@ -25,7 +25,7 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list, watch]
-  # Mark nodes Ready=Unknown. Needed only in enforce mode.
+  # Mark nodes Ready=Unknown. Needed in enforce mode, and with any policy that enforces.
   - apiGroups: [""]
     resources: [nodes/status]
     verbs: [patch]

@@ -65,7 +65,7 @@ pub struct Clients {
     pub controllers: Vec<Client>,
     /// The request counters of the API server clients.
     pub stats: Arc<ClientStats>,
-    /// The client reserved for heartbeat requests and the agent pod watch.
+    /// The client for heartbeat requests, the agent pod watch and policies' status.
     pub(crate) heartbeats: Client,
     config: Config,
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use swimlet_verdict::Input;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 
 use crate::authority::Authority;
 use crate::client::Clients;
@@ -22,6 +22,8 @@ pub(crate) struct Context {
     pub(crate) events: EventSink,
     /// The number of Nodes that wait for the writer. Pods and Events yield to them.
     pub(crate) backlog: watch::Sender<usize>,
+    /// Notified when the Nodes have been listed.
+    pub(crate) nodes_listed: Notify,
     pub(crate) pools: watch::Sender<Summaries>,
     /// The judge's inputs. The channel closes only when the process is stopping.
     pub(crate) out: mpsc::Sender<Input>,

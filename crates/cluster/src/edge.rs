@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use swimlet_verdict::{ApiHealth, Input, Profile, WatchHealth};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -82,6 +82,7 @@ impl Edge {
             config,
             events,
             backlog,
+            nodes_listed: Notify::new(),
             pools: watch::Sender::new(None),
             out,
         });

@@ -18,7 +18,7 @@ use swimlet_policy::NodeLivenessPolicy;
 use swimlet_protocol::Backoff;
 use swimlet_verdict::Profile;
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::context::Context;
 use crate::fault::Fault;
@@ -27,6 +27,8 @@ use crate::pools::{self, PoolSummary, Pools};
 
 /// The longest delay between attempts while the CRD or the permission is missing.
 const UNAVAILABLE_RETRY_MAX: Duration = Duration::from_secs(30);
+/// How long the CRD must be missing before the known policies are dropped. A proxy may answer 404 too.
+const MISSING_FOR: Duration = Duration::from_secs(60);
 /// How often the pools' nodes are counted. Each count matches every Node against every policy.
 const COUNT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the first list of Nodes waits for the first list of policies. A broken CRD must not
@@ -43,15 +45,15 @@ struct PolicyView {
     status: Value,
 }
 
-struct PolicyWatch {
-    context: Arc<Context>,
-    default_profile: Profile,
+/// The policies that the watch has seen.
+#[derive(Default)]
+struct Known {
     policies: BTreeMap<String, NodeLivenessPolicy>,
     /// The policies of a list in progress.
     listed: BTreeMap<String, NodeLivenessPolicy>,
-    /// What the Node store currently resolves with.
-    applied: Pools,
     is_forbidden: bool,
+    /// The first of the 404 responses since the last list.
+    missing_since: Option<Instant>,
 }
 
 /// Runs the watch. `profile` is the aggregator's own; `None` turns policies off.
@@ -60,6 +62,8 @@ pub(crate) async fn run(context: Arc<Context>, profile: watch::Receiver<Option<P
         context.pools.send_replace(Some(Arc::default()));
         return std::future::pending().await;
     };
+    // One ClusterRole grants both lists. From here on, a 403 cannot mean that it is not bound yet.
+    context.nodes_listed.notified().await;
     let collection = Collection {
         client: context.clients.main.clone(),
         requests: Request::new(NodeLivenessPolicy::url_path(&(), None)),
@@ -70,25 +74,18 @@ pub(crate) async fn run(context: Arc<Context>, profile: watch::Receiver<Option<P
     let mut events = ListWatch::new(collection, seed)
         .when_unavailable(unavailable)
         .events();
-    let mut watch = PolicyWatch {
-        context: Arc::clone(&context),
-        default_profile,
-        policies: BTreeMap::new(),
-        listed: BTreeMap::new(),
-        applied: Pools::default(),
-        is_forbidden: false,
-    };
+    let (mut known, mut applied) = (Known::default(), Pools::default());
     let (policies, updates) = watch::channel(Vec::new());
     let follow = async {
         let mut recount = tokio::time::interval(COUNT_INTERVAL);
         recount.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let changed = tokio::select! {
-                Some(event) = events.next() => watch.handle(event),
-                _ = recount.tick() => !watch.policies.is_empty(),
+                Some(event) = events.next() => known.handle(event),
+                _ = recount.tick() => !known.policies.is_empty(),
             };
             if changed {
-                policies.send_replace(watch.apply());
+                policies.send_replace(apply(&context, &known, default_profile, &mut applied));
             }
         }
     };
@@ -100,6 +97,7 @@ pub(crate) async fn run(context: Arc<Context>, profile: watch::Receiver<Option<P
 
 /// Returns once the policies are known, so that no node is marked under the wrong settings.
 pub(crate) async fn first_list(context: &Context) {
+    context.nodes_listed.notify_one();
     let mut pools = context.pools.subscribe();
     let listed = tokio::time::timeout(FIRST_LIST_WAIT, pools.wait_for(Option::is_some));
     if listed.await.is_err() {
@@ -114,7 +112,7 @@ pub(crate) async fn first_list(context: &Context) {
     }
 }
 
-impl PolicyWatch {
+impl Known {
     /// Returns whether `policies` is to be applied again.
     fn handle(&mut self, event: Event<PolicyView>) -> bool {
         match event {
@@ -122,6 +120,7 @@ impl PolicyWatch {
             Event::Page(views) => self.listed.extend(views.into_iter().filter_map(parse)),
             Event::Listed => {
                 self.is_forbidden = false;
+                self.missing_since = None;
                 self.policies = std::mem::take(&mut self.listed);
                 return true;
             }
@@ -140,7 +139,16 @@ impl PolicyWatch {
     /// Returns whether the failure settles which policies there are.
     fn failed(&mut self, failure: &Failure) -> bool {
         match &failure.fault {
-            Fault::NotFound => self.policies.clear(),
+            Fault::NotFound => {
+                if self
+                    .missing_since
+                    .get_or_insert_with(Instant::now)
+                    .elapsed()
+                    >= MISSING_FOR
+                {
+                    self.policies.clear();
+                }
+            }
             // The known policies stay in force: a lost permission must not turn Observe into Enforce.
             Fault::Forbidden { message } => {
                 if !std::mem::replace(&mut self.is_forbidden, true) {
@@ -160,24 +168,29 @@ impl PolicyWatch {
         }
         true
     }
+}
 
-    /// Counts the pools, resolves all Nodes again if a setting changed, and returns each policy with
-    /// its counts.
-    fn apply(&mut self) -> Vec<(NodeLivenessPolicy, PoolSummary)> {
-        let store = &self.context.store;
-        let policies: Vec<_> = self.policies.values().cloned().collect();
-        let summaries = pools::summarize(&policies, store.labels_and_marks());
-        let pools = Pools::new(&policies, &summaries, self.default_profile);
-        if pools != self.applied {
-            store.set_resolver(pools.clone().into_resolver());
-            self.applied = pools;
-            let names: Vec<_> = policies.iter().map(ResourceExt::name_any).collect();
-            tracing::info!(policies = names.join(","), "applied NodeLivenessPolicies");
-        }
-        let shown = summaries.as_slice().into();
-        self.context.pools.send_replace(Some(shown));
-        policies.into_iter().zip(summaries).collect()
+/// Counts the pools, resolves all Nodes again if the settings differ from `applied`, and returns each policy with
+/// its counts.
+fn apply(
+    context: &Context,
+    known: &Known,
+    default_profile: Profile,
+    applied: &mut Pools,
+) -> Vec<(NodeLivenessPolicy, PoolSummary)> {
+    let store = &context.store;
+    let policies: Vec<_> = known.policies.values().cloned().collect();
+    let summaries = pools::summarize(&policies, store.labels_and_marks());
+    let pools = Pools::new(&policies, &summaries, default_profile);
+    if pools != *applied {
+        store.set_resolver(pools.clone().into_resolver());
+        *applied = pools;
+        let names: Vec<_> = policies.iter().map(ResourceExt::name_any).collect();
+        tracing::info!(policies = names.join(","), "applied NodeLivenessPolicies");
     }
+    let shown = summaries.as_slice().into();
+    context.pools.send_replace(Some(shown));
+    policies.into_iter().zip(summaries).collect()
 }
 
 impl PolicyView {
@@ -229,5 +242,29 @@ mod tests {
         let (name, policy) = parse(serde_json::from_value(view).unwrap()).unwrap();
         assert_eq!(name, "new");
         assert_eq!(policy.spec.mode, swimlet_policy::Mode::Observe);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn known_policies_outlast_a_403_and_a_brief_404() {
+        let failed = |fault| {
+            Event::Failed(Failure {
+                verb: "list",
+                fault,
+                disconnected: false,
+                retry_in: Duration::ZERO,
+            })
+        };
+        let view = json!({ "metadata": { "name": "a" }, "spec": { "nodeSelector": {}, "mode": "Observe" } });
+        let mut known = Known::default();
+        known.handle(Event::Page(vec![serde_json::from_value(view).unwrap()]));
+        assert!(known.handle(Event::Listed));
+        known.handle(failed(Fault::Forbidden {
+            message: String::new(),
+        }));
+        known.handle(failed(Fault::NotFound));
+        assert_eq!(known.policies.len(), 1);
+        tokio::time::advance(MISSING_FOR).await;
+        known.handle(failed(Fault::NotFound));
+        assert!(known.policies.is_empty());
     }
 }

@@ -70,8 +70,10 @@ impl Pools {
             .filter(|(selector, _)| selector.matches(labels));
         let mut resolved = selecting.next()?.1.clone();
         for (_, other) in selecting {
-            if other.mode == Mode::Observe {
+            if other.mode == Mode::Observe && resolved.mode == Mode::Enforce {
                 resolved.mode = Mode::Observe;
+                // A node that is never marked must not use up the limit of an enforced pool.
+                resolved.pool.clone_from(&other.pool);
             }
             if caution(other.profile) > caution(resolved.profile) {
                 resolved.profile = other.profile;
@@ -198,7 +200,7 @@ mod tests {
         let observed = pools.resolve(&labels("b c")).unwrap();
         assert_eq!(
             (observed.mode, &*observed.pool.unwrap().name),
-            (Mode::Observe, "c")
+            (Mode::Observe, "b")
         );
 
         let counts = |pool: &PoolSummary| (pool.selected, pool.marked, pool.overlapping);

@@ -31,8 +31,7 @@ pub fn resolve<'a>(
 }
 
 impl<'a> Resolved<'a> {
-    /// Returns the policies, sorted by name. The node may be marked only within the `maxMarked` of
-    /// every one of them.
+    /// Returns the policies, sorted by name.
     #[must_use]
     pub fn policies(&self) -> &[&'a NodeLivenessPolicy] {
         &self.policies

@@ -29,7 +29,8 @@ pub(super) async fn write_forever(
     context: &Context,
     mut updates: watch::Receiver<Vec<(NodeLivenessPolicy, PoolSummary)>>,
 ) {
-    let api: Api<NodeLivenessPolicy> = Api::all(context.clients.main.clone());
+    // A patch may wait for a webhook, and only this client's timeouts do not reset all connections.
+    let api: Api<NodeLivenessPolicy> = Api::all(context.clients.heartbeats.clone());
     while updates.changed().await.is_ok() {
         let pools = updates.borrow_and_update().clone();
         let mut pause = PASS_SPACING;
@@ -48,6 +49,7 @@ pub(super) async fn write_forever(
                         "cannot write a policy's status: {fault}"
                     );
                     pause = FAILURE_PAUSE;
+                    break;
                 }
             }
         }
