@@ -1,6 +1,6 @@
 //! The rules of fencing, without I/O.
 //!
-//! [`decide`] takes the stored state of one node's [`Fence`] and the current [`Facts`], and returns
+//! [`decide()`] takes the stored state of one node's [`Fence`] and the current [`Facts`], and returns
 //! one [`Action`]. The caller performs it, reads everything again and repeats. No decision depends
 //! on the outcome of an earlier call, so a fencer can be killed at any point.
 //!

@@ -1,6 +1,6 @@
 //! swimlet's custom resources, in the API group `swimlet.dev/v1alpha1`.
 //!
-//! A [`NodeLivenessPolicy`] configures marking and fencing for a pool of nodes, and [`resolve`]
+//! A [`NodeLivenessPolicy`] configures marking and fencing for a pool of nodes, and [`resolve()`]
 //! finds the settings that apply to one node. A [`NodeFence`] records the fencing of one node.
 //! This crate does no I/O.
 //!
