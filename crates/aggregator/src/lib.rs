@@ -109,13 +109,7 @@ pub async fn run(
     let mut tasks = Tasks::new(shutdown.stop_token());
     let addresses = Addresses::choose(&mut config.member)?;
     tasks.spawn_until_stop("address watch", addresses.watch(readiness.clone()));
-    let source = config
-        .kubeconfig
-        .clone()
-        .map_or(Source::InCluster, |path| Source::Kubeconfig {
-            path,
-            context: None,
-        });
+    let source = api_source(&config);
     let clients = Clients::connect(&source).await?;
     let clients = clients.with_controllers(&config.controllers)?;
     // Connections of their own: strangers who try tokens must not keep a write waiting.
@@ -272,6 +266,17 @@ impl Aggregator {
         let leave = start::leave(&self.member, self.transport);
         tokio::join!(self.edge_done.cancelled(), leave);
     }
+}
+
+fn api_source(config: &AggregatorConfig) -> Source {
+    let from_file = |path| Source::Kubeconfig {
+        path,
+        context: None,
+    };
+    config
+        .kubeconfig
+        .clone()
+        .map_or(Source::InCluster, from_file)
 }
 
 fn edge_config(config: &AggregatorConfig) -> EdgeConfig {
