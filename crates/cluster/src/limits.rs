@@ -3,7 +3,7 @@
 /// The maximum number of Nodes tracked, equal to the judge's limit. Further Nodes are counted but
 /// not monitored.
 pub const NODES_MAX: usize = swimlet_verdict::constants::NODES_MAX;
-/// Nodes that are written at a time: the rate of a real API server stops growing at 16 in flight
+/// Concurrent Node patches: the rate of a real API server stops growing at 16 in flight
 /// (305 patches/s with 1, 560 with 4, 660 with 16 and with 64).
 pub const WRITES_AT_ONCE: usize = 16;
 /// Reads that are under way at a time, as many as patches: a real API server does not do more in

@@ -42,7 +42,7 @@ impl Seen {
         self.picture.status(node) == "True" && self.picture.serving.contains(node)
     }
 
-    /// Whether the node was written, and its pods are out of their Services.
+    /// Whether the node is marked, and its pods are out of their Services.
     pub(super) fn is_out(&self, node: &str) -> bool {
         self.picture.status(node) == "Unknown" && !self.picture.serving.contains(node)
     }

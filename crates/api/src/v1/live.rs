@@ -9,7 +9,7 @@ use super::{EdgeStatus, Writes};
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Live {
-    /// The name of this state. Whoever sends it back as `after` gets what changed since.
+    /// Identifies this state. A client that sends it back as `after` gets the changes since.
     pub revision: String,
     /// Whether `nodes` is the complete list.
     pub whole: bool,

@@ -82,7 +82,7 @@ pub(crate) async fn each_node_is_handled_in_its_own_mode(server: Server) {
     }
 }
 
-/// Guards both directions: a decision made in observe mode is not written in enforce mode either.
+/// Guards both directions: a decision made in observe mode marks no node in enforce mode either.
 pub(crate) async fn a_new_policy_voids_a_decision_that_is_being_written(server: Server) {
     let Scene {
         server,

@@ -310,7 +310,7 @@ fn active_verification_probes_whom_it_is_told_to() {
     assert_eq!(outcomes, expected);
 }
 
-/// Two thirds of the members die at once: whoever watches them still says so, about them alone.
+/// Two thirds of the members die at once: their observers still report them, and only them.
 #[test]
 fn a_failing_rack_silences_nobody() {
     let mut net = Net::formed(21, 3, 57);

@@ -54,7 +54,7 @@ fn joins_without_end_are_told_seldom_and_what_has_haste_at_once() {
         let member = net.nodes[*i].mesh.member(key);
         *i == 5 || member.is_some_and(|member| member.incarnation == Incarnation(1))
     };
-    // Whoever came within the last ten seconds still builds its links.
+    // Members that joined in the last ten seconds are still opening links.
     let late: Vec<_> = (0..73).filter(|i| !refuted(i)).collect();
     assert_eq!(late, [], "after two seconds");
 }
@@ -119,7 +119,7 @@ fn a_living_member_refutes_its_death() {
 #[test]
 fn anti_entropy_heals_a_lost_update() {
     let mut net = Net::formed(18, 3, 27);
-    // Somebody far away, so that no link tells of it.
+    // A distant member, so that no link reveals it.
     let far = (0..30).find(|&i| i != 7 && !net.nodes[7].mesh.links.is_up(net.key(i)));
     let far = far.unwrap();
     let key = net.key(far);
