@@ -17,6 +17,36 @@
 //! | [`Name::Bounded`] | nobody knows more members than there are names |
 //! | [`Name::Complete`] | a real crash is written, or a reason is given why not; with an agent pod, within 50 s |
 //! | [`Name::Living`] | a node whose kubelet is healthy and has a live watch is not marked |
+//!
+//! # Exemptions
+//!
+//! `answering` exempts nodes that were degraded or cut off from half of their peers, and allows 2 s
+//! for an answer to reach the leader. Neither it nor `innocent` applies to a kubelet whose watch
+//! has been deaf for more than 45 s while the leader is in a minority partition, because the leader
+//! cannot tell that node from a dead one. `living` needs a running agent pod. It does not apply
+//! within 10 s of an API server fault, `requests_denied`, `weather` or a fault on the leader's
+//! host, or after the leader's rate limit has postponed a request.
+//!
+//! `complete` allows 60 s and two heartbeat periods after the last fault. They are suspended by a
+//! circuit breaker, hold, pause or lack of verifiers. Its 50 s for a node with an agent pod have
+//! these exemptions:
+//!
+//! | Condition | The 50 s |
+//! | --- | --- |
+//! | A new leader is elected | Restart |
+//! | A pause, a frozen aggregator, or a `liar`, who claims to have reached the node | Start when it ends |
+//! | The node is on hold or has no verdict at the leader | Start when it ends |
+//! | The node has no running agent pod, its kubelet is older than 1.34, or its watch is deaf | Start when it ends |
+//! | The node was marked twice before, so flap damping may apply | Do not apply |
+//! | The leader's rate limit has postponed a request | Start again |
+//! | The kubelet's watch was deaf, or its host `sick`, in the 10 s before the power loss | Do not apply |
+//! | `api_down`, `api_slow`, `watch_lag`, `requests_denied` or `deaf_watch` | Start 50 s after it ends |
+//! | A node with an API server crashes | Start 50 s later |
+//! | No aggregator leads, or the leader's host is degraded or cannot reach the API server | Start 50 s after it ends |
+//! | Any node that has power is degraded or has a kubelet that does not work | Start 50 s after it ends |
+//! | No healthy kubelet is left to echo a control request | Start 50 s after it ends |
+//! | Some peers could not reach the node before its crash, and within 120 s the leader reached at most half of the nodes | Grow by 10 s |
+//! | A `cut` rejects packets, so the host seems alive | Grow by 15 s |
 
 mod echoes;
 mod mesh;
@@ -69,7 +99,7 @@ pub enum Name {
     /// Memory is bounded by names.
     Bounded,
     /// A crashed node is marked in time, within [`MARKED_WITHIN`] if it has an agent pod.
-    /// docs/simulator.md lists the exemptions.
+    /// The module's documentation lists the exemptions.
     Complete,
     /// A node is not marked if its kubelet was healthy and had a live watch for [`INNOCENT_FOR`],
     /// whatever its peers can reach.

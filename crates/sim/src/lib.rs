@@ -21,7 +21,7 @@
 //! | [`explore`] | random schedules of faults, and the shrinking of one that breaks something |
 //! | [`units`] | lengths of time and shares, as files write them |
 //!
-//! `docs/simulator.md` lists the private parts of the engine and the state that each owns.
+//! [`world`] lists the private parts of the engine and the state that each owns.
 
 mod api;
 pub mod baseline;

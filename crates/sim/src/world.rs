@@ -1,4 +1,24 @@
 //! The engine: [`World`] owns the parts of a simulated cluster and dispatches events to them.
+//!
+//! Every part has private state, and uses only the parts in earlier rows.
+//!
+//! | Part | File | State |
+//! | --- | --- | --- |
+//! | `Scheduler` | `scheduler.rs` | The clock, the event queue and the members' wake-ups |
+//! | `Net` | `net.rs` | Latency, loss, firewall rules and the random number generator |
+//! | `Hosts` | `host.rs` | Addresses, power, wall clocks, and the traffic that a sick host delays |
+//! | `Directory` | `directory.rs` | The members' identities and hosts, and whether each process is up |
+//! | `Recorder`, `GroundTruth` | `recorder.rs`, `truth.rs` | Records, counters, the trace hash, and each node's true history |
+//! | `Env` | `env.rs` | The parts above, passed as one argument |
+//! | `Links` | `link.rs` | Each member's QUIC endpoint: links, dials, handshakes and streams |
+//! | `ApiServer` | `api.rs` | Nodes, Leases, agent pods and open watches |
+//! | `Kubelets` | `kubelet.rs` | Lease renewals, status reports and pod watches |
+//! | `KubeClient` | `client.rs` | One aggregator's API calls, around the production election and writer |
+//! | `Processes` | `process.rs` | Each member's inbox, CPU time, production roles and `KubeClient` |
+//! | `Machines` | `machines.rs` | None. It borrows the parts above to boot, stop or add a machine |
+//! | `Injector` | `inject.rs` | Scheduled and active faults |
+//!
+//! `Invariants` in `invariants.rs` is outside the world, and reads it through the `Facts` trait.
 
 mod facts;
 mod inspect;

@@ -1,4 +1,5 @@
-//! Fault injection for the demo, tests and benchmarks.
+//! Fault injection for the demo, tests and benchmarks. It works at the socket, because network
+//! namespaces need root and relays would change the members' addresses.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
