@@ -1,6 +1,9 @@
-//! Checks that docs/reference/cli.md shows the current `--help` of every command.
+//! Checks that docs/reference/cli.md shows the current `--help` of every command, without the
+//! settings, which docs/reference/configuration.md lists.
 
 use std::fmt::Write;
+
+use clap::Arg;
 
 use crate::commands;
 
@@ -9,7 +12,10 @@ const COLUMNS: usize = 100;
 
 #[test]
 fn the_reference_page_shows_the_help() {
-    let mut command = commands::command(false).term_width(COLUMNS);
+    let mut command = commands::command(false)
+        .term_width(COLUMNS)
+        .disable_help_flag(true)
+        .mut_subcommands(|command| command.mut_args(hide_if_setting));
     command.build();
     let mut page = String::new();
     for command in command.get_subcommands_mut() {
@@ -22,4 +28,14 @@ fn the_reference_page_shows_the_help() {
         }
     }
     swimlet_pages::check_generated("docs/reference/cli.md", page.trim_end_matches('\n'));
+}
+
+/// Only the flags of settings name an environment variable.
+fn hide_if_setting(arg: Arg) -> Arg {
+    let help = arg.get_help().map(ToString::to_string);
+    if help.is_some_and(|help| help.contains("[env: SWIMLET_")) {
+        arg.hide(true)
+    } else {
+        arg
+    }
 }
