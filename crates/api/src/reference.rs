@@ -1,44 +1,91 @@
 //! Checks that docs/reference/api.md describes the current types.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use schemars::SchemaGenerator;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::v1;
 
 #[test]
 fn the_reference_page_describes_the_types() {
     let mut generator = SchemaGenerator::default();
-    generator.subschema_for::<v1::Status>();
-    generator.subschema_for::<v1::Verdicts>();
-    generator.subschema_for::<v1::NodeReport>();
-    let mut page = String::new();
-    for (name, schema) in generator.definitions() {
-        writeln!(page, "\n## {name}\n\n{}\n", description(schema)).unwrap();
-        writeln!(page, "| field | type | meaning |\n| --- | --- | --- |").unwrap();
-        for (name, field) in schema["properties"].as_object().unwrap() {
-            writeln!(
-                page,
-                "| `{name}` | {} | {} |",
-                kind(field),
-                description(field)
-            )
-            .unwrap();
+    let responses = [
+        generator.subschema_for::<v1::Status>(),
+        generator.subschema_for::<v1::Verdicts>(),
+        generator.subschema_for::<v1::NodeReport>(),
+    ];
+    let mut page = Page {
+        types: generator.definitions(),
+        listed_at: BTreeMap::new(),
+        text: String::new(),
+    };
+    for response in &responses {
+        page.add_response(type_name(response.as_value()).unwrap());
+    }
+    swimlet_pages::check_generated("docs/reference/api.md", page.text.trim_matches('\n'));
+}
+
+/// One table per response, with nested fields under their JSON paths.
+struct Page<'a> {
+    types: &'a Map<String, Value>,
+    /// The path under which each nested type's fields are listed.
+    listed_at: BTreeMap<String, String>,
+    text: String,
+}
+
+impl Page<'_> {
+    fn add_response(&mut self, name: &str) {
+        let about = description(&self.types[name]);
+        writeln!(self.text, "\n## {name}\n\n{about}\n").unwrap();
+        self.text
+            .push_str("| field | type | meaning |\n| --- | --- | --- |\n");
+        self.add_fields(name, "");
+    }
+
+    fn add_fields(&mut self, name: &str, prefix: &str) {
+        let types = self.types;
+        for (key, field) in types[name]["properties"].as_object().unwrap() {
+            let path = format!("{prefix}{key}");
+            let (kind, about) = (kind(field), description(field));
+            write!(self.text, "| `{path}` | {kind} | {about}").unwrap();
+            let nested = type_name(field);
+            if let Some(first) = nested.and_then(|name| self.listed_at.get(name)) {
+                writeln!(self.text, " Same fields as `{first}`. |").unwrap();
+                continue;
+            }
+            self.text.push_str(" |\n");
+            if let Some(nested) = nested {
+                let each = if field["items"].is_null() { "" } else { "[]" };
+                let path = format!("{path}{each}");
+                self.listed_at.insert(nested.to_owned(), path.clone());
+                self.add_fields(nested, &format!("{path}."));
+            }
         }
     }
-    swimlet_pages::check_generated("docs/reference/api.md", page.trim_matches('\n'));
 }
 
 fn description(schema: &Value) -> String {
     schema["description"].as_str().unwrap().replace('\n', " ")
 }
 
+/// The struct that a schema refers to, also through a list, a map or an `Option`.
+fn type_name(schema: &Value) -> Option<&str> {
+    if let Some(reference) = schema["$ref"].as_str() {
+        return Some(reference.trim_start_matches("#/$defs/"));
+    }
+    let choices = schema["anyOf"].as_array().into_iter().flatten();
+    choices
+        .chain(schema.get("items"))
+        .chain(schema.get("additionalProperties"))
+        .find_map(type_name)
+}
+
 /// Describes a field's JSON type.
 fn kind(schema: &Value) -> String {
-    if let Some(reference) = schema["$ref"].as_str() {
-        let name = reference.trim_start_matches("#/$defs/");
-        return format!("[{name}](#{})", name.to_lowercase());
+    if schema["$ref"].is_string() {
+        return "object".to_owned();
     }
     let name = |name: &Value| match name.as_str() {
         Some("array") => format!("list of {}", kind(&schema["items"])),

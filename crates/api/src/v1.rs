@@ -60,13 +60,13 @@ pub struct Status {
     pub zones: Vec<ZoneStatus>,
     /// The other mesh members.
     pub mesh: Mesh,
-    /// Its decisions to mark a node.
+    /// Its decisions to mark a node since it started.
     pub writes: Writes,
-    /// The transient outages it has seen.
+    /// Transient outages: nodes that stopped responding and recovered within 40 s.
     pub silences: SilencesSeen,
     /// The cluster's heartbeat configuration.
     pub regime: RegimeStatus,
-    /// Null if the aggregator's version has no heartbeat requests.
+    /// Heartbeat requests; node counts cover unmarked nodes with an agent. Null in older versions.
     pub heartbeat_requests: Option<HeartbeatRequests>,
     /// When its certificate expires, as Unix time in seconds.
     pub certificate_expires: u64,
@@ -164,7 +164,7 @@ pub struct Mesh {
     pub paths: u64,
     /// Kubelet ports of all Nodes.
     pub ports: u64,
-    /// Null if the aggregator's version counts only ports.
+    /// Kubelets reached in the last 25 minutes; null in older versions.
     pub kubelets: Option<Kubelets>,
     /// The UDP receive buffer that the kernel granted to this aggregator; null if its version does
     /// not report it.
@@ -336,7 +336,7 @@ pub struct Standing {
     pub heard_ms_ago: Option<u64>,
     /// The verdict in words.
     pub summary: String,
-    /// Null if the aggregator's version has no heartbeat requests.
+    /// The latest heartbeat request to its kubelet; null in older versions.
     pub heartbeat_request: Option<HeartbeatRequest>,
 }
 
