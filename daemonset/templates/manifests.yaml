@@ -1,6 +1,11 @@
 {{- /*
 This chart has no manifests of its own. It takes those of kustomize in base/, lays over them the patches of the
 chosen components, as kustomize does, and then what the values say. A test holds both ways to the same objects.
+
+Affinity, labels and annotations add to the manifests' own, so that no value can break a selector or put a pod on
+Windows. Only a required node affinity keeps aggregators on control-plane nodes: the Recreate strategy would stop all of
+them at once, and a StatefulSet would never replace a pod on a dead node. The chart does not own a namespace that the
+user names, because Helm stores the release there before it creates any object.
 */ -}}
 {{- if ne (toString .Values.enabled) "false" }}
 {{- if and (eq .Values.mode "enforce") (eq (int .Values.aggregators) 0) }}

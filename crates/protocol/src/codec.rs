@@ -1,8 +1,10 @@
 //! Bytes on the wire: a version byte, then bincode with a hard limit.
 //!
 //! This is the only module that knows bincode. Version 2.0.1 is pinned, because
-//! the project behind it was abandoned; what would replace it is written down in
-//! docs/adr/0002.
+//! the project behind it was abandoned. It is compact and checks lengths before it allocates.
+//! The format is swimlet's own: little-endian varints, with enum variants numbered in declaration
+//! order. A security advisory would force a move to postcard or a hand-written codec, as a new wire
+//! version.
 
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
 use bincode::de::{BorrowDecode, BorrowDecoder, Decode, Decoder};
