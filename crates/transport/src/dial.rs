@@ -55,13 +55,32 @@ pub(crate) async fn join(
     request: SyncRequest,
     place: OwnedSemaphorePermit,
 ) {
+    let reached = connect(&shared, &Expect::AnyMember, address).await;
+    drop(place);
+    let reason = match reached {
+        Ok((peer, connection)) => match sync::ask(&shared, peer.key(), connection, request).await {
+            Ok(()) => return,
+            Err(error) => JoinError::Sync(error.to_string()),
+        },
+        Err(error) => JoinError::Dial(error),
+    };
+    tracing::debug!(%address, %reason, "join failed");
+    shared.tell(Event::JoinFailed { address, reason }).await;
+}
+
+/// Establishes a link to the expected peer at one address.
+pub(crate) async fn connect(
+    shared: &Arc<Shared>,
+    expect: &Expect,
+    address: SocketAddr,
+) -> Result<(Identity, Connection), DialError> {
     let reached = async {
         let Ok(_under_way) = shared.dials.acquire().await else {
             return Err(DialError::Stopping);
         };
         shared.counters.dials.inc();
-        let (peer, connection) = attempt(&shared, &Expect::AnyMember, address).await?;
-        link::establish(&shared, peer.clone(), connection.clone(), true)
+        let (peer, connection) = attempt(shared, expect, address).await?;
+        link::establish(shared, peer.clone(), connection.clone(), true)
             .await
             .map_err(|link::Full| DialError::LinksFull)?;
         Ok((peer, connection))
@@ -70,19 +89,7 @@ pub(crate) async fn join(
         reached = reached => reached,
         () = shared.cancel.cancelled() => Err(DialError::Stopping),
     };
-    drop(place);
-    let reason = match reached {
-        Ok((peer, connection)) => match sync::ask(&shared, peer.key(), connection, request).await {
-            Ok(()) => return,
-            Err(error) => JoinError::Sync(error.to_string()),
-        },
-        Err(error) => {
-            failed(&shared, &error);
-            JoinError::Dial(error)
-        }
-    };
-    tracing::debug!(%address, %reason, "join failed");
-    shared.tell(Event::JoinFailed { address, reason }).await;
+    reached.inspect_err(|error| failed(shared, error))
 }
 
 fn failed(shared: &Shared, reason: &DialError) {

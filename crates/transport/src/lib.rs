@@ -62,4 +62,4 @@ pub use event::{
 };
 pub use revocation::Revocations;
 pub use stats::Stats;
-pub use transport::Transport;
+pub use transport::{OpaqueEvent, OpaqueReceiver, Transport};

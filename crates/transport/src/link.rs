@@ -141,7 +141,10 @@ async fn read(shared: &Arc<Shared>, identity: &Identity, connection: &Connection
             datagram = connection.read_datagram() => match datagram {
                 // A ping: see `settle`.
                 Ok(bytes) if bytes.is_empty() => {}
-                Ok(bytes) => strikes = judge(shared, key, &bytes, strikes),
+                Ok(bytes) => match &shared.opaque {
+                    Some(queue) => count_received(shared, queue.try_send((key, bytes)).is_ok()),
+                    None => strikes = judge(shared, key, &bytes, strikes),
+                },
                 Err(error) => return loss(Some(error)),
             },
             stream = connection.accept_bi() => match stream {
@@ -161,15 +164,19 @@ async fn read(shared: &Arc<Shared>, identity: &Identity, connection: &Connection
     }
 }
 
+fn count_received(shared: &Shared, is_queued: bool) {
+    if is_queued {
+        shared.counters.frames_received.inc();
+    } else {
+        shared.counters.frames_dropped_queue_full.inc();
+    }
+}
+
 /// Turns a datagram into an event, or into a strike.
 fn judge(shared: &Shared, from: MemberKey, bytes: &[u8], strikes: u32) -> u32 {
     match decode_frame(bytes) {
         Ok(frame) => {
-            if shared.offer(Event::Frame { from, frame }) {
-                shared.counters.frames_received.inc();
-            } else {
-                shared.counters.frames_dropped_queue_full.inc();
-            }
+            count_received(shared, shared.offer(Event::Frame { from, frame }));
             strikes.saturating_sub(1)
         }
         // A member of another release is no enemy, and its link must not flap

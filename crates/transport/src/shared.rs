@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use bytes::Bytes;
 use quinn::{Connection, ServerConfig, TransportConfig, VarInt};
 use swimlet_protocol::MemberKey;
 use swimlet_protocol::stream::SyncPart;
@@ -32,6 +33,8 @@ pub(crate) struct Shared {
     /// Of `endpoints`, in their order.
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) events: mpsc::Sender<Event>,
+    /// Receives datagrams undecoded, in place of frame events.
+    pub(crate) opaque: Option<mpsc::Sender<(MemberKey, Bytes)>>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) pool: Mutex<Pool<Connection>>,
     pub(crate) admission: Admission,

@@ -27,7 +27,7 @@ use rustls::{
     OtherError, SignatureScheme,
 };
 use swimlet_protocol::revocation::UidHash;
-use swimlet_protocol::{Identity, Role};
+use swimlet_protocol::{Identity, MemberKey, Role};
 
 use crate::certificate::{identity_of, node_uid, not_before_ignored, provider, refusal_of};
 use crate::config::Config;
@@ -50,6 +50,8 @@ pub(crate) type Outcome = Arc<OnceLock<Result<Identity, Refusal>>>;
 pub(crate) enum Expect {
     /// This member only.
     Exactly(Identity),
+    /// The member with this key only.
+    Key(MemberKey),
     /// Any member of our cluster but ourselves.
     AnyMember,
     /// Any aggregator of our cluster.
@@ -208,14 +210,17 @@ impl PeerVerifier {
         if found == self.own {
             return Err(Refusal::Ourselves);
         }
-        match &self.expect {
-            Expect::Exactly(expected) if *expected != found => Err(Refusal::WrongName {
-                found: Box::new(found),
-            }),
-            Expect::AnyAggregator if found.role != Role::Aggregator => Err(Refusal::WrongName {
-                found: Box::new(found),
-            }),
-            Expect::Exactly(_) | Expect::AnyMember | Expect::AnyAggregator => Ok(found),
+        let is_expected = match &self.expect {
+            Expect::Exactly(expected) => *expected == found,
+            Expect::Key(key) => *key == found.key(),
+            Expect::AnyAggregator => found.role == Role::Aggregator,
+            Expect::AnyMember => true,
+        };
+        if is_expected {
+            Ok(found)
+        } else {
+            let found = Box::new(found);
+            Err(Refusal::WrongName { found })
         }
     }
 

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "test-hooks")]
 mod hooks;
+mod opaque;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -19,6 +20,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+pub use self::opaque::{OpaqueEvent, OpaqueReceiver};
 use crate::accept;
 use crate::admission::Admission;
 use crate::code;
@@ -59,12 +61,23 @@ impl Transport {
         config: Config,
         credentials: Credentials,
     ) -> Result<(Self, EventReceiver), StartError> {
+        Self::start_with(config, credentials, None).await
+    }
+
+    async fn start_with(
+        config: Config,
+        credentials: Credentials,
+        opaque: Option<mpsc::Sender<(MemberKey, Bytes)>>,
+    ) -> Result<(Self, EventReceiver), StartError> {
         let identity = config.identity.clone();
         let store = tokio::task::spawn_blocking(move || Store::open(credentials, identity))
             .await
             .map_err(|error| StartError::Tls(error.to_string()))??;
         let (events, receiver) = mpsc::channel(config.events_max.max(EVENTS_MIN));
-        let shared = Arc::new(shared(config, store, events)?);
+        let shared = Arc::new(Shared {
+            opaque,
+            ..shared(config, store, events)?
+        });
         for bound in &shared.endpoints {
             let accept = accept::run(shared.clone(), bound.clone());
             shared.tasks.spawn(accept);
@@ -146,8 +159,12 @@ impl Transport {
     /// # Errors
     /// If it was certainly not sent. A frame that was may still be lost.
     pub fn send(&self, to: MemberKey, frame: &Frame) -> Result<(), SendError> {
+        let bytes = encode_frame(frame).map_err(|_| SendError::TooLarge);
+        self.counted(bytes.and_then(|bytes| self.send_bytes(to, bytes.into())))
+    }
+
+    fn counted(&self, sent: Result<(), SendError>) -> Result<(), SendError> {
         let counters = &self.shared.counters;
-        let sent = self.try_send(to, frame);
         match sent {
             Ok(()) => counters.frames_sent.inc(),
             Err(SendError::NoLink) => counters.frames_unsent_no_link.inc(),
@@ -300,8 +317,7 @@ impl Transport {
         shared.endpoints.iter().for_each(Bound::release);
     }
 
-    fn try_send(&self, to: MemberKey, frame: &Frame) -> Result<(), SendError> {
-        let bytes = encode_frame(frame).map_err(|_| SendError::TooLarge)?;
+    fn send_bytes(&self, to: MemberKey, bytes: Bytes) -> Result<(), SendError> {
         let Some(connection) = self.shared.pool().current(to).cloned() else {
             return Err(SendError::NoLink);
         };
@@ -311,7 +327,7 @@ impl Transport {
             return Err(SendError::Full);
         }
         connection
-            .send_datagram(Bytes::from(bytes))
+            .send_datagram(bytes)
             .map_err(|error| match error {
                 SendDatagramError::TooLarge => SendError::TooLarge,
                 SendDatagramError::UnsupportedByPeer
@@ -367,6 +383,7 @@ fn shared(config: Config, store: Store, events: mpsc::Sender<Event>) -> Result<S
         replies: Mutex::new(BTreeMap::new()),
         next_token: AtomicU64::new(1),
         disowned: AtomicBool::new(false),
+        opaque: None,
         cancel: CancellationToken::new(),
         tasks: TaskTracker::new(),
         config,
