@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use swimlet_member::certificate::CertificateFiles;
 use swimlet_member::config::{MemberConfig, Seed};
+use swimlet_netprobe::Ports;
 use swimlet_process::settings::{Errors, Layers};
 
 /// The files that an agent needs to enrol.
@@ -39,6 +40,8 @@ pub struct AgentConfig {
     pub(crate) kubelet_healthz: SocketAddr,
     /// The API server, for a bare TCP connect.
     pub(crate) api_server: Option<Seed>,
+    /// Set if it relays for a network probe.
+    pub(crate) pod_network: Option<Ports>,
 }
 
 impl AgentConfig {
@@ -49,6 +52,7 @@ impl AgentConfig {
         let kubelet_port = layers.required("kubelet-port", &mut errors);
         let kubelet_healthz = layers.required("kubelet-healthz", &mut errors);
         let api_server = layers.optional("api-server", &mut errors);
+        let pod_network = Ports::if_enabled(layers, &mut errors);
         match (member, certificate, kubelet_port, kubelet_healthz) {
             (Some(member), Some(certificate), Some(kubelet_port), Some(kubelet_healthz))
                 if errors.is_empty() =>
@@ -59,6 +63,7 @@ impl AgentConfig {
                     kubelet_port,
                     kubelet_healthz,
                     api_server,
+                    pod_network,
                 })
             }
             _ => Err(errors),

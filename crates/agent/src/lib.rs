@@ -4,6 +4,8 @@
 mod checks;
 pub mod config;
 pub mod enrol;
+pub mod network_probe;
+mod relay;
 
 use anyhow::Context;
 use swimlet_protocol::{MemberKey, Role};
@@ -67,6 +69,12 @@ pub async fn run(mut config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Res
     if let Some(enroller) = enroller {
         let renewal = enroller.renew_forever(transport.clone());
         tasks.spawn_until_stop("certificate renewal", renewal);
+    }
+    if let Some(ports) = config.pod_network {
+        for mesh in &config.member.bind {
+            let relay = relay::run(*mesh, ports, member.clone());
+            tasks.spawn_until_stop("pod-network relay", relay);
+        }
     }
     let bind: Vec<_> = config.member.bind.iter().map(ToString::to_string).collect();
     info!(identity = %config.member.identity, bind = %bind.join(","), "agent started");

@@ -8,4 +8,4 @@ mod layers;
 mod table;
 
 pub use layers::{Errors, Layers};
-pub use table::{For, arguments};
+pub use table::{For, arguments, probe_arguments};

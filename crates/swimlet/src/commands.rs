@@ -7,12 +7,13 @@ use std::process::ExitCode;
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 use swimlet_agent::config::AgentConfig;
+use swimlet_agent::network_probe::{self, ProbeConfig};
 use swimlet_aggregator::config::AggregatorConfig;
 use swimlet_cli::Invocation;
 use swimlet_cli::config::ClientConfig;
 use swimlet_fencer::config::FencerConfig;
 use swimlet_process::os::raise_descriptor_limit;
-use swimlet_process::settings::{Errors, For, Layers, arguments};
+use swimlet_process::settings::{Errors, For, Layers, arguments, probe_arguments};
 use swimlet_process::supervisor::Shutdown;
 use swimlet_process::terminal::out;
 use swimlet_telemetry::logs;
@@ -54,6 +55,7 @@ pub(crate) fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode, 
         Some(("agent", flags)) => run_agent(flags),
         Some(("aggregator", flags)) => run_aggregator(flags),
         Some(("fencer", flags)) => run_fencer(flags),
+        Some(("network-probe", flags)) => run_network_probe(flags),
         #[cfg(feature = "demo")]
         Some(("demo", flags)) => run_demo(flags),
         Some(("completions", flags)) => {
@@ -114,6 +116,11 @@ pub(crate) fn command(by_kubectl: bool) -> Command {
                 )
                 .args(arguments(For::Fencer)),
         )
+        .subcommand(
+            Command::new("network-probe")
+                .about("Run a network probe, which tests the pod network from inside a pod")
+                .args(probe_arguments()),
+        )
         .subcommands(swimlet_cli::commands())
         .subcommands(cfg_select! { feature = "demo" => Some(swimlet_demo::command()), _ => None::<Command>, })
         .subcommands(manual::commands())
@@ -146,6 +153,17 @@ fn run_fencer(flags: &ArgMatches) -> Result<(), Failure> {
     let log = (config.log_format, config.log_level.clone());
     start(log, runtime()?, |shutdown| {
         swimlet_fencer::run(config, shutdown)
+    })
+}
+
+fn run_network_probe(flags: &ArgMatches) -> Result<(), Failure> {
+    let mut errors = Errors::default();
+    let layers = Layers::collect_for_probe(flags, |name| std::env::var(name).ok(), &mut errors);
+    let config = ProbeConfig::parse(&layers, errors).map_err(usage)?;
+    let runtime = single_threaded().map_err(|error| Failure::Run(error.into()))?;
+    let log = (config.log_format, config.log_level.clone());
+    start(log, runtime, |shutdown| {
+        network_probe::run(config, shutdown)
     })
 }
 
@@ -218,7 +236,7 @@ fn runtime() -> Result<Runtime, Failure> {
 fn supports(os: &str, subcommand: &str) -> Result<(), String> {
     let systems = match (subcommand, os) {
         (_, "linux") | ("demo", "macos") => return Ok(()),
-        ("agent" | "aggregator" | "fencer", _) => "Linux",
+        ("agent" | "aggregator" | "fencer" | "network-probe", _) => "Linux",
         ("demo", _) => "Linux and macOS",
         _ => return Ok(()),
     };
@@ -241,13 +259,13 @@ mod tests {
             names.join(" ")
         };
         assert_eq!(refused("linux"), "");
-        assert_eq!(refused("macos"), "agent aggregator fencer");
+        assert_eq!(refused("macos"), "agent aggregator fencer network-probe");
         assert_eq!(
             refused("windows"),
             if cfg!(feature = "demo") {
-                "agent aggregator fencer demo"
+                "agent aggregator fencer network-probe demo"
             } else {
-                "agent aggregator fencer"
+                "agent aggregator fencer network-probe"
             }
         );
         let message = supports("macos", "agent").unwrap_err();

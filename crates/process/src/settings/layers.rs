@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use clap::ArgMatches;
 
-use super::table::{For, SETTINGS};
+use super::table::{For, Setting, of_probe, of_role};
 
 /// The text of every setting of a role, with where it was found.
 pub struct Layers {
@@ -35,34 +35,55 @@ impl Layers {
         environment: impl Fn(&str) -> Option<String>,
         errors: &mut Errors,
     ) -> Self {
+        Self::collect_settings(role, &of_role(role), flags, environment, errors)
+    }
+
+    /// Like [`Self::collect`], for a network probe. Its [role](Self::role) is that of an agent.
+    pub fn collect_for_probe(
+        flags: &ArgMatches,
+        environment: impl Fn(&str) -> Option<String>,
+        errors: &mut Errors,
+    ) -> Self {
+        Self::collect_settings(For::Agent, &of_probe(), flags, environment, errors)
+    }
+
+    fn collect_settings(
+        role: For,
+        settings: &[&Setting],
+        flags: &ArgMatches,
+        environment: impl Fn(&str) -> Option<String>,
+        errors: &mut Errors,
+    ) -> Self {
         let path = flags
             .get_one::<String>("config")
             .cloned()
             .or_else(|| environment("SWIMLET_CONFIG"));
         let file = path.map_or_else(BTreeMap::new, |path| {
-            read_file(Path::new(&path), role, errors)
+            read_file(Path::new(&path), settings, errors)
         });
         let flag = |key: &str| {
             let values: Vec<_> = flags.get_many::<String>(key)?.cloned().collect();
             Some(values.join("\n"))
         };
-        Self::merge(role, flag, environment, file)
+        Self::merge(role, settings, flag, environment, file)
     }
 
     /// Collects the settings of `role` from the text of a settings file and the defaults.
     pub fn of_file(role: For, text: &str, errors: &mut Errors) -> Self {
-        let file = parse_file("settings.yaml", text, role, errors);
-        Self::merge(role, |_| None, |_| None, file)
+        let settings = of_role(role);
+        let file = parse_file("settings.yaml", text, &settings, errors);
+        Self::merge(role, &settings, |_| None, |_| None, file)
     }
 
     fn merge(
         role: For,
+        settings: &[&Setting],
         flag: impl Fn(&str) -> Option<String>,
         environment: impl Fn(&str) -> Option<String>,
         mut file: InFile,
     ) -> Self {
         let mut found = BTreeMap::new();
-        for setting in SETTINGS.iter().filter(|s| s.is_for(role)) {
+        for setting in settings {
             let env = setting.env();
             let flag = flag(setting.key).map(|text| (text, format!("--{}", setting.key)));
             let value = flag
@@ -194,10 +215,10 @@ impl fmt::Display for Errors {
 /// Text and source of each setting in a file.
 type InFile = BTreeMap<&'static str, (String, String)>;
 
-fn read_file(path: &Path, role: For, errors: &mut Errors) -> InFile {
+fn read_file(path: &Path, settings: &[&Setting], errors: &mut Errors) -> InFile {
     let shown = path.display().to_string();
     match std::fs::read_to_string(path) {
-        Ok(text) => parse_file(&shown, &text, role, errors),
+        Ok(text) => parse_file(&shown, &text, settings, errors),
         Err(error) => {
             errors.add(format!("cannot read file {shown}: {error}"));
             InFile::new()
@@ -205,7 +226,7 @@ fn read_file(path: &Path, role: For, errors: &mut Errors) -> InFile {
     }
 }
 
-fn parse_file(shown: &str, text: &str, role: For, errors: &mut Errors) -> InFile {
+fn parse_file(shown: &str, text: &str, settings: &[&Setting], errors: &mut Errors) -> InFile {
     let parsed: BTreeMap<String, Value> = match serde_saphyr::from_str(text) {
         Ok(parsed) => parsed,
         Err(error) => {
@@ -217,7 +238,7 @@ fn parse_file(shown: &str, text: &str, role: For, errors: &mut Errors) -> InFile
     };
     let mut known = BTreeMap::new();
     for (key, value) in parsed {
-        match SETTINGS.iter().find(|s| s.key == key && s.is_for(role)) {
+        match settings.iter().find(|setting| setting.key == key) {
             Some(setting) => {
                 let text = value.into_text(if setting.repeats() { "\n" } else { "," });
                 known.insert(setting.key, (text, format!("file {shown}")));

@@ -139,6 +139,20 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "Log level: error, warn, info, debug, trace, or a filter by target",
     },
     Setting {
+        key: "pod-network",
+        role: For::Both,
+        value: "BOOL",
+        default: Some("false"),
+        help: "Serve the pod-network probes: agents relay their reports, and the leader evaluates them",
+    },
+    Setting {
+        key: "pod-network-port",
+        role: For::Both,
+        value: "PORT",
+        default: Some("10275"),
+        help: "First of the two consecutive UDP ports for pod-network monitoring",
+    },
+    Setting {
         key: "token-file",
         role: For::Agent,
         value: "FILE",
@@ -343,6 +357,50 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
 ];
 
+/// The settings that a network probe shares with an agent.
+const SHARED_WITH_PROBE: [&str; 9] = [
+    "cluster-id",
+    "name",
+    "seeds",
+    "state-dir",
+    "ca-file",
+    "log-format",
+    "log-level",
+    "pod-network-port",
+    "token-file",
+];
+
+/// The settings that only a network probe has.
+const PROBE_ONLY: &[Setting] = &[
+    Setting {
+        key: "pod-ip",
+        role: For::Agent,
+        value: "IP",
+        default: None,
+        help: "Address of the probe's pod [required]",
+    },
+    Setting {
+        key: "host-ips",
+        role: For::Agent,
+        value: "IP,…",
+        default: Some(""),
+        help: "Addresses of the probe's node, whose agent relays its reports if the pod network is down",
+    },
+];
+
+/// Returns the settings of a role.
+pub(super) fn of_role(role: For) -> Vec<&'static Setting> {
+    SETTINGS.iter().filter(|it| it.is_for(role)).collect()
+}
+
+/// Returns the settings of a network probe.
+pub(super) fn of_probe() -> Vec<&'static Setting> {
+    let mut settings = of_role(For::Agent);
+    settings.retain(|it| SHARED_WITH_PROBE.contains(&it.key));
+    settings.extend(PROBE_ONLY);
+    settings
+}
+
 impl Setting {
     /// The environment variable that sets it.
     pub(super) fn env(&self) -> String {
@@ -373,6 +431,15 @@ impl Setting {
 
 /// The command-line arguments of a role: its settings, and `--config`.
 pub fn arguments(role: For) -> Vec<Arg> {
+    arguments_of(of_role(role))
+}
+
+/// The command-line arguments of a network probe.
+pub fn probe_arguments() -> Vec<Arg> {
+    arguments_of(of_probe())
+}
+
+fn arguments_of(settings: Vec<&Setting>) -> Vec<Arg> {
     let config = Arg::new("config")
         .long("config")
         .value_name("FILE")
@@ -397,7 +464,7 @@ pub fn arguments(role: For) -> Vec<Arg> {
             .allow_hyphen_values(false)
             .help(format!("{help} [env: {}]", setting.env()))
     };
-    let settings = SETTINGS.iter().filter(|s| s.is_for(role)).map(setting);
+    let settings = settings.into_iter().map(setting);
     std::iter::once(config).chain(settings).collect()
 }
 

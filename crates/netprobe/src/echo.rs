@@ -1,0 +1,129 @@
+//! A plain UDP echo. QUIC retransmits and keeps its packets small, so it shows neither loss nor an
+//! MTU black hole.
+//!
+//! A request is the byte 1, an 8-byte nonce and any padding. Its reply is the byte 2 and the nonce,
+//! so it is never larger than the request, and is never answered itself.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use swimlet_protocol::RateLimiter;
+use swimlet_telemetry::Clock;
+use tokio::net::UdpSocket;
+
+const REQUEST: u8 = 1;
+const REPLY: u8 = 2;
+const HEADER_BYTES: usize = 9;
+/// The largest IP packet.
+const PACKET_BYTES_MAX: usize = 65_535;
+/// At most 500 replies per second. A member normally gets a few requests in that time.
+const REPLY_INTERVAL: Duration = Duration::from_millis(2);
+const REPLY_BURST: u32 = 500;
+
+/// The socket that sends requests and answers those of others.
+pub(crate) struct Echo {
+    socket: UdpSocket,
+    limiter: RateLimiter,
+    clock: Clock,
+    /// Malformed packets, and requests over the rate limit.
+    pub(crate) dropped: u64,
+}
+
+impl Echo {
+    pub(crate) async fn bind(address: SocketAddr) -> io::Result<Self> {
+        Ok(Self {
+            socket: UdpSocket::bind(address).await?,
+            limiter: RateLimiter::new(REPLY_INTERVAL, REPLY_BURST),
+            clock: Clock::start(),
+            dropped: 0,
+        })
+    }
+
+    /// Sends a request. One that cannot be sent counts as lost, as it would for any other pod.
+    pub(crate) fn request(&self, to: SocketAddr, nonce: u64, full_size: bool) {
+        let mut packet = packet(REQUEST, nonce).to_vec();
+        if full_size && let Ok(mtu) = self.path_mtu(to) {
+            let headers = if to.is_ipv4() { 28 } else { 48 };
+            let payload = mtu.min(PACKET_BYTES_MAX).saturating_sub(headers);
+            packet.resize(payload.max(HEADER_BYTES), 0);
+        }
+        let _ = self.socket.try_send_to(&packet, to);
+    }
+
+    /// Answers requests until a reply arrives, and returns its nonce. Cancel safe.
+    pub(crate) async fn reply(&mut self) -> u64 {
+        loop {
+            // The kernel discards the padding.
+            let mut header = [0; HEADER_BYTES];
+            let received = self.socket.recv_from(&mut header).await;
+            let [kind, nonce @ ..] = header;
+            let nonce = u64::from_be_bytes(nonce);
+            match (received, kind) {
+                (Ok((HEADER_BYTES, _)), REPLY) => return nonce,
+                (Ok((HEADER_BYTES, from)), REQUEST)
+                    if self.limiter.try_take(self.clock.now(), 1) =>
+                {
+                    let _ = self.socket.try_send_to(&packet(REPLY, nonce), from);
+                }
+                _ => self.dropped += 1,
+            }
+        }
+    }
+
+    /// Returns the MTU that the kernel uses towards `to`: that of the route, or a smaller one that
+    /// path MTU discovery found.
+    #[cfg(target_os = "linux")]
+    fn path_mtu(&self, to: SocketAddr) -> io::Result<usize> {
+        use rustix::net::sockopt::{ip_mtu, ipv6_mtu};
+        let socket = std::net::UdpSocket::bind((self.socket.local_addr()?.ip(), 0))?;
+        socket.connect(to)?;
+        let mtu = match to {
+            SocketAddr::V4(_) => ip_mtu(&socket)?,
+            SocketAddr::V6(_) => ipv6_mtu(&socket)?,
+        };
+        usize::try_from(mtu).map_err(io::Error::other)
+    }
+
+    #[cfg(not(target_os = "linux"))]
+    fn path_mtu(&self, _: SocketAddr) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+fn packet(kind: u8, nonce: u64) -> [u8; HEADER_BYTES] {
+    let mut packet = [kind; HEADER_BYTES];
+    packet[1..].copy_from_slice(&nonce.to_be_bytes());
+    packet
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn requests_are_padded_to_the_mtu_and_only_requests_are_answered() {
+        let any = SocketAddr::from(([127, 0, 0, 1], 0));
+        let mut echo = Echo::bind(any).await.unwrap();
+        let peer = UdpSocket::bind(any).await.unwrap();
+        peer.connect(echo.socket.local_addr().unwrap())
+            .await
+            .unwrap();
+        let mut buffer = vec![0; PACKET_BYTES_MAX];
+
+        echo.socket.writable().await.unwrap();
+        for (full_size, bytes) in [(false, HEADER_BYTES), (true, PACKET_BYTES_MAX - 28)] {
+            echo.request(peer.local_addr().unwrap(), 7, full_size);
+            assert_eq!(peer.recv(&mut buffer).await.unwrap(), bytes);
+            assert_eq!(buffer[..HEADER_BYTES], [1, 0, 0, 0, 0, 0, 0, 0, 7]);
+        }
+
+        let padded = [&packet(REQUEST, 8)[..], &[0; 1_400]].concat();
+        for sent in [&[REQUEST][..], &packet(3, 1), &padded, &packet(REPLY, 9)] {
+            peer.send(sent).await.unwrap();
+        }
+        assert_eq!((echo.reply().await, echo.dropped), (9, 2));
+        let length = peer.recv(&mut buffer).await.unwrap();
+        assert_eq!(buffer[..length], packet(REPLY, 8));
+    }
+}

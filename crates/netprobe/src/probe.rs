@@ -1,0 +1,258 @@
+//! Runs one [`Member`] of the pod-network group.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::Context;
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use swimlet_member::config::Seed;
+use swimlet_member::state::wall_clock;
+use swimlet_podnet::member::{Config, Input, Member, Output};
+use swimlet_process::random_seed;
+use swimlet_protocol::{Identity, MemberKey, Role};
+use swimlet_telemetry::Clock;
+use swimlet_transport::{Credentials, DialError, Event, OpaqueEvent, OpaqueReceiver, Transport};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, interval_at, sleep, sleep_until, timeout};
+use tracing::{info, warn};
+
+use crate::echo::Echo;
+use crate::route::{Connected, Route};
+use crate::{Ports, transport_config};
+
+/// Long enough for one retransmission of the SYN.
+const TCP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time for the leave messages to be sent.
+const LEAVE_GRACE: Duration = Duration::from_secs(1);
+/// A probe serves no metrics, so it logs its counters.
+const STATS_INTERVAL: Duration = Duration::from_secs(600);
+
+/// What a probe is started with.
+pub struct Spec {
+    /// The identity in its certificate; see [`crate::identity_for`].
+    pub identity: Identity,
+    /// The pod's address.
+    pub address: IpAddr,
+    /// The ports of all probes.
+    pub ports: Ports,
+    /// The aggregators, with the port on which the leader listens for probes.
+    pub seeds: Vec<Seed>,
+    /// The relay in this node's agent.
+    pub relay: Option<SocketAddr>,
+    /// Its certificate, key and CA bundle.
+    pub credentials: Credentials,
+    /// The clock of its probe cycle.
+    pub clock: Clock,
+}
+
+/// A probe whose ports are bound.
+pub struct Probe {
+    member: Member,
+    clock: Clock,
+    ports: Ports,
+    transport: Transport,
+    events: OpaqueReceiver,
+    echo: Echo,
+    route: Arc<Route>,
+    /// Dials and TCP checks. The member bounds their number.
+    pending: FuturesUnordered<BoxFuture<'static, Done>>,
+    leader: Option<MemberKey>,
+    /// How the last attempt reached the leader, so that only changes are logged.
+    last_route: Option<Option<bool>>,
+}
+
+enum Done {
+    Member(Option<Input>),
+    Leader(Option<Connected>),
+}
+
+impl Probe {
+    /// Binds the probe's ports.
+    ///
+    /// # Errors
+    /// If a port is in use, or the credentials are unusable.
+    pub async fn start(spec: Spec) -> anyhow::Result<Self> {
+        let started = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let member = Config {
+            key: spec.identity.key(),
+            address: spec.address,
+            generation: u64::try_from(started.as_millis())?,
+            seed: random_seed(),
+        };
+        let plain = SocketAddr::new(spec.address, spec.ports.plain());
+        let echo = Echo::bind(plain).await;
+        let echo = echo.with_context(|| format!("cannot bind UDP {plain}"))?;
+        let listen = vec![SocketAddr::new(spec.address, spec.ports.quic())];
+        let config = transport_config(spec.identity, listen);
+        let (transport, events) = Transport::start_opaque(config, spec.credentials).await?;
+        Ok(Self {
+            member: Member::new(member, spec.clock.now()),
+            clock: spec.clock,
+            ports: spec.ports,
+            transport,
+            events,
+            echo,
+            route: Arc::new(Route::new(spec.seeds, spec.relay)),
+            pending: FuturesUnordered::new(),
+            leader: None,
+            last_route: None,
+        })
+    }
+
+    /// Returns its QUIC endpoint.
+    #[must_use]
+    pub const fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
+    /// Probes until `stop` completes, and then leaves the group. Returns earlier only if the
+    /// transport fails.
+    pub async fn run(mut self, stop: impl Future<Output = ()>) {
+        let route = Arc::clone(&self.route);
+        tokio::select! {
+            () = self.drive(stop) => {}
+            () = route.resolve() => {}
+        }
+        self.member.handle(self.clock.now(), Input::Stop);
+        self.drive(sleep(LEAVE_GRACE)).await;
+        self.transport.shutdown().await;
+    }
+
+    async fn drive(&mut self, stop: impl Future<Output = ()>) {
+        let transport = self.transport.clone();
+        let (mut stop, mut failed) = (pin!(stop), pin!(transport.stopped()));
+        let mut stats = interval_at(Instant::now() + STATS_INTERVAL, STATS_INTERVAL);
+        loop {
+            while let Some(output) = self.member.poll() {
+                self.execute(output);
+            }
+            let wake = self.clock.instant(self.member.next_wake());
+            // Packets come before timers, so that a stalled process blames no peer.
+            let input = tokio::select! {
+                biased;
+                () = &mut stop => return,
+                () = &mut failed => return,
+                Some(done) = self.pending.next() => self.finished(done),
+                Some(event) = self.events.recv() => self.received(event),
+                nonce = self.echo.reply() => Some(Input::EchoReply { nonce }),
+                () = sleep_until(wake) => Some(Input::Tick),
+                _ = stats.tick() => {
+                    self.log_stats();
+                    None
+                }
+            };
+            if let Some(input) = input {
+                self.member.handle(self.clock.now(), input);
+            }
+        }
+    }
+
+    fn received(&mut self, event: OpaqueEvent) -> Option<Input> {
+        Some(match event {
+            OpaqueEvent::Datagram { from, bytes } if self.leader == Some(from) => {
+                Input::LeaderDatagram(bytes)
+            }
+            OpaqueEvent::Datagram { from, bytes } => Input::Datagram { from, bytes },
+            OpaqueEvent::Link(Event::LinkUp { peer, .. }) if peer.role == Role::Agent => {
+                Input::LinkUp { peer: peer.key() }
+            }
+            OpaqueEvent::Link(Event::LinkDown { peer, .. }) => {
+                match self.leader.take_if(|leader| *leader == peer) {
+                    Some(_) => Input::LeaderDown,
+                    None => Input::LinkDown { peer },
+                }
+            }
+            OpaqueEvent::Link(_) => return None,
+        })
+    }
+
+    fn finished(&mut self, done: Done) -> Option<Input> {
+        let connected = match done {
+            Done::Member(input) => return input,
+            Done::Leader(connected) => connected,
+        };
+        self.leader = connected.map(|it| it.leader);
+        let relayed = connected.map(|it| it.relayed);
+        if self.last_route.replace(relayed) != Some(relayed) {
+            match relayed {
+                Some(false) => info!("connected to the leading aggregator"),
+                Some(true) => warn!("the leading aggregator is reachable only through the agent"),
+                None => warn!("cannot reach the leading aggregator; retrying"),
+            }
+        }
+        Some(relayed.map_or(Input::LeaderDown, |relayed| Input::LeaderUp { relayed }))
+    }
+
+    /// The transport counts the datagrams that it cannot send, and the member repeats them.
+    fn execute(&mut self, output: Output) {
+        let transport = self.transport.clone();
+        let quic = |address| SocketAddr::new(address, self.ports.quic());
+        match output {
+            Output::Dial { peer, address } => {
+                let dial = dial(transport, peer, quic(address));
+                self.pending.push(Box::pin(dial));
+            }
+            Output::CheckTcp { id, address } => {
+                self.pending.push(Box::pin(check_tcp(id, quic(address))));
+            }
+            Output::ConnectLeader => {
+                let route = Arc::clone(&self.route);
+                let connect = async move { Done::Leader(route.connect(&transport).await) };
+                self.pending.push(Box::pin(connect));
+            }
+            Output::Close { peer } => transport.close(peer),
+            Output::CloseLeader => {
+                if let Some(leader) = self.leader.take() {
+                    transport.close(leader);
+                }
+            }
+            Output::Send { to, bytes } => {
+                let _ = transport.send_opaque(to, bytes);
+            }
+            Output::SendLeader(bytes) => {
+                let _ = self.leader.map(|to| transport.send_opaque(to, bytes));
+            }
+            Output::Echo {
+                address,
+                nonce,
+                full_size,
+            } => {
+                let to = SocketAddr::new(address, self.ports.plain());
+                self.echo.request(to, nonce, full_size);
+            }
+        }
+    }
+
+    fn log_stats(&self) {
+        let stats = self.member.stats();
+        info!(
+            members = stats.members,
+            probes = stats.probes,
+            malformed = stats.malformed,
+            dropped = stats.dropped + self.echo.dropped,
+            "pod-network probe totals"
+        );
+    }
+}
+
+async fn dial(transport: Transport, peer: MemberKey, address: SocketAddr) -> Done {
+    let failed = transport.connect(peer, address).await.err();
+    Done::Member(failed.map(|error| Input::DialFailed {
+        peer,
+        answered: error != DialError::Timeout,
+    }))
+}
+
+/// Nothing listens on the port, but a reset shows that the pod's kernel is reachable.
+async fn check_tcp(id: u64, address: SocketAddr) -> Done {
+    let connected = timeout(TCP_TIMEOUT, TcpStream::connect(address)).await;
+    let answered = connected.is_ok_and(|result| {
+        result.map_or_else(|it| it.kind() == ErrorKind::ConnectionRefused, |_| true)
+    });
+    Done::Member(Some(Input::TcpChecked { id, answered }))
+}
