@@ -40,6 +40,15 @@ spec:
       expression: variables.conditionsBefore.filter(c, c.type == 'Ready')
     - name: isOneReady
       expression: size(variables.ready) == 1 && size(variables.readyBefore) == 1
+    - name: podNetwork
+      expression: variables.conditions.filter(c, c.type == 'PodNetworkUnhealthy')
+    # The write changes swimlet's own condition and no other.
+    - name: isPodNetwork
+      expression: |-
+        size(variables.podNetwork) == 1 &&
+        variables.podNetwork != variables.conditionsBefore.filter(c, c.type == 'PodNetworkUnhealthy') &&
+        variables.conditions.filter(c, c.type != 'PodNetworkUnhealthy') ==
+        variables.conditionsBefore.filter(c, c.type != 'PodNetworkUnhealthy')
   validations:
     - message: swimlet may not change the metadata of a Node
       reason: Forbidden
@@ -54,33 +63,39 @@ spec:
         variables.status.all(k, k == 'conditions' ||
           (k in variables.statusBefore && variables.status[k] == variables.statusBefore[k])) &&
         variables.statusBefore.all(k, k == 'conditions' || k in variables.status)
-    - message: swimlet may change no condition of a Node but Ready, and neither add nor move any
+    - message: swimlet may change either Ready or PodNetworkUnhealthy, and no other condition of a Node
       reason: Forbidden
       expression: |-
-        variables.isOneReady &&
+        variables.isPodNetwork || variables.isOneReady &&
         variables.conditions.map(c, c.type) == variables.conditionsBefore.map(c, c.type) &&
         variables.conditions.filter(c, c.type != 'Ready') == variables.conditionsBefore.filter(c, c.type != 'Ready')
     - message: swimlet may set Ready to Unknown only, and only where it is not, with a reason of its own
       reason: Forbidden
       expression: |-
-        variables.isOneReady &&
+        variables.isPodNetwork || variables.isOneReady &&
         variables.ready[0].status == 'Unknown' && variables.readyBefore[0].status != 'Unknown' &&
         'reason' in variables.ready[0] && !(variables.ready[0].reason in ['', 'NodeStatusUnknown'])
     - message: swimlet may not change lastHeartbeatTime, which is the kubelet's
       reason: Forbidden
       expression: |-
-        variables.isOneReady &&
+        variables.isPodNetwork || variables.isOneReady &&
         variables.ready[0].all(k, k in ['status', 'reason', 'message', 'lastTransitionTime'] ||
           (k in variables.readyBefore[0] && variables.ready[0][k] == variables.readyBefore[0][k])) &&
         variables.readyBefore[0].all(k, k in variables.ready[0])
     - message: swimlet may not backdate lastTransitionTime, on which others delete machines
       reason: Forbidden
       expression: |-
-        variables.isOneReady &&
+        variables.isPodNetwork || variables.isOneReady &&
         'lastTransitionTime' in variables.ready[0] && variables.ready[0].lastTransitionTime != null &&
         ['lastTransitionTime', 'lastHeartbeatTime'].all(k,
           !(k in variables.readyBefore[0]) || variables.readyBefore[0][k] == null ||
           timestamp(variables.ready[0].lastTransitionTime) >= timestamp(variables.readyBefore[0][k]))
+    - message: swimlet may set PodNetworkUnhealthy only to True or False, with a reason of its own
+      reason: Forbidden
+      expression: |-
+        !variables.isPodNetwork || 'reason' in variables.podNetwork[0] &&
+        variables.podNetwork[0].status + '/' + variables.podNetwork[0].reason in
+        ['True/Unreachable', 'True/MtuBlackHole', 'False/Healthy']
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -23,6 +23,7 @@ use crate::election::{Candidate, Leadership, Notices, Wish};
 use crate::events::{Announcer, EventSink};
 use crate::heartbeats::{self, HeartbeatRequests};
 use crate::nodes::{self, Fate, FateTeller};
+use crate::pod_network::{self, PodNetwork};
 use crate::store::{Change, NodeStore};
 use crate::{access, leases, pods, policy_watch, regime, writer};
 
@@ -39,7 +40,7 @@ pub struct Edge {
     election: Candidate,
     /// Never locked. The mutex only makes `Edge` `Sync`.
     tasks: Mutex<Vec<(&'static str, BoxFuture<'static, ()>)>>,
-    store: Arc<NodeStore>,
+    context: Arc<Context>,
     heartbeat_requests: watch::Sender<HeartbeatRequests>,
     default_profile: watch::Sender<Option<Profile>>,
 }
@@ -97,7 +98,7 @@ impl Edge {
                 context.config.seed,
             ),
             tasks: Mutex::default(),
-            store: Arc::clone(&context.store),
+            context: Arc::clone(&context),
             heartbeat_requests: watch::Sender::new(HeartbeatRequests::Never),
             default_profile: watch::Sender::new(None),
         };
@@ -167,7 +168,7 @@ impl Edge {
 
     /// Registers a callback that learns, by UID, which Nodes exist and which were deleted.
     pub fn telling(self, teller: FateTeller) -> Self {
-        self.store.subscribe(move |change| match change {
+        self.context.store.subscribe(move |change| match change {
             Change::Applied { seen, .. } => teller(&seen.node.uid, Fate::There),
             Change::Removed(node, fate) => teller(&node.uid, fate),
         });
@@ -186,6 +187,13 @@ impl Edge {
     pub fn with_policies(self, default_profile: Profile) -> Self {
         self.default_profile.send_replace(Some(default_profile));
         self
+    }
+
+    /// Watches the network probe pods, and writes the condition that the returned handle asks for.
+    pub fn monitor_pod_network(&mut self) -> PodNetwork {
+        let (handle, task) = pod_network::task(&self.context);
+        self.add("pod network", task);
+        handle
     }
 
     /// Runs every task until `stop`, then stops writing, releases the Lease, and returns.

@@ -26,6 +26,8 @@ pub(crate) use self::notices::Announcer;
 use crate::clock::Clock;
 use crate::fault::{self, Fault};
 use crate::hold::HOLD_ANNOTATION;
+use crate::mode::Mode;
+use crate::pod_network::Problem;
 
 /// Events that wait, in each of the two queues: one for each pod of 40 Nodes with 100 pods, as a
 /// rack may lose; or one for each Node of four fifths of the largest cluster.
@@ -152,6 +154,32 @@ impl Note {
             ),
             same: word.to_owned(),
             told_max: 1,
+        }
+    }
+
+    /// The pod-network condition was set to True or to False, or would have been set to True.
+    pub(crate) fn pod_network(problem: Option<&Problem>, mode: Mode) -> Self {
+        let message = problem.map_or("", |it| &it.message);
+        let (kind, reason, note) = match (problem, mode) {
+            (None, _) => (
+                "Normal",
+                "PodNetworkHealthy",
+                "The node no longer has a pod-network finding".to_owned(),
+            ),
+            (Some(_), Mode::Enforce) => ("Warning", "PodNetworkUnhealthy", message.to_owned()),
+            (Some(_), Mode::Observe) => (
+                "Normal",
+                "WouldSetPodNetworkUnhealthy",
+                format!("Observe mode: nothing was changed. {message}"),
+            ),
+        };
+        Self {
+            kind,
+            reason,
+            action: "ReportPodNetwork",
+            note,
+            same: message.to_owned(),
+            told_max: 3,
         }
     }
 

@@ -16,6 +16,7 @@
 //! | [`events`] | Kubernetes Events for operators |
 //! | [`leases`] | live reads of the kubelets' Leases |
 //! | [`heartbeats`] | watching agent pods, and requesting a heartbeat from their kubelets |
+//! | [`pod_network`] | the roster of network probes, and the `PodNetworkUnhealthy` condition |
 //! | [`regime`] | detecting the cluster's heartbeat configuration |
 //! | [`trust`] | the mesh CA in a Secret, and its public certificates for the agents |
 //! | [`tokens`] | authenticating ServiceAccount tokens |
@@ -52,6 +53,7 @@ mod list_watch;
 pub mod mode;
 mod node;
 pub mod nodes;
+pub mod pod_network;
 pub mod pods;
 pub mod policy;
 mod policy_watch;

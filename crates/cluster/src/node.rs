@@ -162,10 +162,11 @@ impl NodeView {
 
     /// The Ready condition.
     pub(crate) fn ready(&self) -> Option<&ConditionView> {
-        self.status
-            .conditions
-            .iter()
-            .find(|condition| condition.kind == "Ready")
+        self.condition("Ready")
+    }
+
+    pub(crate) fn condition(&self, kind: &str) -> Option<&ConditionView> {
+        self.status.conditions.iter().find(|it| it.kind == kind)
     }
 
     /// Returns whether a hold is in effect now.

@@ -46,7 +46,7 @@ pub(crate) enum Change<'a> {
     /// The Node was added or updated.
     Applied {
         seen: &'a NodeSeen,
-        control_plane: bool,
+        view: &'a NodeView,
     },
     /// The Node is no longer in the store. A later change may give a more certain fate.
     Removed(&'a NodeRef, Fate),
@@ -141,10 +141,7 @@ impl NodeStore {
             state.policy_changes.insert(name.clone());
         }
         drop(guard);
-        self.publish(Change::Applied {
-            seen,
-            control_plane: view.is_control_plane(),
-        });
+        self.publish(Change::Applied { seen, view });
         Ok(replaced)
     }
 

@@ -55,10 +55,9 @@ pub(crate) fn task(
     };
     let (observer, clock) = (Arc::clone(&task.observer), task.clock);
     context.store.subscribe(move |change| match change {
-        Change::Applied {
-            seen,
-            control_plane,
-        } => lock(&observer).see(clock.now(), seen, control_plane),
+        Change::Applied { seen, view } => {
+            lock(&observer).see(clock.now(), seen, view.is_control_plane());
+        }
         Change::Removed(node, _) => lock(&observer).forget(node),
     });
     (task.report.subscribe(), task.run())
