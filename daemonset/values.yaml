@@ -138,3 +138,29 @@ fencer:
   dnsConfig: {}
   podSecurityContext: {}
   securityContext: {}
+
+# Tests the pod network from a pod on every node: see docs/operate/pod-network.md. Its findings are advisory. Values
+# without a comment work as for the agent.
+podNetwork:
+  enabled: false
+  # The first of two consecutive UDP ports, in the probe pods and on the hosts.
+  port: 10275
+  resources: {}
+  maxUnavailable: 10%
+  # Without a class, a probe preempts no pod and may stay Pending on a full node.
+  priorityClassName: null
+
+  nodeSelector: {}
+  affinity: {}
+  tolerations:
+    - operator: Exists
+
+  annotations: {}
+  podLabels: {}
+  podAnnotations: {}
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  dnsConfig: {}
+  podSecurityContext: {}
+  securityContext: {}

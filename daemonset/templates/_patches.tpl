@@ -6,7 +6,7 @@
 {{- .Values.namespace | default (eq .Release.Namespace "default" | ternary "swimlet-system" .Release.Namespace) }}
 {{- end }}
 
-{{- /* What the values say, as patches of the files in base/ and components/fencer/. */ -}}
+{{- /* What the values say, as patches of the files in base/ and components/. */ -}}
 {{- define "swimlet.values" -}}
 {{- /* `helm upgrade --reuse-values` from an older chart leaves this value unset. */ -}}
 {{- $heartbeatRequests := .Values.heartbeatRequests | default "auto" -}}
@@ -28,6 +28,9 @@ aggregator.yaml:
   spec:
     replicas: {{ .Values.aggregators }}
     template: {{- include "swimlet.pod" (list . .Values.clusterId .Values.mode .Values.profile $heartbeatRequests) | nindent 6 }}
+network-probe.yaml:
+  spec:
+    template: {{- include "swimlet.pod" (list . .Values.clusterId) | nindent 6 }}
 {{- $fencer := .Values.fencer | default dict }}
 fencer.yaml:
   spec:

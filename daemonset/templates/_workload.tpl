@@ -1,6 +1,6 @@
 {{- /*
-Applies the values `agent`, `aggregator` or `fencer` (.role) to its workload (.object), in place. Any value can be
-missing, because `helm upgrade --reuse-values` from an older chart ignores the defaults in values.yaml.
+Applies the values `agent`, `aggregator`, `fencer` or `podNetwork` (.role) to its workload (.object), in place. Any
+value can be missing, because `helm upgrade --reuse-values` from an older chart ignores the defaults in values.yaml.
 */ -}}
 {{- define "swimlet.workload" -}}
 {{- $values := get .root.Values .role | default dict | deepCopy }}
@@ -24,7 +24,8 @@ missing, because `helm upgrade --reuse-values` from an older chart ignores the d
 {{- if kindIs "string" $values.priorityClassName }}{{ $_ := set $pod "priorityClassName" $values.priorityClassName }}{{ end }}
 
 {{- include "swimlet.tolerations" $context }}
-{{- if ne .role "fencer" }}{{ include "swimlet.ports" $context }}{{ end }}
+{{- if has .role (list "agent" "aggregator") }}{{ include "swimlet.ports" $context }}{{ end }}
+{{- if ne .role "fencer" }}{{ include "swimlet.podNetworkPort" $context }}{{ end }}
 {{- include "swimlet.extraEnv" $context }}
 {{- if eq .role "aggregator" }}{{ include "swimlet.controlPlane" $context }}{{ end }}
 {{- end }}
@@ -106,6 +107,20 @@ string is an error. Node selector terms are alternatives, so each is combined wi
   {{- if eq .name "SWIMLET_SEEDS" }}
     {{- $_ := set . "value" (regexReplaceAll "[0-9]+$" .value (include "swimlet.port" (list $.root "aggregator" "mesh"))) }}
   {{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* Agents, aggregators and probes must agree on this port. */ -}}
+{{- define "swimlet.podNetworkPort" -}}
+{{- $values := .root.Values.podNetwork | default dict }}
+{{- $port := $values.port | default 10275 | int | toString }}
+{{- if and $values.enabled (ne $port "10275") }}
+  {{- range .container.env }}
+    {{- if and (eq .name "SWIMLET_SEEDS") (eq $.role "podNetwork") }}
+      {{- $_ := set . "value" (regexReplaceAll "[0-9]+$" .value $port) }}
+    {{- end }}
+  {{- end }}
+  {{- $_ := set .container "env" (append .container.env (dict "name" "SWIMLET_POD_NETWORK_PORT" "value" $port)) }}
 {{- end }}
 {{- end }}
 

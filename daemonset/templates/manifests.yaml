@@ -16,6 +16,12 @@ user names, because Helm stores the release there before it creates any object.
 {{- end }}
 {{- $components := without (list .Values.size .Values.certificates) "medium" "enrolment" }}
 {{- if (.Values.fencer | default dict).enabled }}{{ $components = append $components "fencer" }}{{ end }}
+{{- if (.Values.podNetwork | default dict).enabled }}
+  {{- if ne .Values.certificates "enrolment" }}
+    {{- fail "podNetwork.enabled requires the built-in CA: set certificates to enrolment" }}
+  {{- end }}
+  {{- $components = append $components "pod-network" }}
+{{- end }}
 {{- $values := include "swimlet.values" . | fromYaml }}
 {{- $namespace := include "swimlet.namespace" . }}
 {{- $labels := merge (dict "app.kubernetes.io/part-of" "swimlet") (.Values.commonLabels | default dict) }}
@@ -57,7 +63,7 @@ user names, because Helm stores the release there before it creates any object.
       {{- $_ := include "swimlet.patch" (dict "object" $object "patch" (deepCopy .)) }}
     {{- end }}
     {{- if has $object.kind (list "DaemonSet" "Deployment") }}
-      {{- $_ := include "swimlet.workload" (dict "root" $ "object" $object "role" (trimSuffix ".yaml" (base $path))) }}
+      {{- $_ := include "swimlet.workload" (dict "root" $ "object" $object "role" (trimSuffix ".yaml" (base $path) | replace "network-probe" "podNetwork")) }}
     {{- end }}
 ---
 {{ toYaml $object }}

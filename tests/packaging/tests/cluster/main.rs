@@ -15,13 +15,14 @@ use serde_json::{Value, json};
 use swimlet_packaging::{helm, kustomize, repository};
 use swimlet_rig::{ControlPlane, Options, User};
 
-const OVERLAYS: [&str; 7] = [
+const OVERLAYS: [&str; 8] = [
     "control-plane",
     "enforce",
     "fencer",
     "small",
     "large",
     "pod-certificates",
+    "pod-network",
     "spiffe",
 ];
 

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use swimlet_packaging::{RELEASES, Schemas, kustomize, render, repository, template};
 
 /// Each installation, the chart's values for the same, and the oldest release that takes it.
-const INSTALLATIONS: [(&str, &str, &str); 8] = [
+const INSTALLATIONS: [(&str, &str, &str); 9] = [
     ("daemonset", "{}", "1.33"),
     (
         "daemonset/overlays/enforce",
@@ -27,6 +27,11 @@ const INSTALLATIONS: [(&str, &str, &str); 8] = [
     (
         "daemonset/overlays/fencer",
         r#"{"fencer": {"enabled": true}}"#,
+        "1.33",
+    ),
+    (
+        "daemonset/overlays/pod-network",
+        r#"{"podNetwork": {"enabled": true}}"#,
         "1.33",
     ),
     ("daemonset/overlays/small", r#"{"size": "small"}"#, "1.33"),
@@ -140,6 +145,24 @@ fn another_mode_replaces_the_aggregators_alone() {
     assert!(!same(agent, cluster) && !same(aggregator, cluster));
 }
 
+#[test]
+fn all_three_workloads_get_the_pod_network_port() {
+    let objects = by_name(template(r#"{"podNetwork": {"enabled": true, "port": 7100}}"#).unwrap());
+    let variable = |workload: &str, name: &str| {
+        let (kind, workload) = workload.split_once('/').unwrap();
+        let pod =
+            &objects[&format!("{kind}/swimlet-system/swimlet-{workload}")]["spec"]["template"];
+        let variables = pod["spec"]["containers"][0]["env"].as_array().unwrap();
+        variables.iter().find(|it| it["name"] == name).unwrap()["value"].clone()
+    };
+    let probe = "DaemonSet/network-probe";
+    for workload in ["DaemonSet/agent", "Deployment/aggregator", probe] {
+        assert_eq!(variable(workload, "SWIMLET_POD_NETWORK_PORT"), "7100");
+    }
+    let seeds = variable(probe, "SWIMLET_SEEDS");
+    assert_eq!(seeds, "swimlet-mesh.swimlet-system.svc:7100");
+}
+
 /// A null removes the chart's default, as `--reuse-values` from an older chart does.
 #[test]
 fn heartbeat_requests_default_to_auto_and_a_change_replaces_only_the_aggregators() {
@@ -225,6 +248,10 @@ fn wrong_values_are_refused_with_what_to_do() {
         (r#"{"mod": "enforce"}"#, "mod"),
         (r#"{"mode": "write"}"#, "mode"),
         (r#"{"clusterId": "Prod 1"}"#, "clusterId"),
+        (
+            r#"{"podNetwork": {"enabled": true}, "certificates": "spiffe"}"#,
+            "built-in CA",
+        ),
         (r#"{"fencer": {"secrets": ["swimlet-ca"]}}"#, "secrets"),
         (r#"{"fencer": {"agents": ["fence_ipmilan"]}}"#, "agents"),
         (r#"{"aggregators": -1}"#, "aggregators"),
