@@ -15,7 +15,7 @@ const RELEASED: &str = "d1cc827";
 const PACKAGE_VARIABLES: [&str; 3] = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"];
 
 /// A source tree, built.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Release {
     /// The folder with the README and the chart.
     pub tree: PathBuf,

@@ -21,6 +21,7 @@ mod observe;
 mod outages;
 mod partitions;
 mod pending;
+mod pod_network;
 mod policies;
 mod quiet;
 mod regimes;
@@ -75,6 +76,16 @@ const STAGES: &[Stage] = stages! {
         "fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
         "fencing_without_a_bmc_needs_an_operator": fencing::operator,
+    }
+    pod_network::cluster() => {
+        "pod_network_that_never_worked_is_found": pod_network::never_worked,
+        "pod_network_without_forwarding_sets_the_condition": pod_network::forwarding_off,
+        "pod_network_with_a_missing_route_names_the_pair": pod_network::missing_route,
+        "pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
+        "pod_network_has_no_finding_for_a_roll_out_or_a_dead_host": pod_network::no_finding,
+    }
+    pod_network::cluster() => {
+        "soak_of_network_probes_has_no_finding": pod_network::soak,
     }
     regimes::with_slow_leases() => {
         "the_relaxed_regime_in_proportion": regimes::relaxed,

@@ -1,0 +1,247 @@
+//! Faults of the pod network, found by the probe DaemonSet. The times are printed, not asserted.
+
+use std::net::Ipv4Addr;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use swimlet_e2e::{Mode, NAMESPACE, Release, Setup, World, programs};
+use swimlet_rig::{Node, User, eventually};
+use tokio::time::{Instant, sleep};
+
+const CONDITION: &str = "PodNetworkUnhealthy";
+const PROBES: &str = "daemonset/swimlet-network-probe";
+const LIMIT: Duration = Duration::from_secs(240);
+
+/// Six nodes. The pod network of the last one is broken before its probe first starts.
+pub(crate) async fn cluster() -> World {
+    let world = World::without_swimlet(Setup::new(6, 1)).await;
+    forwarding(&world.victim(0), false);
+    let mut release = Release::current().clone();
+    release
+        .install
+        .push("--set=podNetwork.enabled=true".to_owned());
+    world.install(&release, Mode::Enforce).await;
+    world.settled().await;
+    // A kubelet refreshes the CA in a pod's volume when the pod changes.
+    let selector = "--selector=app.kubernetes.io/component=network-probe";
+    kubectl(
+        &world,
+        &["annotate", "pods", selector, "example.test/refresh=1"],
+    )
+    .await;
+    world
+}
+
+/// Its probe can enrol and report only through the agent.
+pub(crate) async fn never_worked(world: World) -> World {
+    let node = world.victim(0);
+    wait_only(&world, "Unreachable", &[&node]).await;
+    wait_condition(&world, &node, "True", "Unreachable").await;
+    eventually(LIMIT, "all probes to report", async || {
+        let network = pod_network(&world).await?;
+        ensure!(network["reporting"] == 6, "{network}");
+        ensure!(network["relayed"] == json!([node.name()]), "{network}");
+        Ok(Some(()))
+    })
+    .await
+    .unwrap();
+    forwarding(&node, true);
+    wait_condition(&world, &node, "False", "Healthy").await;
+    world
+}
+
+pub(crate) async fn forwarding_off(world: World) -> World {
+    let node = world.victim(1);
+    let before = world.writes().len();
+    forwarding(&node, false);
+    wait_condition(&world, &node, "True", "Unreachable").await;
+    world.wait_event("Node", node.name(), CONDITION).await;
+    wait_only(&world, "Unreachable", &[&node]).await;
+    let explained = plugin(&world, &["explain", node.name()]).await;
+    assert!(
+        explained.contains("unreachable from other nodes"),
+        "{explained}"
+    );
+    let doctor = plugin(&world, &["doctor"]).await;
+    assert!(doctor.contains(node.name()), "{doctor}");
+
+    forwarding(&node, true);
+    wait_condition(&world, &node, "False", "Healthy").await;
+    // The two patches of the condition are all that swimlet wrote.
+    assert_eq!(world.writes().len() - before, 2);
+    assert_eq!(world.writes_to(node.name()), 2);
+    assert_eq!(world.ready(node.name()).await.unwrap().status, "True");
+    world
+}
+
+pub(crate) async fn missing_route(world: World) -> World {
+    let (from, to) = (world.victim(2), world.victim(1));
+    let before = world.writes().len();
+    let route = format!("{} via {}", pod_subnet(to.address()), to.address());
+    run(&from, &format!("ip route delete {route}"));
+    wait_only(&world, "NoDirectPath", &[&from, &to]).await;
+    run(&from, &format!("ip route add {route}"));
+    wait_findings(&world, &json!([])).await;
+    assert_eq!(world.writes().len(), before);
+    world
+}
+
+pub(crate) async fn mtu_black_hole(world: World) -> World {
+    let node = world.victim(2);
+    let chain = "add chain inet rig forward { type filter hook forward priority 0; }";
+    let rule = "add rule inet rig forward meta length > 1400 drop";
+    run(&node, &format!("nft add table inet rig; {chain}; {rule}"));
+    wait_condition(&world, &node, "True", "MtuBlackHole").await;
+    wait_only(&world, "MtuBlackHole", &[&node]).await;
+    node.heal().unwrap();
+    wait_condition(&world, &node, "False", "Healthy").await;
+    world
+}
+
+/// Neither a roll-out under packet loss nor a dead host is a fault of the pod network.
+pub(crate) async fn no_finding(world: World) -> World {
+    churn(&world, Duration::ZERO).await;
+    let dead = world.victim(0);
+    world.kill(&dead);
+    world.wait_unreachable(dead.name()).await;
+    sleep(Duration::from_secs(25)).await;
+    wait_findings(&world, &json!([])).await;
+    let conditions = world
+        .node(dead.name())
+        .await
+        .unwrap()
+        .status
+        .unwrap()
+        .conditions;
+    assert!(
+        !conditions
+            .unwrap()
+            .iter()
+            .any(|it| it.type_ == CONDITION && it.status == "True")
+    );
+    world
+}
+
+/// The same churn for `SWIMLET_SOAK_MINUTES`, 60 by default.
+pub(crate) async fn soak(world: World) -> World {
+    let world = never_worked(world).await;
+    let minutes = std::env::var("SWIMLET_SOAK_MINUTES").map_or(60, |it| it.parse().unwrap());
+    churn(&world, Duration::from_mins(minutes)).await;
+    world
+}
+
+/// Rolls the probes out, at least once, while 5% of forwarded packets are lost.
+async fn churn(world: &World, duration: Duration) {
+    let raised = async || {
+        let log = world
+            .log(swimlet_protocol::Role::Aggregator, &world.leader().await)
+            .await;
+        log.matches("pod-network fault:").count()
+    };
+    let (before, began) = (raised().await, Instant::now());
+    for node in &world.nodes {
+        let chain = "add chain inet rig forward { type filter hook forward priority 0; }";
+        let rule = "add rule inet rig forward iifname eth0 numgen random mod 100 < 5 drop";
+        run(node, &format!("nft add table inet rig; {chain}; {rule}"));
+    }
+    loop {
+        kubectl(world, &["rollout", "restart", PROBES]).await;
+        let status = [
+            "-n",
+            NAMESPACE,
+            "rollout",
+            "status",
+            "--timeout=20s",
+            PROBES,
+        ];
+        let is_done = async || world.control_plane.kubectl(&status).await.map(Some);
+        eventually(LIMIT, "the roll-out", is_done).await.unwrap();
+        sleep(duration.min(Duration::from_secs(120))).await;
+        if began.elapsed() >= duration {
+            break;
+        }
+    }
+    world.nodes.iter().for_each(|node| node.heal().unwrap());
+    assert_eq!(raised().await, before);
+}
+
+fn run(node: &Node, command: &str) {
+    let (program, arguments) = command.split_once(' ').unwrap();
+    node.run(Command::new(program).args(arguments.split(' ')))
+        .unwrap();
+}
+
+fn forwarding(node: &Node, is_on: bool) {
+    let value = u8::from(is_on).to_string();
+    let write = move || Ok(std::fs::write("/proc/sys/net/ipv4/ip_forward", value)?);
+    node.in_network(write).unwrap().join().unwrap().unwrap();
+}
+
+fn pod_subnet(host: Ipv4Addr) -> String {
+    format!("10.244.{}.0/24", host.octets()[3])
+}
+
+async fn kubectl(world: &World, arguments: &[&str]) {
+    let arguments = [&["-n", NAMESPACE], arguments].concat();
+    world.control_plane.kubectl(&arguments).await.unwrap();
+}
+
+async fn plugin(world: &World, arguments: &[&str]) -> String {
+    let kubeconfig = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
+    let mut command = tokio::process::Command::new(programs(world).join("kubectl-swimlet"));
+    let output = command
+        .args(arguments)
+        .env("KUBECONFIG", kubeconfig)
+        .output();
+    String::from_utf8(output.await.unwrap().stdout).unwrap()
+}
+
+async fn pod_network(world: &World) -> anyhow::Result<Value> {
+    let report = plugin(world, &["network", "-o", "json"]).await;
+    Ok(serde_json::from_str::<Value>(&report)?["pod_network"].take())
+}
+
+/// Waits until `kubectl swimlet network` shows exactly one finding.
+async fn wait_only(world: &World, kind: &str, nodes: &[&Node]) {
+    let names: Vec<_> = nodes.iter().map(|node| node.name()).collect();
+    wait_findings(world, &json!([[kind, names]])).await;
+}
+
+async fn wait_findings(world: &World, expected: &Value) {
+    let (began, what) = (Instant::now(), format!("the findings {expected}"));
+    eventually(LIMIT, &what, async || {
+        sleep(Duration::from_secs(1)).await;
+        let network = pod_network(world).await?;
+        let findings = network["findings"].as_array().map(|findings| {
+            let findings = findings.iter().map(|it| json!([it["kind"], it["nodes"]]));
+            findings.collect::<Value>()
+        });
+        ensure!(findings.as_ref() == Some(expected), "{network}");
+        Ok(Some(()))
+    })
+    .await
+    .unwrap();
+    eprintln!("{:>6.1} s until {what}", began.elapsed().as_secs_f64());
+}
+
+async fn wait_condition(world: &World, node: &Node, status: &str, reason: &str) {
+    let began = Instant::now();
+    let what = format!("{CONDITION}={status} ({reason}) on {}", node.name());
+    eventually(LIMIT, &what, async || {
+        let conditions = world
+            .node(node.name())
+            .await?
+            .status
+            .and_then(|it| it.conditions);
+        let mut own = conditions
+            .into_iter()
+            .flatten()
+            .filter(|it| it.type_ == CONDITION);
+        Ok(own.find(|it| it.status == status && it.reason.as_deref() == Some(reason)))
+    })
+    .await
+    .unwrap();
+    eprintln!("{:>6.1} s until {what}", began.elapsed().as_secs_f64());
+}
