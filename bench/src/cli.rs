@@ -56,6 +56,13 @@ enum Suite {
         #[command(flatten)]
         agent: suites::agent::Options,
     },
+    /// One network probe's process in a group of 1,000: its CPU time, memory and traffic.
+    PodNetwork {
+        #[command(flatten)]
+        how: How,
+        #[command(flatten)]
+        group: suites::pod_network::Options,
+    },
     /// A real API server: what liveness costs it, and how fast a lost zone is written.
     Api {
         #[command(flatten)]
@@ -147,6 +154,10 @@ fn run(suite: Suite) -> anyhow::Result<ExitCode> {
         Suite::Agent { how, agent } => {
             let findings = suites::agent::run(&how, &agent, &mut progress)?;
             ("agent", how, findings)
+        }
+        Suite::PodNetwork { how, group } => {
+            let findings = suites::pod_network::run(&how, &group, &mut progress)?;
+            ("pod-network", how, findings)
         }
         Suite::Api { how, api } => {
             let findings = suites::api::run(&how, &api, &mut progress)?;

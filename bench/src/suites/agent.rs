@@ -39,10 +39,10 @@ pub(crate) struct Options {
 }
 
 /// The agent's process, ended with this value.
-struct Agent(Child);
+pub(super) struct Agent(pub(super) Child);
 
 /// A folder for its certificate, removed with this value.
-struct Folder(PathBuf);
+pub(super) struct Folder(pub(super) PathBuf);
 
 pub(crate) fn run(
     how: &How,
@@ -161,7 +161,7 @@ async fn rested(
 
 impl Agent {
     /// Starts it so that the kernel ends it with this process, whatever ends that.
-    fn start(folder: &Path, arguments: &[String]) -> anyhow::Result<Self> {
+    pub(super) fn start(folder: &Path, arguments: &[String]) -> anyhow::Result<Self> {
         let product = folder.join(PRODUCT);
         symlink(std::env::current_exe()?, &product)?;
         let child = Command::new("setpriv")
@@ -189,7 +189,7 @@ impl Drop for Agent {
 }
 
 impl Folder {
-    fn create() -> anyhow::Result<Self> {
+    pub(super) fn create() -> anyhow::Result<Self> {
         let name = format!("swimlet-bench-{}", std::process::id());
         let path = std::env::temp_dir().join(name);
         std::fs::create_dir_all(&path).with_context(|| shown(&path))?;

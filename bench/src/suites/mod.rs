@@ -4,6 +4,7 @@ pub(crate) mod agent;
 pub(crate) mod api;
 pub(crate) mod micro;
 pub(crate) mod peers;
+pub(crate) mod pod_network;
 pub(crate) mod reports;
 pub(crate) mod sim;
 pub(crate) mod swarm;
