@@ -39,7 +39,7 @@ pub(crate) struct Link<W> {
 
 /// Names a connection for as long as the process runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LinkId(u64);
+pub(crate) struct LinkId(pub(crate) u64);
 
 /// What came of a new connection.
 #[derive(Debug)]
@@ -113,6 +113,12 @@ impl<W: Wire> Pool<W> {
         let peers = self.peers.values().take(max);
         let links = peers.filter_map(|peer| Some(peer.current()?.wire.clone()));
         links.collect()
+    }
+
+    /// Every peer with its current connection.
+    pub(crate) fn links(&self) -> Vec<(Identity, Link<W>)> {
+        let link = |peer: &Peer<W>| Some((peer.identity.clone(), peer.current()?.clone()));
+        self.peers.values().filter_map(link).collect()
     }
 
     /// Every connection of `peer`.

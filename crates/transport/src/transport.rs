@@ -3,6 +3,7 @@
 #[cfg(feature = "test-hooks")]
 mod hooks;
 mod opaque;
+pub(crate) mod link_stats;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
