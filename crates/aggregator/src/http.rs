@@ -16,6 +16,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swimlet_cluster::pools::PoolSummary;
@@ -27,6 +28,7 @@ use swimlet_verdict::{ApiHealth, Profile, WatchHealth};
 use tokio::sync::{mpsc, watch};
 
 use super::live::{Board, NoAnswer};
+use super::network::Networks;
 use super::query::{self, Question};
 use super::request_view;
 use super::reviews::{Refusal, Reviews};
@@ -52,6 +54,7 @@ pub(crate) struct Sources {
     pub(crate) settings: Value,
     /// What the status pages look at.
     pub(crate) board: Arc<Board>,
+    pub(crate) networks: Networks,
 }
 
 /// What the query of `/v1/live` may say.
@@ -61,13 +64,14 @@ struct After {
     after: Option<String>,
 }
 
-/// `/v1/status`, `/v1/verdicts`, `/v1/live` and `/v1/nodes/NAME`.
+/// `/v1/status`, `/v1/verdicts`, `/v1/live`, `/v1/network` and `/v1/nodes/NAME`.
 pub(super) fn router(sources: Sources, reviews: Reviews) -> Router {
     let routes = Router::new()
         .route("/v1/status", get(status))
         .route("/v1/nodes/{name}", get(node))
         .route("/v1/verdicts", get(verdicts))
         .route("/v1/live", get(live))
+        .route("/v1/network", get(network))
         .with_state(sources);
     guarded(routes, reviews)
 }
@@ -256,6 +260,12 @@ async fn node(State(sources): State<Sources>, Named(name): Named) -> Response {
 
 async fn verdicts(State(sources): State<Sources>) -> Response {
     answer(query::ask(&sources.questions, Question::Verdicts).await)
+}
+
+async fn network(State(sources): State<Sources>) -> Response {
+    let name = sources.identity.name.to_string();
+    let leads = sources.edge.leadership().leads();
+    Json(sources.networks.report(name, leads, Timestamp::now())).into_response()
 }
 
 async fn live(State(sources): State<Sources>, Query(After { after }): Query<After>) -> Response {

@@ -200,6 +200,11 @@ impl Judging {
                 let judge = self.aggregator.judge();
                 let _ = reply.send(explain::report(judge, &self.history, &name, now));
             }
+            Question::Zones(reply) => {
+                let nodes = self.aggregator.nodes();
+                let zones = nodes.map(|it| (it.node.name.clone(), it.zone.clone()));
+                let _ = reply.send(zones.collect());
+            }
         }
     }
 

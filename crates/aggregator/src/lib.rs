@@ -12,6 +12,7 @@ mod http;
 mod judging;
 mod live;
 mod log;
+mod network;
 mod query;
 mod request_view;
 mod reviews;
@@ -47,6 +48,7 @@ use crate::enrol::registrar::Registrar;
 pub use http::authentication_only;
 use judging::{Judging, Parts};
 use live::Board;
+use network::Networks;
 use query::Question;
 use reviews::Reviews;
 use swimlet_api::v1;
@@ -138,6 +140,7 @@ pub async fn run(
     };
     let aggregator = assemble(spec, &mut tasks).await?;
     info!(identity = %config.member.identity, mode = %config.mode, "aggregator started");
+    let (networks, _publisher) = Networks::start(&aggregator, config.host.clone(), &mut tasks);
     let sources = http::Sources {
         identity: config.member.identity.clone(),
         mode: config.mode,
@@ -149,6 +152,7 @@ pub async fn run(
         ca_rotation,
         settings: shown,
         board: Arc::new(Board::new(aggregator.member.clock())),
+        networks,
     };
     let reviews = Reviews::new(reviewer, config.lease_namespace.clone());
     let v1 = http::router(sources, reviews);

@@ -1,7 +1,9 @@
 //! Queries from the HTTP handlers to the judge task.
 
+use std::collections::BTreeMap;
+
 use swimlet_api::v1;
-use swimlet_protocol::NodeName;
+use swimlet_protocol::{NodeName, Zone};
 use tokio::sync::{mpsc, oneshot};
 
 use super::sample::Sample;
@@ -17,6 +19,8 @@ pub(crate) enum Question {
     Live(u64, oneshot::Sender<Sample>),
     /// Everything about one Node.
     Node(NodeName, oneshot::Sender<v1::NodeReport>),
+    /// Every Node's zone.
+    Zones(oneshot::Sender<BTreeMap<NodeName, Zone>>),
 }
 
 /// Asks the judge's task; `None` if it has stopped.

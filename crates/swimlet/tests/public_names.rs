@@ -212,7 +212,8 @@ fn accepted_keys(command: &[&str], mut keys: Vec<String>) -> Vec<String> {
 }
 
 fn monitoring(names: &mut Names) {
-    for metric in catalogue::ALL.iter().chain(catalogue::fencer::ALL) {
+    let optional = [catalogue::pod_network::ALL, catalogue::fencer::ALL].concat();
+    for metric in catalogue::ALL.iter().chain(&optional) {
         names.add("metric", metric.name);
         for label in metric.labels {
             let name = format!("{} {}", metric.name, label.name);
@@ -263,6 +264,7 @@ fn api(names: &mut Names) {
         ("/v1/verdicts", populated::<v1::Verdicts>()),
         ("/v1/nodes/{name}", populated::<v1::NodeReport>()),
         ("/v1/live", populated::<v1::live::Live>()),
+        ("/v1/network", populated::<v1::network::Network>()),
     ];
     for (route, response) in &responses {
         fields(names, "v1-field", &format!("{route} "), response);

@@ -210,9 +210,11 @@ pub mod fencer {
     }
 }
 
+pub mod pod_network;
+
 /// Describes every metric to the installed recorder.
 pub fn describe() {
-    for metric in ALL.iter().chain(fencer::ALL) {
+    for metric in ALL.iter().chain(pod_network::ALL).chain(fencer::ALL) {
         match metric.kind {
             Kind::Counter => describe_counter!(metric.name, metric.help),
             Kind::Gauge => describe_gauge!(metric.name, metric.help),
