@@ -268,6 +268,9 @@ async fn ask_raw(
         return Ok(answer.body);
     }
     let said = answer.status().unwrap_or_else(|| answer.text());
+    if from_aggregator && answer.code == 404 {
+        return Err(silence(format!("it is too old for /v1/{path}; upgrade it")));
+    }
     if from_aggregator {
         return Err(silence(format!("it rejected the request: {said}")));
     }

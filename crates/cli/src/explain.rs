@@ -14,6 +14,7 @@ use swimlet_verdict::Verdict;
 
 use super::aggregators::Sight;
 use super::cluster::Cluster;
+use super::network::node::NodeNetwork;
 use super::requests::{self, is_suspect};
 use super::status::troubles;
 use super::text::{Page, Tone, age, as_u64, clean, count};
@@ -35,6 +36,9 @@ struct Story {
     api: Option<NodeSeen>,
     /// Events about it, oldest first.
     events: Vec<Said>,
+    /// Absent unless pod-network monitoring is on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pod_network: Option<NodeNetwork>,
     sight: Sight,
 }
 
@@ -123,6 +127,7 @@ async fn gather(cluster: &Cluster, name: &str) -> Story {
         let missing = cluster.missing(needed()).await;
         sight.missing_rights.extend(missing);
     }
+    story.pod_network = NodeNetwork::gather(cluster, &mut sight, name).await;
     story.sight = sight;
     story
 }
@@ -240,6 +245,9 @@ fn page(story: &Story) -> Page {
             evidence(&mut page, report);
         }
         None => page.row("Verdict", "unknown: no aggregator responds", Tone::Bad),
+    }
+    if let Some(network) = &story.pod_network {
+        network.show(&mut page);
     }
     past(&mut page, story);
     troubles(&mut page, &story.sight);

@@ -1,5 +1,5 @@
-//! The client commands: `status`, `explain`, `doctor`, `dashboard`, `mark-pods`, `fence` and
-//! `unfence`.
+//! The client commands: `status`, `explain`, `doctor`, `network`, `dashboard`, `mark-pods`, `fence`
+//! and `unfence`.
 //!
 //! They use the operator's kubeconfig, and reach the aggregators' `/v1` through the API server's pod
 //! proxy. Operators need them most while something is broken. So each command first gathers its
@@ -13,6 +13,7 @@ mod doctor;
 mod explain;
 mod fence;
 mod mark_pods;
+mod network;
 mod oidc;
 mod requests;
 mod status;
@@ -25,6 +26,7 @@ use serde::Serialize;
 
 use crate::config::{ClientConfig, Output};
 use cluster::Cluster;
+pub use network::command as network_command;
 use swimlet_process::settings::{For, arguments};
 use swimlet_process::terminal::out;
 use text::{Page, clean};
@@ -34,6 +36,7 @@ enum Request {
     Status,
     Explain(String),
     Doctor,
+    Network,
     Dashboard(dashboard::Options),
     MarkPods(mark_pods::Options),
     Fence(fence::Options),
@@ -43,13 +46,15 @@ enum Request {
 pub struct Invocation(Request);
 
 impl Invocation {
-    /// Parses the subcommand `name`; `None` if it is not one of [`commands`].
+    /// Parses the subcommand `name`; `None` if it is not one of [`commands`] or
+    /// [`network_command`].
     #[must_use]
     pub fn parse(name: &str, flags: &ArgMatches) -> Option<Self> {
         Some(Self(match name {
             "status" => Request::Status,
             "explain" => Request::Explain(flags.get_one::<String>("node")?.clone()),
             "doctor" => Request::Doctor,
+            "network" => Request::Network,
             "dashboard" => Request::Dashboard(dashboard::Options::parse(flags)),
             "mark-pods" => Request::MarkPods(mark_pods::Options::parse(flags)),
             "fence" | "unfence" => Request::Fence(fence::Options::parse(name, flags)?),
@@ -106,6 +111,7 @@ pub async fn run(
     let cluster = connected.map_err(|error| anyhow::anyhow!(clean(&error.to_string())))?;
     match request {
         Request::Explain(node) => explain::run(&cluster, &node, config.output).await,
+        Request::Network => Ok(network::run(&cluster, config.output).await),
         Request::Dashboard(options) => {
             let served = dashboard::run(cluster, options, config.output).await;
             served.map(|()| ExitCode::SUCCESS)
@@ -128,6 +134,7 @@ pub fn pages(json: &[u8]) -> Vec<String> {
     if let Ok(report) = serde_json::from_slice(json) {
         pages.push(explain::page_of(report));
     }
+    pages.extend(serde_json::from_slice(json).map(network::page_of));
     pages.into_iter().map(Page::into_text).collect()
 }
 

@@ -122,6 +122,7 @@ pub(crate) fn command(by_kubectl: bool) -> Command {
                 .args(probe_arguments()),
         )
         .subcommands(swimlet_cli::commands())
+        .subcommand(swimlet_cli::network_command())
         .subcommands(cfg_select! { feature = "demo" => Some(swimlet_demo::command()), _ => None::<Command>, })
         .subcommands(manual::commands())
         .subcommand(Command::new("version").about("Print the version"))

@@ -7,6 +7,9 @@
     reason = "a test that cannot go on fails"
 )]
 
+#[path = "ask/network.rs"]
+mod network;
+
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
@@ -287,8 +290,13 @@ async fn loopback_is_no_identity() {
     assert!(
         raw(&address, "/v1/verdicts", "swimlet-token: invented\r\n").starts_with("HTTP/1.0 401")
     );
+    assert!(raw(&address, "/v1/network", "").starts_with("HTTP/1.0 401"));
     assert!(raw(&address, "/v1/status", &foreign).starts_with("HTTP/1.0 401"));
     assert!(raw(&address, "/v1/status", &good).starts_with("HTTP/1.0 200"));
+
+    // Clients recognize an aggregator that is too old for a path by this response.
+    let answer = raw(&address, "/v1/newer", &good);
+    assert!(answer.starts_with("HTTP/1.0 404") && answer.contains("swimlet-version"));
 
     let reviews = Matcher::any().resource("subjectaccessreviews");
     let no = json!({ "apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview",
@@ -301,7 +309,7 @@ async fn loopback_is_no_identity() {
     assert!(answer.contains("get aggregators.swimlet.dev"), "{answer}");
     // What strangers did is counted, and what is open to all stays open.
     let metrics = raw(&address, "/metrics", "");
-    for count in ["no_token\"} 1", "unknown\"} 2", "forbidden\"} 1"] {
+    for count in ["no_token\"} 2", "unknown\"} 2", "forbidden\"} 1"] {
         assert!(
             metrics.contains(&format!("swimlet_v1_requests_total{{outcome=\"{count}")),
             "{metrics}"

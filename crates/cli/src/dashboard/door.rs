@@ -44,6 +44,7 @@ const PARTS: &[(&str, &str, &str)] = &[
     ("cluster.js", SCRIPT, include_str!("page/cluster.js")),
     ("grid.js", SCRIPT, include_str!("page/grid.js")),
     ("lists.js", SCRIPT, include_str!("page/lists.js")),
+    ("network.js", SCRIPT, include_str!("page/network.js")),
     ("node.js", SCRIPT, include_str!("page/node.js")),
     ("say.js", SCRIPT, include_str!("page/say.js")),
 ];
@@ -97,6 +98,7 @@ pub(super) fn router(way: Arc<Way>, key: Key) -> Router {
     parts
         .route("/{key}/live", get(news))
         .route("/{key}/nodes/{name}", get(node))
+        .route("/{key}/network", get(network))
         .with_state(way)
         .layer(middleware::from_fn_with_state(Arc::new(key), admit))
 }
@@ -148,6 +150,10 @@ async fn node(State(way): State<Arc<Way>>, Path((_, name)): Path<(String, String
         Ok(name) => told(way.node(name.as_str()).await),
         Err(error) => (StatusCode::BAD_REQUEST, format!("{error}\n")).into_response(),
     }
+}
+
+async fn network(State(way): State<Arc<Way>>) -> Response {
+    Json(way.network().await).into_response()
 }
 
 fn told(answer: Result<Vec<u8>, Silence>) -> Response {

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::super::aggregators::{ASK_TIMEOUT, Sight};
 use super::super::cluster::Cluster;
+use super::super::network::overview::Overview;
 use super::super::status::nobody_leads;
 use swimlet_api::v1::live::Head;
 
@@ -83,6 +84,17 @@ impl Way {
     /// All that the aggregator holds about a node.
     pub(super) async fn node(&self, name: &str) -> Result<Vec<u8>, Silence> {
         self.ask(&format!("nodes/{name}"), ASK_TIMEOUT).await
+    }
+
+    /// Both networks, from all aggregators.
+    pub(super) async fn network(&self) -> Overview {
+        let sight = self.sight().await;
+        let overview = Overview::gather(&self.cluster, &sight).await;
+        if !overview.errors.is_empty() {
+            // A standby may have been replaced, or may respond again.
+            self.lost.notify_one();
+        }
+        overview
     }
 
     async fn ask(&self, path: &str, limit: Duration) -> Result<Vec<u8>, Silence> {

@@ -3,6 +3,7 @@
 
 mod leases;
 mod network;
+mod pod_network;
 mod pods;
 mod policies;
 mod writes;
@@ -70,6 +71,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     let calm = checks.iter().all(|check| check.health == Health::Fine);
     // Enforce mode works without heartbeat requests, so this check does not delay it.
     checks.push(leases::heartbeat_requests(status));
+    checks.extend(pod_network::checks(facts));
     checks.push(mode(status, calm));
     checks
 }

@@ -51,6 +51,8 @@ pub(super) struct Facts {
     pub(super) agents: Option<(i32, i32)>,
     /// Warnings in swimlet's namespace, the latest first; only if no aggregator answers.
     pub(super) warnings: Vec<String>,
+    /// The leader's results, or why there are none; `None` if pod-network monitoring is off.
+    pub(super) pod_network: Option<Result<v1::network::PodNetwork, String>>,
 }
 
 /// A Node, as far as it matters here.
@@ -118,6 +120,7 @@ impl Facts {
             server_version: cluster.version.clone(),
             now: cluster.now(),
             ahead_s: cluster.ahead_s,
+            pod_network: crate::network::pod_network(cluster, &sight).await,
             sight,
             renewed,
             nodes: nodes.ok(),

@@ -9,6 +9,7 @@ use super::*;
 use swimlet_api::v1;
 
 mod network;
+mod pod_network;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 

@@ -9,6 +9,8 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod network;
+
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
@@ -45,6 +47,7 @@ async fn the_page_follows_a_real_mesh_from_leader_to_leader() {
     browser.open(&dashboard.url, WINDOW);
     browser.until("#headline", "No node is down (6 in total)");
     browser.until("#legend", "6 alive");
+    network::shows_the_hosts_of_a_real_mesh(&mut browser);
 
     mesh.kill(NODES - 1).await;
     browser.until("#headline", "1 of 6 nodes is down");
@@ -197,12 +200,16 @@ async fn every_text_can_be_read_in_dark_and_in_light() {
     let mut live = cluster(30, |index| index % 3 == 1);
     live["head"]["brakes"] = json!(["minority"]);
     let leader = Leader::start("contrast", live).await;
+    leader.set_network(swimlet_fixtures::synthetic::broken_network(
+        "node-1", "zone-a",
+    ));
     let dashboard = leader.dashboard(program());
     let mut browser = Browser::start(&leader.folder.0);
     browser.open(&dashboard.url, WINDOW);
     browser.until("#list", "Unreachable");
     browser.eval("document.querySelector('#list button').click()");
     browser.until("#node", "answers nobody");
+    browser.until("#network-banner", "2 findings");
     let mut papers = Vec::new();
     for scheme in ["light", "dark"] {
         browser.prefer(scheme);

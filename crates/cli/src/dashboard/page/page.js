@@ -3,6 +3,7 @@
 import { Cluster } from "./cluster.js";
 import { Grid } from "./grid.js";
 import { Episodes, NodeList } from "./lists.js";
+import { watchNetwork } from "./network.js";
 import { NodePanel } from "./node.js";
 import { age, count, element, number, plain, state, tick } from "./say.js";
 
@@ -119,4 +120,5 @@ setInterval(() => {
   tick();
   showPulse();
 }, 1_000);
+watchNetwork($("network"), $("network-banner"));
 watch();

@@ -1,0 +1,164 @@
+//! `swimlet network`: faults of the pod network, and loss and round-trip time of both networks.
+
+pub(super) mod node;
+pub(super) mod overview;
+
+use std::process::ExitCode;
+
+use clap::Command;
+use serde::Serialize;
+use swimlet_api::v1::network::{Finding, PathQuality, PathTable, PodNetwork, Quality};
+use swimlet_process::settings::{For, arguments};
+
+use super::aggregators::Sight;
+use super::cluster::Cluster;
+use super::status::troubles;
+use super::text::{Page, Tone, age, count};
+use crate::config::Output;
+use overview::Overview;
+
+/// Rows or names in one list; `-o json` has more.
+const LISTED_MAX: usize = 20;
+
+/// The JSON output.
+#[derive(Serialize)]
+struct Report {
+    #[serde(flatten)]
+    overview: Overview,
+    sight: Sight,
+}
+
+/// The subcommand `network` with its flags.
+#[must_use]
+pub fn command() -> Command {
+    Command::new("network")
+        .about("Show pod-network faults, and loss and round-trip time by zone, node and node pair")
+        .after_help("Exits with 0 if an aggregator returned network data, otherwise with 1.")
+        .args(arguments(For::Client))
+}
+
+/// Queries all aggregators and prints the result.
+pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
+    let sight = Sight::take(cluster).await;
+    let overview = Overview::gather(cluster, &sight).await;
+    let report = Report { overview, sight };
+    super::print(output, &report, || page(&report));
+    if report.overview.measured_by.is_empty() {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    }
+}
+
+/// Whether the aggregator that knows most has pod-network monitoring on.
+fn is_enabled(sight: &Sight) -> bool {
+    let settings = sight.best().map(|status| &status.settings);
+    settings.is_some_and(|settings| settings["pod-network"]["value"] == "true")
+}
+
+/// Fetches the leader's results, or the reason why there are none; `None` if monitoring is off.
+pub(super) async fn pod_network(
+    cluster: &Cluster,
+    sight: &Sight,
+) -> Option<Result<PodNetwork, String>> {
+    if !is_enabled(sight) {
+        return None;
+    }
+    let answer = sight.ask_best(cluster, "network").await;
+    let overview = answer.map(|answer| Overview::merge(true, vec![Ok(answer)]));
+    Some(overview.and_then(|it| it.pod_network.ok_or(it.pod_network_note)))
+}
+
+/// The page for this response of one aggregator, for the fuzz targets.
+#[cfg(feature = "test-hooks")]
+pub(super) fn page_of(answer: swimlet_api::v1::network::Network) -> Page {
+    page(&Report {
+        overview: Overview::merge(true, vec![Ok(answer)]),
+        sight: Sight::default(),
+    })
+}
+
+fn page(Report { overview, sight }: &Report) -> Page {
+    let mut page = Page::default();
+    page.head("Pod network");
+    page.row("Data", &overview.pod_network_note, Tone::Plain);
+    if let Some(pods) = &overview.pod_network {
+        findings(&mut page, pods);
+        tables(&mut page, "Pod network", &pods.paths);
+    }
+    page.head("Host network");
+    page.row("Data", &overview.host_network_note, Tone::Plain);
+    tables(&mut page, "Host network", &overview.host_network);
+    if !overview.errors.is_empty() {
+        page.head("Missing data");
+        overview.errors.iter().for_each(|error| page.point(error));
+    }
+    troubles(&mut page, sight);
+    page
+}
+
+fn findings(page: &mut Page, pods: &PodNetwork) {
+    for finding in pods.findings.iter().take(LISTED_MAX) {
+        page.row("Finding", &describe(finding), Tone::Bad);
+    }
+    match pods.findings.len() {
+        0 => page.row("Findings", "none", Tone::Plain),
+        1..=LISTED_MAX => {}
+        all => page.row("", &more(all), Tone::Bad),
+    }
+    let running = count(pods.pods, "running pod");
+    let text = format!("{} of {running} report", pods.reporting);
+    page.row("Probe pods", &text, Tone::Plain);
+    for (label, nodes) in [("No report", &pods.silent), ("Via agent", &pods.relayed)] {
+        let listed = nodes.iter().take(LISTED_MAX).map(String::as_str);
+        let rest = (nodes.len() > LISTED_MAX).then_some("…");
+        let names: Vec<_> = listed.chain(rest).collect();
+        if !names.is_empty() {
+            page.row(label, &names.join(", "), Tone::Odd);
+        }
+    }
+}
+
+fn describe(finding: &Finding) -> String {
+    let since = age(finding.since_ms);
+    format!("{} for {since}: {}", finding.kind, finding.summary)
+}
+
+fn tables(page: &mut Page, network: &str, paths: &PathTable) {
+    let path = |path: &PathQuality| {
+        let [from, to] = [&path.from, &path.to].map(|name| match name.as_str() {
+            "" => "(no zone)",
+            name => name,
+        });
+        row(&path.quality, format!("{from} -> {to}"))
+    };
+    let zones = paths.zones.iter().map(path).collect();
+    let nodes = paths.worst_nodes.iter();
+    let nodes = nodes.map(|it| row(&it.quality, it.node.clone())).collect();
+    let pairs = paths.worst_pairs.iter().map(path).collect();
+    let tables: [(_, _, Vec<_>); 3] = [
+        ("zones", "PATH", zones),
+        ("worst nodes", "NODE", nodes),
+        ("worst pairs", "PATH", pairs),
+    ];
+    for (title, column, rows) in tables.into_iter().filter(|it| !it.2.is_empty()) {
+        page.head(&format!("{network}: {title}"));
+        let head = ["LOSS", "RTT", "PACKETS", column].map(str::to_owned);
+        page.table(&[&[head], &rows[..rows.len().min(LISTED_MAX)]].concat());
+        if rows.len() > LISTED_MAX {
+            page.point(&more(rows.len()));
+        }
+    }
+}
+
+/// The names come last, because only the last column wraps.
+fn row(quality: &Quality, names: String) -> [String; 4] {
+    let loss = quality.loss().map(|loss| format!("{:.2}%", loss * 100.0));
+    let rtt = quality.rtt_ms.map(|rtt| format!("{rtt:.2} ms"));
+    let [loss, rtt] = [loss, rtt].map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
+    [loss, rtt, quality.sent.to_string(), names]
+}
+
+fn more(all: usize) -> String {
+    format!("and {} more; use -o json to see all", all - LISTED_MAX)
+}

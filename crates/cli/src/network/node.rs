@@ -1,0 +1,57 @@
+//! The pod network of one node, for `explain`.
+
+use serde::Serialize;
+use swimlet_api::v1::network::Finding;
+
+use super::LISTED_MAX;
+use crate::aggregators::Sight;
+use crate::cluster::Cluster;
+use crate::text::{Page, Tone, age};
+
+/// What the leader knows about one node's pod network.
+#[derive(Debug, Serialize)]
+pub(crate) struct NodeNetwork {
+    /// The findings that name the node, and those about the whole cluster.
+    findings: Vec<Finding>,
+    /// Whether its probe pod is overdue with its report.
+    silent: bool,
+    /// Whether its probe pod reports through the agent.
+    relayed: bool,
+}
+
+impl NodeNetwork {
+    /// Returns `None` if monitoring is off, or after adding an error to `sight`.
+    pub(crate) async fn gather(cluster: &Cluster, sight: &mut Sight, node: &str) -> Option<Self> {
+        let mut pods = match super::pod_network(cluster, sight).await? {
+            Ok(pods) => pods,
+            Err(why) => {
+                sight.troubles.push(format!("pod network: {why}"));
+                return None;
+            }
+        };
+        let is_in = |nodes: &[String]| nodes.iter().any(|it| it == node);
+        pods.findings
+            .retain(|it| it.nodes.is_empty() || is_in(&it.nodes));
+        Some(Self {
+            findings: pods.findings,
+            silent: is_in(&pods.silent),
+            relayed: is_in(&pods.relayed),
+        })
+    }
+
+    pub(crate) fn show(&self, page: &mut Page) {
+        page.head("Pod network (advisory: it never changes the verdict)");
+        for finding in self.findings.iter().take(LISTED_MAX) {
+            page.row("Finding", &super::describe(finding), Tone::Bad);
+        }
+        if self.findings.is_empty() {
+            page.row("Findings", "none about this node", Tone::Plain);
+        }
+        if self.silent {
+            page.row("Probe pod", "runs, but does not report", Tone::Odd);
+        } else if self.relayed {
+            let text = "cannot reach the leader directly, and reports through the agent";
+            page.row("Probe pod", text, Tone::Odd);
+        }
+    }
+}
