@@ -12,6 +12,7 @@ mod brakes;
 mod cover;
 mod leaders;
 mod members;
+mod pod_network;
 mod pods;
 mod regime;
 mod writes;
@@ -29,6 +30,7 @@ pub const ALL: &[Alert] = &[
     pods::PODS_PENDING,
     leaders::TWO_LEADERS,
     members::CERTIFICATE_EXPIRED,
+    pod_network::UNHEALTHY,
     leaders::NO_LEADER,
     leaders::AGGREGATORS_MISSING,
     leaders::ABSENT,

@@ -6,6 +6,7 @@
 
 mod glance;
 mod members;
+mod pod_network;
 mod work;
 
 /// A dashboard.
@@ -113,6 +114,7 @@ pub const SWIMLET: Dashboard = Dashboard {
         members::MESH,
         members::AGENTS,
         work::API,
+        pod_network::POD_NETWORK,
     ],
 };
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use swimlet_telemetry::catalogue::{ALL, Kind, Label, Metric, On, fencer};
+use swimlet_telemetry::catalogue::{ALL, Kind, Label, Metric, On, fencer, pod_network};
 
 const HEAD: &str = "| name | kind | labels | on | meaning |\n| --- | --- | --- | --- | --- |\n";
 /// More values than this are listed under the table.
@@ -14,7 +14,8 @@ pub fn renewed(page: &str) -> Option<String> {
     let (before, rest) = page.split_once(HEAD)?;
     let after = rest.find("\n\n").map_or("", |end| &rest[end + 1..]);
     let mut table = String::new();
-    let members = ALL.iter().map(|metric| match metric.on {
+    let members = ALL.iter().chain(pod_network::ALL);
+    let members = members.map(|metric| match metric.on {
         On::All => (metric, "all"),
         On::Agents => (metric, "agents"),
         On::Aggregators => (metric, "aggregators"),

@@ -17,7 +17,9 @@ use swimlet_monitoring::alerts;
 use swimlet_monitoring::dashboard::{self, SWIMLET};
 use swimlet_monitoring::query::{Selector, selectors};
 use swimlet_monitoring::{REFERENCE_PAGE, artifacts, grafana, reference};
-use swimlet_telemetry::catalogue::{ALL, IN_MAINTENANCE, Kind, Metric, SUSPECT, fencer};
+use swimlet_telemetry::catalogue::{
+    ALL, IN_MAINTENANCE, Kind, Metric, SUSPECT, fencer, pod_network,
+};
 use swimlet_verdict::{Brake, Rule, Verdict};
 
 #[test]
@@ -206,7 +208,8 @@ fn check(found: &[Selector<'_>], at: &str) {
 
 /// The metric of a series: a histogram has three.
 fn known(series: &str) -> Option<&'static Metric> {
-    ALL.iter().chain(fencer::ALL).find(|metric| {
+    let mut all = ALL.iter().chain(pod_network::ALL).chain(fencer::ALL);
+    all.find(|metric| {
         let rest = series.strip_prefix(metric.name);
         match metric.kind {
             Kind::Histogram => matches!(rest, Some("" | "_bucket" | "_sum" | "_count")),

@@ -125,6 +125,11 @@ async fn panels_have_data(prometheus: &Prometheus) {
         let expr = expr
             .replace("$__rate_interval", "20s")
             .replace("$__range", "1h");
+        if expr.contains("swimlet_pod_network_") {
+            // Monitoring is off in this mesh, so these series must not exist.
+            assert!(prometheus.query(&expr).await.unwrap().is_empty(), "{expr}");
+            continue;
+        }
         let what = format!("data in {:?}: {expr}", panel.title);
         let seen = eventually(SOON, &what, async || {
             let found = prometheus.query(&expr).await?;

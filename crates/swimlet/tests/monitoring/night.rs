@@ -32,6 +32,8 @@ const LONGEST: u64 = 60;
 
 /// Needs 22.5 minutes of silence, whatever Prometheus' time: `just long-night`.
 const LEFT_OUT: &str = "SwimletNodesUnreported";
+/// Needs probe pods, which this mesh does not run.
+const POD_NETWORK: &str = "SwimletPodNetworkUnhealthy";
 
 struct Night {
     mesh: Mesh,
@@ -84,7 +86,8 @@ pub(crate) async fn pass(mesh: Mesh, prometheus: Prometheus) {
         let name = name(index);
         assert!(!written.contains(&name), "{name} lived, and was written");
     }
-    let seen: BTreeSet<_> = night.fired.into_iter().chain([LEFT_OUT]).collect();
+    let left_out = [LEFT_OUT, POD_NETWORK];
+    let seen: BTreeSet<_> = night.fired.into_iter().chain(left_out).collect();
     let all: BTreeSet<_> = alerts::ALL.iter().map(|alert| alert.name).collect();
     assert_eq!(seen, all, "an alert is neither rehearsed nor left out");
 }
