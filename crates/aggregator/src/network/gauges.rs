@@ -27,7 +27,9 @@ pub(super) async fn follow(mut snapshots: watch::Receiver<Option<Arc<Snapshot>>>
 }
 
 fn export(Snapshot { findings, summary }: &Snapshot) {
-    let labels = findings.iter().map(|(it, _)| (it.kind.as_str(), scope(&it.scope).0));
+    let labels = findings
+        .iter()
+        .map(|(it, _)| (it.kind.as_str(), scope(&it.scope).0));
     let labels: Vec<_> = labels.collect();
     for &kind in KINDS {
         for &scope in SCOPES {
