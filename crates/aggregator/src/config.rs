@@ -9,6 +9,7 @@ use swimlet_verdict::Profile;
 
 use swimlet_member::certificate::CertificateFiles;
 use swimlet_member::config::MemberConfig;
+use swimlet_netprobe::Ports;
 use swimlet_process::settings::{Errors, Layers};
 
 /// An aggregator's settings, parsed.
@@ -27,6 +28,8 @@ pub struct AggregatorConfig {
     pub(crate) controllers: Vec<Uri>,
     pub(crate) lease_namespace: String,
     pub(crate) lease_name: String,
+    /// Set if it evaluates the reports of network probes.
+    pub(crate) pod_network: Option<Ports>,
 }
 
 /// The source of an aggregator's certificate.
@@ -74,6 +77,11 @@ impl AggregatorConfig {
         let controllers = controllers(layers, &mut errors);
         let lease_namespace = layers.required::<NodeName>("lease-namespace", &mut errors);
         let lease_name = layers.required::<NodeName>("lease-name", &mut errors);
+        let pod_network = Ports::if_enabled(layers, &mut errors);
+        if pod_network.is_some() && CertificateFiles::are_set(layers) {
+            let error = "pod-network requires the built-in CA, and cannot be used with cert-file";
+            errors.add(error.into());
+        }
         match (
             member,
             certificate,
@@ -100,6 +108,7 @@ impl AggregatorConfig {
                 heartbeat_requests,
                 kubeconfig,
                 controllers,
+                pod_network,
                 lease_namespace: namespace.to_string(),
                 lease_name: name.to_string(),
             }),
@@ -165,6 +174,10 @@ mod tests {
             ("key-file: k", "cert-file is required"),
             ("state-dir: s, ca-file: ca", "ca-file requires"),
             ("", "state-dir is required"),
+            (
+                "pod-network: true, cert-file: c",
+                "requires the built-in CA",
+            ),
         ] {
             let text = parse(settings).unwrap_err();
             assert!(text.contains(error), "{error:?} is missing in:\n{text}");

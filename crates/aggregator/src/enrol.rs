@@ -2,6 +2,7 @@
 //! each agent that presents its pod's token.
 
 pub(crate) mod authority;
+pub(crate) mod pod_network;
 pub(crate) mod registrar;
 mod rotation;
 mod spent;

@@ -13,6 +13,7 @@ mod judging;
 mod live;
 mod log;
 mod network;
+mod pod_network;
 mod query;
 mod request_view;
 mod reviews;
@@ -27,6 +28,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde_json::Value;
 use swimlet_cluster::election::Timing;
+use swimlet_cluster::pod_network::PodNetwork;
 use swimlet_cluster::{
     Clients, Edge, EdgeConfig, EdgeHandle, ElectionConfig, Fate, FateTeller, HeartbeatRequests,
     Source, TrustStore,
@@ -43,6 +45,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{AggregatorCertificate, AggregatorConfig};
 use crate::enrol::authority::CaManager;
+use crate::enrol::pod_network::NetworkTrust;
 use crate::enrol::registrar::Registrar;
 #[cfg(feature = "test-hooks")]
 pub use http::authentication_only;
@@ -119,7 +122,7 @@ pub async fn run(
     // It answers while the certificate is waited for, or the kubelet would restart the pod.
     let early = TcpListener::from_std(listener.try_clone()?)?;
     let router = admin::router(metrics.clone(), readiness.clone());
-    let (member, ca_rotation) = tokio::select! {
+    let (member, ca_rotation, network_trust) = tokio::select! {
         member = member_spec(&config, &reviewer, &mut tasks) => member,
         () = supervisor::serve_admin(early, router, shutdown.stop_token()) => {
             bail!("the admin endpoint stopped")
@@ -138,9 +141,9 @@ pub async fn run(
         clients,
         subscriber: Subscriber::default(),
     };
-    let aggregator = assemble(spec, &mut tasks).await?;
+    let (aggregator, roster) = assemble_with(spec, network_trust.is_some(), &mut tasks).await?;
     info!(identity = %config.member.identity, mode = %config.mode, "aggregator started");
-    let (networks, _publisher) = Networks::start(&aggregator, config.host.clone(), &mut tasks);
+    let networks = monitor_networks(&aggregator, &config, network_trust.zip(roster), &mut tasks);
     let sources = http::Sources {
         identity: config.member.identity.clone(),
         mode: config.mode,
@@ -160,27 +163,52 @@ pub async fn run(
     let listener = TcpListener::from_std(listener)?;
     let serve = supervisor::serve_admin(listener, router, tasks.stop.clone());
     tasks.spawn("admin endpoint", serve);
-    let watch = show_readiness(
-        aggregator.edge.clone(),
-        aggregator.member.clone(),
-        readiness,
-    );
-    tasks.spawn_until_stop("readiness", watch);
+    let (edge, member) = (aggregator.edge.clone(), aggregator.member.clone());
+    tasks.spawn_until_stop("readiness", show_readiness(edge, member, readiness));
     supervisor::supervise(tasks.set, shutdown, || aggregator.stop()).await
 }
 
-/// The member that this aggregator is, as soon as it has a certificate; and where it signs those
-/// of others, the tasks that do so, and how far the replacement of its CA is.
+/// Starts the tasks behind `/v1/network`, with pod-network monitoring if it is on.
+fn monitor_networks(
+    aggregator: &Aggregator,
+    config: &AggregatorConfig,
+    pod_network: Option<(NetworkTrust, PodNetwork)>,
+    tasks: &mut Tasks,
+) -> Networks {
+    let (networks, publisher) = Networks::start(aggregator, config.host.clone(), tasks);
+    if let Some(((trust, cluster), ports)) = pod_network.zip(config.pod_network) {
+        let hosts = config.member.bind.iter();
+        let monitor = pod_network::Monitor {
+            trust,
+            bind: hosts.map(|it| (it.ip(), ports.quic()).into()).collect(),
+            revocations: aggregator.transport.revocations().clone(),
+            member: aggregator.member.clone(),
+            edge: aggregator.edge.clone(),
+            cluster,
+            publisher,
+        };
+        tasks.spawn_until_stop("pod network", monitor.run());
+    }
+    networks
+}
+
+/// Waits for this aggregator's certificate, and returns its member. With the built-in CA, it also
+/// starts the tasks that sign certificates, and returns the stage of a CA rotation and what the
+/// endpoint for network probes needs.
 async fn member_spec(
     config: &AggregatorConfig,
     client: &kube::Client,
     tasks: &mut Tasks,
-) -> (start::Spec, watch::Receiver<Option<String>>) {
+) -> (
+    start::Spec,
+    watch::Receiver<Option<String>>,
+    Option<NetworkTrust>,
+) {
     let member = &config.member;
     let (secret, state_dir) = match &config.certificate {
         AggregatorCertificate::Files(files) => {
             let spec = start::Spec::from_config(member, files.credentials(), 0);
-            return (spec, watch::Sender::new(None).subscribe());
+            return (spec, watch::Sender::new(None).subscribe(), None);
         }
         AggregatorCertificate::Authority { secret, state_dir } => (secret, state_dir),
     };
@@ -190,24 +218,42 @@ async fn member_spec(
     let credentials = ca.obtain().await;
     let (registrar, enrolments) = Registrar::new(&ca, client.clone(), who.cluster, namespace);
     tasks.spawn_until_stop("registrar", registrar.run());
+    let network_trust = config.pod_network.map(|_| {
+        NetworkTrust::start(
+            &ca,
+            &member.identity,
+            client.clone(),
+            (namespace, state_dir),
+            tasks,
+        )
+    });
     let rotation = ca.rotation();
     tasks.spawn_until_stop("certificate authority", ca.renew_forever());
     let spec = start::Spec {
         enrolments: Some(enrolments),
         ..start::Spec::from_config(member, credentials, 0)
     };
-    (spec, rotation)
+    (spec, rotation, network_trust)
 }
 
 /// Starts an aggregator's tasks.
 pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Aggregator> {
+    Ok(assemble_with(spec, false, tasks).await?.0)
+}
+
+async fn assemble_with(
+    spec: Spec,
+    pod_network: bool,
+    tasks: &mut Tasks,
+) -> anyhow::Result<(Aggregator, Option<PodNetwork>)> {
     let started = start::start(spec.member, tasks).await?;
     let member = started.handle;
     let (edge, handle, edge_events) = Edge::new(spec.clients, spec.edge);
-    let edge = edge
+    let mut edge = edge
         .with_policies(spec.profile)
         .with_heartbeat_requests(spec.heartbeat_requests)
         .telling(revoke_deleted(started.transport.revocations().clone()));
+    let pod_network = pod_network.then(|| edge.monitor_pod_network());
     let edge_stop = CancellationToken::new();
     let edge_done = CancellationToken::new();
     let run_edge = run_edge(edge, edge_stop.clone(), edge_done.clone());
@@ -231,14 +277,15 @@ pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Aggregato
         subscriber: spec.subscriber,
     };
     tasks.spawn("judge", Judging::new(parts).run(tasks.stop.clone()));
-    Ok(Aggregator {
+    let aggregator = Aggregator {
         member,
         transport: started.transport,
         edge: handle,
         edge_stop,
         edge_done,
         questions,
-    })
+    };
+    Ok((aggregator, pod_network))
 }
 
 impl Aggregator {

@@ -62,5 +62,5 @@ pub use event::{
 };
 pub use revocation::Revocations;
 pub use stats::Stats;
-pub use transport::{OpaqueEvent, OpaqueReceiver, Transport};
 pub use transport::link_stats::LinkStats;
+pub use transport::{OpaqueEvent, OpaqueReceiver, Transport};

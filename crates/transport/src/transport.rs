@@ -2,8 +2,8 @@
 
 #[cfg(feature = "test-hooks")]
 mod hooks;
-mod opaque;
 pub(crate) mod link_stats;
+mod opaque;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

@@ -68,6 +68,10 @@ impl CaManager {
         &self.lifetimes
     }
 
+    pub(super) fn bundle_path(&self) -> PathBuf {
+        self.authorities.clone()
+    }
+
     /// What signs, for the registrar.
     pub(super) fn current(&self) -> CurrentCa {
         self.current.subscribe()

@@ -54,11 +54,22 @@ impl Registrar {
         cluster: ClusterId,
         namespace: &str,
     ) -> (Self, mpsc::Sender<Enrolment>) {
+        Self::for_account(ca, client, cluster, namespace, AGENT_ACCOUNT)
+    }
+
+    /// Like [`Self::new`], for the pods of another ServiceAccount.
+    pub(super) fn for_account(
+        ca: &CaManager,
+        client: Client,
+        cluster: ClusterId,
+        namespace: &str,
+        account: &str,
+    ) -> (Self, mpsc::Sender<Enrolment>) {
         let (sender, asked) = mpsc::channel(WAITING_MAX);
         let signer = Arc::new(Signer {
             client,
             cluster,
-            account: format!("system:serviceaccount:{namespace}:{AGENT_ACCOUNT}"),
+            account: format!("system:serviceaccount:{namespace}:{account}"),
             ca: ca.current(),
             validity: ca.lifetimes().validity,
             spent: SpentTokens::default(),
