@@ -6,6 +6,7 @@
 //! processes may believe in their leadership at the same time when one was frozen between a look
 //! at its clock and its write. The write's resourceVersion precondition is the fence.
 
+mod standalone;
 pub mod state;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+pub use self::standalone::run_for_leader;
 pub use self::state::{Action, Election, Record, Seen, Timing};
 use crate::clock::Clock;
 use crate::fault::{self, Fault};

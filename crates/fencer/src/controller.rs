@@ -112,7 +112,7 @@ impl Reconciler {
         if is_up && known.is_none() && !release::taint(node).ours {
             return Ok(Next::await_change());
         }
-        if !self.context.leadership.leads() {
+        if !self.context.leads() {
             // Only the entry is kept: what this process knew is stale by the time it leads.
             lock(&self.open).insert(name, Progress::default());
             return Ok(Next::requeue(SOON));
@@ -151,7 +151,7 @@ impl Reconciler {
             if Instant::now() >= deadline {
                 return Err(Fault::Timeout(FACTS_MAX_AGE));
             }
-            if !self.context.leadership.leads() {
+            if !self.context.leads() {
                 break;
             }
             progress.memory.attempted(self.origin.elapsed(), &action);

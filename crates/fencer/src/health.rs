@@ -103,7 +103,7 @@ async fn count(context: &Context) -> Result<(), Fault> {
 }
 
 async fn check_due(context: &Context) -> Result<(), Fault> {
-    if !context.leadership.leads() {
+    if !context.leads() {
         return Ok(());
     }
     let api = Api::<NodeLivenessPolicy>::all(context.client.clone());
@@ -119,7 +119,7 @@ async fn check_due(context: &Context) -> Result<(), Fault> {
             (None, Some(_)) => None,
             (Some(fencing), _) => Some(check(context, &policy, &fencing.methods).await),
         };
-        if context.leadership.leads() {
+        if context.leads() {
             let patch = Patch::Merge(
                 json!({"metadata": {"uid": policy.uid()}, "status": {"fencing": status}}),
             );

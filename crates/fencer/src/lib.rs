@@ -9,12 +9,10 @@
 //! | [`device`] | Redfish, fence agents and the cloud shutdown taint |
 //! | `status`, `release` | writes to the `NodeFence`, and to the Node and its pods |
 //! | `health` | periodic checks of the devices, and the gauges |
-//! | `election` | leader election among the fencers |
 
 pub mod config;
 mod controller;
 pub mod device;
-mod election;
 mod health;
 mod http;
 mod leader;
@@ -31,19 +29,24 @@ use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::Store;
 use kube::runtime::{Controller, watcher};
 use kube::{Api, Client, ResourceExt};
-use swimlet_cluster::{Clients, Source};
+use swimlet_cluster::election::{Timing, run_for_leader};
+use swimlet_cluster::{Clients, ElectionConfig, Leadership, Source};
 use swimlet_fence::Ready;
 use swimlet_process::supervisor::{self, Shutdown};
 use swimlet_telemetry::admin::{self, Metrics, Readiness};
+use swimlet_telemetry::catalogue::fencer::LEADER;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 use crate::config::FencerConfig;
-use crate::election::Leadership;
 
 /// The longest wait for the API server or an aggregator.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// The duration of a watch, which bounds how long a dead connection goes unnoticed.
 const WATCH_SECONDS: u32 = 30;
+/// The fencers' Lease.
+const LEASE: &str = "swimlet-fencer";
 
 /// What the fencer's tasks share.
 struct Context {
@@ -51,8 +54,15 @@ struct Context {
     client: Client,
     /// All Nodes, from a watch. The node that is being fenced is always read live.
     nodes: Store<Node>,
-    leadership: Leadership,
+    /// The election only avoids duplicate work. Safety comes from the preconditions of each write.
+    leadership: watch::Sender<Leadership>,
     events: Recorder,
+}
+
+impl Context {
+    fn leads(&self) -> bool {
+        self.leadership.borrow().leads()
+    }
 }
 
 fn watch_config() -> watcher::Config {
@@ -88,12 +98,10 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
         controller: "swimlet.dev/fencer".to_owned(),
         instance: Some(identity.chars().take(128).collect()),
     };
-    let (candidate, leadership) =
-        election::Candidate::new(clients.election, &config.namespace, identity);
     let context = Arc::new(Context {
         config,
         nodes: controller.store(),
-        leadership,
+        leadership: watch::Sender::default(),
         events: Recorder::new(clients.main.clone(), reporter),
         client: clients.main,
     });
@@ -107,10 +115,10 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
         serve.await;
         "admin endpoint"
     });
-    let (nodes, stopping, done) = (context.nodes.clone(), stop_work.clone(), resigned.clone());
+    let (shared, stopping, done) = (context.clone(), stop_work.clone(), resigned.clone());
     tasks.spawn(async move {
         let _done = done.drop_guard();
-        candidate.run(|| marked_nodes(&nodes), stopping).await;
+        elect(&shared, clients.election, identity, stopping).await;
         "election"
     });
     let fences = stop_work
@@ -134,9 +142,28 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
     .await
 }
 
-/// The nodes that swimlet has found unreachable. A leader on one of them is replaced early.
-fn marked_nodes(nodes: &Store<Node>) -> Vec<String> {
-    let nodes = nodes.state().into_iter();
-    let marked = nodes.filter(|node| observe::ready(node) == Ready::Marked);
-    marked.map(|node| node.name_any()).collect()
+/// Runs for leader until `stop`. A leader whose node swimlet has marked is replaced early.
+async fn elect(context: &Context, client: Client, identity: String, stop: CancellationToken) {
+    let config = ElectionConfig {
+        namespace: context.config.namespace.clone(),
+        lease: LEASE.to_owned(),
+        identity,
+        timing: Timing::DEFAULT,
+    };
+    let marked_nodes = || {
+        let nodes = context.nodes.state().into_iter();
+        let marked = nodes.filter(|node| observe::ready(node) == Ready::Marked);
+        marked.map(|node| node.name_any()).collect()
+    };
+    let mut changes = context.leadership.subscribe();
+    let gauge = async {
+        while changes.changed().await.is_ok() {
+            metrics::gauge!(LEADER).set(f64::from(context.leads()));
+        }
+    };
+    let (seed, leadership) = (swimlet_process::random_seed(), context.leadership.clone());
+    tokio::select! {
+        () = run_for_leader(client, config, seed, leadership, marked_nodes, stop) => {}
+        () = gauge => {}
+    }
 }
