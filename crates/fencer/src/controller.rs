@@ -17,6 +17,7 @@ use swimlet_policy::{Method, NodeFence};
 use swimlet_telemetry::catalogue::fencer::ACTIONS;
 use tokio::time::Instant;
 
+use crate::cache::CachedNode;
 use crate::device::{self, Problem, READ_TIMEOUT, State};
 use crate::observe::{self, Observed};
 use crate::{Context, health, release, status};
@@ -62,7 +63,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Runs the controller. Followers run it too, to keep their cache of Nodes warm.
-pub(crate) async fn run(controller: Controller<Node>, context: Arc<Context>) {
+pub(crate) async fn run(controller: Controller<CachedNode>, context: Arc<Context>) {
     let open = Arc::<Mutex<HashMap<String, Progress>>>::default();
     let noted = open.clone();
     let node_of = move |object: NodeFence| {
@@ -75,7 +76,7 @@ pub(crate) async fn run(controller: Controller<Node>, context: Arc<Context>) {
         origin: Instant::now(),
         open: open.clone(),
     });
-    let retry = |node: Arc<Node>, fault: &Fault, _| {
+    let retry = |node: Arc<CachedNode>, fault: &Fault, _| {
         tracing::warn!(
             node = node.name_any(),
             "cannot read the state of the fence: {fault}"
@@ -83,7 +84,7 @@ pub(crate) async fn run(controller: Controller<Node>, context: Arc<Context>) {
         Next::requeue(SOON)
     };
     let reconcile =
-        |node: Arc<Node>, this: Arc<Reconciler>| async move { this.reconcile(&node).await };
+        |node: Arc<CachedNode>, this: Arc<Reconciler>| async move { this.reconcile(&node).await };
     let results = controller
         .with_config(controller::Config::default().concurrency(NODES_AT_ONCE))
         .watches(fences, crate::watch_config(), node_of)

@@ -148,7 +148,7 @@ async fn read(context: &Context, method: &Method, node: &Node) -> Result<State, 
 
 /// Returns whether the node has run without interruption since `before` was read.
 async fn still_runs(context: &Context, before: &Node) -> bool {
-    let now = context.nodes.get(&ObjectRef::from_obj(before));
+    let now = context.nodes.get(&ObjectRef::new(&before.name_any()));
     let same = |now: &Node| {
         observe::ready(now) == Ready::True && observe::boot_id(now) == observe::boot_id(before)
     };
@@ -170,7 +170,7 @@ async fn check(
         .iter()
         .filter(|it| it.type_ != MethodType::CloudShutdownTaint);
     let devices: Vec<_> = methods
-        .flat_map(|method| nodes.iter().map(move |node| (method, &**node)))
+        .flat_map(|method| nodes.iter().map(move |node| (method, &***node)))
         .collect();
     let mut reads = Vec::new();
     for (index, &(method, node)) in devices.iter().enumerate() {

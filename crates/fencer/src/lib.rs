@@ -6,10 +6,12 @@
 //! | --- | --- |
 //! | `controller` | the loop for each node: read, decide, act |
 //! | `observe`, `leader` | the facts, from the API server and the leading aggregator |
+//! | `cache` | what the Node watch keeps of each Node |
 //! | [`device`] | Redfish, fence agents and the cloud shutdown taint |
 //! | `status`, `release` | writes to the `NodeFence`, and to the Node and its pods |
 //! | `health` | periodic checks of the devices, and the gauges |
 
+mod cache;
 pub mod config;
 mod controller;
 pub mod device;
@@ -24,7 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use k8s_openapi::api::core::v1::Node;
 use kube::runtime::events::{Recorder, Reporter};
 use kube::runtime::reflector::Store;
 use kube::runtime::{Controller, watcher};
@@ -39,6 +40,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::cache::CachedNode;
 use crate::config::FencerConfig;
 
 /// The longest wait for the API server or an aggregator.
@@ -53,7 +55,7 @@ struct Context {
     config: FencerConfig,
     client: Client,
     /// All Nodes, from a watch. The node that is being fenced is always read live.
-    nodes: Store<Node>,
+    nodes: Store<CachedNode>,
     /// The election only avoids duplicate work. Safety comes from the preconditions of each write.
     leadership: watch::Sender<Leadership>,
     events: Recorder,
@@ -93,7 +95,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
     );
     tracing::info!(identity, "fencer started");
 
-    let controller = Controller::new(Api::<Node>::all(clients.main.clone()), watch_config());
+    let controller = Controller::new(Api::all(clients.main.clone()), watch_config());
     let reporter = Reporter {
         controller: "swimlet.dev/fencer".to_owned(),
         instance: Some(identity.chars().take(128).collect()),

@@ -17,6 +17,7 @@ use swimlet_fence::{self as rules, Facts, Fence, Other, Phase, Policy, Ready, Re
 use swimlet_policy::{Mode, NodeFence, NodeLivenessPolicy, PowerOn, resolve};
 use swimlet_verdict::{Lifecycle, Verdict};
 
+use crate::cache::CachedNode;
 use crate::{CALL_TIMEOUT, Context, leader, release, status};
 
 /// NodeRestriction keeps a kubelet from adding or removing these labels.
@@ -172,7 +173,7 @@ fn is_control_plane(labels: &BTreeMap<String, String>) -> bool {
 
 /// Returns whether the node's Ready peers are a majority in each of its control-plane roles. Some
 /// distributions run etcd and the API server on different nodes.
-fn quorum_without(node: &Node, all: &[Arc<Node>]) -> bool {
+fn quorum_without(node: &Node, all: &[Arc<CachedNode>]) -> bool {
     let mut roles = CONTROL_PLANE_LABELS
         .iter()
         .filter(|it| node.labels().contains_key(**it));
@@ -188,7 +189,7 @@ fn quorum_without(node: &Node, all: &[Arc<Node>]) -> bool {
     })
 }
 
-fn node_facts(node: &Node, lease: Option<Lease>, all: &[Arc<Node>]) -> rules::Node {
+fn node_facts(node: &Node, lease: Option<Lease>, all: &[Arc<CachedNode>]) -> rules::Node {
     let condition = conditions(node).find(|condition| condition.type_ == "Ready");
     let times = [
         condition.and_then(|it| Some(it.last_heartbeat_time.as_ref()?.0)),
@@ -214,7 +215,7 @@ fn node_facts(node: &Node, lease: Option<Lease>, all: &[Arc<Node>]) -> rules::No
     }
 }
 
-fn settings(policy: &NodeLivenessPolicy, all: &[Arc<Node>]) -> Option<Policy> {
+fn settings(policy: &NodeLivenessPolicy, all: &[Arc<CachedNode>]) -> Option<Policy> {
     let fencing = policy.spec.fencing.as_ref()?;
     let pool = all
         .iter()

@@ -1,0 +1,112 @@
+//! The Nodes in the fencer's cache.
+
+use std::borrow::Cow;
+use std::ops::Deref;
+
+use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, NodeSystemInfo};
+use kube::Resource;
+use kube::api::ObjectMeta;
+use serde::Deserialize;
+
+/// A Node with only its identity, labels, taints, Ready condition, boot ID and system UUID. Managed
+/// fields and the image list make up most of a whole one.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(from = "Node")]
+pub(crate) struct CachedNode(Node);
+
+impl From<Node> for CachedNode {
+    fn from(node: Node) -> Self {
+        let status = node.status.unwrap_or_default();
+        let mut conditions = status.conditions.into_iter().flatten();
+        let ready = conditions.find(|condition| condition.type_ == "Ready");
+        let ready = ready.map(|ready| NodeCondition {
+            message: None,
+            ..ready
+        });
+        Self(Node {
+            metadata: ObjectMeta {
+                name: node.metadata.name,
+                uid: node.metadata.uid,
+                resource_version: node.metadata.resource_version,
+                labels: node.metadata.labels,
+                ..ObjectMeta::default()
+            },
+            spec: node.spec.map(|spec| NodeSpec {
+                taints: spec.taints,
+                ..NodeSpec::default()
+            }),
+            status: Some(NodeStatus {
+                conditions: ready.map(|ready| vec![ready]),
+                node_info: status.node_info.map(|info| NodeSystemInfo {
+                    boot_id: info.boot_id,
+                    system_uuid: info.system_uuid,
+                    ..NodeSystemInfo::default()
+                }),
+                ..NodeStatus::default()
+            }),
+        })
+    }
+}
+
+impl Deref for CachedNode {
+    type Target = Node;
+
+    fn deref(&self) -> &Node {
+        &self.0
+    }
+}
+
+impl Resource for CachedNode {
+    type DynamicType = ();
+    type Scope = <Node as Resource>::Scope;
+
+    fn kind(type_: &()) -> Cow<'_, str> {
+        Node::kind(type_)
+    }
+
+    fn group(type_: &()) -> Cow<'_, str> {
+        Node::group(type_)
+    }
+
+    fn version(type_: &()) -> Cow<'_, str> {
+        Node::version(type_)
+    }
+
+    fn plural(type_: &()) -> Cow<'_, str> {
+        Node::plural(type_)
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        &self.0.metadata
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.0.metadata
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_fields_that_the_fencer_reads_are_cached() {
+        let ready = json!({"type": "Ready", "status": "Unknown", "reason": "r"});
+        let needed = json!({
+            "metadata": {"name": "n", "uid": "u", "resourceVersion": "1", "labels": {"a": "b"}},
+            "spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]},
+            "status": {"conditions": [ready], "nodeInfo": {"bootID": "b", "systemUUID": "s"}},
+        });
+        let mut whole = needed.clone();
+        whole["metadata"]["annotations"] = json!({"c": "d"});
+        whole["metadata"]["managedFields"] = json!([{"manager": "kubelet"}]);
+        whole["spec"]["podCIDR"] = json!("10.0.0.0/24");
+        whole["status"]["images"] = json!([{"names": ["image"]}]);
+        whole["status"]["nodeInfo"]["osImage"] = json!("Linux");
+        whole["status"]["conditions"] = json!([{"type": "DiskPressure", "status": "False"}, ready]);
+        let cached: CachedNode = serde_json::from_value(whole).unwrap();
+        assert_eq!(*cached, serde_json::from_value::<Node>(needed).unwrap());
+    }
+}
