@@ -10,3 +10,4 @@ resources:
   - fencer-secrets.yaml
   - fencer-admission.yaml
   - fencer-disruption.yaml
+  - fencer-priority.yaml
