@@ -24,6 +24,8 @@ spec:
     spec:
       serviceAccountName: swimlet-fencer
       enableServiceLinks: false
+      # The pause container then reaps the children of a fence agent that was killed after a timeout.
+      shareProcessNamespace: true
       # The node's resolver, because the cluster's DNS pods may be on the failed node.
       dnsPolicy: Default
       priorityClassName: system-cluster-critical

@@ -9,7 +9,7 @@ use std::process::Stdio;
 
 use futures::future::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 
 use super::{Credentials, Device, Problem, State};
 
@@ -76,15 +76,17 @@ impl Agent {
         let failed = |error: std::io::Error| {
             Problem::misconfigured(format!("cannot run {}: {error}", self.program.display()))
         };
-        let mut child = Command::new(&self.program)
+        let mut command = Command::new(&self.program);
+        #[cfg(unix)]
+        command.process_group(0);
+        let child = command
             .env_clear()
             .env("PATH", PATH)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(failed)?;
+            .spawn();
+        let Running(child) = &mut Running(child.map_err(failed)?);
         // The action comes first: without one, an agent whose input is cut short would reboot.
         let input = format!("action={action}\n{}", self.input);
         if let Some(mut stdin) = child.stdin.take() {
@@ -100,6 +102,24 @@ impl Agent {
         }
         let status = child.wait().await.map_err(failed)?;
         Ok((status.code(), String::from_utf8_lossy(&output).into_owned()))
+    }
+}
+
+/// An agent's process. Dropping it early kills its helpers too, so that none of them sends a power
+/// command after the timeout.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        #[cfg(unix)]
+        {
+            use rustix::process::{Pid, Signal, kill_process_group};
+            // A child that has been reaped has no ID, so this never hits a reused one.
+            if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+                let _ = kill_process_group(group, Signal::KILL);
+            }
+        }
+        let _ = self.0.start_kill();
     }
 }
 

@@ -1,7 +1,9 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use swimlet_fencer::device::{Agent, Credentials, Device, Problem, State};
+use tokio::time::{sleep, timeout};
 
 use crate::{PASSWORD, map};
 
@@ -12,6 +14,7 @@ while read -r line; do
   echo "$line" >> "$0.log"
   echo "$line" >&2
   case $line in prints=*) echo "${line#*=}" ;; exits=*) code=${line#*=} ;; esac
+  case $line in hangs=*) sleep 600 & echo $! > "$0.helper"; wait ;; esac
 done
 exit "$code"
 "#;
@@ -57,7 +60,30 @@ async fn off_needs_both_the_exit_code_and_the_status_line() {
         std::fs::read_to_string(directory.join("fence_test.log")).unwrap(),
         format!("arguments: 0, HOME: \naction=on\nexits=0\npassword={PASSWORD}\n")
     );
+    // In the same test, because a script cannot run while another thread forks with it open.
+    a_timeout_kills_the_agents_helpers(&program).await;
     std::fs::remove_dir_all(directory).unwrap();
+}
+
+async fn a_timeout_kills_the_agents_helpers(program: &Path) {
+    let agent = agent(program, &[("hangs", "1")]).unwrap();
+    let pid = || std::fs::read_to_string(program.with_extension("helper")).unwrap_or_default();
+    tokio::select! {
+        result = agent.switch(State::Off) => panic!("the agent ended: {result:?}"),
+        () = until(|| pid().ends_with('\n')) => {}
+    }
+    // A zombie has no command line.
+    let command_line = format!("/proc/{}/cmdline", pid().trim());
+    until(|| std::fs::read(&command_line).unwrap_or_default().is_empty()).await;
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    let wait = async {
+        while !condition() {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(30), wait).await.unwrap();
 }
 
 #[test]
