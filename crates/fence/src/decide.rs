@@ -406,6 +406,10 @@ impl<'a> Step<'a> {
             .iter()
             .find(|it| it.can_switch && it.power == Power::Off);
         let device = device.ok_or(Reason::CannotPowerOn)?;
+        // Only this reason shows the error of a failed command.
+        if self.fence.reason != Reason::AwaitingReturn {
+            return Err(Reason::AwaitingReturn);
+        }
         Ok(self.command(Action::PowerOn(device.method.clone())))
     }
 }

@@ -199,3 +199,13 @@ fn a_machine_that_is_powered_on_again_gets_the_whole_delay() {
     assert_eq!(read_at(159, Power::On), Reason::PowerOffDelay);
     assert_eq!(read_at(160, Power::On), Reason::Admitted);
 }
+
+#[test]
+fn a_power_on_does_not_keep_the_reason_that_delayed_it() {
+    let mut facts = facts(&[Power::Off]);
+    (facts.node.taint.ours, facts.node.has_pods) = (true, false);
+    facts.policy.as_mut().unwrap().power_on = PowerOn::Always;
+    let next = saved(&fence(Phase::Released, Reason::AwaitingDetach), &facts);
+    assert_eq!(next, fence(Phase::Released, Reason::AwaitingReturn));
+    assert_eq!(decide(Some(&next), &facts), Action::PowerOn("m0".into()));
+}
