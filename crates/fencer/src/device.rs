@@ -107,6 +107,15 @@ pub(crate) fn can_switch(method: &Method) -> bool {
     !method.read_only && method.type_ != MethodType::CloudShutdownTaint
 }
 
+/// Returns whether the method has a device for the node.
+pub(crate) fn applies(method: &Method, node: &str) -> bool {
+    let mut bmcs = method.redfish.iter().flat_map(|it| &it.targets);
+    let mut agents = method.fence_agent.iter().flat_map(|it| &it.targets);
+    method.type_ == MethodType::CloudShutdownTaint
+        || bmcs.any(|target| target.node == node)
+        || agents.any(|target| target.node == node)
+}
+
 /// Returns the method's device for the node; `None` if the method does not apply to it.
 pub(crate) async fn open(
     context: &Context,

@@ -22,6 +22,7 @@ use swimlet_policy::{
 use swimlet_telemetry::admin::Readiness;
 use swimlet_telemetry::catalogue::fencer::{DEVICES, FENCES, PHASES, STALLED};
 
+use crate::cache::CachedNode;
 use crate::device::{self, Problem, READ_TIMEOUT, State};
 use crate::observe::{self, list};
 use crate::{CALL_TIMEOUT, Context, leader, status};
@@ -139,7 +140,7 @@ async fn read(context: &Context, method: &Method, node: &Node) -> Result<State, 
             Some(device) => device.read().await,
             None => Err(Problem::new(
                 "NoTarget",
-                "the method has no target for the node",
+                "no method has a target for the node",
             )),
         }
     };
@@ -158,6 +159,21 @@ async fn still_runs(context: &Context, before: &Node) -> bool {
             .is_ok_and(|it| it.verdict == Verdict::Running)
 }
 
+/// The devices to check. A node that no method covers is listed with the first method, and fails.
+fn devices<'a>(methods: &'a [Method], nodes: &'a [Arc<CachedNode>]) -> Vec<(&'a Method, &'a Node)> {
+    let mut devices: Vec<(&Method, &Node)> = Vec::new();
+    for node in nodes {
+        let name = node.name_any();
+        let mut own = Vec::from_iter(methods.iter().filter(|it| device::applies(it, &name)));
+        if own.is_empty() {
+            own.extend(methods.first());
+        }
+        own.retain(|method| method.type_ != MethodType::CloudShutdownTaint);
+        devices.extend(own.into_iter().map(|method| (method, &***node)));
+    }
+    devices
+}
+
 async fn check(
     context: &Context,
     policy: &NodeLivenessPolicy,
@@ -166,12 +182,7 @@ async fn check(
     let mut nodes = context.nodes.state();
     nodes.retain(|node| policy.spec.node_selector.matches(node.labels()));
     nodes.sort_by_key(|node| node.name_any());
-    let methods = methods
-        .iter()
-        .filter(|it| it.type_ != MethodType::CloudShutdownTaint);
-    let devices: Vec<_> = methods
-        .flat_map(|method| nodes.iter().map(move |node| (method, &***node)))
-        .collect();
+    let devices = devices(methods, &nodes);
     let mut reads = Vec::new();
     for (index, &(method, node)) in devices.iter().enumerate() {
         if observe::ready(node) == Ready::True {
@@ -216,4 +227,29 @@ async fn check(
         }
     }
     status
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::from_value;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_target_is_a_problem_only_if_no_method_covers_the_node() {
+        let bmc = |name: &str, node: &str| {
+            let targets = [json!({"node": node, "url": "https://bmc.invalid"})];
+            let redfish = json!({"secretName": "s", "targets": targets});
+            from_value(json!({"name": name, "type": "Redfish", "redfish": redfish})).unwrap()
+        };
+        let cloud = from_value(json!({"name": "cloud", "type": "CloudShutdownTaint"})).unwrap();
+        let node = |name| Arc::new(from_value(json!({"metadata": {"name": name}})).unwrap());
+        let nodes = ["a", "b", "c"].map(node);
+        let checked = |methods: &[Method]| {
+            let name = |(method, node): (&Method, &Node)| node.name_any() + &method.name;
+            Vec::from_iter(devices(methods, &nodes).into_iter().map(name))
+        };
+        assert_eq!(checked(&[bmc("1", "a"), bmc("2", "b")]), ["a1", "b2", "c1"]);
+        assert_eq!(checked(&[cloud, bmc("2", "b")]), ["b2"]);
+    }
 }
