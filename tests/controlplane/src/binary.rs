@@ -97,6 +97,14 @@ pub fn coredns_binary() -> Result<PathBuf> {
     built("coredns", "./coredns", "")
 }
 
+/// The CSI driver for tests, built if it is not there yet.
+///
+/// # Errors
+/// When Go is missing or the build fails.
+pub fn csi_binary() -> Result<PathBuf> {
+    built("csi", "./csi", "")
+}
+
 /// All programs come from one module, so that they share the compiled Kubernetes libraries.
 fn built(name: &str, package: &str, link_flags: &str) -> Result<PathBuf> {
     let program = GoProgram {

@@ -24,6 +24,9 @@ mod addons;
 mod credentials;
 mod nodes;
 mod services;
+mod storage;
+
+pub use self::storage::CSI_DRIVER;
 
 /// No kubectl command of a test takes longer.
 const KUBECTL_DEADLINE: Duration = Duration::from_mins(1);

@@ -35,8 +35,8 @@ mod wait;
 mod workdir;
 
 pub use audit::{AuditEvent, AuditStage};
-pub use binary::{Component, controlplane_binary, coredns_binary, helm_binary};
-pub use control_plane::ControlPlane;
+pub use binary::{Component, controlplane_binary, coredns_binary, csi_binary, helm_binary};
+pub use control_plane::{CSI_DRIVER, ControlPlane};
 pub use go::GoProgram;
 pub use host::{Direction, Host};
 pub use http::{http_get, json_of, metric};
