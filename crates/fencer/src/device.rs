@@ -195,7 +195,8 @@ fn system_uuid(context: &Context, node: &Node) -> Result<String, Problem> {
     fn of(node: &Node) -> Option<&String> {
         Some(&node.status.as_ref()?.node_info.as_ref()?.system_uuid)
     }
-    let shares = |other: &CachedNode| other.metadata.name != node.metadata.name && of(other) == of(node);
+    let shares =
+        |other: &CachedNode| other.metadata.name != node.metadata.name && of(other) == of(node);
     let uuid = of(node).filter(|uuid| !uuid.is_empty() && context.nodes.find(shares).is_none());
     uuid.cloned().ok_or_else(|| {
         Problem::misconfigured("the Node has no unique systemUUID; set systemUUID in the target")

@@ -1,27 +1,54 @@
 """Runs sushy-tools' emulator for the machines of a test cluster.
 
-Usage: redfish.py FOLDER ADDRESS PASSWORD
+Usage: redfish.py FOLDER ADDRESS PORT PASSWORD
 
 The power state of a machine is in FOLDER/UUID.power. A command goes into FOLDER/UUID.request,
-and the test carries it out.
+and the test carries it out. FOLDER/UUID.fault may name a fault:
+
+    silent        never answers
+    slow          answers Off, after the fencer's timeout
+    GET CODE      answers Off, with this HTTP status
+    POST CODE     rejects commands with this HTTP status
+    PoweringOff   accepts commands, and stays in this state
 """
 
 import sys
+import time
 from pathlib import Path
 
 import bcrypt
+import flask
 from sushy_tools.emulator import main
 from sushy_tools.emulator.resources.systems.fakedriver import FakeDriver
 
-folder, address, password = Path(sys.argv[1]), sys.argv[2], sys.argv[3]
+folder, (address, port, password) = Path(sys.argv[1]), sys.argv[2:]
+
+
+@main.app.before_request
+def begin_fault():
+    path = folder / f"{(flask.request.view_args or {}).get('identity')}.fault"
+    flask.g.fault = path.read_text() if path.exists() else ""
+    time.sleep({"silent": 3600, "slow": 12}.get(flask.g.fault, 0))
+
+
+@main.app.after_request
+def set_status(response):
+    method, _, code = flask.g.get("fault", "").partition(" ")
+    if method == flask.request.method:
+        response.status_code = int(code)
+    return response
 
 
 def get_power_state(_driver, uuid):
-    return "On" if (folder / f"{uuid}.power").read_text() == "1" else "Off"
+    if flask.g.fault == "PoweringOff":
+        return "PoweringOff"
+    lies = flask.g.fault.startswith(("slow", "GET"))
+    return "On" if (folder / f"{uuid}.power").read_text() == "1" and not lies else "Off"
 
 
 def set_power_state(_driver, uuid, state):
-    (folder / f"{uuid}.request").write_text({"On": "1", "ForceOff": "0"}[state])
+    if not flask.g.fault:
+        (folder / f"{uuid}.request").write_text({"On": "1", "ForceOff": "0"}[state])
 
 
 FakeDriver.get_power_state = get_power_state
@@ -41,5 +68,5 @@ settings = {
 }
 config = folder / "sushy.conf"
 config.write_text("".join(f"SUSHY_EMULATOR_{key} = {value!r}\n" for key, value in settings.items()))
-sys.argv[1:] = ["--fake", "--config", str(config), "--interface", address, "--port", "8443"]
+sys.argv[1:] = ["--fake", "--config", str(config), "--interface", address, "--port", port]
 main.main()

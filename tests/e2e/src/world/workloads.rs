@@ -91,7 +91,7 @@ fn web_pod(node: &Node) -> String {
     format!("{SERVICE}-{}", node.name())
 }
 
-pub(super) fn is_ready(pod: &Pod) -> bool {
+pub(crate) fn is_ready(pod: &Pod) -> bool {
     let mut conditions = pod
         .status
         .iter()

@@ -72,6 +72,7 @@ const STAGES: &[Stage] = stages! {
     fencing::cluster() => {
         "fencing_a_crashed_node_is_released_and_returns": fencing::crash,
         "fencing_a_running_node_is_released_only_once_it_is_off": fencing::cut_off,
+        "fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads,
         "fencing_by_a_fence_agent": fencing::fence_agent,
         "fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
         "fencing_is_confined_by_validation_and_admission": fencing::admission,

@@ -1,0 +1,171 @@
+//! Fencing on a test cluster: the fencer, its policy, emulated BMCs, and workloads to release.
+
+mod bmc;
+mod workload;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use anyhow::{Result, ensure};
+use kube::{Api, Client};
+use serde_json::{Value, json};
+use swimlet_policy::{FencingStatus, NodeFence, NodeFenceStatus, NodeLivenessPolicy, Phase};
+use swimlet_rig::{ControlPlane, Node, eventually};
+
+pub use self::bmc::{Bmcs, PASSWORD};
+pub use self::workload::{Kind, Turn, Workload};
+use crate::{NAMESPACE, Release, SOON, World};
+
+/// The key of the fencer's taint.
+pub const TAINT: &str = "node.kubernetes.io/out-of-service";
+/// The fence agent that the tests use.
+pub const AGENT: &str = "/usr/sbin/fence_ipmilan";
+
+/// Runs kubectl as the admin. The arguments are separated by spaces.
+pub async fn kubectl(cluster: &ControlPlane, line: &str) -> Result<String> {
+    cluster.kubectl(&Vec::from_iter(line.split(' '))).await
+}
+
+/// Runs `kubectl apply`.
+pub async fn apply(cluster: &ControlPlane, object: &Value) -> Result<String> {
+    static NEXT: AtomicUsize = AtomicUsize::new(0);
+    let name = format!("object-{}.json", NEXT.fetch_add(1, Ordering::Relaxed));
+    let file = cluster.folder().join(name);
+    std::fs::write(&file, object.to_string())?;
+    cluster
+        .kubectl(&["apply", "-f", file.to_str().unwrap()])
+        .await
+}
+
+fn hostnames(operator: &str, nodes: &[&str]) -> Value {
+    let hosts = json!({"key": "kubernetes.io/hostname", "operator": operator, "values": nodes});
+    json!({"matchExpressions": [hosts]})
+}
+
+fn on_hosts(operator: &str, nodes: &[&str]) -> Value {
+    let terms = json!({"nodeSelectorTerms": [hostnames(operator, nodes)]});
+    json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}})
+}
+
+/// The policy `workers`, which fences `nodes` with short delays.
+#[must_use]
+pub fn policy(nodes: &[&str], method: Value, mode: &str, power_on: &str) -> Value {
+    json!({
+        "apiVersion": "swimlet.dev/v1alpha1",
+        "kind": "NodeLivenessPolicy",
+        "metadata": {"name": "workers"},
+        "spec": {"nodeSelector": hostnames("In", nodes), "mode": "Enforce", "fencing": {
+            "mode": mode,
+            "maxFenced": "10%",
+            "cooldownSeconds": 0,
+            "powerOffDelaySeconds": 5,
+            "repeatLimit": 32,
+            "powerOn": power_on,
+            "methods": [method],
+        }},
+    })
+}
+
+/// Waits for a node's fence to be in `phase`, with `words` in its reason or message.
+pub async fn wait_fence(client: &Client, node: &str, phase: Phase, words: &str) -> NodeFenceStatus {
+    let fences = Api::<NodeFence>::all(client.clone());
+    let what = format!("the fence of {node} to be {phase:?} with {words:?}");
+    eventually(2 * SOON, &what, async || {
+        let status = fences.get(node).await?.status.unwrap_or_default();
+        let text = format!("{}: {}", status.reason, status.message);
+        let fits = status.phase == phase && text.contains(words);
+        ensure!(fits, "it is {:?} {text}", status.phase);
+        Ok(Some(status))
+    })
+    .await
+    .unwrap()
+}
+
+/// Whether the Node has an `out-of-service` taint.
+#[must_use]
+pub fn is_tainted(node: &k8s_openapi::api::core::v1::Node) -> bool {
+    let mut taints = node.spec.iter().flat_map(|it| it.taints.iter().flatten());
+    taints.any(|taint| taint.key == TAINT)
+}
+
+impl World {
+    /// The nodes without an aggregator.
+    #[must_use]
+    pub fn workers(&self) -> &[Node] {
+        &self.nodes[self.places().len()..]
+    }
+
+    /// Enables the fencer on the aggregators' nodes.
+    pub async fn install_fencer(&self) {
+        // The test has no base image, so the fencer borrows the machine's fence agents.
+        let paths = [
+            ("usr", "/usr"),
+            ("lib", "/usr/lib"),
+            ("lib64", "/usr/lib64"),
+        ];
+        let paths = paths.iter().filter(|(_, path)| Path::new(path).exists());
+        let (volumes, mounts): (Vec<_>, Vec<_>) = paths
+            .map(|(name, path)| {
+                (
+                    json!({"name": name, "hostPath": {"path": path}}),
+                    json!({"name": name, "mountPath": format!("/{name}"), "readOnly": true}),
+                )
+            })
+            .unzip();
+        let places = Vec::from_iter(self.places().iter().map(|it| it.name()));
+        let fencer = json!({
+            "enabled": true,
+            "secrets": ["swimlet-fencing", "ipmi"],
+            "agents": [AGENT],
+            "affinity": on_hosts("In", &places),
+            "extraVolumes": volumes,
+            "extraVolumeMounts": mounts,
+        });
+        let values = format!("--set-json=fencer={fencer}");
+        let upgrade = ["upgrade", "swimlet", "daemonset", "-n", NAMESPACE];
+        let upgrade = [&upgrade[..], &["--reuse-values", &values]].concat();
+        self.helm(Release::current(), &upgrade).await;
+        let rollout = format!("-n {NAMESPACE} rollout status deployment/swimlet-fencer");
+        kubectl(&self.control_plane, &rollout).await.unwrap();
+    }
+
+    /// Starts both kinds of BMC for the workers on a new host, and stores their credentials.
+    pub async fn start_bmcs(&self, host: &str) -> Bmcs {
+        let host = self.control_plane.add_host(host).unwrap();
+        let names = self.workers().iter().map(|it| it.name().to_owned());
+        let bmcs = Bmcs::start(&host, 8443, names.collect()).await;
+        for node in self.workers() {
+            bmcs.start_ipmi(node.name());
+        }
+        bmcs.store_secrets(&self.client, "", PASSWORD).await;
+        bmcs
+    }
+
+    /// Applies a [`policy`], and returns the check of its devices.
+    pub async fn set_policy(&self, policy: &Value) -> FencingStatus {
+        apply(&self.control_plane, policy).await.unwrap();
+        let policies = Api::<NodeLivenessPolicy>::all(self.client.clone());
+        eventually(2 * SOON, "the devices to be checked", async || {
+            let policy = policies.get("workers").await?;
+            let check = policy.status.and_then(|status| status.fencing);
+            Ok(check.filter(|it| Some(it.observed_generation) == policy.metadata.generation))
+        })
+        .await
+        .unwrap()
+    }
+
+    /// Waits until a fenced node is back and has lost the taint.
+    pub async fn wait_returned(&self, node: &Node) -> NodeFenceStatus {
+        let status = wait_fence(&self.client, node.name(), Phase::Completed, "Returned").await;
+        self.wait_untainted(node).await;
+        status
+    }
+
+    /// Waits until a node has no `out-of-service` taint.
+    pub async fn wait_untainted(&self, node: &Node) {
+        let untainted = async || Ok((!is_tainted(&self.node(node.name()).await?)).then_some(()));
+        eventually(SOON, "the taint to go", untainted)
+            .await
+            .unwrap();
+    }
+}
