@@ -41,6 +41,11 @@ e2e-report:
     tests/run --prepare
     cargo test --workspace --bench e2e_report
 
+# From a crash to a StatefulSet's pod on another node, and 20 nodes that are cut off; about 15 minutes.
+fencing-report:
+    tests/run --prepare
+    cargo test --workspace --bench fencing_report
+
 # API server writes with default Leases, with slow Leases and by swimlet; ten minutes.
 api-report:
     tests/run --prepare
