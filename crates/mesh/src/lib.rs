@@ -31,7 +31,6 @@ pub mod api;
 mod budget;
 pub mod constants;
 mod dissemination;
-mod foca_bridge;
 mod health;
 mod home;
 mod join;

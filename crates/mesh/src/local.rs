@@ -10,7 +10,6 @@ use swimlet_protocol::{
 
 use crate::api::Event;
 use crate::constants::{INCARNATION_STEP_MAX, REFUTE_INTERVAL};
-use crate::foca_bridge::Ledger;
 use crate::runtime::Runtime;
 use crate::table::Table;
 use crate::timers::Timer;
@@ -20,7 +19,7 @@ pub(crate) struct Local {
     cluster: ClusterId,
     record: Arc<MemberRecord>,
     key: MemberKey,
-    ledger: Ledger,
+    incarnation: Incarnation,
     /// This member's contribution to the table digest.
     digest: u64,
     refuted_at: Option<Moment>,
@@ -29,13 +28,13 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    pub(crate) fn new(cluster: ClusterId, record: MemberRecord, seed: u64) -> Self {
+    pub(crate) fn new(cluster: ClusterId, record: MemberRecord) -> Self {
         let key = record.key(&cluster);
         let mut local = Self {
             cluster,
             record: Arc::new(record),
             key,
-            ledger: Ledger::new(key, seed),
+            incarnation: Incarnation(0),
             digest: 0,
             refuted_at: None,
             deferred: None,
@@ -61,15 +60,11 @@ impl Local {
     }
 
     pub(crate) const fn incarnation(&self) -> Incarnation {
-        self.ledger.incarnation()
+        self.incarnation
     }
 
     pub(crate) fn is_aggregator(&self) -> bool {
         self.record.role == Role::Aggregator
-    }
-
-    pub(crate) const fn foca_errors(&self) -> u64 {
-        self.ledger.errors()
     }
 
     /// Returns the digest of the table and this member.
@@ -117,9 +112,11 @@ impl Local {
             return false;
         }
         let limit = self.incarnation().0.saturating_add(INCARNATION_STEP_MAX);
-        let Some(incarnation) = self.ledger.refute(Incarnation(accused_at.0.min(limit))) else {
+        let Some(incarnation) = outbid(self.incarnation, Incarnation(accused_at.0.min(limit)))
+        else {
             return false;
         };
+        self.incarnation = incarnation;
         self.update_digest();
         self.refuted_at = Some(now);
         rt.stats.refutations += 1;
@@ -134,5 +131,26 @@ impl Local {
     fn update_digest(&mut self) {
         let (generation, incarnation) = (self.generation(), self.incarnation());
         self.digest = digest_of(self.key, generation, incarnation, MemberState::Alive);
+    }
+}
+
+/// The incarnation that refutes a suspicion (SWIM §4.2). `None` if `own` refutes it already, or if
+/// no higher incarnation exists.
+fn outbid(own: Incarnation, accused_at: Incarnation) -> Option<Incarnation> {
+    let next = Incarnation(accused_at.0.checked_add(1)?);
+    (next > own).then_some(next)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_suspicion_is_refuted_once_and_an_old_one_not_again() {
+        let outbid = |own, accused_at| outbid(Incarnation(own), Incarnation(accused_at));
+        assert_eq!(outbid(0, 0), Some(Incarnation(1)));
+        assert_eq!(outbid(1, 0), None, "already refuted");
+        assert_eq!(outbid(2, 40), Some(Incarnation(41)), "outbids a lie");
+        assert_eq!(outbid(41, u16::MAX), None, "nothing left to outbid it");
     }
 }

@@ -102,7 +102,7 @@ impl Mesh {
     }
 
     fn start(now: Moment, config: Config, commons: Option<Commons>) -> Self {
-        let local = Local::new(config.cluster, config.me, config.seed);
+        let local = Local::new(config.cluster, config.me);
         let key = local.key();
         let mut rt = Runtime::new(now, config.seed ^ key.0);
         rt.timers.set(Timer::Join, now);
@@ -255,7 +255,6 @@ impl Mesh {
         let mut stats = Stats {
             news_dropped: self.gossip.dropped() + self.broadcasts.dropped(),
             news_queue: self.gossip.len() as u64,
-            foca_errors: self.local.foca_errors(),
             members: self.table.len() as u64,
             members_alive: self.table.active() as u64,
             links: self.links.len() as u64,

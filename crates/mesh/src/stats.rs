@@ -54,7 +54,7 @@ pub struct Stats {
     pub dropped_busy: u64,
     /// Outputs dropped because the caller did not poll them.
     pub dropped_outputs: u64,
-    /// Errors returned by foca; each indicates a bug in swimlet.
+    /// Always 0: the mesh does not use foca.
     pub foca_errors: u64,
     /// Members known, ourselves not counted.
     pub members: u64,

@@ -59,7 +59,6 @@ fn meshes_of_all_sizes_form_and_are_quiet() {
                 (stats.news_queue, stats.claims_queue, stats.dropped_outputs),
                 (0, 0, 0)
             );
-            assert_eq!(stats.foca_errors, 0);
             assert_eq!(node.mesh.health(), 0);
         }
     }
@@ -350,7 +349,7 @@ fn members_that_start_knowing_each_other_are_at_rest_and_notice_a_death() {
     for i in net.living() {
         assert_eq!(watchers(&net, i), OBSERVERS, "of {i}");
         let stats = net.nodes[i].mesh.stats();
-        assert_eq!((stats.joins, stats.foca_errors), (0, 0));
+        assert_eq!(stats.joins, 0);
     }
     net.kill(30);
     assert!(net.run_until(15 * SECOND, |net| {
