@@ -74,7 +74,7 @@ pub(crate) async fn run(context: Arc<Context>, profile: watch::Receiver<Option<P
     let mut events = ListWatch::new(collection, seed)
         .when_unavailable(unavailable)
         .events();
-    let (mut known, mut applied) = (Known::default(), Pools::default());
+    let (mut known, mut applied) = (Known::default(), Pools::new(&[], default_profile));
     let (policies, updates) = watch::channel(Vec::new());
     let follow = async {
         let mut recount = tokio::time::interval(COUNT_INTERVAL);
@@ -181,7 +181,7 @@ fn apply(
     let store = &context.store;
     let policies: Vec<_> = known.policies.values().cloned().collect();
     let summaries = pools::summarize(&policies, store.labels_and_marks());
-    let pools = Pools::new(&policies, &summaries, default_profile);
+    let pools = Pools::new(&policies, default_profile);
     if pools != *applied {
         store.set_resolver(pools.clone().into_resolver());
         *applied = pools;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use kube::ResourceExt;
-use swimlet_policy::{self as crd, LabelSelector, NodeLivenessPolicy};
+use swimlet_policy::{self as crd, Defaults, NodeLivenessPolicy};
 use swimlet_verdict::{Limit, Mode, Percent, Policy, Profile};
 
 use crate::policy::{Labels, PolicyResolver};
@@ -30,56 +30,55 @@ pub struct PoolSummary {
     pub overlaps_with: BTreeSet<String>,
 }
 
-/// The settings of all policies, with the strictest limit on marked nodes first.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Pools(Vec<(LabelSelector, Policy)>);
+/// The settings of all policies that affect marking.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Pools {
+    /// Without status and fencing, so that a change to those does not resolve all Nodes again.
+    policies: Vec<NodeLivenessPolicy>,
+    defaults: Defaults,
+}
 
 impl Pools {
-    /// `summaries` has one entry for each policy, in the same order.
-    pub(crate) fn new(
-        policies: &[NodeLivenessPolicy],
-        summaries: &[PoolSummary],
-        default_profile: Profile,
-    ) -> Self {
-        let mut pools: Vec<_> = policies.iter().zip(summaries).collect();
-        pools.sort_by_key(|(policy, pool)| {
-            let limit = policy.spec.max_marked;
-            limit.map_or(usize::MAX, |limit| limit.of(pool.selected))
-        });
-        let settings = |(policy, pool): (&NodeLivenessPolicy, &PoolSummary)| {
-            let spec = &policy.spec;
-            let mut settings =
-                Policy::new(pool.mode, spec.profile.map_or(default_profile, profile));
-            if let Some(max_marked) = spec.max_marked {
-                settings = settings.in_pool(&pool.name, limit(max_marked));
-            }
-            (spec.node_selector.clone(), settings)
+    pub(crate) fn new(policies: &[NodeLivenessPolicy], default_profile: Profile) -> Self {
+        let settings = |policy: &NodeLivenessPolicy| {
+            let mut spec = policy.spec.clone();
+            spec.fencing = None;
+            NodeLivenessPolicy::new(&policy.name_any(), spec)
         };
-        Self(pools.into_iter().map(settings).collect())
+        let defaults = Defaults {
+            // Unused: the Node store has the mode of nodes without a policy.
+            mode: crd::Mode::Observe,
+            profile: match default_profile {
+                Profile::Fast => crd::Profile::Fast,
+                Profile::Default => crd::Profile::Default,
+                Profile::Cautious => crd::Profile::Cautious,
+            },
+        };
+        let policies = policies.iter().map(settings).collect();
+        Self { policies, defaults }
     }
 
     pub(crate) fn into_resolver(self) -> PolicyResolver {
         PolicyResolver::new(move |labels| self.resolve(labels))
     }
 
-    /// Returns the most cautious mode, profile and limit of the policies that select a node.
+    /// Returns a node's settings in the judge's types; `None` if no policy selects it.
     fn resolve(&self, labels: &Labels) -> Option<Policy> {
-        let mut selecting = self
-            .0
-            .iter()
-            .filter(|(selector, _)| selector.matches(labels));
-        let mut resolved = selecting.next()?.1.clone();
-        for (_, other) in selecting {
-            if other.mode == Mode::Observe && resolved.mode == Mode::Enforce {
-                resolved.mode = Mode::Observe;
-                // A node that is never marked must not use up the limit of an enforced pool.
-                resolved.pool.clone_from(&other.pool);
-            }
-            if caution(other.profile) > caution(resolved.profile) {
-                resolved.profile = other.profile;
+        let resolved = crd::resolve(&self.policies, labels);
+        if resolved.policies().is_empty() {
+            return None;
+        }
+        let mut settings = Policy::new(
+            mode(resolved.mode(self.defaults)),
+            profile(resolved.profile(self.defaults)),
+        );
+        for policy in resolved.policies() {
+            if let Some(max_marked) = policy.spec.max_marked {
+                let (name, mode) = (policy.name_any(), mode(policy.spec.mode));
+                settings = settings.also_in_pool(&name, limit(max_marked), mode);
             }
         }
-        Some(resolved)
+        Some(settings)
     }
 }
 
@@ -90,10 +89,7 @@ pub(crate) fn summarize(
 ) -> Vec<PoolSummary> {
     let empty = |policy: &NodeLivenessPolicy| PoolSummary {
         name: policy.name_any(),
-        mode: match policy.spec.mode {
-            crd::Mode::Observe => Mode::Observe,
-            crd::Mode::Enforce => Mode::Enforce,
-        },
+        mode: mode(policy.spec.mode),
         selected: 0,
         marked: 0,
         overlapping: 0,
@@ -130,11 +126,10 @@ const fn profile(profile: crd::Profile) -> Profile {
     }
 }
 
-const fn caution(profile: Profile) -> u8 {
-    match profile {
-        Profile::Fast => 0,
-        Profile::Default => 1,
-        Profile::Cautious => 2,
+const fn mode(mode: crd::Mode) -> Mode {
+    match mode {
+        crd::Mode::Observe => Mode::Observe,
+        crd::Mode::Enforce => Mode::Enforce,
     }
 }
 
@@ -175,10 +170,7 @@ mod tests {
         let nodes = [("a", true), ("a b", false), ("b", false), ("x", true)];
         let nodes = nodes.map(|(keys, is_marked)| (labels(keys), is_marked));
         let summaries = summarize(&policies, nodes.into_iter());
-        (
-            Pools::new(&policies, &summaries, Profile::Cautious),
-            summaries,
-        )
+        (Pools::new(&policies, Profile::Cautious), summaries)
     }
 
     #[test]
@@ -195,17 +187,29 @@ mod tests {
     fn overlapping_policies_resolve_to_the_most_cautious_settings() {
         let (pools, summaries) = example();
         let tenth = Limit::Percent(Percent::new(10).unwrap());
-        let cautious = Policy::new(Mode::Observe, Profile::Cautious).in_pool("b", tenth);
-        assert_eq!(pools.resolve(&labels("a b")), Some(cautious));
-        let observed = pools.resolve(&labels("b c")).unwrap();
-        assert_eq!(
-            (observed.mode, &*observed.pool.unwrap().name),
-            (Mode::Observe, "b")
-        );
+        let observed = Policy::new(Mode::Observe, Profile::Cautious)
+            .also_in_pool("a", Limit::Count(3), Mode::Enforce)
+            .also_in_pool("b", tenth, Mode::Observe);
+        assert_eq!(pools.resolve(&labels("a b")), Some(observed));
+        let enforced = Policy::new(Mode::Enforce, Profile::Cautious)
+            .in_pool("a", Limit::Count(3))
+            .also_in_pool("c", Limit::Count(0), Mode::Enforce);
+        assert_eq!(pools.resolve(&labels("a c")), Some(enforced));
 
         let counts = |pool: &PoolSummary| (pool.selected, pool.marked, pool.overlapping);
         let all: Vec<_> = summaries.iter().map(counts).collect();
         assert_eq!(all, [(2, 1, 1), (2, 0, 1), (0, 0, 0)]);
         assert_eq!(summaries[0].overlaps_with, BTreeSet::from(["b".to_owned()]));
+    }
+
+    /// Guards the Node store's lock: every status write would otherwise resolve all Nodes again.
+    #[test]
+    fn status_and_fencing_are_no_change_of_settings() {
+        let old = policy("a", "a", json!({ "mode": "Enforce" }));
+        let mut new = policy("a", "a", json!({ "mode": "Enforce", "fencing": {} }));
+        new.metadata.generation = Some(2);
+        new.status = Some(crd::NodeLivenessPolicyStatus::default());
+        let settings = |policy| Pools::new(&[policy], Profile::Default);
+        assert_eq!(settings(old), settings(new));
     }
 }

@@ -67,7 +67,7 @@ impl Breakers {
         self.pools.register(pool);
     }
 
-    /// Counts a mark that was decided since the last [`Self::update`] towards its pool's limit.
+    /// Counts a mark that was decided since the last [`Self::update`] towards its pools' limits.
     pub(crate) fn add_mark(&mut self, node: &Node) {
         self.pools.add_mark(node);
     }

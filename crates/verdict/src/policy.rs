@@ -13,8 +13,9 @@ pub struct Policy {
     pub mode: Mode,
     /// The detection profile for the node.
     pub profile: Profile,
-    /// The pool whose limit the node counts towards; `None` if there is no limit.
+    /// The first of the node's [`Self::pools`]; `None` if there is no limit.
     pub pool: Option<Pool>,
+    other_pools: Vec<Pool>,
 }
 
 /// A group of nodes that share a limit on marked nodes.
@@ -29,6 +30,8 @@ pub struct Pool {
     /// same exception: a node whose heartbeats have stopped, or whose kubelet does not answer a
     /// heartbeat request, is marked even above the limit. Kubernetes alone would mark it too.
     pub max_marked: Limit,
+    /// The pool's own mode. A node in observe mode does not use up the limit of an enforced pool.
+    pub mode: Mode,
 }
 
 /// A number of nodes, absolute or relative to the size of a pool.
@@ -48,15 +51,35 @@ impl Policy {
             mode,
             profile,
             pool: None,
+            other_pools: Vec::new(),
         }
     }
 
-    /// Puts the node in the pool `name`, of which at most `max_marked` nodes are marked at once.
+    /// Puts the node in the pool `name`, of which at most `max_marked` nodes are marked at once, and
+    /// in no other.
     #[must_use]
-    pub fn in_pool(mut self, name: &str, max_marked: Limit) -> Self {
-        let name = name.into();
-        self.pool = Some(Pool { name, max_marked });
+    pub fn in_pool(self, name: &str, max_marked: Limit) -> Self {
+        Self::new(self.mode, self.profile).also_in_pool(name, max_marked, self.mode)
+    }
+
+    /// Adds the node to one more pool, whose own mode is `mode`. Every pool's limit applies.
+    #[must_use]
+    pub fn also_in_pool(mut self, name: &str, max_marked: Limit, mode: Mode) -> Self {
+        let pool = Pool {
+            name: name.into(),
+            max_marked,
+            mode,
+        };
+        match self.pool {
+            None => self.pool = Some(pool),
+            Some(_) => self.other_pools.push(pool),
+        }
         self
+    }
+
+    /// Returns every pool that the node counts towards.
+    pub fn pools(&self) -> impl Iterator<Item = &Pool> {
+        self.pool.iter().chain(&self.other_pools)
     }
 }
 

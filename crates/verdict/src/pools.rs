@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::mode::Mode;
 use crate::nodes::Nodes;
 use crate::policy::Pool;
 use crate::state::Node;
 
-/// The counts of every pool that has a node, so there are never more pools than nodes.
+/// The counts of every pool that has a node, which is at most one entry per policy.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pools {
     counts: BTreeMap<Arc<str>, Counts>,
@@ -34,9 +35,11 @@ impl Pools {
             .values_mut()
             .for_each(|counts| *counts = Counts::default());
         for node in nodes.values() {
-            if let Some(counts) = self.counts_mut(node) {
-                counts.nodes += 1;
-                counts.marked += usize::from(node.bears_ours());
+            for pool in node.pools() {
+                if let Some(counts) = self.counts.get_mut(&pool.name) {
+                    counts.nodes += 1;
+                    counts.marked += usize::from(node.bears_ours() && uses_limit(node, pool));
+                }
             }
         }
         self.counts.retain(|_, counts| counts.nodes > 0);
@@ -44,20 +47,25 @@ impl Pools {
 
     /// Counts a mark that was decided after the last [`Self::recount`].
     pub(crate) fn add_mark(&mut self, node: &Node) {
-        if let Some(counts) = self.counts_mut(node) {
-            counts.marked += 1;
+        for pool in node.pools().filter(|pool| uses_limit(node, pool)) {
+            if let Some(counts) = self.counts.get_mut(&pool.name) {
+                counts.marked += 1;
+            }
         }
     }
 
-    /// Whether the node's pool would exceed its limit with this node marked.
+    /// Whether any of the node's pools would exceed its limit with this node marked.
     pub(crate) fn would_exceed_limit(&self, node: &Node) -> bool {
-        node.pool().is_some_and(|pool| {
+        let mut pools = node.pools().filter(|pool| uses_limit(node, pool));
+        pools.any(|pool| {
             let counts = self.counts.get(&pool.name).copied().unwrap_or_default();
             counts.marked + usize::from(!node.bears_ours()) > pool.max_marked.of(counts.nodes)
         })
     }
+}
 
-    fn counts_mut(&mut self, node: &Node) -> Option<&mut Counts> {
-        self.counts.get_mut(&node.pool()?.name)
-    }
+/// A mark that observe mode only reports must not suppress a real one.
+fn uses_limit(node: &Node, pool: &Pool) -> bool {
+    let is_enforced = node.policy.as_ref().map(|policy| policy.mode) == Some(Mode::Enforce);
+    is_enforced || pool.mode == Mode::Observe
 }

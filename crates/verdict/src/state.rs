@@ -167,8 +167,8 @@ impl Node {
         }
     }
 
-    pub(crate) fn pool(&self) -> Option<&Pool> {
-        self.policy.as_ref()?.pool.as_ref()
+    pub(crate) fn pools(&self) -> impl Iterator<Item = &Pool> {
+        self.policy.iter().flat_map(|policy| policy.pools())
     }
 
     /// Whether it counts among the nodes that we watch: it had an agent, and is not

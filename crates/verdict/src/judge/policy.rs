@@ -45,7 +45,7 @@ impl Judge {
             .as_ref()
             .map_or(self.config.profile, |policy| policy.profile);
         known.policy = policy.map(Box::new);
-        if let Some(pool) = known.pool() {
+        for pool in known.pools() {
             self.breakers.register_pool(pool);
         }
         if let Some(writing) = &mut known.writing

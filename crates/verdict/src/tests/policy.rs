@@ -117,6 +117,43 @@ fn a_pool_limit_suppresses_marks_until_heartbeats_stop() {
     }
 }
 
+/// Forty nodes. The first twenty are an enforced pool with this limit. The first ten are also in a
+/// pool with the mode `inner` and a limit of five.
+fn overlapping(limit: Limit, inner: Mode) -> FakeCluster {
+    let mut cluster = FakeCluster::of(40, &["a", "b", "c"], Profile::Default);
+    for index in 0..20 {
+        let policy = match index {
+            0..10 => Policy::new(inner, Profile::Default).in_pool("inner", Limit::Count(5)),
+            _ => enforce(Profile::Default),
+        };
+        let policy = policy.also_in_pool("outer", limit, Mode::Enforce);
+        cluster.set_policy(&format!("n{index}"), Some(policy));
+    }
+    cluster
+}
+
+#[test]
+fn a_node_counts_towards_the_size_and_the_limit_of_each_of_its_pools() {
+    let tenth = Limit::Percent(Percent::new(10).unwrap());
+    for dead in [[0, 1, 2], [0, 1, 13], [0, 12, 13], [11, 12, 13]] {
+        let mut cluster = overlapping(tenth, Mode::Enforce);
+        cluster.each(dead, |host| host.power = false);
+        cluster.run(secs(15));
+        assert_eq!(cluster.writes.len(), 2, "{dead:?}");
+    }
+}
+
+#[test]
+fn an_observed_node_does_not_use_up_the_limit_of_an_enforced_pool() {
+    let mut cluster = overlapping(Limit::Count(1), Mode::Observe);
+    cluster.kill("n0");
+    cluster.run(secs(10));
+    assert_eq!(cluster.verdict("n0"), Verdict::Unreachable);
+    cluster.kill("n13");
+    cluster.run(secs(10));
+    assert_eq!(cluster.written("n13"), [Verdict::Unreachable]);
+}
+
 #[test]
 fn a_node_that_recovers_frees_its_place_in_the_limit() {
     let mut cluster = with_limit(Limit::Count(1));
