@@ -1,4 +1,4 @@
-//! The startup check of the aggregator's RBAC permissions.
+//! The check of the aggregator's RBAC permissions, at startup and when policies change its needs.
 //!
 //! Any user may query its own permissions (`SelfSubjectAccessReview`, through `system:basic-user`),
 //! so a missing verb is reported before an incident needs it.
@@ -18,6 +18,7 @@ use crate::context::Context;
 use crate::fault::{self, Fault};
 use crate::lease::NODE_LEASE_NAMESPACE;
 use crate::mode::Mode;
+use crate::pools::Summaries;
 use swimlet_protocol::Backoff;
 
 /// Longest wait for one review.
@@ -107,9 +108,13 @@ impl fmt::Display for Access {
 
 /// Returns the permissions that an aggregator needs. Observe mode needs no `patch`. Access to the
 /// CA's Secret and ConfigMap, and to TokenReviews, is needed only if the aggregator manages the
-/// mesh CA.
+/// mesh CA. A policy in enforce mode adds the permissions of that mode.
 #[must_use]
 pub fn needed(config: &EdgeConfig) -> Vec<Access> {
+    needed_with(config, &None)
+}
+
+fn needed_with(config: &EdgeConfig, pools: &Summaries) -> Vec<Access> {
     let (namespace, lease) = (&config.election.namespace, &config.election.lease);
     let mut needed = vec![
         Access::cluster("get", "nodes", ""),
@@ -125,7 +130,8 @@ pub fn needed(config: &EdgeConfig) -> Vec<Access> {
             ..Access::cluster("create", "events", "")
         },
     ];
-    if config.mode == Mode::Enforce {
+    let mut pools = pools.iter().flat_map(|pools| pools.iter());
+    if config.mode == Mode::Enforce || pools.any(|pool| pool.mode == Mode::Enforce) {
         needed.extend([
             Access::cluster("patch", "nodes", "status"),
             Access::cluster("get", "pods", ""),
@@ -166,26 +172,55 @@ pub async fn missing(client: &kube::Client, needed: Vec<Access>) -> Result<Vec<A
 /// The missing permissions; `None` until the first check has finished.
 type Missing = Option<Arc<[Access]>>;
 
-/// Returns the result of the latest check, and the task that repeats it while anything is missing.
+/// Returns the result of the latest check, and the task that keeps it current.
 pub(crate) fn task(
     context: &Arc<Context>,
 ) -> (watch::Receiver<Missing>, impl Future<Output = ()> + use<>) {
     let (result, receiver) = watch::channel(None);
     let context = Arc::clone(context);
     let task = async move {
-        check_until_granted(&context, &result).await;
-        // A task that ends stops the process.
-        std::future::pending().await
+        let (client, pools) = (&context.clients.main, context.pools.subscribe());
+        follow(client, &context.config, pools, context.seed(4), &result).await;
     };
     (receiver, task)
 }
 
-async fn check_until_granted(context: &Context, result: &watch::Sender<Missing>) {
+/// Checks again whenever the policies change which permissions are needed. Never returns.
+async fn follow(
+    client: &kube::Client,
+    config: &EdgeConfig,
+    mut pools: watch::Receiver<Summaries>,
+    seed: u64,
+    result: &watch::Sender<Missing>,
+) {
+    loop {
+        let needed = needed_with(config, &pools.borrow_and_update());
+        let check = async {
+            check_until_granted(client, &needed, seed, result).await;
+            std::future::pending().await
+        };
+        let changed = async {
+            let differs = |pools: &Summaries| needed_with(config, pools) != needed;
+            pools.wait_for(differs).await.is_ok()
+        };
+        tokio::select! {
+            () = check => {}
+            true = changed => {}
+        }
+    }
+}
+
+async fn check_until_granted(
+    client: &kube::Client,
+    needed: &[Access],
+    seed: u64,
+    result: &watch::Sender<Missing>,
+) {
     let (first, most) = (Duration::from_secs(1), Duration::from_secs(30));
-    let mut backoff = Backoff::new(first, most, context.seed(4));
+    let mut backoff = Backoff::new(first, most, seed);
     loop {
         let mut retry_after = None;
-        match missing(&context.clients.main, needed(&context.config)).await {
+        match missing(client, needed.to_vec()).await {
             Ok(missing) => {
                 for access in &missing {
                     tracing::error!(
@@ -214,3 +249,6 @@ async fn check_until_granted(context: &Context, result: &watch::Sender<Missing>)
         tokio::time::sleep(backoff.next(retry_after)).await;
     }
 }
+
+#[cfg(test)]
+mod tests;
