@@ -503,6 +503,27 @@ fn slow_leases_without_working_requests_lead_back_in_reverse_order() {
 }
 
 #[test]
+fn a_cluster_that_only_policies_enforce_counts_as_enforced() {
+    let by_policy: Change = |it| {
+        it.mode = "observe".to_owned();
+        it.nodes.by_verdict = [("Alive".to_owned(), 6)].into();
+        it.policies = vec![v1::Policy {
+            mode: "enforce".to_owned(),
+            nodes: 6,
+            ..v1::Policy::default()
+        }];
+    };
+    let check = |name| check_in(name, ("relaxed", "done", 600.0), by_policy);
+    assert_eq!(check("heartbeat requests").health, Health::Fine);
+    assert!(check("regime").next.unwrap().contains("86400"));
+    assert!(check("mode").reason.starts_with("enforce by policy"));
+    finds("heartbeat requests", Health::Odd, &["off, so"], |facts| {
+        by_policy(status(facts, 0));
+        requests(status(facts, 0)).enabled = false;
+    });
+}
+
+#[test]
 fn the_worst_finding_is_the_verdict() {
     let fine = Check::fine("a", "");
     let odd = Check::odd("b", "");

@@ -3,7 +3,7 @@
 use super::super::super::requests::{coverage, with_agent};
 use super::super::super::text::count;
 use super::super::{Check, Health};
-use super::policies::all_are_enforced;
+use super::policies::{all_are_enforced, all_are_observed};
 use super::some;
 use swimlet_api::v1;
 
@@ -67,7 +67,7 @@ fn examine(status: &v1::Status) -> Check {
     if with_agent(requests) == 0 {
         return Check::unknown(NAME, "no node has an agent, so no kubelet can be asked");
     }
-    if !requests.enabled && status.mode == "observe" {
+    if !requests.enabled && all_are_observed(status) {
         return Check::fine(NAME, "off in observe mode")
             .next("to try them, set heartbeat-requests to always: docs/operate/rollout.md");
     }

@@ -6,7 +6,7 @@ use super::super::super::status::saved;
 use super::super::super::text::{age, as_u64, count};
 use super::super::Check;
 use super::super::facts::Facts;
-use super::{leases, some};
+use super::{leases, policies, some};
 use swimlet_api::v1;
 
 /// Silences say something about a cluster once they were counted this long: a working day and a
@@ -192,18 +192,19 @@ pub(super) fn regime(status: &v1::Status) -> Check {
 /// `calm` says that nothing else was found.
 pub(super) fn mode(status: &v1::Status, calm: bool) -> Check {
     let name = "mode";
+    let marked = count(status.writes.written, "node");
+    let since = "since the aggregator started";
     if status.mode != "observe" {
-        let written = count(status.writes.written, "node");
-        return Check::fine(
-            name,
-            format!(
-                "{}: {written} marked since the aggregator started",
-                status.mode
-            ),
-        );
+        return Check::fine(name, format!("{}: {marked} marked {since}", status.mode));
+    }
+    if policies::all_are_enforced(status) {
+        return Check::fine(name, format!("enforce by policy: {marked} marked {since}"));
     }
     let would = count(status.writes.would_write, "node");
-    let reason = format!("observe: {would} would have been marked since the aggregator started");
+    let mut reason = format!("observe: {would} would have been marked {since}");
+    if !policies::all_are_observed(status) {
+        reason = format!("enforce by policy: {marked} marked; otherwise {reason}");
+    }
     if calm {
         let reason =
             format!("{reason}. If all of those were real failures, you can switch to enforce");
