@@ -2,8 +2,8 @@
 # roles:
 #
 #   swimlet-viewer  A ServiceAccount that can only read /v1. The CLI requests a ten-minute token for it.
-#   swimlet-cli     Lets a user request that token, reach the aggregators and read Nodes. It is not bound by
-#                   default: bind it to your operators. Cluster admins already have these permissions.
+#   swimlet-cli     Lets a user request that token, reach the aggregators, and read Nodes, policies and fences. It is
+#                   not bound by default: bind it to your operators. Cluster admins already have these permissions.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -42,10 +42,10 @@ metadata:
   name: swimlet-cli
   namespace: swimlet-system
 rules:
-  # Find the leader, the other pods and the agent DaemonSet.
+  # Find the leaders, the other pods and the agent DaemonSet.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    resourceNames: [swimlet-aggregator]
+    resourceNames: [swimlet-aggregator, swimlet-fencer]
     verbs: [get]
   - apiGroups: [""]
     resources: [pods]
@@ -85,4 +85,7 @@ metadata:
 rules:
   - apiGroups: [""]
     resources: [nodes]
+    verbs: [get, list]
+  - apiGroups: [swimlet.dev]
+    resources: [nodelivenesspolicies, nodefences]
     verbs: [get, list]

@@ -5,6 +5,7 @@
 
 mod checks;
 mod facts;
+mod fencing;
 
 use std::process::ExitCode;
 

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use k8s_openapi::api::core::v1::{Event, Node};
+use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use serde::Serialize;
 use swimlet_cluster::access::Access;
@@ -14,6 +15,7 @@ use swimlet_verdict::Verdict;
 
 use super::aggregators::Sight;
 use super::cluster::Cluster;
+use super::fencing::{self, NodeFencing};
 use super::network::node::NodeNetwork;
 use super::requests::{self, is_suspect};
 use super::status::troubles;
@@ -34,6 +36,8 @@ struct Story {
     past: Vec<v1::Past>,
     /// The Node as the API server has it.
     api: Option<NodeSeen>,
+    #[serde(flatten)]
+    fencing: NodeFencing,
     /// Events about it, oldest first.
     events: Vec<Said>,
     /// Absent unless pod-network monitoring is on.
@@ -86,11 +90,17 @@ async fn gather(cluster: &Cluster, name: &str) -> Story {
     let events: Api<Event> = Api::namespaced(cluster.client.clone(), "default");
     let about = format!("involvedObject.kind=Node,involvedObject.name={name}");
     let about = ListParams::default().fields(&about);
-    let (mut sight, node, events) = tokio::join!(
+    let (mut sight, policies, fences, node, events) = tokio::join!(
         Sight::take(cluster),
+        fencing::list(cluster),
+        fencing::list(cluster),
         cluster.call(nodes.get(name)),
         cluster.call(events.list(&about)),
     );
+    let policies = fencing::or_report(policies, &mut sight);
+    let fences = fencing::or_report(fences, &mut sight);
+    let labels = node.as_ref().ok().map(ResourceExt::labels);
+    let fencing = NodeFencing::of(name, labels, &policies, &fences, cluster.now());
     let path = format!("nodes/{name}");
     let reports = sight.ask_all::<v1::NodeReport>(cluster, &path).await;
     let (reports, silences): (Vec<_>, Vec<_>) = reports.into_iter().partition(Result::is_ok);
@@ -113,6 +123,7 @@ async fn gather(cluster: &Cluster, name: &str) -> Story {
         node: name.to_owned(),
         report,
         past,
+        fencing,
         ..Story::default()
     };
     match node {
@@ -239,6 +250,7 @@ fn page(story: &Story) -> Page {
             page.row("Hold", &text, Tone::Odd);
         }
     }
+    story.fencing.show_policies(&mut page);
     match &story.report {
         Some(report) => {
             verdict(&mut page, report);
@@ -246,6 +258,7 @@ fn page(story: &Story) -> Page {
         }
         None => page.row("Verdict", "unknown: no aggregator responds", Tone::Bad),
     }
+    story.fencing.show_fence(&mut page);
     if let Some(network) = &story.pod_network {
         network.show(&mut page);
     }

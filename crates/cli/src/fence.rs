@@ -94,7 +94,7 @@ impl Request {
     }
 }
 
-fn has_ended(phase: Phase) -> bool {
+pub(crate) fn has_ended(phase: Phase) -> bool {
     matches!(phase, Phase::Completed | Phase::Aborted)
 }
 

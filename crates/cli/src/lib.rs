@@ -12,6 +12,7 @@ mod dashboard;
 mod doctor;
 mod explain;
 mod fence;
+mod fencing;
 mod mark_pods;
 mod network;
 mod oidc;

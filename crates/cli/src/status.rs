@@ -7,6 +7,7 @@ use swimlet_verdict::Verdict;
 
 use super::aggregators::{LeaseSeen, Seen, Sight};
 use super::cluster::Cluster;
+use super::fencing::{self, Fence};
 use super::requests::{self, is_suspect};
 use super::text::{Page, Tone, age, as_u64, count};
 use crate::config::Output;
@@ -25,11 +26,14 @@ struct Glance {
     sight: Sight,
     /// Every Node that is not simply alive, the latest change first.
     nodes: Vec<v1::Standing>,
+    /// The fences that have not ended, stalled ones first.
+    fences: Vec<Fence>,
 }
 
 /// Asks and prints.
 pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
-    let mut sight = Sight::take(cluster).await;
+    let (mut sight, fences) = tokio::join!(Sight::take(cluster), fencing::list(cluster));
+    let fences = fencing::open(&fencing::or_report(fences, &mut sight), cluster.now());
     let mut nodes = Vec::new();
     if sight.best().is_some() {
         match sight.ask_best::<v1::Verdicts>(cluster, "verdicts").await {
@@ -41,7 +45,11 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
     }
     nodes.retain(|node| node.verdict != "Alive" || node.suspected);
     nodes.sort_by_key(|node| node.since_ms);
-    let glance = Glance { sight, nodes };
+    let glance = Glance {
+        sight,
+        nodes,
+        fences,
+    };
     super::print(output, &glance, || page(&glance));
     if glance.sight.best().is_some() {
         ExitCode::SUCCESS
@@ -59,7 +67,11 @@ pub(super) fn page_of(status: v1::Status, verdicts: v1::Verdicts) -> Page {
         ..Seen::default()
     });
     let nodes = verdicts.nodes;
-    page(&Glance { sight, nodes })
+    page(&Glance {
+        sight,
+        nodes,
+        fences: Vec::new(),
+    })
 }
 
 fn page(glance: &Glance) -> Page {
@@ -81,6 +93,7 @@ fn page(glance: &Glance) -> Page {
         cluster_seen(&mut page, status);
     }
     not_alive(&mut page, &glance.nodes);
+    fencing::table(&mut page, &glance.fences);
     aggregators(&mut page, &sight.aggregators);
     troubles(&mut page, sight);
     page

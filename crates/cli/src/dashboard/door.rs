@@ -12,7 +12,7 @@ use axum::{Json, Router};
 use serde::Deserialize;
 use swimlet_protocol::NodeName;
 
-use super::way::{Silence, Way};
+use super::way::{Fences, Silence, Way};
 
 /// The page loads nothing from elsewhere, sends nothing elsewhere, stands in no other page, and
 /// makes no text into HTML or a script, whatever a node is called.
@@ -42,6 +42,7 @@ const PARTS: &[(&str, &str, &str)] = &[
     ("page.css", CSS, include_str!("page/page.css")),
     ("page.js", SCRIPT, include_str!("page/page.js")),
     ("cluster.js", SCRIPT, include_str!("page/cluster.js")),
+    ("fences.js", SCRIPT, include_str!("page/fences.js")),
     ("grid.js", SCRIPT, include_str!("page/grid.js")),
     ("lists.js", SCRIPT, include_str!("page/lists.js")),
     ("network.js", SCRIPT, include_str!("page/network.js")),
@@ -96,6 +97,7 @@ pub(super) fn router(way: Arc<Way>, key: Key) -> Router {
             router.route(&format!("/{{key}}/{name}"), get(part))
         });
     parts
+        .route("/{key}/fences", get(fences))
         .route("/{key}/live", get(news))
         .route("/{key}/nodes/{name}", get(node))
         .route("/{key}/network", get(network))
@@ -143,6 +145,10 @@ async fn news(State(way): State<Arc<Way>>, Query(After { after }): Query<After>)
             .all(|b| b == b'-' || b.is_ascii_alphanumeric())
     };
     told(way.news(after.filter(is_revision).as_deref()).await)
+}
+
+async fn fences(State(way): State<Arc<Way>>) -> Json<Fences> {
+    Json(way.fences().await)
 }
 
 async fn node(State(way): State<Arc<Way>>, Path((_, name)): Path<(String, String)>) -> Response {

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::super::aggregators::{ASK_TIMEOUT, Sight};
 use super::super::cluster::Cluster;
+use super::super::fencing::{self, Fence};
 use super::super::network::overview::Overview;
 use super::super::status::nobody_leads;
 use swimlet_api::v1::live::Head;
@@ -39,6 +40,13 @@ pub(super) struct Silence {
     leader: String,
     troubles: Vec<String>,
     missing_rights: Vec<String>,
+}
+
+/// The open fences, or why they are not known.
+#[derive(Debug, Serialize)]
+pub(super) struct Fences {
+    fences: Vec<Fence>,
+    error: Option<String>,
 }
 
 /// All that matters here of an answer.
@@ -95,6 +103,20 @@ impl Way {
             self.lost.notify_one();
         }
         overview
+    }
+
+    /// Lists the open fences.
+    pub(super) async fn fences(&self) -> Fences {
+        match fencing::list(&self.cluster).await {
+            Ok(fences) => Fences {
+                fences: fencing::open(&fences, self.cluster.now()),
+                error: None,
+            },
+            Err(why) => Fences {
+                fences: Vec::new(),
+                error: fencing::may_have_policies(&*self.sight().await).then(|| why.to_string()),
+            },
+        }
     }
 
     async fn ask(&self, path: &str, limit: Duration) -> Result<Vec<u8>, Silence> {

@@ -1,6 +1,7 @@
 //! The checks, in the order in which one mends things: what a later one needs, an earlier one
 //! looks at.
 
+mod fencing;
 mod leases;
 mod network;
 mod pod_network;
@@ -45,6 +46,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.push(leader(facts));
     checks.push(clocks(facts));
     checks.push(pods::pending(facts));
+    checks.extend(fencing::all(facts));
     let Some(status) = facts.sight.best() else {
         checks.push(agents_by_their_pods(facts));
         checks.push(Check::unknown(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::api::core::v1::{Event, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Api, ListParams};
 use serde::Deserialize;
@@ -17,10 +17,11 @@ use tokio::time::sleep;
 use super::super::aggregators::Sight;
 use super::super::cluster::{API_TIMEOUT, Cluster};
 use super::super::mark_pods;
+use super::fencing::{FencingFacts, is_fencers};
 use swimlet_api::v1;
 
 /// Between two looks at the Lease: a leader renews it every 2 s, and is allowed one failure.
-const LEASE_WATCHED: Duration = Duration::from_secs(5);
+pub(super) const LEASE_WATCHED: Duration = Duration::from_secs(5);
 /// Nodes in one answer: some 10 MB with the images that each lists.
 const PAGE: usize = 250;
 /// Pages that are read: as many Nodes as swimlet watches.
@@ -47,6 +48,7 @@ pub(super) struct Facts {
     pub(super) verdicts: Option<v1::Verdicts>,
     /// The failed nodes that still have Ready pods, from the leader or else from the API server.
     pub(super) pods_pending: Option<Result<Vec<String>, Fault>>,
+    pub(super) fencing: FencingFacts,
     /// Agents that are wanted, and that are ready, by the DaemonSet.
     pub(super) agents: Option<(i32, i32)>,
     /// Warnings in swimlet's namespace, the latest first; only if no aggregator answers.
@@ -63,6 +65,8 @@ pub(super) struct NodeFacts {
     pub(super) zone: String,
     pub(super) hold: Option<Hold>,
     pub(super) ready: bool,
+    /// Whether it has the fencer's taint.
+    pub(super) fenced: bool,
     /// `lastHeartbeatTime` of its Ready condition, by its own clock.
     pub(super) heartbeat: Option<Timestamp>,
 }
@@ -81,8 +85,9 @@ impl Facts {
             let verdicts = sight.ask_best::<v1::Verdicts>(cluster, "verdicts").await;
             (sight, verdicts)
         };
-        let ((mut sight, verdicts), later, nodes, agents) = tokio::join!(
+        let ((mut sight, verdicts), fencing, later, nodes, agents) = tokio::join!(
             sight,
+            FencingFacts::gather(cluster),
             later,
             nodes(cluster),
             cluster.call(sets.get("swimlet-agent")),
@@ -126,6 +131,7 @@ impl Facts {
             nodes: nodes.ok(),
             verdicts: verdicts.ok(),
             pods_pending: Some(pods_pending),
+            fencing,
             agents: agents.map(|status| (status.desired_number_scheduled, status.number_ready)),
             warnings,
         }
@@ -220,7 +226,15 @@ struct ListMeta {
 struct NodeObject {
     metadata: Metadata,
     #[serde(default)]
+    spec: NodeSpec,
+    #[serde(default)]
     status: NodeStatus,
+}
+
+#[derive(Default, Deserialize)]
+struct NodeSpec {
+    #[serde(default)]
+    taints: Vec<Taint>,
 }
 
 #[derive(Deserialize)]
@@ -257,6 +271,7 @@ impl From<NodeObject> for NodeFacts {
         Self {
             hold: Hold::among(&node.metadata.annotations),
             ready: ready.is_some_and(|ready| ready.status == "True"),
+            fenced: node.spec.taints.iter().any(is_fencers),
             heartbeat: ready.and_then(|ready| ready.last_heartbeat_time.as_ref().map(|at| at.0)),
             zone: node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default(),
             name: node.metadata.name,

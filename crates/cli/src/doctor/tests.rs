@@ -8,6 +8,7 @@ use super::facts::NodeFacts;
 use super::*;
 use swimlet_api::v1;
 
+mod fencing;
 mod network;
 mod pod_network;
 
@@ -24,6 +25,7 @@ fn node(index: usize) -> NodeFacts {
         zone: format!("zone-{}", index % 3),
         hold: None,
         ready: true,
+        fenced: false,
         heartbeat: Some(now() - SignedDuration::from_secs(60)),
     }
 }

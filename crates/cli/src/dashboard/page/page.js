@@ -1,6 +1,7 @@
 // The status page: asks for what has changed, and shows it.
 
 import { Cluster } from "./cluster.js";
+import { Fences } from "./fences.js";
 import { Grid } from "./grid.js";
 import { Episodes, NodeList } from "./lists.js";
 import { watchNetwork } from "./network.js";
@@ -17,6 +18,7 @@ const OLD_AFTER_MS = 7_000;
 
 const $ = (id) => document.getElementById(id);
 const cluster = new Cluster();
+new Fences({ root: $("fences"), note: $("fences-note"), table: $("fences-table"), body: $("fences-list") }).watch();
 const panel = new NodePanel({ root: $("node"), title: $("node-title"), close: $("node-close"), body: $("node-body") });
 const open = (name, from) => panel.open(name, from);
 const grid = new Grid($("zones"), $("legend"), open);
@@ -41,7 +43,8 @@ function showState(silence) {
 
 function showFacts({ head }) {
   const { writes } = head;
-  const written = head.mode === "enforce" ? `${count(writes.written, "node")}, ${count(writes.pods_marked, "pod")}` : `none; ${number(writes.would_write)} would have been marked`;
+  // A policy can enforce where the aggregator's own mode is observe.
+  const written = head.mode === "enforce" || writes.written > 0 ? `${count(writes.written, "node")}, ${count(writes.pods_marked, "pod")}` : `none; ${number(writes.would_write)} would have been marked`;
   const brakes = head.brakes.join(", ");
   const facts = [
     ["Leader", head.leads ? head.name : "none responds", !head.leads],

@@ -105,7 +105,7 @@ function judged({ head, counts, nodes: all }) {
   const unseen = counts.unseen > 0 && `${count(counts.unseen, "node")} cannot be checked by peers; see the list below.`;
   const unready = counts.unready > 0 && `Reachable but not Ready, or not yet evaluated by this leader: ${count(counts.unready, "node")}.`;
   if (counts.down + counts.held > 0) {
-    const done = head.mode === "enforce" ? "swimlet marks failed nodes Ready=Unknown, and their pods leave their Services." : "Observe mode: swimlet changes nothing and only reports what it would do.";
+    const done = head.mode === "enforce" ? "swimlet marks failed nodes Ready=Unknown, and their pods leave their Services." : "Observe mode: swimlet only reports what it would do, except where a policy enforces.";
     return told("odd", "Working", nodes(counts), done, unseen, unready, flaps);
   }
   const suspected = counts.suspected > 0 && `${count(counts.suspected, "node")} suspected by peers; verification is in progress.`;

@@ -1,0 +1,51 @@
+// The open fences. They come from the API server, so they stay current while no aggregator responds.
+
+import { count, element, number, plain, span } from "./say.js";
+
+const EVERY_MS = 3_000;
+/** Longer than the command waits for the API server. */
+const ANSWER_WITHIN_MS = 15_000;
+const ROWS_MAX = 50;
+
+export class Fences {
+  constructor({ root, note, table, body }) {
+    Object.assign(this, { root, note, table, body });
+  }
+
+  async watch() {
+    for (;;) {
+      if (!document.hidden) this.#show(await load().catch(() => ({ fences: [], error: this.root.hidden ? null : "the dashboard command does not respond" })));
+      await new Promise((done) => setTimeout(done, EVERY_MS));
+    }
+  }
+
+  #show({ fences, error }) {
+    const rows = fences.slice(0, ROWS_MAX);
+    this.root.hidden = rows.length === 0 && !error;
+    this.table.hidden = rows.length === 0;
+    const stalled = fences.filter((fence) => fence.stalled).length;
+    const more = fences.length > rows.length ? `; the first ${number(rows.length)} are shown` : "";
+    this.note.textContent = plain(error ? `Unknown: ${error}.` : `${count(fences.length, "open fence")}, ${number(stalled)} stalled${more}`);
+    // Replacing the rows would clear a selection, and they have commands to copy.
+    const selection = getSelection();
+    if (selection.isCollapsed || !this.body.contains(selection.anchorNode)) this.body.replaceChildren(...rows.map(row));
+  }
+}
+
+async function load() {
+  const answer = await fetch("fences", { signal: AbortSignal.timeout(ANSWER_WITHIN_MS) });
+  return answer.json();
+}
+
+function row(fence) {
+  const cell = (textContent, className = "") => element("td", { textContent, className });
+  return element(
+    "tr",
+    {},
+    cell(fence.node),
+    fence.stalled ? cell(`${fence.phase}, stalled`, "bad") : cell(fence.phase),
+    cell(fence.since_s === null ? "" : span(fence.since_s * 1_000)),
+    cell(`${fence.reason}: ${fence.message}`),
+    cell(fence.next),
+  );
+}

@@ -1,0 +1,153 @@
+//! The checks of fencing. Each is left out where it has nothing to examine.
+
+use kube::ResourceExt;
+use swimlet_fence::Reason;
+use swimlet_policy::{MethodType, NodeLivenessPolicy};
+
+use super::super::facts::Facts;
+use super::super::fencing::TAINT;
+use super::{Check, some};
+use crate::fencing::{self, Fence, Unreadable};
+use crate::status::GRANT;
+use crate::text::{age, as_u64, count};
+
+/// Fencers that the manifests deploy. One of them may run on the node that fails.
+const FENCERS: usize = 2;
+/// The fencer checks the devices every five minutes. An older result says little.
+const DEVICE_CHECK_MAX_AGE_S: i64 = 3_600;
+/// The leading aggregator's confirmation and the release of the pods each take seconds.
+const SHORT_STEP_MAX_S: u64 = 120;
+
+pub(super) fn all(facts: &Facts) -> Vec<Check> {
+    let tainted = facts.nodes.iter().flatten().filter(|node| node.fenced);
+    let tainted: Vec<_> = tainted.map(|node| node.name.as_str()).collect();
+    let (policies, fences) = match (&facts.fencing.policies, &facts.fencing.fences) {
+        (Ok(policies), Ok(fences)) => (policies, fencing::open(fences, facts.now)),
+        _ if tainted.is_empty() && !fencing::may_have_policies(&facts.sight) => return Vec::new(),
+        (Err(why), _) | (_, Err(why)) => return vec![unreadable("fencing", why)],
+    };
+    let fencing = policies.iter().filter(|it| it.spec.fencing.is_some());
+    let is_needed = fencing.clone().next().is_some() || !fences.is_empty();
+    let mut checks = Vec::from_iter(is_needed.then(|| fencer(facts)));
+    checks.extend(fencing.filter_map(|policy| devices(facts, policy)));
+    checks.extend(open_fences(&fences));
+    checks.extend(stray_taints(tainted, &fences));
+    checks
+}
+
+fn unreadable(name: &'static str, why: &Unreadable) -> Check {
+    match why {
+        Unreadable::Forbidden(_) => Check::unknown(name, format!("{why}. {GRANT}")),
+        Unreadable::Failed(..) => Check::unknown(name, why.to_string()),
+    }
+}
+
+fn fencer(facts: &Facts) -> Check {
+    const NAME: &str = "fencer";
+    let (pods, leader) = match (&facts.fencing.pods, &facts.fencing.leader) {
+        (Ok(pods), _) if pods.is_empty() => {
+            let reason = format!(
+                "there is no fencer pod in namespace {}, so no node is fenced and no fence ends",
+                facts.namespace
+            );
+            return Check::broken(NAME, reason).next("see docs/operate/fencing.md");
+        }
+        (Ok(pods), Ok(leader)) => (pods, leader),
+        (Err(why), _) | (_, Err(why)) => return unreadable(NAME, why),
+    };
+    let ready = pods.iter().filter(|is_ready| **is_ready).count();
+    let share = format!("{ready} of {} ready", count(as_u64(pods.len()), "pod"));
+    let look = format!(
+        "kubectl -n {} describe pods -l app.kubernetes.io/component=fencer",
+        facts.namespace
+    );
+    let Some(leader) = leader else {
+        let reason = format!("no fencer renews the Lease, so no node is fenced; {share}");
+        return Check::broken(NAME, reason).next(look);
+    };
+    // An identity is the node's name and a random suffix.
+    let node = leader.rsplit_once('_').map_or(&**leader, |(node, _)| node);
+    let reason = format!("the fencer on {node} is the leader; {share}");
+    if ready < FENCERS {
+        return Check::odd(NAME, format!("{reason}, so there is no standby")).next(look);
+    }
+    Check::fine(NAME, reason)
+}
+
+/// Reports the fencer's latest check of one policy's devices; `None` if its methods have no device.
+fn devices(facts: &Facts, policy: &NodeLivenessPolicy) -> Option<Check> {
+    const NAME: &str = "fence devices";
+    let mut methods = policy.spec.fencing.as_ref()?.methods.iter();
+    methods.find(|method| method.type_ != MethodType::CloudShutdownTaint)?;
+    let name = policy.name_any();
+    let unknown = |why: &str| Some(Check::unknown(NAME, format!("{name}: {why}")));
+    let check = policy.status.as_ref().and_then(|it| it.fencing.as_ref());
+    let check = check.filter(|it| Some(it.observed_generation) == policy.metadata.generation);
+    let Some(check) = check else {
+        return unknown("the fencer has not checked them since the policy changed");
+    };
+    let problems = check.problems.iter();
+    let problems = problems.map(|it| format!("{} of {} ({})", it.method, it.node, it.reason));
+    if let Some(first) = check.problems.first() {
+        let reason = format!(
+            "{name}: {} failed the check: {}. On {}: {}",
+            count(as_u64(check.problems.len()), "device"),
+            some(&problems.collect::<Vec<_>>()),
+            first.node,
+            first.message
+        );
+        let look = format!("kubectl describe nodelivenesspolicy {name}");
+        return Some(Check::odd(NAME, reason).next(look));
+    }
+    let age_s = facts.now.duration_since(check.last_check_time.0).as_secs();
+    if age_s > DEVICE_CHECK_MAX_AGE_S {
+        let age = age(age_s.unsigned_abs() * 1_000);
+        return unknown(&format!("the latest check was {age} ago"));
+    }
+    if check.healthy_devices <= 0 {
+        return unknown("no device was checked, because no Ready node has one");
+    }
+    let healthy = count(check.healthy_devices.unsigned_abs().into(), "device");
+    let reason = format!("{name}: {healthy} passed the check");
+    Some(Check::fine(NAME, reason))
+}
+
+fn open_fences(fences: &[Fence]) -> Option<Check> {
+    const NAME: &str = "fences";
+    let is_stuck = |fence: &&Fence| {
+        let reason = Reason::parse(&fence.reason);
+        let is_short = matches!(reason, Some(Reason::NotConfirmed | Reason::ProvenOff));
+        fence.stalled || (is_short && fence.since_s > Some(SHORT_STEP_MAX_S))
+    };
+    let stuck: Vec<_> = fences.iter().filter(is_stuck).collect();
+    let list = |fences: &[&Fence]| {
+        let name = |it: &&Fence| format!("{} ({:?}, {})", it.node, it.phase, it.reason);
+        let names: Vec<_> = fences.iter().map(name).collect();
+        (count(as_u64(names.len()), "fence"), some(&names))
+    };
+    let Some(first) = stuck.first() else {
+        let next = format!("swimlet explain {}", fences.first()?.node);
+        let (number, names) = list(&Vec::from_iter(fences));
+        return Some(Check::fine(NAME, format!("{number} open: {names}")).next(next));
+    };
+    let (number, names) = list(&stuck);
+    let reason = format!(
+        "{number} stalled: {names}. On {}: {}",
+        first.node, first.message
+    );
+    Some(Check::broken(NAME, reason).next(format!("swimlet explain {}", first.node)))
+}
+
+/// Only a fencer removes its taint, so one that was uninstalled during a fence leaves it behind.
+fn stray_taints(mut tainted: Vec<&str>, fences: &[Fence]) -> Option<Check> {
+    let is_fenced = |node: &str| fences.iter().any(|it| it.node == node && it.allows_taint());
+    tainted.retain(|node| !is_fenced(node));
+    let remove = format!("kubectl taint node {} {TAINT}-", tainted.first()?);
+    let reason = format!(
+        "swimlet's out-of-service taint is on {} without a fence: {}. No new pods start there, and \
+         Kubernetes may force-detach volumes. A working fencer removes the taint within seconds",
+        count(as_u64(tainted.len()), "node"),
+        some(&tainted)
+    );
+    Some(Check::odd("fence taints", reason).next(remove))
+}
