@@ -4,6 +4,7 @@ mod port;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -224,6 +225,16 @@ impl HollowKubelet {
         Ok(())
     }
 
+    /// Like [`resume`](Self::resume), after a reboot: the report that makes the Node Ready has a new boot ID.
+    ///
+    /// # Errors
+    ///
+    /// As [`resume`](Self::resume).
+    pub async fn reboot(&self) -> Result<(), PortError> {
+        self.agent.reboots.fetch_add(1, Ordering::Relaxed);
+        self.resume().await
+    }
+
     async fn run(&self, lease: Option<Lease>, fresh: bool) {
         let mut running = self.running.lock().await;
         if running.is_some() {
@@ -264,6 +275,7 @@ struct Agent {
     jitter: std::sync::Mutex<SplitMix64>,
     /// When its Pods became ready, which is what it restores them with.
     pods_ready_at: Time,
+    reboots: AtomicU32,
 }
 
 impl Agent {
@@ -274,6 +286,7 @@ impl Agent {
             client,
             jitter,
             pods_ready_at: now(),
+            reboots: AtomicU32::new(0),
         }
     }
 
@@ -416,10 +429,13 @@ impl Agent {
         let since = ready
             .and_then(|condition| condition.last_transition_time)
             .unwrap_or_else(now);
-        let patch = json!({"status": {
+        let mut patch = json!({"status": {
             "$setElementOrder/conditions": [{"type": "Ready"}],
             "conditions": [ready_condition(&since)],
         }});
+        if let reboots @ 1.. = self.reboots.load(Ordering::Relaxed) {
+            patch["status"]["nodeInfo"] = json!({"bootID": format!("reboot-{reboots}")});
+        }
         nodes
             .patch_status(
                 &self.spec.name,

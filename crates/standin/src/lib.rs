@@ -1,7 +1,7 @@
 //! An in-process stand-in for the Kubernetes API server, for the demo and for fast tests.
 //!
-//! [`Standin::start`] serves nodes, pods, events, leases, secrets, config maps and namespaces over real HTTP/1.1 on
-//! loopback, to the same kube client that runs in production. Around that it offers what tests need: a request log ([`Standin::requests`]),
+//! [`Standin::start`] serves nodes, pods, events, leases, secrets, config maps, namespaces and volume attachments over real
+//! HTTP/1.1 on loopback, to the same kube client that runs in production. Around that it offers what tests need: a request log ([`Standin::requests`]),
 //! staged faults ([`Standin::hold`], [`Standin::answer_next`], [`Standin::away`], [`Standin::compact`]), and hollow
 //! kubelets ([`Standin::kubelet`]) that treat their Node, Lease and Pods as a kubelet does and can die, silently or not.
 //!
@@ -16,8 +16,8 @@
 //! - **Writes**: one resource version counter; a stale version is 409; a write that changes nothing is not written and
 //!   keeps its version; `status` and the rest do not touch one another; `metadata.uid` is a precondition in a PUT (409)
 //!   and an immutable field in a PATCH (422, but 409 first if the version is stale too, as it is for a Node re-created
-//!   under its old name); a PUT without a version is refused for Leases and unconditional elsewhere; a PUT creates
-//!   missing Leases and Events only.
+//!   under its old name); a PUT without a version is refused for Leases, volume attachments and custom resources,
+//!   and unconditional elsewhere; a PUT creates missing Leases and Events only.
 //! - **Strategic merge patch** with the merge keys of `k8s.io/api` and its directives (`$patch`, `$setElementOrder`,
 //!   `$deleteFromPrimitiveList`, `$retainKeys`); JSON merge patch, which replaces lists.
 //! - **Watches**: the state first when no version is given, changes from a version otherwise, selectors seen as
@@ -45,7 +45,8 @@
 //!   cannot be deleted, nor can collections.
 //! - Objects are decoded as the types of `k8s-openapi` (1.33): fields that are newer are dropped, and the validation is
 //!   that of Leases, Events, names and metadata only. There is no defaulting beyond a new Pod's status (always
-//!   `BestEffort`), and only Pods have a `generation`.
+//!   `BestEffort`), and only Pods and custom resources have a `generation`.
+//! - swimlet's custom resources ([`Standin::install_crds`]) are stored as sent: no validation, defaults or pruning.
 //! - The syntax of labels and annotations is not checked, nor which fields of a Node or a Pod may change.
 //! - A request is cancelled when its client hangs up while it is held by a [`Hold`]; the real server would carry on.
 //! - No controllers: no taints, no endpoint slices, no evictions.

@@ -3,6 +3,7 @@
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Event, Namespace, Node, Pod, Secret};
 use k8s_openapi::api::events::v1::Event as EventsV1;
+use k8s_openapi::api::storage::v1::VolumeAttachment;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -17,10 +18,13 @@ pub(crate) enum Resource {
     Namespaces,
     Secrets,
     ConfigMaps,
+    VolumeAttachments,
+    Policies,
+    Fences,
 }
 
 impl Resource {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Nodes,
         Self::Pods,
         Self::Events,
@@ -28,20 +32,36 @@ impl Resource {
         Self::Namespaces,
         Self::Secrets,
         Self::ConfigMaps,
+        Self::VolumeAttachments,
+        Self::Policies,
+        Self::Fences,
     ];
 
+    /// Whether it is one of swimlet's custom resources.
+    pub(crate) fn is_custom(self) -> bool {
+        matches!(self, Self::Policies | Self::Fences)
+    }
+
     pub(crate) fn is_namespaced(self) -> bool {
-        !matches!(self, Self::Nodes | Self::Namespaces)
+        !self.is_custom()
+            && !matches!(
+                self,
+                Self::Nodes | Self::Namespaces | Self::VolumeAttachments
+            )
     }
 
     pub(crate) fn has_status(self) -> bool {
-        matches!(self, Self::Nodes | Self::Pods | Self::Namespaces)
+        self.is_custom()
+            || matches!(
+                self,
+                Self::Nodes | Self::Pods | Self::Namespaces | Self::VolumeAttachments
+            )
     }
 
     /// Whether a PUT without a resource version is taken as "whatever is there now" (`AllowUnconditionalUpdate` of
-    /// the strategies in `pkg/registry`): everywhere but for Leases.
+    /// the strategies in `pkg/registry`): everywhere but for Leases, attachments and custom resources.
     pub(crate) fn allows_unconditional_update(self) -> bool {
-        self != Self::Leases
+        !self.is_custom() && !matches!(self, Self::Leases | Self::VolumeAttachments)
     }
 
     /// Whether a PUT creates what is not there (`AllowCreateOnUpdate`).
@@ -75,6 +95,7 @@ impl Resource {
                 &["metadata.name", "metadata.namespace"]
             }
             Self::Namespaces => &["metadata.name", "status.phase"],
+            Self::VolumeAttachments | Self::Policies | Self::Fences => &["metadata.name"],
         }
     }
 
@@ -96,7 +117,7 @@ pub(crate) struct Endpoint {
 }
 
 /// The whole surface; for a resource with two spellings the stored one stands first.
-const ENDPOINTS: [Endpoint; 8] = [
+const ENDPOINTS: [Endpoint; 11] = [
     endpoint(Resource::Secrets, "", "v1", "Secret", "secrets", "secrets"),
     endpoint(
         Resource::ConfigMaps,
@@ -132,6 +153,30 @@ const ENDPOINTS: [Endpoint; 8] = [
         "Lease",
         "leases",
         "leases.coordination.k8s.io",
+    ),
+    endpoint(
+        Resource::VolumeAttachments,
+        "storage.k8s.io",
+        "storage.k8s.io/v1",
+        "VolumeAttachment",
+        "volumeattachments",
+        "volumeattachments.storage.k8s.io",
+    ),
+    endpoint(
+        Resource::Policies,
+        "swimlet.dev",
+        "swimlet.dev/v1alpha1",
+        "NodeLivenessPolicy",
+        "nodelivenesspolicies",
+        "nodelivenesspolicies.swimlet.dev",
+    ),
+    endpoint(
+        Resource::Fences,
+        "swimlet.dev",
+        "swimlet.dev/v1alpha1",
+        "NodeFence",
+        "nodefences",
+        "nodefences.swimlet.dev",
     ),
 ];
 
@@ -204,6 +249,8 @@ impl Endpoint {
             Resource::Namespaces => canonical::<Namespace>(object),
             Resource::Secrets => canonical::<Secret>(object),
             Resource::ConfigMaps => canonical::<ConfigMap>(object),
+            Resource::VolumeAttachments => canonical::<VolumeAttachment>(object),
+            Resource::Policies | Resource::Fences => Ok(object),
         }
     }
 
@@ -242,7 +289,12 @@ impl Target {
             "apis" => parts.next()?,
             _ => return None,
         };
-        if parts.next()? != "v1" {
+        let version = if group == "swimlet.dev" {
+            "v1alpha1"
+        } else {
+            "v1"
+        };
+        if parts.next()? != version {
             return None;
         }
         let rest: Vec<String> = parts.collect();

@@ -1,7 +1,7 @@
 //! From an HTTP request to an answer.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, to_bytes};
@@ -36,6 +36,8 @@ pub(crate) struct Shared {
     pub(crate) bookmark_period: Duration,
     pub(crate) watches: Arc<Semaphore>,
     pub(crate) watches_refused: AtomicU64,
+    /// Whether swimlet's custom resources are served.
+    pub(crate) has_crds: AtomicBool,
     pub(crate) stopping: CancellationToken,
     /// The API server that answers in place of the store, if there is one.
     pub(crate) upstream: Option<Upstream>,
@@ -170,9 +172,11 @@ impl Call<'_> {
         if !accepts_json(text_of(self.headers, header::ACCEPT)) {
             return Err(ApiError::not_acceptable());
         }
+        let has_crds = self.shared.has_crds.load(Ordering::Relaxed);
         let endpoint = self
             .target
             .endpoint()
+            .filter(|endpoint| has_crds || !endpoint.resource.is_custom())
             .ok_or_else(ApiError::path_not_found)?;
         if self.target.subresource.is_some()
             && !matches!(self.verb, Verb::Get | Verb::Update | Verb::Patch)

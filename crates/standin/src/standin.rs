@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::Router;
@@ -199,6 +199,7 @@ impl Standin {
             bookmark_period: options.bookmark_period,
             watches: Arc::new(Semaphore::new(WATCHES_MAX)),
             watches_refused: AtomicU64::new(0),
+            has_crds: AtomicBool::new(false),
             stopping: CancellationToken::new(),
             upstream,
         });
@@ -257,6 +258,11 @@ impl Standin {
     /// As [`kube::Client::try_from`].
     pub fn client_named(&self, user_agent: &str) -> Result<Client, kube::Error> {
         Client::try_from(self.config(user_agent))
+    }
+
+    /// Serves `NodeLivenessPolicy` and `NodeFence` from now on, without their schemas. Until then they are 404.
+    pub fn install_crds(&self) {
+        self.shared.has_crds.store(true, Ordering::Relaxed);
     }
 
     /// The requests answered so far, oldest first, up to the newest 65,536.

@@ -264,8 +264,8 @@ fn succeed(place: &Place, current: &Value, mut next: Value) -> Result<Value, Api
     }
     // Copied parts may be absent on both sides; the canonical form makes that one.
     let mut next = decode(&place.endpoint.storage(), next)?;
-    if resource == Resource::Pods {
-        // `updatePodGeneration` in `pkg/registry/core/pod/strategy.go`.
+    if resource == Resource::Pods || resource.is_custom() {
+        // `updatePodGeneration` in `pkg/registry/core/pod/strategy.go`; custom resources follow the same rule.
         let generation = current["metadata"]["generation"].as_u64().unwrap_or(0);
         let is_changed = next["spec"] != current["spec"];
         next["metadata"]["generation"] = (generation + u64::from(is_changed)).into();
@@ -288,12 +288,17 @@ fn born(place: &Place, mut object: Value, ids: &mut SplitMix64) -> Value {
             object["metadata"]["generation"] = 1.into();
             object["status"] = json!({"phase": "Pending", "qosClass": "BestEffort"});
         }
+        Resource::Policies | Resource::Fences => {
+            object["metadata"]["generation"] = 1.into();
+            copy(&mut object, &Value::Null, &["status"]);
+        }
         Resource::Namespaces => object["status"] = json!({"phase": "Active"}),
         Resource::Nodes
         | Resource::Events
         | Resource::Leases
         | Resource::Secrets
-        | Resource::ConfigMaps => {}
+        | Resource::ConfigMaps
+        | Resource::VolumeAttachments => {}
     }
     object
 }
@@ -303,11 +308,7 @@ fn validate(place: &Place, object: &Value) -> Result<(), ApiError> {
     match place.endpoint.resource {
         Resource::Leases => validate_lease(place, object),
         Resource::Events => validate_event(place, object),
-        Resource::Nodes
-        | Resource::Pods
-        | Resource::Namespaces
-        | Resource::Secrets
-        | Resource::ConfigMaps => Ok(()),
+        _ => Ok(()),
     }
 }
 

@@ -1,6 +1,8 @@
 use http::{Request, header};
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
+use kube::api::{
+    Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams, PostParams,
+};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 use swimlet_standin::{Matcher, Verb};
@@ -169,4 +171,46 @@ async fn requests_are_logged_with_who_and_what() {
             .count(),
         2
     );
+}
+
+/// Guards what the fencer relies on: a status subresource, generations, and conditional updates.
+#[tokio::test]
+async fn custom_resources_are_served_once_their_crds_are_installed() {
+    let standin = standin().await;
+    let kind = GroupVersionKind::gvk("swimlet.dev", "v1alpha1", "NodeFence");
+    let fences: Api<DynamicObject> = Api::all_with(
+        standin.client().expect("client"),
+        &ApiResource::from_gvk(&kind),
+    );
+    let params = PostParams::default();
+    let new = object(json!({"metadata": {"name": "n1"}, "spec": {"a": 1}, "status": {"b": 1}}));
+    assert_eq!(
+        refusal(fences.create(&params, &new).await),
+        refused(404, "NotFound")
+    );
+
+    standin.install_crds();
+    let mut fence = fences.create(&params, &new).await.expect("creates");
+    assert_eq!(fence.data, json!({"spec": {"a": 1}}));
+    fence.data = json!({"spec": {"a": 2}, "status": {"b": 2}});
+    let stored = fences
+        .replace_status("n1", &params, &fence)
+        .await
+        .expect("updates");
+    assert_eq!(stored.data, json!({"spec": {"a": 1}, "status": {"b": 2}}));
+    assert_eq!(stored.metadata.generation, Some(1));
+    assert_eq!(
+        refusal(fences.replace("n1", &params, &fence).await),
+        refused(409, "Conflict")
+    );
+    assert_eq!(
+        refusal(fences.replace("n1", &params, &new).await),
+        refused(422, "Invalid")
+    );
+    fence.metadata = stored.metadata;
+    let stored = fences
+        .replace("n1", &params, &fence)
+        .await
+        .expect("updates");
+    assert_eq!(stored.metadata.generation, Some(2));
 }
