@@ -7,6 +7,8 @@
     reason = "a test that cannot go on fails"
 )]
 
+#[path = "ask/fencing.rs"]
+mod fencing;
 #[path = "ask/network.rs"]
 mod network;
 

@@ -9,6 +9,7 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod fences;
 mod network;
 
 use std::io::{Read, Write};
