@@ -40,3 +40,22 @@ spec:
         # Drop the pod label, or every rollout would create new series for every agent.
         - regex: pod
           action: labeldrop
+---
+# Selects nothing unless the fencer is enabled.
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: swimlet-fencer
+  namespace: swimlet-system
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: swimlet
+      app.kubernetes.io/component: fencer
+  podMetricsEndpoints:
+    - port: admin
+      path: /metrics
+      interval: 15s
+      relabelings:
+        - sourceLabels: [__meta_kubernetes_pod_node_name]
+          targetLabel: node

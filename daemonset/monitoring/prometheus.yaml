@@ -21,9 +21,9 @@ scrape_configs:
         action: drop
       - source_labels: [__meta_kubernetes_pod_node_name]
         target_label: node
-      # Only aggregators get a pod label. On agents, every rollout would create new series.
+      # Only aggregators and fencers get a pod label. On agents, every rollout would create new series.
       - source_labels:
           - __meta_kubernetes_pod_label_app_kubernetes_io_component
           - __meta_kubernetes_pod_name
-        regex: aggregator;(.+)
+        regex: (?:aggregator|fencer);(.+)
         target_label: pod

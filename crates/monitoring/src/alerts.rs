@@ -10,6 +10,7 @@
 
 mod brakes;
 mod cover;
+mod fencing;
 mod leaders;
 mod members;
 mod pod_network;
@@ -28,6 +29,7 @@ pub const ALL: &[Alert] = &[
     regime::UNSAFE_LEASES,
     writes::WRITER_STALLED,
     pods::PODS_PENDING,
+    fencing::FENCE_STALLED,
     leaders::TWO_LEADERS,
     members::CERTIFICATE_EXPIRED,
     pod_network::UNHEALTHY,
@@ -36,6 +38,11 @@ pub const ALL: &[Alert] = &[
     leaders::ABSENT,
     writes::WRITES_FAILING,
     writes::WRITES_WITHHELD,
+    fencing::NO_FENCER_LEADER,
+    fencing::FENCE_OVERDUE,
+    fencing::ACTIONS_FAILING,
+    fencing::DEVICE_FAILING,
+    fencing::NODE_FENCED,
     regime::NODES_UNREPORTED,
     regime::REQUESTS_UNAVAILABLE,
     cover::MEMBERS_MISSING,

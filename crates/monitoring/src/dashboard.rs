@@ -4,6 +4,7 @@
 //! Prometheus adds no such label. What nodes are by verdict comes from the aggregator that
 //! leads, as in the alerts.
 
+mod fencing;
 mod glance;
 mod members;
 mod pod_network;
@@ -114,6 +115,7 @@ pub const SWIMLET: Dashboard = Dashboard {
         members::MESH,
         members::AGENTS,
         work::API,
+        fencing::FENCING,
         pod_network::POD_NETWORK,
     ],
 };

@@ -11,6 +11,7 @@
     reason = "a test that cannot go on fails"
 )]
 
+mod fencing;
 mod night;
 
 use std::path::Path;
@@ -100,7 +101,13 @@ fn the_manifests_are_what_they_say() {
         .collect();
     assert_eq!(
         kinds,
-        ["ConfigMap", "PodMonitor", "PodMonitor", "PrometheusRule"]
+        [
+            "ConfigMap",
+            "PodMonitor",
+            "PodMonitor",
+            "PodMonitor",
+            "PrometheusRule"
+        ]
     );
 }
 
@@ -121,21 +128,31 @@ async fn none_holds(prometheus: &Prometheus) {
 
 async fn panels_have_data(prometheus: &Prometheus) {
     for (panel, query) in dashboard::queries(&SWIMLET) {
-        let expr = query.expr.replace("$cluster", ".*");
-        let expr = expr
-            .replace("$__rate_interval", "20s")
-            .replace("$__range", "1h");
-        if expr.contains("swimlet_pod_network_") {
-            // Monitoring is off in this mesh, so these series must not exist.
+        if fencing::is_about_fencing(query.expr) || query.expr.contains("swimlet_pod_network_") {
+            // These features are off in this mesh, so their series must not exist.
+            let expr = filled_in(query.expr);
             assert!(prometheus.query(&expr).await.unwrap().is_empty(), "{expr}");
-            continue;
+        } else {
+            panel_has_data(prometheus, panel.title, query.expr).await;
         }
-        let what = format!("data in {:?}: {expr}", panel.title);
-        let seen = eventually(SOON, &what, async || {
-            let found = prometheus.query(&expr).await?;
-            let numbers = found.iter().all(|series| series.value != "NaN");
-            Ok((!found.is_empty() && numbers).then_some(()))
-        });
-        seen.await.unwrap();
     }
+}
+
+/// Replaces Grafana's variables.
+fn filled_in(query: &str) -> String {
+    query
+        .replace("$cluster", ".*")
+        .replace("$__rate_interval", "20s")
+        .replace("$__range", "1h")
+}
+
+async fn panel_has_data(prometheus: &Prometheus, title: &str, query: &str) {
+    let expr = filled_in(query);
+    let what = format!("data in {title:?}: {expr}");
+    let seen = eventually(SOON, &what, async || {
+        let found = prometheus.query(&expr).await?;
+        let numbers = found.iter().all(|series| series.value != "NaN");
+        Ok((!found.is_empty() && numbers).then_some(()))
+    });
+    seen.await.unwrap();
 }

@@ -69,7 +69,8 @@ pub(crate) async fn pass(mesh: Mesh, prometheus: Prometheus) {
     let mut night = Night {
         mesh,
         prometheus,
-        fired: BTreeSet::new(),
+        // The fencer has a test of its own.
+        fired: crate::fencing::ALERTS.into(),
     };
     night.a_pool_joins_that_is_set_up_wrongly().await;
     night.kubernetes_stops_watching_heartbeats().await;

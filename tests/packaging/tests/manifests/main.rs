@@ -214,7 +214,10 @@ fn what_the_operator_reads_bears_the_labels_that_it_wants() {
         .map(|object| object["kind"].as_str().unwrap())
         .collect::<Vec<_>>();
     labelled.sort_unstable();
-    assert_eq!(labelled, ["PodMonitor", "PodMonitor", "PrometheusRule"]);
+    assert_eq!(
+        labelled,
+        ["PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"]
+    );
 }
 
 /// In another namespace nothing points to the usual one, and the chart does not own the namespace.

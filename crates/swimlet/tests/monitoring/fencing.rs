@@ -1,0 +1,190 @@
+//! A real fencer, whose fence agent is a script that fails on request.
+
+use std::collections::BTreeSet;
+use std::fs::{self, Permissions};
+use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use serde_json::{from_value, json};
+use swimlet_fixtures::fencing::{create, set_status};
+use swimlet_fixtures::leader::kubeconfig;
+use swimlet_fixtures::mesh::{AGGREGATORS, Mesh, Process, address, name};
+use swimlet_fixtures::prometheus::{Prometheus, SOON};
+use swimlet_monitoring::dashboard::{self, SWIMLET};
+use swimlet_rig::eventually;
+
+use crate::{RULES, is_apart, night, panel_has_data, repeat_apart};
+
+/// The alerts that this test fires.
+pub(crate) const ALERTS: [&str; 6] = [
+    "SwimletFenceDeviceFailing",
+    "SwimletFenceStalled",
+    "SwimletFenceActionsFailing",
+    "SwimletFenceOverdue",
+    "SwimletNodeFenced",
+    "SwimletNoFencerLeader",
+];
+const PROGRAM: &str = env!("CARGO_BIN_EXE_swimlet");
+const NAMESPACE: &str = "swimlet-system";
+const NODES: usize = 6;
+const VICTIM: usize = NODES - 1;
+/// Reports the state in the file beside it, and never changes the power.
+const AGENT: &str = r#"#!/bin/sh
+case "$(grep action=) $(cat "$0.state")" in
+  "action=status on") exit 0 ;;
+  "action=status off") echo "Status: OFF"; exit 2 ;;
+  *) exit 1 ;;
+esac
+"#;
+
+/// Whether a query needs a fencer.
+pub(crate) fn is_about_fencing(query: &str) -> bool {
+    query.contains("swimlet_fence")
+}
+
+#[test]
+fn a_failing_fence_device_fires_each_alert_of_the_fencer() {
+    if !is_apart() {
+        return repeat_apart("fencing::a_failing_fence_device_fires_each_alert_of_the_fencer");
+    }
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let mesh = Mesh::start(NODES, Path::new(PROGRAM)).await;
+        let prometheus = Prometheus::start(&mesh, &night::faster(RULES));
+        let fencer = start_fencer(&mesh).await;
+        prometheus.scrape_with(&mesh, &[fencer_address()]);
+        prometheus.formed(NODES).await;
+        fail_and_recover(&mesh, &prometheus).await;
+        for (panel, query) in dashboard::queries(&SWIMLET) {
+            if is_about_fencing(query.expr) {
+                panel_has_data(&prometheus, panel.title, query.expr).await;
+            }
+        }
+
+        drop(fencer);
+        firing(&prometheus, &["SwimletNoFencerLeader"]).await;
+        prints(&mesh, &["doctor"], &["no fencer renews the Lease"]);
+        prometheus.scrape(&mesh);
+        firing(&prometheus, &[]).await;
+    });
+}
+
+async fn fail_and_recover(mesh: &Mesh, prometheus: &Prometheus) {
+    let [device, stalled, actions, overdue, fenced, _] = ALERTS;
+    let node = name(VICTIM);
+    firing(prometheus, &[device]).await;
+    let findings = ["node-1 is the leader", "bmc of node-6 (AgentFailed)"];
+    prints(mesh, &["doctor"], &findings);
+
+    mesh.kill(VICTIM).await;
+    firing(prometheus, &[device, stalled]).await;
+    prints(mesh, &["explain", &node], &["stalled Reason NoProof"]);
+    report(mesh, "on");
+    firing(prometheus, &[device, stalled, actions, overdue]).await;
+    prints(mesh, &["status"], &["PoweringOff (PowerOffTimedOut)"]);
+    report(mesh, "off");
+    firing(prometheus, &[device, fenced]).await;
+    prints(mesh, &["explain", &node], &["Proof bmc reported"]);
+
+    prints(mesh, &["unfence", &node], &["Completed"]);
+    report(mesh, "on");
+    mesh.revive(VICTIM).await;
+    prometheus.formed(NODES).await;
+    // The next check would come in five minutes.
+    let unchecked = json!({ "fencing": null });
+    set_status(mesh.standin(), "NodeLivenessPolicy", "db", unchecked).await;
+    firing(prometheus, &[]).await;
+}
+
+fn fencer_address() -> SocketAddr {
+    SocketAddr::new(address(0), 10_274)
+}
+
+/// Sets what the fence agent reports.
+fn report(mesh: &Mesh, state: &str) {
+    fs::write(mesh.folder().join("fence_test.state"), state).unwrap();
+}
+
+/// Starts a fencer with a policy for one node, whose device fails.
+async fn start_fencer(mesh: &Mesh) -> Process {
+    let (folder, standin) = (mesh.folder(), mesh.standin());
+    let agent = folder.join("fence_test");
+    fs::write(&agent, AGENT).unwrap();
+    fs::set_permissions(&agent, Permissions::from_mode(0o755)).unwrap();
+    report(mesh, "broken");
+    let target = json!({ "node": name(VICTIM), "parameters": { "plug": "1" } });
+    let policy = json!({
+        "nodeSelector": { "matchLabels": { "kubernetes.io/hostname": name(VICTIM) } },
+        "mode": "Enforce",
+        "fencing": { "mode": "Enforce", "powerOffDelaySeconds": 0, "methods": [{
+            "name": "bmc", "type": "FenceAgent", "timeoutSeconds": 5,
+            "fenceAgent": { "program": "fence_test", "targets": [target] },
+        }] },
+    });
+    create(standin, "NodeLivenessPolicy", "db", policy).await;
+    for index in 0..AGGREGATORS {
+        pod(mesh, "aggregator", index, 10_273).await;
+    }
+    pod(mesh, "fencer", 0, fencer_address().port()).await;
+
+    let accounts = Api::<ServiceAccount>::namespaced(standin.client().unwrap(), NAMESPACE);
+    let request = from_value(json!({ "spec": { "audiences": ["swimlet"] } })).unwrap();
+    let params = PostParams::default();
+    let issued = accounts.create_token_request("swimlet-fencer", &params, &request);
+    let token = issued.await.unwrap().status.unwrap().token;
+    fs::write(folder.join("token"), token).unwrap();
+    kubeconfig(folder, standin);
+    let mut command = Command::new(PROGRAM);
+    command
+        .args(["fencer", "--node-name=node-1", "--log-level=warn"])
+        .arg(format!("--admin-bind={}", fencer_address()))
+        .args(["--kubeconfig".into(), folder.join("kubeconfig")])
+        .args(["--token-file".into(), folder.join("token")])
+        .args(["--fence-agents".into(), agent]);
+    Process::start(&command)
+}
+
+/// Creates the pod by which the fencer and the commands find a process.
+async fn pod(mesh: &Mesh, component: &str, index: usize, port: u16) {
+    let pods = Api::<Pod>::namespaced(mesh.standin().client().unwrap(), NAMESPACE);
+    let pod_name = format!("{component}-{index}");
+    let labels =
+        json!({ "app.kubernetes.io/name": "swimlet", "app.kubernetes.io/component": component });
+    let container = json!({ "name": "c", "ports": [{ "name": "admin", "containerPort": port }] });
+    let pod = from_value(json!({
+        "metadata": { "name": pod_name, "labels": labels },
+        "spec": { "nodeName": name(index), "containers": [container] },
+    }));
+    let params = PostParams::default();
+    pods.create(&params, &pod.unwrap()).await.unwrap();
+    let status = json!({ "status": { "phase": "Running", "podIP": address(index) } });
+    let (params, patch) = (PatchParams::default(), Patch::Merge(status));
+    pods.patch_status(&pod_name, &params, &patch).await.unwrap();
+}
+
+/// Waits until these alerts of the fencer fire, and no other of them.
+async fn firing(prometheus: &Prometheus, wanted: &[&str]) {
+    let seen = eventually(2 * SOON, &format!("{wanted:?}"), async || {
+        let firing = prometheus.firing().await?;
+        let ours = ALERTS.into_iter().filter(|alert| firing.contains(*alert));
+        let is_wanted = BTreeSet::from_iter(ours) == wanted.iter().copied().collect();
+        anyhow::ensure!(is_wanted, "{firing:?} fire");
+        Ok(Some(()))
+    });
+    seen.await.unwrap();
+}
+
+fn prints(mesh: &Mesh, args: &[&str], parts: &[&str]) {
+    let mut command = Command::new(PROGRAM);
+    command.env_clear().args(args).arg("--kubeconfig");
+    let output = command.arg(mesh.folder().join("kubeconfig")).output();
+    let output = output.unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in parts {
+        assert!(words.contains(part), "{part:?} is missing in:\n{text}");
+    }
+}
