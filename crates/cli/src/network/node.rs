@@ -6,7 +6,7 @@ use swimlet_api::v1::network::Finding;
 use super::LISTED_MAX;
 use crate::aggregators::Sight;
 use crate::cluster::Cluster;
-use crate::text::{Page, Tone, age};
+use crate::text::{Page, Tone};
 
 /// What the leader knows about one node's pod network.
 #[derive(Debug, Serialize)]
