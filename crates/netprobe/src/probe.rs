@@ -60,15 +60,12 @@ pub struct Probe {
     echo: Echo,
     route: Arc<Route>,
     /// Dials and TCP checks. The member bounds their number.
-    pending: FuturesUnordered<BoxFuture<'static, Done>>,
+    pending: FuturesUnordered<BoxFuture<'static, Option<Input>>>,
+    /// The attempt to reach the leader, if there is one.
+    connecting: FuturesUnordered<BoxFuture<'static, Option<Connected>>>,
     leader: Option<MemberKey>,
     /// How the last attempt reached the leader, so that only changes are logged.
     last_route: Option<Option<bool>>,
-}
-
-enum Done {
-    Member(Option<Input>),
-    Leader(Option<Connected>),
 }
 
 impl Probe {
@@ -99,6 +96,7 @@ impl Probe {
             echo,
             route: Arc::new(Route::new(spec.seeds, spec.relay)),
             pending: FuturesUnordered::new(),
+            connecting: FuturesUnordered::new(),
             leader: None,
             last_route: None,
         })
@@ -137,7 +135,8 @@ impl Probe {
                 biased;
                 () = &mut stop => return,
                 () = &mut failed => return,
-                Some(done) = self.pending.next() => self.finished(done),
+                Some(input) = self.pending.next() => input,
+                Some(connected) = self.connecting.next() => Some(self.connected(connected)),
                 Some(event) = self.events.recv() => self.received(event),
                 nonce = self.echo.reply() => Some(Input::EchoReply { nonce }),
                 () = sleep_until(wake) => Some(Input::Tick),
@@ -171,11 +170,7 @@ impl Probe {
         })
     }
 
-    fn finished(&mut self, done: Done) -> Option<Input> {
-        let connected = match done {
-            Done::Member(input) => return input,
-            Done::Leader(connected) => connected,
-        };
+    fn connected(&mut self, connected: Option<Connected>) -> Input {
         self.leader = connected.map(|it| it.leader);
         let relayed = connected.map(|it| it.relayed);
         if self.last_route.replace(relayed) != Some(relayed) {
@@ -185,7 +180,7 @@ impl Probe {
                 None => warn!("cannot reach the leading aggregator; retrying"),
             }
         }
-        Some(relayed.map_or(Input::LeaderDown, |relayed| Input::LeaderUp { relayed }))
+        relayed.map_or(Input::LeaderDown, |relayed| Input::LeaderUp { relayed })
     }
 
     /// The transport counts the datagrams that it cannot send, and the member repeats them.
@@ -202,11 +197,13 @@ impl Probe {
             }
             Output::ConnectLeader => {
                 let route = Arc::clone(&self.route);
-                let connect = async move { Done::Leader(route.connect(&transport).await) };
-                self.pending.push(Box::pin(connect));
+                let connect = async move { route.connect(&transport).await };
+                self.connecting.clear();
+                self.connecting.push(Box::pin(connect));
             }
             Output::Close { peer } => transport.close(peer),
             Output::CloseLeader => {
+                self.connecting.clear();
                 if let Some(leader) = self.leader.take() {
                     transport.close(leader);
                 }
@@ -240,19 +237,19 @@ impl Probe {
     }
 }
 
-async fn dial(transport: Transport, peer: MemberKey, address: SocketAddr) -> Done {
+async fn dial(transport: Transport, peer: MemberKey, address: SocketAddr) -> Option<Input> {
     let failed = transport.connect(peer, address).await.err();
-    Done::Member(failed.map(|error| Input::DialFailed {
+    failed.map(|error| Input::DialFailed {
         peer,
         answered: error != DialError::Timeout,
-    }))
+    })
 }
 
 /// Nothing listens on the port, but a reset shows that the pod's kernel is reachable.
-async fn check_tcp(id: u64, address: SocketAddr) -> Done {
+async fn check_tcp(id: u64, address: SocketAddr) -> Option<Input> {
     let connected = timeout(TCP_TIMEOUT, TcpStream::connect(address)).await;
     let answered = connected.is_ok_and(|result| {
         result.map_or_else(|it| it.kind() == ErrorKind::ConnectionRefused, |_| true)
     });
-    Done::Member(Some(Input::TcpChecked { id, answered }))
+    Some(Input::TcpChecked { id, answered })
 }
