@@ -475,7 +475,7 @@ mod tests {
     #[test]
     fn the_reference_page_has_every_setting() {
         let page = include_str!("../../../../docs/reference/configuration.md");
-        for setting in SETTINGS {
+        for setting in SETTINGS.iter().chain(PROBE_ONLY) {
             let row = format!("| `{}` | `{}` |", setting.key, setting.value);
             // Two roles may have a setting of one name, each with its own meaning.
             let mut rows = page.lines().filter(|line| line.starts_with(&row));
