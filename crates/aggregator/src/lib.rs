@@ -5,6 +5,8 @@
 //! and serves `/v1`.
 
 pub mod config;
+#[cfg(feature = "test-hooks")]
+mod embedded;
 mod enrol;
 mod explain;
 mod history;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use futures::future::try_join_all;
-use swimlet_protocol::{MemberKey, NodeName, Role};
+use swimlet_protocol::{Identity, MemberKey, NodeName, Role};
 use swimlet_standin::{HollowKubelet, HollowPod, KubeletSpec, Options as StandinOptions, Standin};
 use swimlet_telemetry::admin::OwnMetrics;
 use swimlet_transport::Transport;
@@ -40,6 +40,7 @@ pub(crate) struct DemoNode {
 pub(crate) struct DemoAggregator {
     pub(crate) name: String,
     pub(crate) zone: String,
+    pub(crate) identity: Identity,
     pub(crate) process: Aggregator,
     pub(crate) metrics: OwnMetrics,
 }
@@ -73,6 +74,13 @@ impl DemoNode {
             .context("cannot restart the demo's kubelet")
     }
 
+    /// The node is there again, with a new boot ID.
+    pub(crate) async fn reboot(&self) -> anyhow::Result<()> {
+        self.transport.wake_up();
+        let rebooted = self.kubelet.reboot().await;
+        rebooted.context("cannot restart the demo's kubelet")
+    }
+
     /// A firewall drops what comes to the agent's port and what leaves it. The kubelet's is open.
     pub(crate) fn close_mesh_port(&self) {
         self.transport.fall_silent();
@@ -85,13 +93,21 @@ impl DemoNode {
 }
 
 impl DemoCluster {
-    /// Starts `count` nodes, their agents, and three aggregators.
-    pub(crate) async fn start(count: u16, subscriber: Subscriber) -> anyhow::Result<Self> {
+    /// Starts `count` nodes, their agents, and three aggregators. `fencing` prepares the cluster
+    /// for a fencer.
+    pub(crate) async fn start(
+        count: u16,
+        fencing: bool,
+        subscriber: Subscriber,
+    ) -> anyhow::Result<Self> {
         let options = StandinOptions {
             namespaces: vec![NAMESPACE.to_owned()],
             ..StandinOptions::default()
         };
         let standin = Standin::start(options).await?;
+        if fencing {
+            standin.install_crds();
+        }
         let hosts = Loopback::new("demo".parse()?, subscriber)?;
         if cfg!(target_os = "macos") {
             hosts.check_addresses(count)?;
@@ -104,7 +120,7 @@ impl DemoCluster {
             tasks: Tasks::new(CancellationToken::new()),
         };
         for index in 1..=AGGREGATORS.min(count) {
-            demo.add_aggregator(&hosts, index).await?;
+            demo.add_aggregator(&hosts, index, fencing).await?;
         }
         for index in 1..=count {
             demo.add_node(&hosts, index, count).await?;
@@ -224,7 +240,12 @@ impl DemoCluster {
         Ok(())
     }
 
-    async fn add_aggregator(&mut self, hosts: &Loopback, index: u16) -> anyhow::Result<()> {
+    async fn add_aggregator(
+        &mut self,
+        hosts: &Loopback,
+        index: u16,
+        fencing: bool,
+    ) -> anyhow::Result<()> {
         let name: NodeName = format!("aggregator-{index}").parse()?;
         let metrics = OwnMetrics::new(Role::Aggregator)?;
         let place = Place {
@@ -233,7 +254,12 @@ impl DemoCluster {
             host: index,
         };
         let node = format!("node-{index:02}").parse()?;
-        let spec = hosts.aggregator(place, node, self.standin.config(USER_AGENT))?;
+        let mut spec = hosts.aggregator(place, node, self.standin.config(USER_AGENT))?;
+        if fencing {
+            // The fencer expects the Lease's holder in the form NAME_SUFFIX.
+            spec.edge.election.identity.push_str("_0");
+        }
+        let identity = spec.member.identity.clone();
         self.tasks.metrics = Some(metrics.clone());
         let process = aggregator::assemble(spec, &mut self.tasks).await?;
         self.tasks.metrics = None;
@@ -241,6 +267,7 @@ impl DemoCluster {
         self.aggregators.push(DemoAggregator {
             name: name.to_string(),
             zone: zone_of(index),
+            identity,
             process,
             metrics,
         });

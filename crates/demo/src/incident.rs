@@ -87,6 +87,24 @@ impl<'a> Incident<'a> {
         self.story.say(Tone::Step, event, text, fields);
     }
 
+    /// Tells a step with the time since the failure, and returns that time.
+    pub(super) fn timed_step(
+        &self,
+        tone: Tone,
+        event: &str,
+        text: &str,
+        fields: Value,
+    ) -> Duration {
+        self.story.say(tone, event, text, self.timed(fields));
+        self.struck_at.elapsed()
+    }
+
+    /// Shows what the demo waits for, and sleeps until the next look is due.
+    pub(super) async fn pause(&self, what: &str) {
+        self.story.live(&format!("waiting: {what}"));
+        sleep(LOOK_EVERY).await;
+    }
+
     /// Looks on until `done`; fails after `limit`.
     pub(super) async fn until(
         &mut self,
@@ -103,8 +121,7 @@ impl<'a> Incident<'a> {
             if began.elapsed() > limit {
                 bail!("timed out after {limit:?} waiting until {what}");
             }
-            self.story.live(&format!("waiting: {what}"));
-            sleep(LOOK_EVERY).await;
+            self.pause(what).await;
         }
     }
 
@@ -137,6 +154,11 @@ impl<'a> Incident<'a> {
     /// Reads the leader's metrics, once they show what is there now.
     pub(super) async fn read_metrics(&mut self) -> anyhow::Result<()> {
         self.watch(GAUGES_LAG).await?;
+        self.read_metrics_now()
+    }
+
+    /// Reads the leader's metrics, which may lag by some seconds.
+    pub(super) fn read_metrics_now(&mut self) -> anyhow::Result<()> {
         let page = self.leader()?.metrics.render();
         self.seen.metrics = telling(&page);
         Ok(())
@@ -149,7 +171,7 @@ impl<'a> Incident<'a> {
     }
 
     /// Tells what is new since the last look.
-    async fn look(&mut self) -> anyhow::Result<()> {
+    pub(super) async fn look(&mut self) -> anyhow::Result<()> {
         self.hear();
         if let Some(leader) = self.cluster.leader()
             && let Some(judged) = leader.process.judged().await
@@ -273,7 +295,8 @@ impl<'a> Incident<'a> {
             }
         }
         for ((reason, note), about) in new {
-            if Verdict::is_reason(&reason) {
+            // A fence's phases are told from its NodeFence, in order.
+            if Verdict::is_reason(&reason) || reason.starts_with("Fence") {
                 continue;
             }
             let text = format!("Event {reason} on {}: {note}", about.join(", "));

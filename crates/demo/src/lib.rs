@@ -1,10 +1,11 @@
 //! `swimlet demo`: a whole cluster in one process, with a failure narrated as it happens.
 //!
-//! Everything except the API server is the product: agents and aggregators use QUIC over loopback,
+//! Kubernetes is simulated, and the rest is the product: agents and aggregators use QUIC on loopback,
 //! and the production client talks HTTP to the fake API server. A crashed demo node keeps its
 //! sockets and discards all packets, because a closed port would answer for it.
 
 mod cluster;
+mod failover;
 mod incident;
 pub mod loopback;
 mod observer;

@@ -36,10 +36,7 @@ impl Picture {
             }
         }
         for pod in pods.context("cannot list Pods on the fake API server")? {
-            let conditions = pod.status.as_ref().and_then(|s| s.conditions.as_ref());
-            let is_ready = conditions
-                .is_some_and(|c| c.iter().any(|c| c.type_ == "Ready" && c.status == "True"));
-            if let (true, Some(node)) = (is_ready, pod.spec.and_then(|s| s.node_name)) {
+            if let (true, Some(node)) = (is_ready(&pod), pod.spec.and_then(|s| s.node_name)) {
                 picture.serving.insert(node);
             }
         }
@@ -57,7 +54,13 @@ impl Picture {
     }
 }
 
-/// An Event of an aggregator.
+/// Whether the pod's Ready condition is True.
+pub(crate) fn is_ready(pod: &Pod) -> bool {
+    let conditions = pod.status.as_ref().and_then(|s| s.conditions.as_ref());
+    conditions.is_some_and(|c| c.iter().any(|c| c.type_ == "Ready" && c.status == "True"))
+}
+
+/// An Event of an aggregator or the fencer.
 #[derive(Debug)]
 pub(crate) struct Said {
     /// Its own name.
@@ -68,7 +71,7 @@ pub(crate) struct Said {
     pub(crate) about: String,
 }
 
-/// The aggregators' Events. Nobody else makes any here.
+/// The Events of the aggregators and the fencer.
 pub(crate) async fn events(client: &Client) -> anyhow::Result<Vec<Said>> {
     let events = Api::<Event>::all(client.clone());
     let events = events.list(&ListParams::default()).await;

@@ -19,6 +19,19 @@ pub(super) struct Outcome {
     pub(super) gone: BTreeSet<String>,
     /// Where an operator looks: commands, and runbooks.
     pub(super) look_at: &'static [&'static str],
+    /// The steps to compare with Kubernetes alone, if the scenario has any.
+    pub(super) times: Vec<Milestone>,
+}
+
+/// When one step of a recovery happened.
+pub(super) struct Milestone {
+    /// Its name in JSON.
+    pub(super) step: &'static str,
+    pub(super) text: &'static str,
+    /// The time since the failure.
+    pub(super) after: Duration,
+    /// What Kubernetes does by default. The demo does not measure it.
+    pub(super) alone: &'static str,
 }
 
 impl Outcome {
@@ -38,7 +51,7 @@ impl Outcome {
             } = written;
             json!({ "node": node, "reason": reason, "after_ms": millis(*after), "times": times })
         });
-        json!({
+        let mut object = json!({
             "event": "summary",
             "scenario": scenario,
             "nodes": seen.picture.nodes.len(),
@@ -48,7 +61,12 @@ impl Outcome {
             "withheld": self.withheld,
             "metrics": seen.metrics,
             "look_at": self.look_at,
-        })
+        });
+        if !self.times.is_empty() {
+            let time = |it: &Milestone| json!({ "step": it.step, "after_ms": millis(it.after), "kubernetes_alone": it.alone });
+            object["times"] = self.times.iter().map(time).collect();
+        }
+        object
     }
 
     /// For people.
@@ -56,7 +74,12 @@ impl Outcome {
         let mut text = format!("What happened      {}.\n", self.happened);
         // Writing to a String does not fail.
         let _ = writeln!(text, "Marked             {}", wrote(&seen.written));
-        let _ = writeln!(text, "Not marked         {}", self.withheld);
+        if self.times.is_empty() {
+            let _ = writeln!(text, "Not marked         {}", self.withheld);
+        } else {
+            let _ = writeln!(text, "Times              {}", compared(&self.times));
+            let _ = writeln!(text, "Held back          {}", self.withheld);
+        }
         let _ = writeln!(text, "Metrics            {}", listed(&seen.metrics));
         let _ = writeln!(text, "Where to look      {}", listed(self.look_at));
         text
@@ -79,6 +102,22 @@ fn wrote(written: &BTreeMap<String, Written>) -> String {
         format!("Ready=Unknown ({reason}) on {who}, within {latest}.")
     };
     listed(&by_reason.into_iter().map(line).collect::<Vec<_>>())
+}
+
+/// A table of swimlet's times beside those of Kubernetes alone.
+fn compared(times: &[Milestone]) -> String {
+    let row = |step: &str, ours: &str, alone: &str| format!("{step:<26}{ours:>7}   {alone}");
+    let mut rows = vec![row(
+        "since the failure",
+        "swimlet",
+        "Kubernetes alone, by its defaults",
+    )];
+    rows.extend(
+        times
+            .iter()
+            .map(|it| row(it.text, &shown(it.after), it.alone)),
+    );
+    listed(&rows)
 }
 
 /// One below the other, in the column of the texts.

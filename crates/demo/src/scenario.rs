@@ -9,6 +9,7 @@ use serde_json::json;
 use swimlet_verdict::Verdict;
 
 use super::cluster::{DemoCluster, DemoNode};
+use super::failover;
 use super::incident::Incident;
 use super::outcome::Outcome;
 use super::story::Story;
@@ -36,6 +37,8 @@ pub(crate) enum Scenario {
     BadFirewall,
     /// A node goes down and recovers several times, then stays down
     Flapping,
+    /// A node with a StatefulSet's pod and volume is cut off; the fencer powers it off and releases the pod
+    Failover,
 }
 
 impl Scenario {
@@ -53,6 +56,7 @@ impl Scenario {
             Self::Partition => partition(&mut incident).await?,
             Self::BadFirewall => bad_firewall(&mut incident).await?,
             Self::Flapping => flapping(&mut incident).await?,
+            Self::Failover => failover::play(&mut incident).await?,
         };
         incident.end(&self.name(), &outcome);
         Ok(())
@@ -100,6 +104,7 @@ async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
             "kubectl swimlet status",
             "docs/operate/alerts.md#swimletmanynodesfell",
         ],
+        times: Vec::new(),
     })
 }
 
@@ -155,6 +160,7 @@ async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
             "docs/operate/alerts.md#swimletmeshcutoff",
             "docs/operate/alerts.md#swimletbrakeon",
         ],
+        times: Vec::new(),
     })
 }
 
@@ -218,6 +224,7 @@ async fn bad_firewall(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
             "docs/operate/alerts.md#swimletbrakeon",
             "docs/operate/alerts.md#swimletagentmissing",
         ],
+        times: Vec::new(),
     })
 }
 
@@ -261,6 +268,7 @@ async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
             "kubectl swimlet explain NODE",
             "docs/operate/README.md#why-was-node-y-not-written",
         ],
+        times: Vec::new(),
     })
 }
 

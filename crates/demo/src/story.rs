@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::Options;
 use super::cluster::DemoCluster;
 use super::observer::{self, Picture};
+use super::scenario::Scenario;
 use super::teller::{Teller, Tone, joined, millis, shown};
 use swimlet_member::activity::{Activity, Notification, Subscriber};
 use swimlet_process::supervisor::Shutdown;
@@ -43,7 +44,8 @@ pub async fn run(options: Options) -> anyhow::Result<()> {
     let (sender, noticed) = mpsc::channel(NOTICED_MAX);
     let teller = Teller::new(options.json);
     let began = Instant::now();
-    let starting = DemoCluster::start(options.nodes, Subscriber::new(sender));
+    let fencing = options.scenario == Some(Scenario::Failover);
+    let starting = DemoCluster::start(options.nodes, fencing, Subscriber::new(sender));
     let cluster = tokio::select! {
         cluster = starting => cluster?,
         signal = shutdown.signalled() => bail!("interrupted by {signal}"),

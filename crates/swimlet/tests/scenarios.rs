@@ -101,3 +101,38 @@ fn a_flapping_node_is_written_once_and_when_it_dies() {
     assert_eq!(told.summary()["false_writes"], 0);
     assert!(told.says("explain", "node-12"));
 }
+
+/// The production fencer releases the pod of a running machine only after it has cut the power, and
+/// removes its taint after the reboot.
+#[test]
+fn a_pod_fails_over_only_after_its_machine_is_off() {
+    let told = play("failover");
+    assert_eq!(told.written(), ["node-12"]);
+    let fences = told.0.iter().filter(|line| line["event"] == "fence");
+    let mut phases: Vec<_> = fences.map(|it| it["phase"].as_str().unwrap()).collect();
+    phases.dedup();
+    assert_eq!(
+        phases.join(" "),
+        "Pending Admitted PoweringOff Releasing Released Returning Completed"
+    );
+    let at = |event| told.0.iter().position(|it| it["event"] == event).unwrap();
+    for order in [
+        ["unknown", "powering_off", "powered_off", "tainted"],
+        [
+            "powered_off",
+            "pod_deleted",
+            "replaced",
+            "replacement_ready",
+        ],
+        ["replaced", "powered_on", "returned", "untainted"],
+    ] {
+        assert!(order.map(at).is_sorted(), "{order:?}");
+    }
+    let [old, deleted, new] =
+        ["workload", "pod_deleted", "replacement_ready"].map(|it| &told.0[at(it)]);
+    assert_eq!(deleted["uid"], old["uid"]);
+    assert_ne!(new["uid"], old["uid"]);
+    assert_ne!(new["node"], old["node"]);
+    assert_eq!(told.summary()["times"][4]["step"], "replacement_ready");
+    assert!(told.says("fencer", "Simulated"));
+}
