@@ -87,10 +87,10 @@ fn each_row() -> Result<(), Failed> {
 }
 
 fn page() -> String {
-    std::fs::read_to_string(format!("{ROOT}/docs/scenarios.md")).unwrap()
+    std::fs::read_to_string(format!("{ROOT}/tests/scenarios.md")).unwrap()
 }
 
-/// The last column of docs/scenarios.md, by the row's number.
+/// The last column of tests/scenarios.md, by the row's number.
 fn shown_by() -> BTreeMap<u8, String> {
     let row = |line: &str| {
         let mut cells = line.strip_prefix("| ")?.strip_suffix(" |")?.split(" | ");
@@ -127,7 +127,7 @@ fn page_and_files_agree() -> Result<(), Failed> {
     if differ.is_empty() {
         Ok(())
     } else {
-        Err(format!("docs/scenarios.md and the files' `numbers` differ in {differ:?}").into())
+        Err(format!("tests/scenarios.md and the files' `numbers` differ in {differ:?}").into())
     }
 }
 
@@ -159,7 +159,7 @@ fn tests_exist() -> Result<(), Failed> {
     if missing.is_empty() {
         Ok(())
     } else {
-        Err(format!("docs/scenarios.md names tests that are not there: {missing:?}").into())
+        Err(format!("tests/scenarios.md names tests that are not there: {missing:?}").into())
     }
 }
 
