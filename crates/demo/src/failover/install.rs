@@ -128,7 +128,7 @@ impl Files {
         let request: TokenRequest = from_value(json!({"spec": {"audiences": [AUDIENCE]}}))?;
         let params = PostParams::default();
         let issued = accounts.create_token_request("swimlet-fencer", &params, &request);
-        let token = issued.await?.status.unwrap_or_default().token;
+        let token = issued.await?.status.context("no token was issued")?.token;
         let kubeconfig = json!({
             "current-context": "demo",
             "contexts": [{"name": "demo", "context": {"cluster": "demo"}}],
