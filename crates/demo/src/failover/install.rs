@@ -43,7 +43,7 @@ pub(super) async fn expose(
     } = aggregator;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = listener.local_addr()?;
-    let routes = process.routes(identity.clone(), client.clone(), NAMESPACE);
+    let routes = process.routes(identity.clone(), client.clone(), NAMESPACE, tasks);
     tasks.spawn("/v1", serve_admin(listener, routes, tasks.stop.clone()));
     let labels = json!({
         "app.kubernetes.io/name": "swimlet",
