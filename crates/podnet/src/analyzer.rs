@@ -67,6 +67,11 @@ pub enum Input {
         /// The condition's reason.
         kind: Kind,
     },
+    /// A Node was deleted and created again. Its findings are cleared.
+    NodeReplaced {
+        /// The name of both Nodes.
+        node: NodeName,
+    },
     /// A member connected.
     LinkUp {
         /// The authenticated member.
@@ -172,6 +177,7 @@ impl Analyzer {
             Input::Pod(pod) => self.out.stats.dropped += u64::from(!self.pods.set(now, pod)),
             Input::PodGone { key } => self.pods.remove(key),
             Input::Inherited { node, kind } => self.cases.inherit(now, node, kind, &mut self.out),
+            Input::NodeReplaced { node } => self.cases.forget(&node, &mut self.out),
             Input::LinkUp { peer } => self.sessions.up(now, peer, &mut self.out),
             Input::LinkDown { peer } => self.sessions.down(peer),
             Input::Datagram { from, bytes } => {

@@ -145,6 +145,15 @@ impl Cases {
         }
     }
 
+    /// Removes every case that names `node`.
+    pub(super) fn forget(&mut self, node: &NodeName, out: &mut Outbox) {
+        for cases in [&mut self.nodes, &mut self.pairs] {
+            let closed = cases.extract_if(.., |(_, scope), _| nodes_of(scope).any(|it| it == node));
+            let findings = closed.filter_map(|(subject, case)| case.finding(&subject));
+            out.outputs.extend(findings.map(Output::Cleared));
+        }
+    }
+
     /// Schedules checks of both ends of an anomaly. Returns false if a limit was in the way.
     pub(super) fn hint(
         &mut self,
