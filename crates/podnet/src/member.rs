@@ -196,10 +196,12 @@ impl Member {
         self.out.stats.malformed += u64::from(handled.is_err());
         if !self.stopped {
             self.swim.tick(now, &self.roster);
+        }
+        self.send_packets(now);
+        if !self.stopped {
             self.finish_checks(now);
             self.reporter.tick(now, &self.roster, &mut self.out);
         }
-        self.send_packets(now);
         self.links.tick(now, &mut self.out);
     }
 
@@ -312,3 +314,6 @@ impl Member {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -111,7 +111,7 @@ impl Reporter {
             State::Closing => {
                 self.idle(now, REPORT_INTERVAL);
                 if !self.anomalies.is_empty() {
-                    self.hurry(now);
+                    self.hurry(now + PAUSE);
                 }
             }
             State::Connecting | State::Open { .. } => {
