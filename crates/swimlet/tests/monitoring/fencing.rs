@@ -148,7 +148,7 @@ async fn start_fencer(mesh: &Mesh) -> Process {
 }
 
 /// Creates the pod by which the fencer and the commands find a process.
-async fn pod(mesh: &Mesh, component: &str, index: usize, port: u16) {
+pub(crate) async fn pod(mesh: &Mesh, component: &str, index: usize, port: u16) {
     let pods = Api::<Pod>::namespaced(mesh.standin().client().unwrap(), NAMESPACE);
     let pod_name = format!("{component}-{index}");
     let labels =
@@ -177,7 +177,7 @@ async fn firing(prometheus: &Prometheus, wanted: &[&str]) {
     seen.await.unwrap();
 }
 
-fn prints(mesh: &Mesh, args: &[&str], parts: &[&str]) {
+pub(crate) fn prints(mesh: &Mesh, args: &[&str], parts: &[&str]) {
     let mut command = Command::new(PROGRAM);
     command.env_clear().args(args).arg("--kubeconfig");
     let output = command.arg(mesh.folder().join("kubeconfig")).output();

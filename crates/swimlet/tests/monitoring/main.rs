@@ -13,6 +13,7 @@
 
 mod fencing;
 mod night;
+mod pod_network;
 
 use std::path::Path;
 use std::process::Command;
@@ -128,7 +129,7 @@ async fn none_holds(prometheus: &Prometheus) {
 
 async fn panels_have_data(prometheus: &Prometheus) {
     for (panel, query) in dashboard::queries(&SWIMLET) {
-        if fencing::is_about_fencing(query.expr) || query.expr.contains("swimlet_pod_network_") {
+        if fencing::is_about_fencing(query.expr) || pod_network::is_about_pod_network(query.expr) {
             // These features are off in this mesh, so their series must not exist.
             let expr = filled_in(query.expr);
             assert!(prometheus.query(&expr).await.unwrap().is_empty(), "{expr}");

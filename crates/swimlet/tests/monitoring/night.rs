@@ -32,8 +32,6 @@ const LONGEST: u64 = 60;
 
 /// Needs 22.5 minutes of silence, whatever Prometheus' time: `just long-night`.
 const LEFT_OUT: &str = "SwimletNodesUnreported";
-/// Needs probe pods, which this mesh does not run.
-const POD_NETWORK: &str = "SwimletPodNetworkUnhealthy";
 
 struct Night {
     mesh: Mesh,
@@ -87,7 +85,8 @@ pub(crate) async fn pass(mesh: Mesh, prometheus: Prometheus) {
         let name = name(index);
         assert!(!written.contains(&name), "{name} lived, and was written");
     }
-    let left_out = [LEFT_OUT, POD_NETWORK];
+    // The pod network has a test of its own.
+    let left_out = [LEFT_OUT, crate::pod_network::ALERT];
     let seen: BTreeSet<_> = night.fired.into_iter().chain(left_out).collect();
     let all: BTreeSet<_> = alerts::ALL.iter().map(|alert| alert.name).collect();
     assert_eq!(seen, all, "an alert is neither rehearsed nor left out");
@@ -389,7 +388,7 @@ impl Night {
 }
 
 /// These rules, and no others, for what arrives at the hosts.
-fn firewall(rules: impl IntoIterator<Item = String>) {
+pub(crate) fn firewall(rules: impl IntoIterator<Item = String>) {
     let rules: String = rules.into_iter().map(|rule| rule + ";").collect();
     let hook = "type filter hook input priority 0;";
     let script = format!("flush ruleset; table ip hosts {{ chain input {{ {hook} {rules} }}; }}");

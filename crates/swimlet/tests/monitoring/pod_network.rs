@@ -1,0 +1,74 @@
+//! Real probes, of which a firewall cuts one off from everything but its own host.
+
+use std::path::Path;
+
+use swimlet_fixtures::leader::kubeconfig;
+use swimlet_fixtures::mesh::pod_network::pod_address;
+use swimlet_fixtures::mesh::{AGGREGATORS, Mesh, address};
+use swimlet_fixtures::prometheus::Prometheus;
+use swimlet_monitoring::dashboard::{self, SWIMLET};
+
+use crate::fencing::{pod, prints};
+use crate::night::{faster, firewall};
+use crate::{RULES, is_apart, panel_has_data, repeat_apart};
+
+/// The alert that this test fires.
+pub(crate) const ALERT: &str = "SwimletPodNetworkUnhealthy";
+const NODES: usize = 6;
+const VICTIM: usize = NODES - 1;
+
+/// Whether a query needs pod-network monitoring.
+pub(crate) fn is_about_pod_network(query: &str) -> bool {
+    query.contains("swimlet_pod_network_")
+}
+
+#[test]
+fn a_node_without_a_pod_network_fires_the_alert() {
+    if !is_apart() {
+        return repeat_apart("pod_network::a_node_without_a_pod_network_fires_the_alert");
+    }
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let mut mesh = Mesh::start(NODES, Path::new(env!("CARGO_BIN_EXE_swimlet"))).await;
+        let prometheus = Prometheus::start(&mesh, &faster(RULES));
+        prometheus.formed(NODES).await;
+        let _probes = mesh.monitor_pod_network().await;
+        for index in 0..AGGREGATORS {
+            pod(&mesh, "aggregator", index, 10_273).await;
+        }
+        kubeconfig(mesh.folder(), mesh.standin());
+        prometheus.formed(NODES).await;
+        let reporting = r#"sum(swimlet_pod_network_pods{state="reporting"})"#;
+        prometheus.until(reporting, &NODES.to_string()).await;
+        for (panel, query) in dashboard::queries(&SWIMLET) {
+            if is_about_pod_network(query.expr) {
+                panel_has_data(&prometheus, panel.title, query.expr).await;
+            }
+        }
+        prints(&mesh, &["doctor"], &["ok pod network: no findings among 6"]);
+        fail_and_recover(&mesh, &prometheus).await;
+    });
+}
+
+async fn fail_and_recover(mesh: &Mesh, prometheus: &Prometheus) {
+    let (pod, host) = (pod_address(VICTIM), address(VICTIM));
+    firewall([
+        format!("ip daddr {pod} ip saddr != {host} drop"),
+        format!("ip saddr {pod} ip daddr != {host} drop"),
+    ]);
+    let firing = format!(r#"ALERTS{{alertname="{ALERT}",alertstate="firing"}}"#);
+    let node = r#"swimlet_pod_network_findings{kind="Unreachable",scope="node"} == 1"#;
+    let both = format!("{firing} and on (kind, scope) {node}");
+    prometheus.until_any(&both).await;
+    let relayed = "sum(swimlet_pod_network_relayed_pods)";
+    prometheus.until(relayed, "1").await;
+    let finding = "Pods on node node-6 are unreachable";
+    let parts = [finding, "Via agent node-6", "Host network: worst pairs"];
+    prints(mesh, &["network"], &parts);
+    prints(mesh, &["explain", "node-6"], &[finding]);
+    prints(mesh, &["explain", "node-5"], &["none about this node"]);
+    prints(mesh, &["doctor"], &[finding, "1 finding in total"]);
+
+    firewall([]);
+    prometheus.until_any(&format!("absent({firing})")).await;
+    prints(mesh, &["network"], &["Findings none"]);
+}
