@@ -103,7 +103,7 @@ async fn measure(
     let bytes = (group.sent() - before) * slower / seconds / f64::from(nodes - 1);
     let summary = group.leader.analyzer().summary(group.clock.now());
     ensure!(
-        summary.reporting == nodes.into(),
+        summary.reporting == usize::from(nodes),
         "only {} probes report",
         summary.reporting
     );

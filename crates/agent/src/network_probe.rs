@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use swimlet_member::certificate::Lifetimes;
 use swimlet_member::config::Seed;
 use swimlet_member::start::Tasks;
-use swimlet_netprobe::probe::{Probe, Spec};
+use swimlet_netprobe::probe::{Probe, Spec, answer_echoes};
 use swimlet_netprobe::{Ports, identity_for};
 use swimlet_process::settings::{Errors, Layers};
 use swimlet_process::supervisor::{self, Shutdown};
@@ -91,6 +91,7 @@ pub async fn run(config: ProbeConfig, mut shutdown: Shutdown) -> anyhow::Result<
     let mut enroller = Enroller::new(identity.clone(), signers, config.files, Lifetimes::SHIPPED);
     let credentials = tokio::select! {
         credentials = enroller.obtain() => credentials,
+        never = answer_echoes(config.address, config.ports) => match never {},
         signal = shutdown.signalled() => {
             info!(signal, "stopping before a certificate was obtained");
             return Ok(());

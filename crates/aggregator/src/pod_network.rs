@@ -5,10 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
+use futures::FutureExt;
 use jiff::Timestamp;
 use swimlet_cluster::EdgeHandle;
 use swimlet_cluster::pod_network::{PodNetwork, Problem};
@@ -18,6 +20,7 @@ use swimlet_podnet::analyzer::{Input, Pod};
 use swimlet_podnet::{Kind, Scope};
 use swimlet_protocol::{MemberKey, NodeName, Role};
 use swimlet_transport::Revocations;
+use swimlet_verdict::NodeUid;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
@@ -45,6 +48,8 @@ struct Term {
     leader: Leader,
     /// What the analyzer was told.
     pods: BTreeMap<NodeName, Pod>,
+    /// The UIDs of the Nodes in the roster, and of former ones that still have a finding.
+    uids: BTreeMap<NodeName, NodeUid>,
     /// Whether it has been given the conditions that former leaders wrote.
     has_inherited: bool,
 }
@@ -56,7 +61,8 @@ impl Monitor {
             while !self.edge.leadership().leads() {
                 sleep(LEADERSHIP_POLL).await;
             }
-            let led = self.lead().await;
+            let led = AssertUnwindSafe(self.lead()).catch_unwind().await;
+            let led = led.unwrap_or_else(|_| Err(anyhow!("the analyzer panicked")));
             self.cluster.set_problems(None);
             self.publisher.send_replace(None);
             if let Err(error) = led {
@@ -80,6 +86,7 @@ impl Monitor {
         let mut term = Term {
             leader: Leader::start(spec).await?,
             pods: BTreeMap::new(),
+            uids: BTreeMap::new(),
             has_inherited: false,
         };
         let (mut refresh, mut renewal) = (interval(REFRESH_INTERVAL), interval(RENEWAL_INTERVAL));
@@ -105,6 +112,11 @@ impl Monitor {
     async fn update_roster(&self, term: &mut Term) -> bool {
         let roster = self.cluster.roster();
         let Some(roster) = roster.filter(|_| self.edge.readiness().is_ready()) else {
+            // A stale address would look unreachable, so no node is checked meanwhile.
+            for pod in term.pods.values_mut().filter(|pod| pod.host_answers) {
+                pod.host_answers = false;
+                term.leader.handle(Input::Pod(pod.clone()));
+            }
             return false;
         };
         let members = self.member.view().await.into_iter();
@@ -115,6 +127,11 @@ impl Monitor {
             let inherited = entry.reason.filter(|_| !term.has_inherited);
             if !entry.has_pod && inherited.is_none() {
                 continue;
+            }
+            let former_uid = term.uids.insert(node.clone(), entry.uid.clone());
+            if former_uid.is_some_and(|uid| uid != entry.uid) {
+                let node = node.clone();
+                term.leader.handle(Input::NodeReplaced { node });
             }
             let pod = Pod {
                 key: MemberKey::of(&self.trust.identity.cluster, Role::Agent, &node),
@@ -136,6 +153,14 @@ impl Monitor {
         for Pod { key, .. } in former.into_values() {
             term.leader.handle(Input::PodGone { key });
         }
+        let findings = term.leader.analyzer().findings();
+        let has_finding = |node: &NodeName| {
+            findings
+                .iter()
+                .any(|it| it.scope == Scope::Node(node.clone()))
+        };
+        term.uids
+            .retain(|node, _| term.pods.contains_key(node) || has_finding(node));
         term.has_inherited = true;
         true
     }
@@ -150,7 +175,15 @@ impl Monitor {
                 return None;
             };
             let (reason, message) = (finding.kind.as_str(), finding.to_string());
-            Some((node.clone(), Problem { reason, message }))
+            let uid = term.uids.get(node)?.clone();
+            Some((
+                node.clone(),
+                Problem {
+                    uid,
+                    reason,
+                    message,
+                },
+            ))
         });
         self.cluster
             .set_problems(is_current.then(|| problems.collect()));

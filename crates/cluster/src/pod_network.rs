@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use swimlet_protocol::{NodeName, Zone};
-use swimlet_verdict::{NodeRef, ReadyStatus};
+use swimlet_verdict::{NodeRef, NodeUid, ReadyStatus};
 
 use crate::context::Context;
 use crate::store::Change;
@@ -22,6 +22,8 @@ pub const CONDITION: &str = "PodNetworkUnhealthy";
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RosterEntry {
+    /// The Node's UID.
+    pub uid: NodeUid,
     /// The Node's zone.
     pub zone: Zone,
     /// Whether the Node is Ready.
@@ -37,6 +39,8 @@ pub struct RosterEntry {
 /// What a node's condition should say.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
+    /// The UID of the Node that it is about. A new Node of the same name does not inherit it.
+    pub uid: NodeUid,
     /// The condition's reason.
     pub reason: &'static str,
     /// The condition's message.
@@ -77,6 +81,7 @@ impl PodNetwork {
         let entries = state.nodes.iter().filter_map(|(name, node)| {
             let address = addresses.get(name);
             let entry = || RosterEntry {
+                uid: node.node.uid.clone(),
                 zone: node.zone.clone(),
                 is_ready: node.is_ready,
                 has_pod: address.is_some(),

@@ -8,6 +8,7 @@ pub mod leader;
 pub mod probe;
 pub mod relay;
 mod route;
+mod udp;
 
 use std::net::SocketAddr;
 use std::num::ParseIntError;

@@ -1,5 +1,7 @@
 //! Runs one [`Member`] of the pod-network group.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
@@ -14,7 +16,7 @@ use swimlet_member::config::Seed;
 use swimlet_member::state::wall_clock;
 use swimlet_podnet::member::{Config, Input, Member, Output};
 use swimlet_process::random_seed;
-use swimlet_protocol::{Identity, MemberKey, Role};
+use swimlet_protocol::{Identity, MemberKey, Moment, Role};
 use swimlet_telemetry::Clock;
 use swimlet_transport::{Credentials, DialError, Event, OpaqueEvent, OpaqueReceiver, Transport};
 use tokio::net::TcpStream;
@@ -29,6 +31,8 @@ use crate::{Ports, transport_config};
 const TCP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time for the leave messages to be sent.
 const LEAVE_GRACE: Duration = Duration::from_secs(1);
+/// A relayed link is closed after this time, so that the direct route is tried again.
+const RELAYED_LINK_LIFETIME: Duration = Duration::from_secs(60);
 /// A probe serves no metrics, so it logs its counters.
 const STATS_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -64,6 +68,8 @@ pub struct Probe {
     /// The attempt to reach the leader, if there is one.
     connecting: FuturesUnordered<BoxFuture<'static, Option<Connected>>>,
     leader: Option<MemberKey>,
+    /// When the link to the leader is to be closed, if it is relayed.
+    relayed_until: Option<Moment>,
     /// How the last attempt reached the leader, so that only changes are logged.
     last_route: Option<Option<bool>>,
 }
@@ -98,6 +104,7 @@ impl Probe {
             pending: FuturesUnordered::new(),
             connecting: FuturesUnordered::new(),
             leader: None,
+            relayed_until: None,
             last_route: None,
         })
     }
@@ -127,7 +134,11 @@ impl Probe {
         let mut stats = interval_at(Instant::now() + STATS_INTERVAL, STATS_INTERVAL);
         loop {
             while let Some(output) = self.member.poll() {
-                self.execute(output);
+                self.execute(output).await;
+            }
+            let expired = self.relayed_until.take_if(|it| *it <= self.clock.now());
+            if let Some((_, leader)) = expired.zip(self.leader) {
+                transport.close(leader);
             }
             let wake = self.clock.instant(self.member.next_wake());
             // Packets come before timers, so that a stalled process blames no peer.
@@ -173,6 +184,8 @@ impl Probe {
     fn connected(&mut self, connected: Option<Connected>) -> Input {
         self.leader = connected.map(|it| it.leader);
         let relayed = connected.map(|it| it.relayed);
+        let expiry = self.clock.now() + RELAYED_LINK_LIFETIME;
+        self.relayed_until = (relayed == Some(true)).then_some(expiry);
         if self.last_route.replace(relayed) != Some(relayed) {
             match relayed {
                 Some(false) => info!("connected to the leading aggregator"),
@@ -184,7 +197,7 @@ impl Probe {
     }
 
     /// The transport counts the datagrams that it cannot send, and the member repeats them.
-    fn execute(&mut self, output: Output) {
+    async fn execute(&mut self, output: Output) {
         let transport = self.transport.clone();
         let quic = |address| SocketAddr::new(address, self.ports.quic());
         match output {
@@ -220,7 +233,7 @@ impl Probe {
                 full_size,
             } => {
                 let to = SocketAddr::new(address, self.ports.plain());
-                self.echo.request(to, nonce, full_size);
+                self.echo.request(to, nonce, full_size).await;
             }
         }
     }
@@ -234,6 +247,17 @@ impl Probe {
             dropped = stats.dropped + self.echo.dropped,
             "pod-network probe totals"
         );
+    }
+}
+
+/// Only answers echoes, so that a probe which waits for its certificate does not look unreachable.
+/// Never returns; [`Probe::start`] reports a port that is in use.
+pub async fn answer_echoes(address: IpAddr, ports: Ports) -> Infallible {
+    match Echo::bind(SocketAddr::new(address, ports.plain())).await {
+        Ok(mut echo) => loop {
+            echo.reply().await;
+        },
+        Err(_) => pending().await,
     }
 }
 

@@ -4,17 +4,16 @@
 //! aggregators' pod-network port, and only the leader listens there.
 
 use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::task::Poll;
 use std::time::Duration;
 
 use swimlet_protocol::{Moment, RateLimiter};
 use swimlet_telemetry::Clock;
-use tokio::io::ReadBuf;
 use tokio::net::UdpSocket;
 use tracing::warn;
+
+use crate::udp::receive_any;
 
 /// A probe uses one session, and one more while it enrols. The least recently used one is replaced.
 const SESSIONS_MAX: usize = 8;
@@ -77,9 +76,13 @@ impl Relay {
     {
         let mut buffer = [0; PACKET_BYTES_MAX];
         loop {
-            let Ok((client, from, length)) = self.receive(&mut buffer).await else {
+            let upstream = self.sessions.iter().map(|it| &it.upstream);
+            let sockets: Vec<_> = upstream.chain([&self.socket]).collect();
+            let Ok((index, from, length)) = receive_any(&sockets, &mut buffer).await else {
                 continue;
             };
+            // A packet on a session's socket is an answer for its client.
+            let client = self.sessions.get(index).map(|it| it.client);
             let (packet, now) = (&buffer[..length], self.clock.now());
             let is_sent = match client {
                 Some(client) if self.aggregators.contains(&from) => {
@@ -102,25 +105,6 @@ impl Relay {
                 warn!(%from, total = self.dropped, "the pod-network relay dropped a packet");
             }
         }
-    }
-
-    /// Returns the next packet's session if it is an answer, its sender, and its length.
-    async fn receive(
-        &self,
-        buffer: &mut [u8],
-    ) -> io::Result<(Option<SocketAddr>, SocketAddr, usize)> {
-        poll_fn(|context| {
-            let sessions = self.sessions.iter();
-            let upstream = sessions.map(|it| (Some(it.client), &it.upstream));
-            for (client, socket) in upstream.chain([(None, &self.socket)]) {
-                let mut packet = ReadBuf::new(buffer);
-                if let Poll::Ready(from) = socket.poll_recv_from(context, &mut packet) {
-                    return Poll::Ready(from.map(|from| (client, from, packet.filled().len())));
-                }
-            }
-            Poll::Pending
-        })
-        .await
     }
 
     /// Returns whether the packet went to any aggregator.

@@ -77,7 +77,7 @@ fn updates(shared: &PodNetwork, only: Option<&NodeRef>) -> Vec<Update> {
         None => state.nodes.range::<NodeName, _>(..),
     };
     let updates = nodes.filter_map(|(name, node)| {
-        let problem = problems.get(name);
+        let problem = problems.get(name).filter(|it| it.uid == node.node.uid);
         (problem.map(|it| it.reason) != node.reason.as_deref()).then(|| Update {
             node: node.node.clone(),
             problem: problem.cloned(),
