@@ -28,7 +28,7 @@ use crate::{Finding, Kind, Summary};
 
 /// Roster pages in answer to one report. They hold more than the fullest bucket of 20,000 members.
 const PAGES_PER_REPORT: usize = 8;
-/// How often idle links are closed.
+/// How often idle links are closed, and silent pods are counted.
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
 
 /// A probe pod, as the leader knows it from the API server and the host mesh.
@@ -108,8 +108,8 @@ pub enum Output {
     },
     /// A fault was confirmed.
     Raised(Finding),
-    /// A finding ended: the fault is repaired, is part of a wider finding, or its pod has been
-    /// gone for 5 minutes.
+    /// A finding ended: the fault is repaired, is part of a wider finding, or its pod or host has
+    /// been gone for 5 minutes.
     Cleared(Finding),
 }
 
@@ -184,14 +184,17 @@ impl Analyzer {
                 self.out.stats.malformed += u64::from(self.receive(now, from, &bytes).is_err());
             }
         }
-        if now >= self.next_sweep {
+        let sweeps = now >= self.next_sweep;
+        if sweeps {
             self.next_sweep = now + SWEEP_PERIOD;
             self.sessions.sweep(now, &mut self.out);
         }
         if let Some(round) = self.round.take_if(|round| round.ends() <= now) {
             self.conclude(now, &round);
         }
-        if self.round.is_none() && self.cases.need_round() {
+        if self.round.is_none()
+            && (self.cases.need_round() || (sweeps && self.pods.most_fell_silent(now)))
+        {
             let plan = self.cases.plan(now, &self.pods);
             let round = Round::new(now, plan, &self.pods, &self.sessions, &mut self.rng);
             round.send(&self.pods, &mut self.out);

@@ -72,7 +72,7 @@ impl fmt::Display for Finding {
                 write!(f, "The pod network between nodes {a} and {b} {DROPS}")
             }
             (_, Scope::Cluster) => {
-                f.write_str("Pods on most nodes cannot reach each other, although the hosts answer")
+                f.write_str("Pods on most nodes are unreachable, although their hosts answer")
             }
             (_, Scope::Node(node)) => write!(
                 f,

@@ -42,11 +42,11 @@ pub struct Table {
 /// The state of pod-network monitoring, as the leader sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// Probe pods that are running.
+    /// Probe pods that are running, or that have failed to start for minutes on a live host.
     pub pods: usize,
     /// Running pods with a recent report.
     pub reporting: usize,
-    /// Nodes whose running pod is overdue with its report, sorted, at most 100.
+    /// Nodes whose pod is overdue with its report, sorted, at most 100.
     pub silent: Vec<NodeName>,
     /// Nodes whose pod last reported through the node's agent, sorted, at most 100.
     pub relayed: Vec<NodeName>,

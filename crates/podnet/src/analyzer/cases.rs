@@ -35,7 +35,7 @@ const HOLD_AFTER_ROUND: Duration = Duration::from_secs(30);
 const HOLD_AFTER_FINDING: Duration = Duration::from_secs(60);
 /// A finding about the cluster replaces the findings raised this recently, during its onset.
 const ONSET: Duration = Duration::from_secs(120);
-/// A finding is cleared without evidence when its pod has not run for this long.
+/// A finding is cleared without evidence when its pod or host has been gone for this long.
 const GONE_AFTER: Duration = Duration::from_secs(300);
 
 /// Per round: hinted nodes; unconfirmed and confirmed nodes each; pairs. With the sample, that
@@ -67,8 +67,8 @@ struct Case {
     opened: Moment,
     /// When the case was last part of a round's plan.
     planned: Moment,
-    /// When its pods were last running.
-    running: Moment,
+    /// When its pods last existed on hosts that answer.
+    present: Moment,
     /// Rounds with each verdict since the last round that contradicted it.
     failing: u32,
     passing: u32,
@@ -83,7 +83,7 @@ impl Case {
     fn new(now: Moment) -> Self {
         Self {
             opened: now,
-            running: now,
+            present: now,
             ..Self::default()
         }
     }
@@ -239,7 +239,13 @@ impl Cases {
             let node = pods.settled_node(now, key)?;
             Some((Scope::Node(node.clone()), evidence.node(key)))
         });
-        let cluster = evidence.cluster();
+        let cluster = match evidence.cluster() {
+            // A NetworkPolicy may also cut the members off from the leader.
+            Verdict::Unknown if kind == Kind::Unreachable && pods.most_fell_silent(now) => {
+                Verdict::Failing
+            }
+            verdict => verdict,
+        };
         for (scope, verdict) in nodes.chain([(Scope::Cluster, cluster)]) {
             let subject = (kind, scope);
             if verdict == Verdict::Failing && !self.nodes.contains_key(&subject) {
@@ -299,13 +305,14 @@ impl Cases {
             case.is_some_and(|case| case.raised == Some(now))
                 .then_some(kind)
         });
+        let is_blind = pods.is_blind();
         let is_over = |(kind, scope): &Subject, case: &mut Case| {
-            let is_running = match scope {
+            let is_present = match scope {
                 Scope::Cluster => pods.roster().len() > 2,
-                _ => nodes_of(scope).all(|node| pods.is_running(node)),
+                _ => nodes_of(scope).all(|node| pods.is_present(node)),
             };
-            if is_running {
-                case.running = now;
+            if is_present || is_blind {
+                case.present = now;
             }
             let Some(raised) = case.raised else {
                 let is_pair = matches!(scope, Scope::Pair(..));
@@ -320,7 +327,7 @@ impl Cases {
             };
             let in_onset = *scope != Scope::Cluster && !case.inherited && now.since(raised) < ONSET;
             case.passing >= ROUNDS_TO_CLEAR
-                || now.since(case.running) >= GONE_AFTER
+                || now.since(case.present) >= GONE_AFTER
                 || (in_onset && cluster_findings.contains(&Some(node_kind(*kind))))
         };
         let mut closed: Vec<_> = self.nodes.extract_if(.., is_over).collect();

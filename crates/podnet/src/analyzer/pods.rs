@@ -13,6 +13,8 @@ use crate::{Paths, Quality, Summary};
 /// Checks of a pod count only once it has had its address, and its host has answered, for this
 /// long. A CNI needs a moment to program a new pod. Longer than a round.
 const SETTLE: Duration = Duration::from_secs(10);
+/// The longest interval between reports, and a margin.
+const OVERDUE: Duration = Duration::from_secs(90);
 /// Two of the longest intervals between reports, and a margin.
 const SILENT_AFTER: Duration = Duration::from_secs(160);
 /// Nodes in each list of a summary.
@@ -110,8 +112,25 @@ impl Pods {
         settled.map(|entry| entry.pod.key).collect()
     }
 
-    pub(super) fn is_running(&self, node: &NodeName) -> bool {
-        (self.keys.get(node)).is_some_and(|&key| self.roster.address(key).is_some())
+    /// Whether the node has a pod, running or not, on a host that answers.
+    pub(super) fn is_present(&self, node: &NodeName) -> bool {
+        let entry = self.keys.get(node).and_then(|key| self.entries.get(key));
+        entry.is_some_and(|entry| entry.pod.host_answers)
+    }
+
+    /// Whether no host answers at all, which says more about the leader than about the hosts.
+    pub(super) fn is_blind(&self) -> bool {
+        let answers = |entry: &Entry| entry.pod.host_answers;
+        !self.entries.is_empty() && !self.entries.values().any(answers)
+    }
+
+    /// Whether most pods have stopped reporting, although they run and their hosts answer.
+    pub(super) fn most_fell_silent(&self, now: Moment) -> bool {
+        let fell_silent = |entry: &&Entry| {
+            entry.is_settled(now) && entry.report.is_some_and(|(at, _)| now.since(at) >= OVERDUE)
+        };
+        let silent = self.entries.values().filter(fell_silent).count();
+        self.roster.len() > 2 && 2 * silent > self.roster.len()
     }
 
     pub(super) fn admit_datagram(&mut self, now: Moment, from: MemberKey) -> bool {
@@ -160,25 +179,30 @@ impl Pods {
 
     pub(super) fn summary(&self, now: Moment) -> Summary {
         let mut summary = Summary {
-            pods: self.roster.len(),
             table: self.paths.table(now),
             ..Summary::default()
         };
         let is_recent = |at| now.since(at) < SILENT_AFTER;
-        for entry in self
-            .entries
-            .values()
-            .filter(|entry| entry.pod.address.is_some())
+        for Entry {
+            pod,
+            report,
+            started,
+            ..
+        } in self.entries.values()
         {
-            match entry.report {
+            // A pod that gets no address may show a broken CNI.
+            let is_stuck = pod.host_answers && !is_recent(*started);
+            if pod.address.is_none() && !is_stuck {
+                continue;
+            }
+            summary.pods += 1;
+            match *report {
                 Some((at, relayed)) if is_recent(at) => {
                     summary.reporting += 1;
-                    summary
-                        .relayed
-                        .extend(relayed.then(|| entry.pod.node.clone()));
+                    summary.relayed.extend(relayed.then(|| pod.node.clone()));
                 }
-                _ if is_recent(entry.started) => {}
-                _ => summary.silent.push(entry.pod.node.clone()),
+                _ if is_recent(*started) => {}
+                _ => summary.silent.push(pod.node.clone()),
             }
         }
         for nodes in [&mut summary.silent, &mut summary.relayed] {

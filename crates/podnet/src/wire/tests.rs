@@ -1,7 +1,7 @@
 //! The released bytes of every message, their size limits, and damaged input.
 
 use std::fmt::Debug;
-use std::iter::repeat;
+use std::iter::repeat_n;
 
 use super::*;
 
@@ -23,7 +23,7 @@ pub(crate) fn damaged(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 }
 
 fn list<T: Clone, const MAX: usize>(item: T, len: usize) -> Bounded<T, MAX> {
-    Bounded::fill(&mut repeat(item).take(len))
+    Bounded::fill(&mut repeat_n(item, len))
 }
 
 /// One message of each type, with lists of `len` items or as many as fit.

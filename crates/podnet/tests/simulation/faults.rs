@@ -5,6 +5,7 @@ use std::time::Duration;
 use rand::RngExt;
 use swimlet_podnet::Kind::{MtuBlackHole, NoDirectPath, Unreachable};
 use swimlet_podnet::Scope;
+use swimlet_podnet::analyzer::Input;
 
 use crate::network::Network;
 use crate::world::{World, name, seconds};
@@ -242,18 +243,70 @@ fn a_new_leader_keeps_a_finding_until_the_repair() {
     });
 }
 
+/// A cluster of six with a finding about node 1.
+fn with_finding(seed: u64) -> World {
+    let mut world = World::settled(6, seed);
+    world.network.cut.insert(1);
+    expect(&mut world, 25, &[node(Unreachable, 1)]);
+    world
+}
+
 #[test]
-fn a_finding_outlasts_a_new_pod_and_ends_when_the_pod_is_long_gone() {
+fn a_finding_outlasts_a_pod_that_cannot_start() {
     seeds(3, |seed| {
-        let mut world = World::settled(6, seed);
-        world.network.cut.insert(1);
-        expect(&mut world, 25, &[node(Unreachable, 1)]);
+        let mut world = with_finding(seed);
         world.stop(1);
-        world.run(seconds(60));
+        world.run(seconds(600));
+        let summary = world.analyzer.summary(world.now);
+        assert_eq!((summary.pods, summary.silent), (6, vec![name(1)]));
+        assert_eq!(world.findings(), [node(Unreachable, 1)]);
+        world.network.cut.clear();
         world.start(1);
-        world.run(seconds(60));
-        world.stop(1);
-        assert!(expect(&mut world, 310, &[]) > seconds(290));
-        assert_eq!(world.raised.len(), 1);
+        expect(&mut world, 30, &[]);
     });
+}
+
+#[test]
+fn a_finding_ends_when_its_pod_or_host_is_long_gone() {
+    seeds(4, |seed| {
+        let mut world = with_finding(seed);
+        if seed % 2 == 0 {
+            world.delete(1);
+        } else {
+            world.kill_host(1, seconds(5));
+        }
+        assert!(expect(&mut world, 315, &[]) > seconds(290));
+    });
+}
+
+#[test]
+fn a_finding_outlasts_a_leader_that_sees_no_host() {
+    let mut world = with_finding(0);
+    for index in 0..6 {
+        world.watch(Duration::ZERO, index, true, false);
+    }
+    world.run(seconds(600));
+    assert_eq!(world.findings(), [node(Unreachable, 1)]);
+}
+
+#[test]
+fn a_replaced_node_starts_without_findings() {
+    let mut world = with_finding(0);
+    world.feed_leader(Input::NodeReplaced { node: name(2) });
+    assert_eq!(world.findings(), [node(Unreachable, 1)]);
+    world.feed_leader(Input::NodeReplaced { node: name(1) });
+    assert_eq!(world.findings(), []);
+}
+
+#[test]
+fn a_policy_that_also_blocks_the_leader_is_one_finding() {
+    for (size, broken) in [(3, 3), (6, 5), (6, 6), (60, 60)] {
+        seeds(2, |seed| {
+            let mut world = World::settled(size, seed);
+            world.network.cut.extend(0..broken);
+            world.network.no_relay.extend(0..broken);
+            let wanted = [(Unreachable, Scope::Cluster)];
+            Times::default().raise_and_clear(&mut world, [110, 30], &wanted);
+        });
+    }
 }

@@ -221,6 +221,14 @@ impl World {
         self.watch(delay, node, true, false);
     }
 
+    /// Removes a node's pod for good.
+    pub(crate) fn delete(&mut self, node: usize) {
+        self.remove_pod(node);
+        let key = self.nodes[node].key;
+        self.pods.remove(&key);
+        self.feed_leader(analyzer::Input::PodGone { key });
+    }
+
     pub(crate) fn thaw(&mut self, node: usize) {
         self.nodes[node].process = Process::Running;
         self.nodes[node].wake = None;
@@ -277,7 +285,13 @@ impl World {
         node.links.clear();
     }
 
-    fn watch(&mut self, delay: Duration, node: usize, running: bool, host_answers: bool) {
+    pub(crate) fn watch(
+        &mut self,
+        delay: Duration,
+        node: usize,
+        running: bool,
+        host_answers: bool,
+    ) {
         let pod = Pod {
             node: name(node),
             key: self.nodes[node].key,
@@ -486,7 +500,7 @@ impl World {
 
 /// The leader's runtime.
 impl World {
-    fn feed_leader(&mut self, input: analyzer::Input) {
+    pub(crate) fn feed_leader(&mut self, input: analyzer::Input) {
         if self.now < self.leader_from {
             return;
         }
