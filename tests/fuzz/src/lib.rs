@@ -14,19 +14,22 @@ use swimlet_transport::ca::Authority;
 
 mod callers;
 mod commands;
+mod probes;
 
 pub use callers::callers;
+pub use probes::probes;
 
 /// Something that takes any bytes.
 pub type Target = fn(&[u8]);
 
 /// Every function here, by the name of its target and of its corpus.
-pub const TARGETS: [(&str, Target); 6] = [
+pub const TARGETS: [(&str, Target); 7] = [
     ("answers", answers),
     ("callers", callers),
     ("certificates", certificates),
     ("frames", frames),
     ("pages", pages),
+    ("probes", probes),
     ("settings", settings),
 ];
 
