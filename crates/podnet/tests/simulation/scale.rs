@@ -57,11 +57,11 @@ fn a_broken_zone_is_named_node_by_node_and_a_broken_majority_is_not() {
         let wanted: Vec<_> = (0..50).map(|index| node(Unreachable, index)).collect();
         Times::default().raise_and_clear(&mut world, [150, 40], &wanted);
 
-        // The fault takes 30 s to reach every node.
+        // The fault takes 80 s to reach every node, so the first have failed long before most.
         world.raised.clear();
         for index in 0..200 {
             world.network.cut.insert(index);
-            world.run(seconds(30) / 200);
+            world.run(seconds(80) / 200);
         }
         expect(&mut world, 60, &[(Unreachable, Scope::Cluster)]);
         world.run(seconds(60));
