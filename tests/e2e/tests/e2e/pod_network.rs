@@ -17,7 +17,8 @@ const LIMIT: Duration = Duration::from_secs(240);
 /// Six nodes. The pod network of the last one is broken before its probe first starts.
 pub(crate) async fn cluster() -> World {
     let world = World::without_swimlet(Setup::new(6, 1)).await;
-    forwarding(&world.victim(0), false);
+    // The CNI plugin would turn IP forwarding on again when it adds the probe's pod.
+    drop_forwarded(&world.victim(0), "");
     let mut release = Release::current().clone();
     release
         .install
@@ -47,7 +48,7 @@ pub(crate) async fn never_worked(world: World) -> World {
     })
     .await
     .unwrap();
-    forwarding(&node, true);
+    node.heal().unwrap();
     wait_condition(&world, &node, "False", "Healthy").await;
     world
 }
@@ -90,9 +91,7 @@ pub(crate) async fn missing_route(world: World) -> World {
 
 pub(crate) async fn mtu_black_hole(world: World) -> World {
     let node = world.victim(2);
-    let chain = "add chain inet rig forward { type filter hook forward priority 0; }";
-    let rule = "add rule inet rig forward meta length > 1400 drop";
-    run(&node, &format!("nft add table inet rig; {chain}; {rule}"));
+    drop_forwarded(&node, "meta length > 1400 ");
     wait_condition(&world, &node, "True", "MtuBlackHole").await;
     wait_only(&world, "MtuBlackHole", &[&node]).await;
     node.heal().unwrap();
@@ -142,9 +141,7 @@ async fn churn(world: &World, duration: Duration) {
     };
     let (before, began) = (raised().await, Instant::now());
     for node in &world.nodes {
-        let chain = "add chain inet rig forward { type filter hook forward priority 0; }";
-        let rule = "add rule inet rig forward iifname eth0 numgen random mod 100 < 5 drop";
-        run(node, &format!("nft add table inet rig; {chain}; {rule}"));
+        drop_forwarded(node, "iifname eth0 numgen random mod 100 < 5 ");
     }
     loop {
         kubectl(world, &["rollout", "restart", PROBES]).await;
@@ -171,6 +168,13 @@ fn run(node: &Node, command: &str) {
     let (program, arguments) = command.split_once(' ').unwrap();
     node.run(Command::new(program).args(arguments.split(' ')))
         .unwrap();
+}
+
+/// Drops the matching pod traffic until the node is healed.
+fn drop_forwarded(node: &Node, matching: &str) {
+    let chain = "add chain inet rig forward { type filter hook forward priority 0; }";
+    let rule = format!("add rule inet rig forward {matching}drop");
+    run(node, &format!("nft add table inet rig; {chain}; {rule}"));
 }
 
 fn forwarding(node: &Node, is_on: bool) {
