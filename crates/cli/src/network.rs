@@ -106,8 +106,8 @@ fn findings(page: &mut Page, pods: &PodNetwork) {
         1..=LISTED_MAX => {}
         all => page.row("", &more(all), Tone::Bad),
     }
-    let running = count(pods.pods, "running pod");
-    let text = format!("{} of {running} report", pods.reporting);
+    let all = count(pods.pods, "pod");
+    let text = format!("{} of {all} report", pods.reporting);
     page.row("Probe pods", &text, Tone::Plain);
     for (label, nodes) in [("No report", &pods.silent), ("Via agent", &pods.relayed)] {
         let listed = nodes.iter().take(LISTED_MAX).map(String::as_str);

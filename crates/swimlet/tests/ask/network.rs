@@ -57,7 +57,7 @@ async fn findings_reach_network_explain_and_doctor() {
     let finding = "Unreachable for 30 s: Pods on node node-1 are unreachable";
     let parts = [
         finding,
-        "5 of 6 running pods report No report node-4 Via agent node-1",
+        "5 of 6 pods report No report node-4 Via agent node-1",
         "12.50% 1.50 ms 200 (no zone) -> zone\\u{1b}[2J",
         "100.00% - 9 node-1",
         "200 node-2 -> node-1",

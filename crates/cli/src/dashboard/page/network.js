@@ -54,7 +54,7 @@ function status({ findings, pods, reporting, silent, relayed }) {
   return [
     ...findings.slice(0, LISTED_MAX).map((it) => paragraph(`${it.kind} for ${span(it.since_ms)}: ${it.summary}`, "bad")),
     ...more(findings),
-    paragraph(`${findings.length === 0 ? "No findings. " : ""}${number(reporting)} of ${count(pods, "running pod")} report.`),
+    paragraph(`${findings.length === 0 ? "No findings. " : ""}${number(reporting)} of ${count(pods, "pod")} report.`),
     ...names("No report", silent),
     ...names("Via the agent", relayed),
   ];

@@ -43,8 +43,8 @@ fn probe_pods(pods: &PodNetwork, namespace: &str) -> Check {
     if pods.pods == 0 {
         return Check::odd(name, "pod-network monitoring is on, but no probe pod runs").next(list);
     }
-    let running = count(pods.pods, "running pod");
-    let mut reason = format!("{} of {running} report", pods.reporting);
+    let all = count(pods.pods, "pod");
+    let mut reason = format!("{} of {all} report", pods.reporting);
     if !pods.silent.is_empty() {
         reason = format!("{reason}; no report from {}", some(&pods.silent));
     }
