@@ -167,7 +167,8 @@ pub(crate) async fn pod(mesh: &Mesh, component: &str, index: usize, port: u16) {
 
 /// Waits until these alerts of the fencer fire, and no other of them.
 async fn firing(prometheus: &Prometheus, wanted: &[&str]) {
-    let seen = eventually(2 * SOON, &format!("{wanted:?}"), async || {
+    let what = format!("{wanted:?}");
+    let seen = eventually(2 * SOON, &what, async || {
         let firing = prometheus.firing().await?;
         let ours = ALERTS.into_iter().filter(|alert| firing.contains(*alert));
         let is_wanted = BTreeSet::from_iter(ours) == wanted.iter().copied().collect();
