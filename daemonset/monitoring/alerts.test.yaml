@@ -236,6 +236,72 @@ tests:
       - eval_time: 3m30s
         alertname: SwimletPodsPending
         exp_alerts: []
+  - name: "SwimletFenceStalled: a BMC does not answer"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fences_stalled{cluster=\"east\",instance=\"f\"}"
+        values: "0x4 1x20"
+      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Releasing\"}"
+        values: "0x24"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletFenceStalled
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              cluster: "east"
+            exp_annotations:
+              summary: "1 fence(s) cannot continue without an operator"
+              description: "A failed node's StatefulSet pods and volumes may stay on it until you act. Usually its fence device does not answer, rejects the request or does not cut the power. Run `kubectl get nodefences -o wide`."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
+  - name: "SwimletFenceStalled: a webhook rejects every pod deletion"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fences_stalled{cluster=\"east\",instance=\"f\"}"
+        values: "0x24"
+      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Releasing\"}"
+        values: "0x4 1x20"
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: SwimletFenceStalled
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              cluster: "east"
+            exp_annotations:
+              summary: "1 fence(s) cannot continue without an operator"
+              description: "A failed node's StatefulSet pods and volumes may stay on it until you act. Usually its fence device does not answer, rejects the request or does not cut the power. Run `kubectl get nodefences -o wide`."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
+  - name: "SwimletFenceStalled: the first method times out, and the second cuts the power"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fences_stalled{cluster=\"east\",instance=\"f\"}"
+        values: "0x4 1 1 0x20"
+      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Releasing\"}"
+        values: "0x6 1 0x20"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletFenceStalled
+        exp_alerts: []
+  - name: "SwimletFenceStalled: a standby has an old value"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "0x24"
+      - series: "swimlet_fences_stalled{cluster=\"east\",instance=\"f\"}"
+        values: "1x24"
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"g\"}"
+        values: "1x24"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletFenceStalled
+        exp_alerts: []
   - name: "SwimletTwoLeaders: two lead"
     interval: 30s
     input_series:
@@ -293,6 +359,53 @@ tests:
     alert_rule_test:
       - eval_time: 5m
         alertname: SwimletCertificateExpired
+        exp_alerts: []
+  - name: "SwimletPodNetworkUnhealthy: a node stops forwarding pod traffic"
+    interval: 30s
+    input_series:
+      - series: "swimlet_pod_network_findings{cluster=\"east\",instance=\"a\",kind=\"Unreachable\",scope=\"node\"}"
+        values: "0x4 1x20"
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: SwimletPodNetworkUnhealthy
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+              kind: "Unreachable"
+              scope: "node"
+            exp_annotations:
+              summary: "The pod network has 1 Unreachable finding(s) with scope node"
+              description: "Traffic between pods fails although the hosts answer. The nodes stay Ready and their pods stay in their Services. Run `kubectl swimlet network` to see which nodes are affected."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodnetworkunhealthy"
+  - name: "SwimletPodNetworkUnhealthy: a new leader inherits the finding"
+    interval: 30s
+    input_series:
+      - series: "swimlet_pod_network_findings{cluster=\"east\",instance=\"a\",kind=\"Unreachable\",scope=\"node\"}"
+        values: "0x4 1x3 0x20"
+      - series: "swimlet_pod_network_findings{cluster=\"east\",instance=\"b\",kind=\"Unreachable\",scope=\"node\"}"
+        values: "_x8 1x20"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletPodNetworkUnhealthy
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+              kind: "Unreachable"
+              scope: "node"
+            exp_annotations:
+              summary: "The pod network has 1 Unreachable finding(s) with scope node"
+              description: "Traffic between pods fails although the hosts answer. The nodes stay Ready and their pods stay in their Services. Run `kubectl swimlet network` to see which nodes are affected."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodnetworkunhealthy"
+  - name: "SwimletPodNetworkUnhealthy: the CNI restarts on one node"
+    interval: 30s
+    input_series:
+      - series: "swimlet_pod_network_findings{cluster=\"east\",instance=\"a\",kind=\"Unreachable\",scope=\"node\"}"
+        values: "0x4 1x2 0x20"
+    alert_rule_test:
+      - eval_time: 3m30s
+        alertname: SwimletPodNetworkUnhealthy
         exp_alerts: []
   - name: "SwimletNoLeader: agents run, no aggregator leads"
     interval: 30s
@@ -433,6 +546,187 @@ tests:
     alert_rule_test:
       - eval_time: 9m
         alertname: SwimletWritesWithheld
+        exp_alerts: []
+  - name: "SwimletNoFencerLeader: no fencer gets the Lease"
+    interval: 30s
+    input_series:
+      - series: "up{cluster=\"east\",instance=\"f\"}"
+        values: "1x24"
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "0x24"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SwimletNoFencerLeader
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "No fencer is the leader: swimlet cannot fence failed nodes"
+              description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+  - name: "SwimletNoFencerLeader: the fencers crash"
+    interval: 30s
+    input_series:
+      - series: "up{cluster=\"east\",instance=\"f\"}"
+        values: "1x4 0x20"
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x4 stale"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SwimletNoFencerLeader
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "No fencer is the leader: swimlet cannot fence failed nodes"
+              description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+  - name: "SwimletNoFencerLeader: a standby takes over"
+    interval: 30s
+    input_series:
+      - series: "up{cluster=\"east\",instance=\"f\"}"
+        values: "1x4 0x20"
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x4 stale"
+      - series: "up{cluster=\"east\",instance=\"g\"}"
+        values: "1x24"
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"g\"}"
+        values: "0x5 1x20"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SwimletNoFencerLeader
+        exp_alerts: []
+  - name: "SwimletNoFencerLeader: the fencer is uninstalled, and an aggregator runs"
+    interval: 30s
+    input_series:
+      - series: "up{cluster=\"east\",instance=\"f\"}"
+        values: "1x4 stale"
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x4 stale"
+      - series: "up{cluster=\"east\",instance=\"a\"}"
+        values: "1x24"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+        values: "1x240"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SwimletNoFencerLeader
+        exp_alerts: []
+  - name: "SwimletFenceOverdue: the fencer cannot reach the leading aggregator"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Pending\"}"
+        values: "0x4 1x80"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: SwimletFenceOverdue
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "1 fence(s) have not released their node's pods"
+              description: "A node has been unreachable for 30 minutes and still has its pods. The fencer may be unable to reach the leading aggregator, or a pause, a hold or observe mode may block it."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfenceoverdue"
+  - name: "SwimletFenceOverdue: a fence waits ten minutes for a reboot"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Pending\"}"
+        values: "1x20 0x60"
+      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Released\"}"
+        values: "0x20 1x60"
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: SwimletFenceOverdue
+        exp_alerts: []
+  - name: "SwimletFenceActionsFailing: a webhook rejects the removal of the taint"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_actions_total{cluster=\"east\",instance=\"f\",action=\"untaint\",outcome=\"failed\"}"
+        values: "0x4 30+30x40"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: SwimletFenceActionsFailing
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+              action: "untaint"
+            exp_annotations:
+              summary: "The fencer's action untaint keeps failing"
+              description: "A fence device or the API server rejects the fencer's requests. A fence cannot finish, or a node that has returned keeps the out-of-service taint."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfenceactionsfailing"
+  - name: "SwimletFenceActionsFailing: the API server fails for a minute"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_actions_total{cluster=\"east\",instance=\"f\",action=\"untaint\",outcome=\"failed\"}"
+        values: "0x4 30 60x40"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: SwimletFenceActionsFailing
+        exp_alerts: []
+  - name: "SwimletFenceDeviceFailing: the BMCs have a new password"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fence_devices{cluster=\"east\",instance=\"f\",state=\"failing\"}"
+        values: "0x4 12x40"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: SwimletFenceDeviceFailing
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "12 fence device(s) fail their health check"
+              description: "The fencer cannot use these devices, so their nodes may not be fenced when they fail. Run `kubectl swimlet doctor`."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfencedevicefailing"
+  - name: "SwimletFenceDeviceFailing: a BMC misses one check"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fence_devices{cluster=\"east\",instance=\"f\",state=\"failing\"}"
+        values: "0x30 1x10"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: SwimletFenceDeviceFailing
+        exp_alerts: []
+  - name: "SwimletNodeFenced: a machine stays off"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Released\"}"
+        values: "0x4 1x40"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: SwimletNodeFenced
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "1 fenced node(s) have not returned"
+              description: "Their pods were released. Each node counts towards maxFenced until it returns or is deleted, so the next failure in its pool may not be fenced."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnodefenced"
+  - name: "SwimletNodeFenced: a machine boots within ten minutes"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Released\"}"
+        values: "0x4 1x20 0x20"
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: SwimletNodeFenced
         exp_alerts: []
   - name: "SwimletNodesUnreported: two nodes died while writes were paused in the external regime"
     interval: 30s

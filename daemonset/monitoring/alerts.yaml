@@ -89,6 +89,19 @@ groups:
           summary: "{{ $value }} failed node(s) are Ready=Unknown, but their pods are still Ready"
           description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
+      - alert: SwimletFenceStalled
+        expr: |-
+          max by (cluster) (
+            (swimlet_fences_stalled or min_over_time(swimlet_fences{phase="Releasing"}[2m]))
+            and on (cluster, instance) swimlet_fencer_leader == 1
+          ) > 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $value }} fence(s) cannot continue without an operator"
+          description: "A failed node's StatefulSet pods and volumes may stay on it until you act. Usually its fence device does not answer, rejects the request or does not cut the power. Run `kubectl get nodefences -o wide`."
+          runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
       - alert: SwimletTwoLeaders
         expr: |-
           sum by (cluster) (swimlet_aggregator_leader) > 1
@@ -108,6 +121,16 @@ groups:
           summary: "The certificate of {{ $value }} mesh member(s) has expired"
           description: "Peers reject new connections from these members. Existing connections keep working, so the members lose peers with every restart."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpired"
+      - alert: SwimletPodNetworkUnhealthy
+        expr: |-
+          max by (cluster, kind, scope) (swimlet_pod_network_findings) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The pod network has {{ $value }} {{ $labels.kind }} finding(s) with scope {{ $labels.scope }}"
+          description: "Traffic between pods fails although the hosts answer. The nodes stay Ready and their pods stay in their Services. Run `kubectl swimlet network` to see which nodes are affected."
+          runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodnetworkunhealthy"
       - alert: SwimletNoLeader
         expr: |-
           count by (cluster) (swimlet_build_info)
@@ -162,6 +185,67 @@ groups:
           summary: "swimlet is suppressing Ready=Unknown for {{ $value }} unresponsive node(s)"
           description: "A circuit breaker has tripped, writes are paused, or the Nodes are being deleted. Pods on these nodes may still be in Services."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwriteswithheld"
+      - alert: SwimletNoFencerLeader
+        expr: |-
+          count by (cluster) (up and on (cluster, instance) last_over_time(swimlet_fencer_leader[6h]))
+          unless on (cluster)
+          sum by (cluster) (swimlet_fencer_leader) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "No fencer is the leader: swimlet cannot fence failed nodes"
+          description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
+          runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+      - alert: SwimletFenceOverdue
+        expr: |-
+          sum by (cluster) (
+            swimlet_fences{phase=~"Pending|Admitted|PoweringOff"}
+            and on (cluster, instance) swimlet_fencer_leader == 1
+          ) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} fence(s) have not released their node's pods"
+          description: "A node has been unreachable for 30 minutes and still has its pods. The fencer may be unable to reach the leading aggregator, or a pause, a hold or observe mode may block it."
+          runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfenceoverdue"
+      - alert: SwimletFenceActionsFailing
+        expr: |-
+          sum by (cluster, action) (increase(swimlet_fencer_actions_total{outcome="failed"}[10m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The fencer's action {{ $labels.action }} keeps failing"
+          description: "A fence device or the API server rejects the fencer's requests. A fence cannot finish, or a node that has returned keeps the out-of-service taint."
+          runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfenceactionsfailing"
+      - alert: SwimletFenceDeviceFailing
+        expr: |-
+          max by (cluster) (
+            swimlet_fence_devices{state="failing"}
+            and on (cluster, instance) swimlet_fencer_leader == 1
+          ) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} fence device(s) fail their health check"
+          description: "The fencer cannot use these devices, so their nodes may not be fenced when they fail. Run `kubectl swimlet doctor`."
+          runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfencedevicefailing"
+      - alert: SwimletNodeFenced
+        expr: |-
+          sum by (cluster) (
+            swimlet_fences{phase=~"Released|Returning"}
+            and on (cluster, instance) swimlet_fencer_leader == 1
+          ) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} fenced node(s) have not returned"
+          description: "Their pods were released. Each node counts towards maxFenced until it returns or is deleted, so the next failure in its pool may not be fenced."
+          runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnodefenced"
       - alert: SwimletNodesUnreported
         expr: |-
           max by (cluster) (
