@@ -61,10 +61,7 @@ pub(crate) async fn forwarding_off(world: World) -> World {
     world.wait_event("Node", node.name(), CONDITION).await;
     wait_only(&world, "Unreachable", &[&node]).await;
     let explained = plugin(&world, &["explain", node.name()]).await;
-    assert!(
-        explained.contains("unreachable from other nodes"),
-        "{explained}"
-    );
+    assert!(explained.contains("Unreachable for"), "{explained}");
     let doctor = plugin(&world, &["doctor"]).await;
     assert!(doctor.contains(node.name()), "{doctor}");
 
