@@ -243,7 +243,7 @@ async fn check_until_granted(
             }
             Err(fault) => {
                 retry_after = fault.retry_after();
-                tracing::warn!("the permission check failed: {fault}");
+                tracing::warn!(error = %fault, "cannot verify the RBAC permissions; retrying");
             }
         }
         tokio::time::sleep(backoff.next(retry_after)).await;

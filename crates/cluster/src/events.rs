@@ -149,8 +149,8 @@ impl Note {
             action: "WithholdUnknown",
             note: format!(
                 "Invalid expiry {word:?} in the {HOLD_ANNOTATION} annotation; the hold will not \
-                 expire. Use a timestamp such as 2026-12-17T20:00:00Z, or remove the annotation \
-                 when you are done."
+                 expire, so swimlet will not mark or fence this node. Use a timestamp such as \
+                 2026-12-17T20:00:00Z, or remove the annotation when you are done."
             ),
             same: word.to_owned(),
             told_max: 1,

@@ -224,7 +224,9 @@ impl NodeWatch {
             Fault::Forbidden { message } => tracing::error!(
                 "the aggregator is forbidden to {verb} Nodes; grant the permission: {message}"
             ),
-            fault => tracing::warn!("cannot {verb} Nodes, retrying in {retry_in:.1?}: {fault}"),
+            fault => {
+                tracing::warn!(error = %fault, retry_s = retry_in.as_secs(), "cannot {verb} Nodes; retrying")
+            }
         }
     }
 }

@@ -137,7 +137,7 @@ impl PodMarker {
                     // A pass is never aborted, so it panicked: a fault of ours, which ends the
                     // process.
                     Err(error) => {
-                        tracing::error!("the task that marks a node's pods failed: {error}");
+                        tracing::error!(%error, "a task that sets a failed node's pods to NotReady crashed");
                         return;
                     }
                 },
@@ -255,7 +255,7 @@ impl PodMarker {
                          patch on pods/status: {message}",
                     );
                 } else {
-                    tracing::warn!(%node, "cannot mark all pods NotReady, retrying in {pause:.1?}: {fault}");
+                    tracing::warn!(%node, error = %fault, retry_s = pause.as_secs(), "cannot mark all pods NotReady; retrying");
                 }
             }
         }

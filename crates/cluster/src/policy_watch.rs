@@ -161,7 +161,9 @@ impl Known {
             fault => {
                 let retry_in = failure.retry_in;
                 tracing::warn!(
-                    "cannot watch NodeLivenessPolicies, retrying in {retry_in:.1?}: {fault}"
+                    error = %fault,
+                    retry_s = retry_in.as_secs(),
+                    "cannot watch NodeLivenessPolicies; retrying"
                 );
                 return false;
             }

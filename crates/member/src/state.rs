@@ -63,7 +63,7 @@ impl StateFile {
         if random.fill(&mut seed).is_err() {
             warn!(
                 "cannot get random bytes from the operating system; peers will take longer to \
-                 detect a restart"
+                 notice a restart of this process"
             );
         }
         self.content.reset_seed = Some(seed);

@@ -75,7 +75,7 @@ pub async fn supervise<F: Future<Output = ()>>(
         stop.cancel();
         let all = async { while tasks.join_next().await.is_some() {} };
         if timeout(STOP_TIMEOUT, all).await.is_err() {
-            warn!("some tasks did not stop in time and were aborted");
+            warn!("shutdown timed out and the remaining tasks were aborted; no action is needed");
         }
     };
     tokio::select! {

@@ -18,10 +18,10 @@ const BRAKE_TOLD_MAX: u32 = 5;
 
 /// What mends Leases that are too slow, in the order that keeps live nodes Ready.
 const MEND_LEASES: &str = "Kubelets renew their Leases less often than kube-controller-manager \
-    expects, so healthy nodes flap between Ready and Unknown. To fix this, first set \
-    --node-monitor-grace-period=10m on every kube-controller-manager. If you cannot change its \
-    flags, set nodeLeaseDurationSeconds back to 40 in the kubelet configuration instead, and \
-    restart the kubelets.";
+    expects, so healthy nodes flap between Ready and Unknown. To fix this, set \
+    --node-monitor-grace-period=10m on every kube-controller-manager, which slows Kubernetes' own \
+    failure detection to 10 minutes. If you cannot change its flags, set nodeLeaseDurationSeconds \
+    back to 40 in the kubelet configuration instead, and restart the kubelets.";
 
 /// Where notices are handed in. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -201,10 +201,9 @@ fn withheld(rule: Rule) -> Note {
 
 fn unverifiable(witnesses: usize, need: usize) -> Note {
     let text = format!(
-        "The node does not respond, but too few hosts that reached it before can confirm this: \
-         {witnesses} in the last verification round, {need} required per round. swimlet leaves \
-         the Ready condition unchanged. Check that the other nodes can reach its agent and \
-         kubelet ports."
+        "The node does not respond, but only {witnesses} of the {need} required peers can confirm \
+         this. swimlet leaves the Ready condition unchanged. Check that the other nodes can reach \
+         its agent and kubelet ports."
     );
     warning("Unverifiable", "WithholdUnknown", text)
 }
@@ -235,9 +234,10 @@ fn brake_on(brake: Brake) -> Note {
              stopped."
         }
         Brake::Graded => {
-            "Many nodes became unreachable within a minute. swimlet marks a node only after every \
-             other reachable zone confirms the failure or, in a single-zone cluster, after its \
-             heartbeats have also stopped."
+            "Many nodes became unreachable within a minute, which may be a network partition. \
+             swimlet sets a node to Ready=Unknown only after every other reachable zone confirms \
+             the failure or, in a single-zone cluster, after its kubelet's heartbeats have also \
+             stopped."
         }
         Brake::CoveredByNone => {
             "Most agents shut down within a few minutes. swimlet does not mark the nodes whose \

@@ -201,7 +201,7 @@ impl FailureLog {
         } else {
             self.warned = Some(Instant::now());
             let suppressed = std::mem::take(&mut self.suppressed);
-            tracing::warn!(%node, suppressed, "heartbeat request failed: {failure}");
+            tracing::warn!(%node, error = %failure, suppressed, "heartbeat request failed: cannot patch the agent pod to ask its kubelet for a sign of life");
         }
     }
 }

@@ -164,13 +164,14 @@ impl PodWatch {
         self.stats.watch_failures.fetch_add(1, Ordering::Relaxed);
         let Fault::Forbidden { message } = &failure.fault else {
             let (retry_in, fault) = (failure.retry_in, failure.fault);
-            tracing::warn!("cannot watch agent pods, retrying in {retry_in:.1?}: {fault}");
+            tracing::warn!(error = %fault, retry_s = retry_in.as_secs(), "cannot watch agent pods; retrying");
             return Ok(());
         };
         if !std::mem::replace(&mut self.is_forbidden, true) {
             tracing::warn!(
-                "the aggregator may not watch agent pods, so it sends no heartbeat requests and \
-                 relies on node Leases; apply the Role shipped with this version: {message}"
+                "watching agent pods is forbidden, so the aggregator cannot ask kubelets for a \
+                 heartbeat and detects some failures later; apply the Role shipped with this \
+                 version: {message}"
             );
         }
         self.listed = None;

@@ -99,8 +99,8 @@ async fn write(context: &Context, shared: &PodNetwork, update: Update) -> Durati
     if let Some(known) = shared.lock().nodes.get_mut(&update.node.name) {
         known.reason = reason.map(str::to_owned);
     }
-    let unhealthy = reason.is_some();
-    tracing::info!(node, unhealthy, "updated the {CONDITION} condition");
+    let status = if reason.is_some() { "True" } else { "False" };
+    tracing::info!(node, reason, "set the Node condition {CONDITION}={status}");
     let note = Note::pod_network(update.problem.as_ref(), Mode::Enforce);
     context.events.remark(&update.node, note);
     WRITE_INTERVAL

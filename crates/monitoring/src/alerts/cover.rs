@@ -207,7 +207,9 @@ pub(super) const UNVERIFIABLE: Alert = Alert {
         ") > 0",
     ],
     summary: "swimlet cannot verify the failure of {{ $value }} unresponsive node(s)",
-    description: "Too few peers had a working path to these nodes to confirm a failure. Detection falls back to heartbeat requests and node heartbeats, which is slower.",
+    description: "Too few peers had a working path to these nodes to confirm a failure. swimlet \
+        waits instead for their kubelets to stop answering through the API server, which is \
+        slower. Check these nodes, and the ports between the nodes.",
     cases: &[
         Case {
             about: "a silent node with no path to it",
@@ -260,7 +262,8 @@ pub(super) const KUBELETS_OUT_OF_REACH: Alert = Alert {
         ")",
     ],
     summary: "The leader reaches only {{ $value }} kubelets, fewer than 90% of the live nodes",
-    description: "TCP 10250 is probably blocked between the leading aggregator and these nodes. A failed check counts only for a port that was reachable before, so failures of these nodes may be detected late.",
+    description: "Failures of the other nodes may be detected late. Allow TCP 10250 from the nodes \
+        that run a swimlet aggregator to all nodes.",
     cases: &[
         Case {
             about: "a new policy closes 10250 while the agents answer",

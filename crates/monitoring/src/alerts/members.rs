@@ -62,8 +62,10 @@ pub(super) const MEMBERS_STARVED: Alert = Alert {
     holds: "10m",
     // Above 4 the judge does not count a member's word (verdict::constants::HEALTH_COUNTED_MAX).
     expr: &["count by (cluster) (swimlet_mesh_local_health > 4)"],
-    summary: "{{ $value }} mesh member(s) degraded by CPU starvation or packet loss",
-    description: "Their probes fail while those of their peers succeed. swimlet ignores their failure reports, so fewer peers can confirm a node failure.",
+    summary: "{{ $value }} swimlet pod(s) degraded by CPU starvation or packet loss",
+    description: "They often get no answer from peers that others reach. swimlet ignores their \
+        failure reports, so fewer peers can confirm a node failure. Check their nodes for CPU \
+        throttling and packet loss.",
     cases: &[
         Case {
             about: "an agent gets no CPU",
@@ -80,7 +82,7 @@ pub(super) const MEMBERS_STARVED: Alert = Alert {
             at: "15m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "1 mesh member(s) degraded by CPU starvation or packet loss",
+                summary: "1 swimlet pod(s) degraded by CPU starvation or packet loss",
             }),
         },
         Case {
@@ -100,8 +102,9 @@ pub(super) const CERTIFICATE_EXPIRED: Alert = Alert {
     severity: Severity::Critical,
     holds: "",
     expr: &["count by (cluster) (swimlet_certificate_expiry_timestamp_seconds - time() <= 0)"],
-    summary: "The certificate of {{ $value }} mesh member(s) has expired",
-    description: "Peers reject new connections from these members. Existing connections keep working, so the members lose peers with every restart.",
+    summary: "The certificate of {{ $value }} swimlet pod(s) has expired",
+    description: "Other swimlet pods reject new connections from these pods; existing connections \
+        keep working. Check their logs for why renewal fails, and avoid restarts until it works.",
     cases: &[
         Case {
             about: "one of two has expired",
@@ -118,7 +121,7 @@ pub(super) const CERTIFICATE_EXPIRED: Alert = Alert {
             at: "5m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "The certificate of 1 mesh member(s) has expired",
+                summary: "The certificate of 1 swimlet pod(s) has expired",
             }),
         },
         Case {
@@ -149,8 +152,9 @@ pub(super) const CERTIFICATE_EXPIRES_SOON: Alert = Alert {
         "  and swimlet_certificate_lifetime_seconds > 48 * 3600",
         ")",
     ],
-    summary: "The certificate of {{ $value }} mesh member(s) expires within 24 hours",
-    description: "Renewal is overdue. Check the members' logs for the cause. Renewed certificate files are loaded without a restart.",
+    summary: "The certificate of {{ $value }} swimlet pod(s) expires within 24 hours",
+    description: "Renewal is overdue. Check these pods' logs for the cause. Renewed certificate \
+        files are loaded without a restart.",
     cases: &[
         Case {
             about: "two hours are left",
@@ -158,7 +162,7 @@ pub(super) const CERTIFICATE_EXPIRES_SOON: Alert = Alert {
             at: "15m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "The certificate of 1 mesh member(s) expires within 24 hours",
+                summary: "The certificate of 1 swimlet pod(s) expires within 24 hours",
             }),
         },
         Case {

@@ -18,7 +18,9 @@ pub(super) const UNKNOWN_TAKEN_BACK: Alert = Alert {
         ") > 0",
     ],
     summary: "False positive: swimlet marked a node Ready=Unknown while its kubelet was running",
-    description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet's writes, then check the network between the nodes.",
+    description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause \
+        swimlet with kubectl annotate lease swimlet-aggregator swimlet.dev/pause=true in its \
+        namespace. Then check the network between the nodes.",
     cases: &[
         Case {
             about: "a kubelet reverts the condition, and no peer reaches it",
