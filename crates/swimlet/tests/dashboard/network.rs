@@ -7,7 +7,8 @@ use super::*;
 /// The table comes from the QUIC links of real aggregators.
 pub(crate) fn shows_the_hosts_of_a_real_mesh(browser: &mut Browser) {
     browser.until("#pod-network", "monitoring is off");
-    for part in ["not covered", "zone-a → zone-b", "node-1 → node-2", " ms"] {
+    // Which agents an aggregator is connected to, and which pairs are the worst, varies.
+    for part in ["not covered", " → zone-", " → node-", " ms"] {
         browser.until("#host-network", part);
     }
 }
