@@ -15,7 +15,7 @@ groups:
           severity: critical
         annotations:
           summary: "False positive: swimlet marked a node Ready=Unknown while its kubelet was running"
-          description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet's writes, then check the network between the nodes."
+          description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet with kubectl annotate lease swimlet-aggregator swimlet.dev/pause=true in its namespace. Then check the network between the nodes."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
       - alert: SwimletBrakeOn
         expr: |-
@@ -118,8 +118,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The certificate of {{ $value }} mesh member(s) has expired"
-          description: "Peers reject new connections from these members. Existing connections keep working, so the members lose peers with every restart."
+          summary: "The certificate of {{ $value }} swimlet pod(s) has expired"
+          description: "Other swimlet pods reject new connections from these pods; existing connections keep working. Check their logs for why renewal fails, and avoid restarts until it works."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpired"
       - alert: SwimletPodNetworkUnhealthy
         expr: |-
@@ -343,7 +343,7 @@ groups:
           severity: warning
         annotations:
           summary: "swimlet cannot verify the failure of {{ $value }} unresponsive node(s)"
-          description: "Too few peers had a working path to these nodes to confirm a failure. Detection falls back to heartbeat requests and node heartbeats, which is slower."
+          description: "Too few peers had a working path to these nodes to confirm a failure. swimlet waits instead for their kubelets to stop answering through the API server, which is slower. Check these nodes, and the ports between the nodes."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunverifiable"
       - alert: SwimletKubeletsOutOfReach
         expr: |-
@@ -360,7 +360,7 @@ groups:
           severity: warning
         annotations:
           summary: "The leader reaches only {{ $value }} kubelets, fewer than 90% of the live nodes"
-          description: "TCP 10250 is probably blocked between the leading aggregator and these nodes. A failed check counts only for a port that was reachable before, so failures of these nodes may be detected late."
+          description: "Failures of the other nodes may be detected late. Allow TCP 10250 from the nodes that run a swimlet aggregator to all nodes."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletkubeletsoutofreach"
       - alert: SwimletManyCutOffFromApi
         expr: |-
@@ -390,8 +390,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} mesh member(s) degraded by CPU starvation or packet loss"
-          description: "Their probes fail while those of their peers succeed. swimlet ignores their failure reports, so fewer peers can confirm a node failure."
+          summary: "{{ $value }} swimlet pod(s) degraded by CPU starvation or packet loss"
+          description: "They often get no answer from peers that others reach. swimlet ignores their failure reports, so fewer peers can confirm a node failure. Check their nodes for CPU throttling and packet loss."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmembersstarved"
       - alert: SwimletCertificateExpiresSoon
         expr: |-
@@ -403,8 +403,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of {{ $value }} mesh member(s) expires within 24 hours"
-          description: "Renewal is overdue. Check the members' logs for the cause. Renewed certificate files are loaded without a restart."
+          summary: "The certificate of {{ $value }} swimlet pod(s) expires within 24 hours"
+          description: "Renewal is overdue. Check these pods' logs for the cause. Renewed certificate files are loaded without a restart."
           runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpiressoon"
       - alert: SwimletApiErrors
         expr: |-
