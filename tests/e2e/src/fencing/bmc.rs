@@ -87,8 +87,9 @@ impl Bmcs {
         redfish["ca.crt"] = json!(self.certificate);
         let secrets = Api::<Secret>::namespaced(client.clone(), NAMESPACE);
         for (name, data) in [("ipmi", ipmi), ("swimlet-fencing", redfish)] {
-            let secret = json!({"apiVersion": "v1", "kind": "Secret", "stringData": data});
             let (name, params) = (format!("{name}{suffix}"), PatchParams::apply("test"));
+            let mut secret = json!({"apiVersion": "v1", "kind": "Secret", "stringData": data});
+            secret["metadata"] = json!({"name": name});
             let stored = secrets.patch(&name, &params, &Patch::Apply(secret)).await;
             stored.unwrap();
         }

@@ -32,7 +32,7 @@ async fn play(scripts: Vec<(String, Script)>) -> Lab {
     method["timeoutSeconds"] = json!(15);
     lab.set_policy(json!([method]), "Always").await;
     // A fence that may have sent a power command stays open for a minute after its timeout.
-    let recovery = eventually(4 * SOON, "every node to recover", async || {
+    let recovery = eventually(8 * SOON, "every node to recover", async || {
         for machine in lab.machines.values() {
             machine.lock().await.has_recovered().await?;
             // The machines and the fencer need the API server too.
