@@ -85,12 +85,12 @@ async fn an_expired_token_is_refreshed_once_and_saved() {
 #[tokio::test]
 async fn concurrent_requests_share_one_refresh_when_the_token_expires_later() {
     let station = Workstation::with_oidc(json!({})).await;
-    // One token for connecting, and one for the version. Then three requests start together.
+    // One token for connecting, and one for the version. Then four requests start together.
     station.servers.script().expiries = [PAST, PAST].into();
     let (_, text) = station.run(&["status"]).await;
     let seen = station.servers.seen("authorization");
     assert_eq!(seen, [bearer(2, PAST), bearer(3, FUTURE)], "{text}");
-    assert_eq!(station.servers.script().requests.len(), 4, "{text}");
+    assert_eq!(station.servers.script().requests.len(), 5, "{text}");
 }
 
 #[tokio::test]
