@@ -4,8 +4,8 @@
 //! adds its own marks, so that pods need not wait for the watch. The pod marker works from the store
 //! and not from a queue of writes, so a new leader finishes what its predecessor left.
 //!
-//! The store does no I/O. It keeps a summary of each Node and not the object; holds and outages,
-//! which few Nodes have, are boxed.
+//! The store does no I/O. It keeps a summary of each Node and not the object; policies, holds and
+//! outages, which many Nodes lack, are boxed.
 
 mod labels;
 mod outage;
@@ -83,7 +83,7 @@ struct Entry {
     /// `lastHeartbeatTime` of the Ready condition, in µs by the node's clock.
     heartbeat: Option<i64>,
     labels: InternedLabels,
-    policy: Option<Policy>,
+    policy: Option<Box<Policy>>,
     hold: Option<Box<HoldState>>,
     outage: Option<Box<OutageState>>,
 }
@@ -258,7 +258,7 @@ impl NodeStore {
 
     /// Returns a Node's policy; `None` if it has none or is not stored.
     pub(crate) fn policy(&self, node: &NodeRef) -> Option<Policy> {
-        lock(&self.state).get(node)?.policy.clone()
+        lock(&self.state).get(node)?.policy.as_deref().cloned()
     }
 
     /// Returns the Nodes whose policy changed since the last call.
@@ -277,7 +277,7 @@ impl NodeStore {
     /// Returns the mode of the Node that has this name now.
     pub(crate) fn mode(&self, name: &NodeName) -> Mode {
         let state = lock(&self.state);
-        self.mode_of(state.nodes.get(name).and_then(|it| it.policy.as_ref()))
+        self.mode_of(state.nodes.get(name).and_then(|it| it.policy.as_deref()))
     }
 
     /// Returns a channel that changes whenever a Node's mode does. Its value is `Enforce` if that
@@ -288,9 +288,9 @@ impl NodeStore {
 
     /// Returns whether the policy changed.
     fn set_policy(&self, entry: &mut Entry, policy: Option<Policy>) -> bool {
-        let old = std::mem::replace(&mut entry.policy, policy);
-        let mode = self.mode_of(entry.policy.as_ref());
-        if mode != self.mode_of(old.as_ref()) {
+        let old = std::mem::replace(&mut entry.policy, policy.map(Box::new));
+        let mode = self.mode_of(entry.policy.as_deref());
+        if mode != self.mode_of(old.as_deref()) {
             // There are two modes, so one of these is `Enforce`.
             self.modes.send_replace(Mode::Enforce);
             self.outages_changed.notify_one();
@@ -375,7 +375,7 @@ impl NodeStore {
                 |it: &OutageState| it.outage == *outage && it.is_failed() && !it.is_spared();
             entry.outage.as_deref().is_some_and(is_due)
                 && entry.hold.is_none()
-                && self.mode_of(entry.policy.as_ref()) == Mode::Enforce
+                && self.mode_of(entry.policy.as_deref()) == Mode::Enforce
         })
     }
 
