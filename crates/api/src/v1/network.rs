@@ -25,11 +25,11 @@ pub struct Network {
 pub struct PodNetwork {
     /// Confirmed faults: those of the cluster first, then of nodes, then of pairs.
     pub findings: Vec<Finding>,
-    /// Probe pods that are running.
+    /// Probe pods that are running or fail to start.
     pub pods: u64,
-    /// Running pods with a recent report.
+    /// Pods with a recent report.
     pub reporting: u64,
-    /// The first 100 nodes whose running pod is overdue with its report.
+    /// The first 100 nodes whose pod is overdue with its report.
     pub silent: Vec<String>,
     /// The first 100 nodes whose pod reports through the node's agent.
     pub relayed: Vec<String>,

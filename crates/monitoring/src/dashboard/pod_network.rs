@@ -21,7 +21,7 @@ pub(super) const POD_NETWORK: Row = Row {
         },
         Panel {
             title: "Probe pods",
-            about: "Running probe pods. A relayed pod cannot reach the leader directly, and reports through its node's agent.",
+            about: "Probe pods. A relayed pod cannot reach the leader directly, and reports through its node's agent.",
             kind: Kind::Lines,
             unit: Unit::Count,
             width: 6,

@@ -11,7 +11,7 @@ const PATHS: &[&str] = &["within_zones", "between_zones", "worst_node"];
 
 catalogue! {
     FINDINGS = Aggregators Gauge "swimlet_pod_network_findings" { "kind": KINDS, "scope": SCOPES } "Confirmed faults of the pod network.";
-    PODS = Aggregators Gauge "swimlet_pod_network_pods" { "state": &["reporting", "not_reporting"] } "Running probe pods, by whether the leader has a recent report.";
+    PODS = Aggregators Gauge "swimlet_pod_network_pods" { "state": &["reporting", "not_reporting"] } "Probe pods, by whether the leader has a recent report.";
     RELAYED = Aggregators Gauge "swimlet_pod_network_relayed_pods" {} "Probe pods that report through their node's agent, counted up to 100.";
     LOSS = Aggregators Gauge "swimlet_pod_network_loss_ratio" { "paths": PATHS } "Share of probes between pods that were lost in the last 5 to 10 minutes; NaN without samples.";
     ROUND_TRIP = Aggregators Gauge "swimlet_pod_network_round_trip_seconds" { "paths": PATHS } "Mean round-trip time between pods in the last 5 to 10 minutes; NaN without samples.";
