@@ -41,7 +41,7 @@ e2e-report:
     tests/run --prepare
     cargo test --workspace --bench e2e_report
 
-# From a crash to a StatefulSet's pod on another node, and 20 nodes that are cut off; about 15 minutes.
+# From a crash to a StatefulSet's pod on another node, and 20 nodes that are cut off; ten minutes.
 fencing-report:
     tests/run --prepare
     cargo test --workspace --bench fencing_report
