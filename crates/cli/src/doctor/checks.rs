@@ -394,7 +394,7 @@ fn agents(facts: &Facts, status: &v1::Status) -> Check {
         some(&nodes.without_agent_names)
     );
     Check::odd(name, reason).next(format!(
-        "kubectl -n {} get pods -l app.kubernetes.io/component=agent -o wide | grep -v Running",
+        "kubectl -n {} get pods -l app.kubernetes.io/component=agent -o wide | grep -v 1/1",
         facts.namespace
     ))
 }
