@@ -179,7 +179,7 @@ pub(super) fn regime(status: &v1::Status) -> Check {
         return Check::odd(name, reason).next("see docs/operate/relaxed.md");
     }
     let reason = format!(
-        "{regime}: {} Longer Leases save {:.1} writes per second",
+        "{regime}: {} Longer Leases currently save {:.1} writes per second",
         seen.because,
         saved(seen)
     );
