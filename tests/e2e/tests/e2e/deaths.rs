@@ -125,6 +125,14 @@ pub(crate) async fn leader_killed(world: World) -> World {
 
 /// The leader's node loses power. A follower takes over before the Lease expires and marks the node.
 pub(crate) async fn leaders_node_fails(world: World) -> World {
+    // The first node runs the only API server, so it must not be the one that fails.
+    let first = &world.places()[0];
+    if world.leader().await.name() == first.name() {
+        world.crash_member(Role::Aggregator, first).await;
+        assert_ne!(world.leader().await.name(), first.name());
+        world.start_member(Role::Aggregator, first).await;
+        world.settled().await;
+    }
     let node = world.leader().await;
     world.kill(&node);
     world.wait_unreachable(node.name()).await;
