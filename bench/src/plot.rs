@@ -98,16 +98,16 @@ fn of_sim(findings: &Findings) -> Vec<Picture> {
     let detection = detection.map(|(title, lines)| Picture {
         name: "detection",
         title,
-        x: "seconds from the crash to the write, or to foca's first Down",
-        y: "part of all crashes",
+        x: "seconds until the node is marked, or until foca's first Down",
+        y: "fraction of crashes",
         legend: SeriesLabelPosition::LowerMiddle,
         lines,
     });
     let grid = last_of(findings, "in many ways").map(|(title, lines)| Picture {
         name: "grid",
         title,
-        x: "sick members",
-        y: "healthy members held dead",
+        x: "degraded members",
+        y: "healthy members declared Down",
         legend: SeriesLabelPosition::MiddleRight,
         lines,
     });
@@ -134,9 +134,9 @@ fn of_api(findings: &Findings) -> Vec<Picture> {
     let lines: Vec<Series> = watched.flat_map(|phase| phase.series.clone()).collect();
     let writes = (!lines.is_empty()).then_some(Picture {
         name: "writes",
-        title: "writes to the API server that tell who is alive".to_owned(),
+        title: "Liveness writes to the API server".to_owned(),
         x: "seconds",
-        y: "writes a second",
+        y: "writes per second",
         legend: SeriesLabelPosition::MiddleRight,
         lines,
     });
@@ -184,9 +184,9 @@ fn of_peers(findings: &Findings) -> Vec<Picture> {
     }
     let deaths = Picture {
         name: "peers",
-        title: format!("one of {largest} members dies"),
-        x: "seconds from the death to its notice",
-        y: "part of all deaths",
+        title: format!("one of {largest} members crashes"),
+        x: "seconds until detection",
+        y: "fraction of crashes",
         legend: SeriesLabelPosition::LowerMiddle,
         lines: deaths.collect(),
     };
@@ -194,9 +194,9 @@ fn of_peers(findings: &Findings) -> Vec<Picture> {
     let several = cpu.iter().any(|line| line.points.len() > 1);
     let cpu = several.then_some(Picture {
         name: "cpu",
-        title: "processor time of a member at rest".to_owned(),
+        title: "CPU time per member in steady state".to_owned(),
         x: "members",
-        y: "milliseconds in a second",
+        y: "milliseconds per second",
         legend: SeriesLabelPosition::UpperRight,
         lines: cpu,
     });
@@ -210,8 +210,8 @@ fn of_swarm(findings: &Findings) -> Vec<Picture> {
     let zone = last_of(findings, "a zone of three").map(|(title, lines)| Picture {
         name: "zone",
         title,
-        x: "seconds from the death",
-        y: "part of the dead that is written",
+        x: "seconds after the crash",
+        y: "fraction of crashed nodes marked",
         legend: SeriesLabelPosition::UpperLeft,
         lines,
     });
