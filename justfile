@@ -55,6 +55,7 @@ api-report:
 # What is measured is the browser, so the tests' build will do.
 page-report:
     cargo test --workspace --bench page_report
+    cp target/reports/page-overview.png docs/status-page.png
 
 # Nodes that nobody writes: the one alert that takes longer than a test may, fired and resolved; half an hour.
 long-night:

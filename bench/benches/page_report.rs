@@ -199,6 +199,10 @@ async fn pictures() {
         browser.prefer(scheme);
         browser.open(&dashboard.url, window);
         browser.until("#pulse", "live");
+        if name == "zone-lost" {
+            // For the README. The synthetic node details are full of markup that tests the escaping.
+            save(&folder, "overview", &mut browser);
+        }
         if has_down {
             browser.eval("document.querySelector('#list button').click()");
             browser.until("#node", "Verification results");

@@ -61,9 +61,9 @@ pub(super) enum Refusal {
         v1::GROUP
     )]
     Forbidden {
-        /// Who.
+        /// The caller's user name.
         user: String,
-        /// Where.
+        /// The namespace in which the permission is missing.
         namespace: String,
     },
     /// Too many new callers at once.

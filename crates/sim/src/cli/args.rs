@@ -82,7 +82,7 @@ pub(super) struct Explore {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Measure {
-    /// What.
+    /// The measurement to run.
     pub(super) what: What,
     /// Smaller, to see that it works: the figures mean little.
     #[arg(long)]
