@@ -27,7 +27,9 @@ pub(crate) async fn run(mesh: SocketAddr, ports: Ports, member: Handle) {
     loop {
         match Relay::bind(address).await {
             Ok(relay) => relay.run(aggregators).await,
-            Err(error) => warn!(%address, %error, "cannot bind the pod-network relay; retrying"),
+            Err(error) => {
+                warn!(%address, %error, "cannot bind the port that relays the network probe's reports; retrying")
+            }
         }
         tokio::time::sleep(BIND_RETRY).await;
     }

@@ -55,7 +55,7 @@ pub(crate) async fn run(context: Arc<Context>, readiness: Readiness) {
     let checks = async {
         while context.nodes.wait_until_ready().await.is_ok() {
             if let Err(fault) = check_due(&context).await {
-                tracing::warn!("cannot check the fence devices: {fault}");
+                tracing::warn!(error = %fault, "cannot run the periodic check of the fence devices (BMCs)");
             }
             tokio::time::sleep(TICK).await;
         }

@@ -96,7 +96,7 @@ pub async fn serve_admin(listener: TcpListener, router: Router, stop: Cancellati
     });
     tokio::select! {
         result = served => if let Err(error) = result {
-            error!(%error, "the admin endpoint failed");
+            error!(%error, "the HTTP server for health checks and metrics failed");
         },
         // A scraper that keeps its connection must not hold up the end.
         () = stop.cancelled() => {}

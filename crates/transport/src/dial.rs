@@ -96,7 +96,9 @@ fn failed(shared: &Shared, reason: &DialError) {
     shared.counters.dials_failed.inc();
     match reason {
         DialError::LinksFull => {
-            tracing::warn!("cannot connect to a new peer: connection limit reached")
+            tracing::warn!(
+                "cannot connect to a new peer: the fixed QUIC connection limit is reached"
+            )
         }
         DialError::Certificate(Refusal::Revoked) => shared.counters.handshakes_revoked.inc(),
         _ => {}
