@@ -1,8 +1,9 @@
-//! Reports of measurements: JSON under `target/reports/`, each with the command that made it and
-//! the facts of the machine, so that a figure can be repeated and doubted.
+//! Benchmark reports: JSON under `target/reports/`. Each records its command, commit and machine, so
+//! that it can be reproduced.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use serde_json::{Value, json};
 
@@ -26,6 +27,7 @@ pub fn report(name: &str, command: &str, figures: &Value) -> Value {
         "report": name,
         "command": command,
         "swimlet": env!("CARGO_PKG_VERSION"),
+        "commit": commit(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")),
         "machine": machine(),
         "figures": figures,
     })
@@ -73,6 +75,22 @@ pub fn peak_memory_mb() -> Option<u64> {
     Some(kib * 1_024 / 1_000_000)
 }
 
+/// Returns the abbreviated commit of a checkout, with `-dirty` if tracked files differ from it.
+/// Results and docs are ignored, because a series of benchmarks rewrites them.
+fn commit(checkout: &Path) -> Option<String> {
+    let git = |arguments: &[&str]| {
+        let mut git = Command::new("git");
+        let output = git.current_dir(checkout).args(arguments).output().ok()?;
+        let text = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        output.status.success().then_some(text)
+    };
+    let head = git(&["rev-parse", "--short=7", "HEAD"])?;
+    let ignored = [":!bench/results", ":!docs", ":!*.md"];
+    let changed = git(&[&["diff", "--name-only", "HEAD", "--"], &ignored[..]].concat())?;
+    let suffix = if changed.is_empty() { "" } else { "-dirty" };
+    Some(format!("{head}{suffix}"))
+}
+
 fn machine() -> Value {
     json!({
         "cores": std::thread::available_parallelism().map_or(0, usize::from),
@@ -110,5 +128,11 @@ mod tests {
         assert!(report["machine"]["cores"].as_u64() > Some(0), "{report}");
         assert!(report["machine"]["memory"].is_string(), "{report}");
         assert!(peak_memory_mb() > Some(0));
+    }
+
+    /// Guards a build from a source archive, which must still write its reports.
+    #[test]
+    fn there_is_no_commit_outside_a_checkout() {
+        assert_eq!(commit(Path::new("/")), None);
     }
 }

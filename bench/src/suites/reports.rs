@@ -244,6 +244,14 @@ fn of_mass(report: &Value) -> Vec<Figure> {
             "/all_nodes_written_ms",
         )
         .aim(10_000.0),
+        figure("losses of leadership", Unit::Count, "/leadership_lost").must(0.0),
+        figure("other Node watchers", Unit::Count, "/other_watchers"),
+        figure("seats before the failure", Unit::Count, "/seats_at_rest"),
+        figure(
+            "time queued for seats, all requests",
+            Unit::Seconds,
+            "/queued_for_seats_s",
+        ),
         figure("Nodes written", Unit::Throughput, "/nodes_per_second"),
         figure(
             "Nodes written by a bare loop",
@@ -254,6 +262,12 @@ fn of_mass(report: &Value) -> Vec<Figure> {
             "until the last of their pods is marked",
             Unit::Millis,
             "/all_pods_marked_ms",
+        ),
+        figure("pods marked", Unit::Throughput, "/pods_per_second"),
+        figure(
+            "pods marked by Kubernetes alone",
+            Unit::Throughput,
+            "/in_tree/pods_per_second",
         ),
         figure(
             "memory of who watches them",
