@@ -8,6 +8,10 @@
 //! the shipped election timing and is idle for a minute before the failure, so that its API priority
 //! level has only the seats of a quiet cluster. `MASS_REPORT_NODES` and `MASS_REPORT_WATCHERS` set
 //! other sizes.
+//!
+//! The watchers receive 833,500 Nodes, which takes a small machine longer than the writes.
+//! `MASS_REPORT_FILTERED=1` gives them a label selector that matches nothing. The API server then
+//! charges each patch as many seats, but sends no events, which isolates the priority level.
 
 #![allow(
     clippy::expect_used,
@@ -57,6 +61,8 @@ const IMAGES: usize = 50;
 const AT_ONCE: usize = 16;
 /// Names the kubeconfig for the process that only watches.
 const WATCH: &str = "MASS_REPORT_WATCH";
+/// If set, the other watchers select no Node.
+const FILTERED: &str = "MASS_REPORT_FILTERED";
 
 fn main() {
     let runtime = tokio::runtime::Runtime::new().expect("a tokio runtime");
@@ -65,8 +71,17 @@ fn main() {
         return;
     }
     let figures = runtime.block_on(measure());
-    let path = swimlet_report::write("mass", "just mass-report", &figures);
+    let (name, command) = if is_filtered() {
+        ("mass-filtered", "MASS_REPORT_FILTERED=1 just mass-report")
+    } else {
+        ("mass", "just mass-report")
+    };
+    let path = swimlet_report::write(name, command, &figures);
     println!("{figures:#}\n{}", path.expect("a report").display());
+}
+
+fn is_filtered() -> bool {
+    std::env::var_os(FILTERED).is_some()
 }
 
 /// Returns the number in this environment variable, or the default.
@@ -115,6 +130,7 @@ async fn measure() -> Value {
         "nodes": nodes,
         "fell": fell,
         "other_watchers": watchers,
+        "watchers_charged": edge.watchers_charged,
         "rest_s": REST.as_secs(),
         "seats_at_rest": edge.seats,
         "queued_for_seats_s": edge.queued_s,
@@ -190,7 +206,11 @@ async fn open_watch(admin: &Client) -> Pin<Box<dyn AsyncBufRead + Send>> {
     let nodes: Api<Node> = Api::all(admin.clone());
     let list = nodes.list_metadata(&ListParams::default().limit(1)).await;
     let version = list.unwrap().metadata.resource_version.unwrap();
-    let request = Request::get(format!("/api/v1/nodes?watch=1&resourceVersion={version}"));
+    let mut path = format!("/api/v1/nodes?watch=1&resourceVersion={version}");
+    if is_filtered() {
+        path.push_str("&labelSelector=no-such-label");
+    }
+    let request = Request::get(path);
     let request = request.header(ACCEPT, "application/vnd.kubernetes.protobuf");
     let events = admin.request_stream(request.body(Vec::new()).unwrap());
     Box::pin(events.await.unwrap())
@@ -204,6 +224,8 @@ struct Fell {
     pods: Duration,
     /// The seats of swimlet's priority level just before the failure.
     seats: f64,
+    /// The watchers for which the API server charged each patch.
+    watchers_charged: f64,
     /// The total time that swimlet's requests waited for seats.
     queued_s: f64,
     /// How often the leader lost its Lease, from the start of the rest to the last pod.
@@ -248,6 +270,9 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
         }
     }
     let nodes = began.elapsed();
+    println!("{} Nodes are marked after {nodes:.1?}", names.len());
+    let charged = r#"apiserver_flowcontrol_watch_count_samples_sum{flow_schema="swimlet","#;
+    let watchers_charged = metric(&admin, charged).await / names.len() as f64;
     let stats = edge.handle.stats().pods.clone();
     let all = (names.len() * PODS_EACH) as u64;
     let marked = until("all pods are marked", async || {
@@ -262,6 +287,7 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
         nodes,
         pods,
         seats,
+        watchers_charged,
         queued_s: metric(&admin, &queued).await,
         leadership_lost,
     }
