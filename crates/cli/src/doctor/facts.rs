@@ -65,6 +65,8 @@ pub(super) struct NodeFacts {
     pub(super) zone: String,
     pub(super) hold: Option<Hold>,
     pub(super) ready: bool,
+    /// Whether its Ready condition is Unknown.
+    pub(super) unknown: bool,
     /// Whether it has the fencer's taint.
     pub(super) fenced: bool,
     /// `lastHeartbeatTime` of its Ready condition, by its own clock.
@@ -271,6 +273,7 @@ impl From<NodeObject> for NodeFacts {
         Self {
             hold: Hold::among(&node.metadata.annotations),
             ready: ready.is_some_and(|ready| ready.status == "True"),
+            unknown: ready.is_some_and(|ready| ready.status == "Unknown"),
             fenced: node.spec.taints.iter().any(is_fencers),
             heartbeat: ready.and_then(|ready| ready.last_heartbeat_time.as_ref().map(|at| at.0)),
             zone: node.metadata.labels.remove(ZONE_LABEL).unwrap_or_default(),
