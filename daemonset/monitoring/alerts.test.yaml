@@ -21,7 +21,7 @@ tests:
               cluster: "east"
             exp_annotations:
               summary: "False positive: swimlet marked a node Ready=Unknown while its kubelet was running"
-              description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet with kubectl annotate lease swimlet-aggregator swimlet.dev/pause=true in its namespace. Then check the network between the nodes."
+              description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet with kubectl annotate lease swimlet-aggregator swimlet.dev/pause=true in its namespace. Then run kubectl swimlet mark-pods, and check the network between the nodes."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
   - name: "SwimletUnknownTakenBack: a dead node's kubelet is back before its agent"
     interval: 30s
@@ -532,7 +532,7 @@ tests:
               cluster: "east"
             exp_annotations:
               summary: "swimlet is suppressing Ready=Unknown for 2 unresponsive node(s)"
-              description: "A circuit breaker has tripped, writes are paused, or the Nodes are being deleted. Pods on these nodes may still be in Services."
+              description: "A circuit breaker has tripped, or writes are paused. Pods on these nodes may still be in Services."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwriteswithheld"
   - name: "SwimletWritesWithheld: a follower's stale state"
     interval: 30s

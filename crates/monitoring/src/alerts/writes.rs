@@ -20,7 +20,7 @@ pub(super) const UNKNOWN_TAKEN_BACK: Alert = Alert {
     summary: "False positive: swimlet marked a node Ready=Unknown while its kubelet was running",
     description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause \
         swimlet with kubectl annotate lease swimlet-aggregator swimlet.dev/pause=true in its \
-        namespace. Then check the network between the nodes.",
+        namespace. Then run kubectl swimlet mark-pods, and check the network between the nodes.",
     cases: &[
         Case {
             about: "a kubelet reverts the condition, and no peer reaches it",
@@ -208,7 +208,7 @@ pub(super) const WRITES_WITHHELD: Alert = Alert {
         ") > 0",
     ],
     summary: "swimlet is suppressing Ready=Unknown for {{ $value }} unresponsive node(s)",
-    description: "A circuit breaker has tripped, writes are paused, or the Nodes are being deleted. Pods on these nodes may still be in Services.",
+    description: "A circuit breaker has tripped, or writes are paused. Pods on these nodes may still be in Services.",
     cases: &[
         Case {
             about: "the leader suppresses two",
