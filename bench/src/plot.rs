@@ -168,43 +168,15 @@ fn of_peers(findings: &Findings) -> Vec<Picture> {
         .iter()
         .filter(|(members, _, _)| *members == largest);
     let deaths = of_largest.flat_map(|(_, _, phase)| phase.series.clone());
-    let mut cpu: Vec<Series> = Vec::new();
-    for (members, peer, phase) in &clusters {
-        let Some(value) = phase.value(CPU_OF_A_MEMBER) else {
-            continue;
-        };
-        let point = (f64::from(*members), value);
-        match cpu.iter_mut().find(|series| series.name == *peer) {
-            Some(series) => series.points.push(point),
-            None => cpu.push(Series {
-                name: peer.clone(),
-                points: vec![point],
-            }),
-        }
-    }
-    let deaths = Picture {
+    vec![Picture {
         name: "peers",
         title: format!("one of {largest} members crashes"),
         x: "seconds until detection",
         y: "fraction of crashes",
         legend: SeriesLabelPosition::LowerMiddle,
         lines: deaths.collect(),
-    };
-    // One size is no line.
-    let several = cpu.iter().any(|line| line.points.len() > 1);
-    let cpu = several.then_some(Picture {
-        name: "cpu",
-        title: "CPU time per member in steady state".to_owned(),
-        x: "members",
-        y: "milliseconds per second",
-        legend: SeriesLabelPosition::UpperRight,
-        lines: cpu,
-    });
-    std::iter::once(deaths).chain(cpu).collect()
+    }]
 }
-
-/// The figure of the suite `peers` that one picture shows over the clusters' sizes.
-pub(crate) const CPU_OF_A_MEMBER: &str = "processor time of a member in a second";
 
 fn of_swarm(findings: &Findings) -> Vec<Picture> {
     let zone = last_of(findings, "a zone of three").map(|(title, lines)| Picture {

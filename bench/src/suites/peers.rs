@@ -26,7 +26,6 @@ use tokio::time::{sleep, timeout};
 use crate::figures::{Figure, Findings, Phase, Series, Unit, percentile};
 use crate::limits::{Limits, within};
 use crate::machine::{Load, Ticks, Watch, cores};
-use crate::plot::CPU_OF_A_MEMBER;
 use crate::progress::Progress;
 use crate::suites::How;
 use crate::suites::reports::cargo;
@@ -452,6 +451,7 @@ fn side_by_side(members: usize, phases: &[Phase]) -> Option<Phase> {
     })
 }
 
+const CPU_OF_A_MEMBER: &str = "processor time of a member in a second";
 const MEDIAN: &str = "death to notice, median";
 const BYTES: &str = "bytes that it sends, IP and UDP headers included";
 
