@@ -7,13 +7,16 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
+/// The checkout from which this program was built.
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
 /// Writes `target/reports/NAME.json`, and says where that is. `command` is what one types to
 /// repeat it.
 ///
 /// # Errors
 /// If the file cannot be written, with its path.
 pub fn write(name: &str, command: &str, figures: &Value) -> io::Result<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/reports");
+    let folder = Path::new(ROOT).join("target/reports");
     let path = folder.join(format!("{name}.json"));
     std::fs::create_dir_all(&folder).map_err(|error| told(&path, &error))?;
     write_to(&path, &report(name, command, figures))?;
@@ -27,7 +30,7 @@ pub fn report(name: &str, command: &str, figures: &Value) -> Value {
         "report": name,
         "command": command,
         "swimlet": env!("CARGO_PKG_VERSION"),
-        "commit": commit(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")),
+        "commit": commit(Path::new(ROOT)),
         "machine": machine(),
         "figures": figures,
     })
@@ -133,7 +136,7 @@ mod tests {
     /// Guards docs/benchmarks.md against figures from several commits.
     #[test]
     fn the_published_results_are_of_the_commit_that_the_docs_name() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let root = Path::new(ROOT);
         let page = std::fs::read_to_string(root.join("docs/benchmarks.md")).unwrap();
         let (_, rest) = page.split_once("describe commit ").unwrap();
         let named = rest.split_whitespace().next().unwrap();
