@@ -1,12 +1,20 @@
 //! The API server's audit log, as what it proves: who asked for what.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::{Value, json};
+
+/// The stage that is logged before a request is handled.
+const ARRIVAL: &str = "RequestReceived";
+/// How long after its arrival a write is waited for. An API server that was killed never answers.
+const IN_FLIGHT_MAX: Duration = Duration::from_secs(5);
+const POLL: Duration = Duration::from_millis(10);
 
 /// How far a request had come when its event was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -50,31 +58,42 @@ pub struct AuditEvent {
     pub response: Option<Value>,
 }
 
-/// What the API server records: bodies where the product writes, if they are
-/// wanted, and the bare request for everything else.
+/// The audit policy: metadata for every request, and with `bodies` the bodies of the product's writes.
+///
+/// With `bodies`, writes to Nodes and pods are also logged on arrival, so that [`Log`] can wait for them.
 pub(crate) fn policy(bodies: bool) -> Value {
-    let most = if bodies {
-        "RequestResponse"
-    } else {
-        "Metadata"
+    let writes = |level: &str, omit: &[&str], resources: Value| {
+        json!({
+            "level": level,
+            "omitStages": omit,
+            "verbs": ["create", "update", "patch", "delete", "deletecollection"],
+            "resources": resources,
+        })
     };
+    let core = |resources: &[&str]| json!([{"group": "", "resources": resources}]);
+    let others = json!([
+        {"group": "", "resources": ["events"]},
+        {"group": "events.k8s.io", "resources": ["events"]},
+        {"group": "coordination.k8s.io", "resources": ["leases"]},
+    ]);
+    let mut rules = Vec::new();
+    if bodies {
+        rules.extend([
+            writes(
+                "RequestResponse",
+                &[],
+                core(&["nodes/status", "pods/status"]),
+            ),
+            writes("Metadata", &[], core(&["nodes", "pods"])),
+            writes("RequestResponse", &[ARRIVAL], others),
+        ]);
+    }
+    rules.push(json!({"level": "Metadata", "omitStages": [ARRIVAL]}));
     json!({
         "apiVersion": "audit.k8s.io/v1",
         "kind": "Policy",
-        "omitStages": ["RequestReceived"],
         "omitManagedFields": true,
-        "rules": [
-            {
-                "level": most,
-                "verbs": ["create", "update", "patch", "delete", "deletecollection"],
-                "resources": [
-                    {"group": "", "resources": ["nodes/status", "pods/status", "events"]},
-                    {"group": "events.k8s.io", "resources": ["events"]},
-                    {"group": "coordination.k8s.io", "resources": ["leases"]},
-                ],
-            },
-            {"level": "Metadata"},
-        ],
+        "rules": rules,
     })
 }
 
@@ -84,6 +103,8 @@ pub(crate) struct Log {
     /// How many bytes of the file `events` come from.
     offset: u64,
     events: Vec<AuditEvent>,
+    /// The arrival times of requests that have no response yet, by audit ID.
+    in_flight: BTreeMap<String, jiff::Timestamp>,
 }
 
 impl Log {
@@ -92,11 +113,27 @@ impl Log {
             path,
             offset: 0,
             events: Vec::new(),
+            in_flight: BTreeMap::new(),
         }
     }
 
     /// The events so far, in the order they were written.
+    ///
+    /// Other clients see a write before its response is logged, so this waits for the writes in flight.
     pub(crate) fn events(&mut self) -> Result<&[AuditEvent]> {
+        self.read()?;
+        for (id, received) in self.in_flight.clone() {
+            while self.in_flight.contains_key(&id)
+                && jiff::Timestamp::now() < received + IN_FLIGHT_MAX
+            {
+                std::thread::sleep(POLL);
+                self.read()?;
+            }
+        }
+        Ok(&self.events)
+    }
+
+    fn read(&mut self) -> Result<()> {
         let mut new = Vec::new();
         let read = File::open(&self.path).and_then(|mut file| {
             file.seek(SeekFrom::Start(self.offset))?;
@@ -109,10 +146,16 @@ impl Log {
             let event: Line = serde_json::from_slice(line).with_context(|| {
                 format!("not an audit event: {}", String::from_utf8_lossy(line))
             })?;
-            self.events.push(event.try_into()?);
+            if event.stage == ARRIVAL {
+                let received = event.received()?;
+                self.in_flight.insert(event.id, received);
+            } else {
+                self.in_flight.remove(&event.id);
+                self.events.push(event.try_into()?);
+            }
             self.offset += line.len() as u64;
         }
-        Ok(&self.events)
+        Ok(())
     }
 }
 
@@ -120,7 +163,9 @@ impl Log {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Line {
-    stage: AuditStage,
+    #[serde(rename = "auditID")]
+    id: String,
+    stage: Value,
     verb: String,
     #[serde(rename = "requestURI")]
     request_uri: String,
@@ -134,6 +179,13 @@ struct Line {
     request_object: Option<Value>,
     response_object: Option<Value>,
     request_received_timestamp: String,
+}
+
+impl Line {
+    fn received(&self) -> Result<jiff::Timestamp> {
+        let received = self.request_received_timestamp.parse();
+        received.context("an audit event without a time")
+    }
 }
 
 #[derive(Deserialize)]
@@ -162,11 +214,8 @@ impl TryFrom<Line> for AuditEvent {
 
     fn try_from(line: Line) -> Result<Self> {
         Ok(Self {
-            stage: line.stage,
-            received: line
-                .request_received_timestamp
-                .parse()
-                .context("an audit event without a time")?,
+            received: line.received()?,
+            stage: serde_json::from_value(line.stage)?,
             user: line.user.username,
             user_agent: line.user_agent,
             verb: line.verb,

@@ -1,4 +1,5 @@
 use std::fs;
+use std::io::Write;
 
 use super::*;
 
@@ -51,6 +52,34 @@ fn a_growing_log_is_read_in_parts() {
     });
     fs::remove_file(path).unwrap();
     assert_eq!(counts, [0, 1, 2]);
+}
+
+/// A test that saw a write through the API must find it in the log.
+#[test]
+fn a_write_in_flight_is_waited_for() {
+    let path = std::env::temp_dir().join(format!("rig-flight-{}.log", std::process::id()));
+    // A future arrival keeps the wait from ending on a stalled machine.
+    let received = jiff::Timestamp::now() + Duration::from_secs(60);
+    let response = EVENT.replace('\n', "") + "\n";
+    let response = response.replace("2026-01-02T03:04:05.678901Z", &received.to_string());
+    fs::write(&path, response.replace("ResponseComplete", ARRIVAL)).unwrap();
+    let mut file = File::options().append(true).open(&path).unwrap();
+    let server = std::thread::spawn(move || {
+        std::thread::sleep(Duration::from_millis(200));
+        file.write_all(response.as_bytes()).unwrap();
+    });
+    let events = Log::new(path.clone()).events().unwrap().to_vec();
+    server.join().unwrap();
+    fs::remove_file(path).unwrap();
+    let stages: Vec<_> = events.iter().map(|event| event.stage).collect();
+    assert_eq!(stages, [AuditStage::ResponseComplete]);
+}
+
+#[test]
+fn an_old_write_without_a_response_is_left_out() {
+    let arrival = EVENT.replace('\n', "").replace("ResponseComplete", ARRIVAL);
+    let arrival = arrival.replace("2026-", "2000-") + "\n";
+    assert!(read_text("unanswered", &arrival).unwrap().is_empty());
 }
 
 /// Guards against a log that silently proves nothing.
