@@ -10,6 +10,7 @@ mod cluster;
 pub mod config;
 mod dashboard;
 mod doctor;
+mod down;
 mod explain;
 mod fence;
 mod fencing;

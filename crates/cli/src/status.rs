@@ -1,5 +1,6 @@
 //! `swimlet status`: the cluster at a glance.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use serde::Serialize;
@@ -7,6 +8,7 @@ use swimlet_verdict::Verdict;
 
 use super::aggregators::{LeaseSeen, Seen, Sight};
 use super::cluster::Cluster;
+use super::down::{is_down, is_unchecked, unchecked_and_unknown};
 use super::fencing::{self, Fence};
 use super::requests::{self, is_suspect};
 use super::text::{Page, Tone, age, as_u64, count};
@@ -28,6 +30,9 @@ struct Glance {
     nodes: Vec<v1::Standing>,
     /// The fences that have not ended, stalled ones first.
     fences: Vec<Fence>,
+    /// The nodes that are down by their Ready condition alone.
+    #[serde(skip)]
+    unknown: BTreeSet<String>,
 }
 
 /// Asks and prints.
@@ -45,10 +50,20 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
     }
     nodes.retain(|node| node.verdict != "Alive" || node.suspected);
     nodes.sort_by_key(|node| node.since_ms);
+    let mut unknown = BTreeSet::new();
+    if nodes.iter().any(|node| is_unchecked(&node.verdict)) {
+        match sight.ask_best(cluster, "live").await {
+            Ok(live) => unknown = unchecked_and_unknown(live),
+            Err(why) => sight
+                .troubles
+                .push(format!("cannot get the Ready conditions: {why}")),
+        }
+    }
     let glance = Glance {
         sight,
         nodes,
         fences,
+        unknown,
     };
     super::print(output, &glance, || page(&glance));
     if glance.sight.best().is_some() {
@@ -71,6 +86,7 @@ pub(super) fn page_of(status: v1::Status, verdicts: v1::Verdicts) -> Page {
         sight,
         nodes,
         fences: Vec::new(),
+        unknown: BTreeSet::new(),
     })
 }
 
@@ -85,14 +101,14 @@ fn page(glance: &Glance) -> Page {
         )),
         None => page.head("swimlet: no aggregator responds"),
     }
-    let (state, tone) = state(best);
+    let (state, tone) = state(best, as_u64(glance.unknown.len()));
     page.row("State", &state, tone);
     leader(&mut page, sight);
     if let Some(status) = best {
         judging(&mut page, status);
         cluster_seen(&mut page, status);
     }
-    not_alive(&mut page, &glance.nodes);
+    not_alive(&mut page, &glance.nodes, &glance.unknown);
     fencing::table(&mut page, &glance.fences);
     aggregators(&mut page, &sight.aggregators);
     troubles(&mut page, sight);
@@ -100,8 +116,8 @@ fn page(glance: &Glance) -> Page {
 }
 
 /// Whether swimlet is right, wrong or silent: what somebody who was woken must know first. The
-/// status page begins with the same words.
-fn state(best: Option<&v1::Status>) -> (String, Tone) {
+/// status page begins with the same words. `unknown` nodes are down by their Ready condition alone.
+fn state(best: Option<&v1::Status>, unknown: u64) -> (String, Tone) {
     let in_tree = "Kubernetes' own, slower detection still applies";
     let Some(status) = best else {
         return (format!("Unavailable. {in_tree}"), Tone::Bad);
@@ -109,9 +125,10 @@ fn state(best: Option<&v1::Status>) -> (String, Tone) {
     let by_verdict = status.nodes.by_verdict.iter();
     let all: u32 = by_verdict.clone().map(|(_, count)| count).sum();
     let down: u32 = by_verdict
-        .filter(|(verdict, _)| is_down(verdict))
+        .filter(|(verdict, _)| is_down(verdict, false))
         .map(|(_, count)| count)
         .sum();
+    let down = u64::from(down) + unknown;
     let nodes = format!("{down} of {} down", count(all.into(), "node"));
     if !status.leads {
         (
@@ -152,12 +169,6 @@ fn brakes(status: &v1::Status) -> Vec<&str> {
     brakes
         .filter(|brake| *brake != "paused" && (*brake != "graded" || withheld))
         .collect()
-}
-
-/// Whether this verdict says that a node is dead, written or not.
-pub(super) fn is_down(verdict: &str) -> bool {
-    let written = Verdict::WRITTEN.iter().any(|down| down.as_str() == verdict);
-    written || verdict == Verdict::Withheld.as_str()
 }
 
 fn leader(page: &mut Page, sight: &Sight) {
@@ -344,7 +355,7 @@ fn cluster_seen(page: &mut Page, status: &v1::Status) {
     }
 }
 
-fn not_alive(page: &mut Page, nodes: &[v1::Standing]) {
+fn not_alive(page: &mut Page, nodes: &[v1::Standing], unknown: &BTreeSet<String>) {
     if nodes.is_empty() {
         return;
     }
@@ -361,6 +372,9 @@ fn not_alive(page: &mut Page, nodes: &[v1::Standing]) {
                 format!("{} ({})", node.verdict, node.rule),
             )
         };
+        if unknown.contains(&node.name) {
+            verdict.push_str("; down: Ready=Unknown");
+        }
         let request = node.heartbeat_request.as_ref();
         if let Some(request) = request.filter(|request| request.asked_ms_ago.is_some()) {
             verdict = format!("{verdict}; heartbeat request {}", request.state);
@@ -468,7 +482,7 @@ mod tests {
             let verdicts = verdicts.map(|(verdict, nodes)| (verdict.to_owned(), nodes));
             status.nodes.by_verdict = verdicts.into();
             change(&mut status);
-            state(Some(&status)).0
+            state(Some(&status), 0).0
         };
         assert_eq!(status(|_| ()), "Working: 2 of 5 nodes down");
         let paused = status(|status| status.paused = Some(String::new()));
@@ -482,6 +496,6 @@ mod tests {
             silent.starts_with("Unavailable: there is no leader"),
             "{silent}"
         );
-        assert!(state(None).0.starts_with("Unavailable"));
+        assert!(state(None, 0).0.starts_with("Unavailable"));
     }
 }

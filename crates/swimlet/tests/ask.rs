@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use swimlet_standin::{Answer, KubeletSpec, Matcher, Options, Standin, StatusCode};
@@ -264,6 +264,34 @@ async fn a_person_sees_through_the_api_server_what_the_leader_holds() {
     let output = place.ask(&["doctor"]);
     assert_eq!(output.status.code(), Some(2), "{}", text(&output));
     drop(kubelet);
+}
+
+/// Guards a node that does not return from a cluster restart: no aggregator has heard its agent.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unmonitored_node_is_down_once_kubernetes_marks_it() {
+    let mut place = Place::new(4).await;
+    let kubelet = place.standin.kubelet(KubeletSpec::new("node-1"));
+    let kubelet = kubelet.await.unwrap();
+    place.start_aggregator().await;
+    let prints = |command: &'static str, part: &'static str| {
+        place.until(part, |place| words(&place.ask(&[command])).contains(part));
+    };
+    prints("status", "0 of 1 node down");
+    prints("doctor", "no node is down");
+
+    kubelet.kill().await.unwrap();
+    let unknown = Patch::Strategic(json!({ "status": { "conditions": [
+        { "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown" },
+    ] } }));
+    let nodes: Api<Node> = Api::all(place.standin.client().unwrap());
+    let params = PatchParams::default();
+    nodes
+        .patch_status("node-1", &params, &unknown)
+        .await
+        .unwrap();
+    prints("status", "1 of 1 node down");
+    prints("status", "Unmonitored (NoAgentEver); down: Ready=Unknown");
+    prints("doctor", "1 node down: node-1");
 }
 
 /// `/v1` opens for a token of the right audience and the right permission, and for nothing else,

@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 
 use self::writes::{brakes, holds, mode, profile, regime};
-use super::super::status::{GRANT, is_down, nobody_leads};
+use super::super::down::is_down;
+use super::super::status::{GRANT, nobody_leads};
 use super::super::text::{age, as_u64, count};
 use super::facts::{Facts, NodeFacts};
 use super::{Check, Health};
 use swimlet_api::v1;
-use swimlet_verdict::Verdict;
 
 /// The oldest minor version of Kubernetes whose schemas the manifests are tested with; swimlet runs from 1.30 on.
 const MINOR_MIN: u32 = 33;
@@ -491,17 +491,12 @@ fn nodes(facts: &Facts) -> Check {
     if verdicts.nodes.is_empty() {
         return Check::unknown(name, "the aggregators watch no Node");
     }
-    // swimlet has no verdict on a node whose agent it never heard, but Kubernetes may have.
     let unknown = facts.nodes.iter().flatten().filter(|node| node.unknown);
     let unknown: BTreeSet<&str> = unknown.map(|node| node.uid.as_str()).collect();
-    let is_down = |node: &&v1::Standing| {
-        let unmonitored = node.verdict == Verdict::Unmonitored.as_str();
-        is_down(&node.verdict) || (unmonitored && unknown.contains(node.uid.as_str()))
-    };
     let down: Vec<&str> = verdicts
         .nodes
         .iter()
-        .filter(is_down)
+        .filter(|node| is_down(&node.verdict, unknown.contains(node.uid.as_str())))
         .map(|node| node.name.as_str())
         .collect();
     let Some(first) = down.first() else {

@@ -309,17 +309,20 @@ fn dead_nodes_are_named() {
 
 /// Guards a node that does not return from a cluster restart, where kubelets are not asked.
 #[test]
-fn an_unmonitored_node_is_down_if_kubernetes_marked_it() {
+fn an_unchecked_node_is_down_if_kubernetes_marked_it() {
     let mut facts = healthy();
     let nodes = &mut facts.verdicts.as_mut().unwrap().nodes;
-    for (index, verdict) in [(0, "Unmonitored"), (1, "Unmonitored"), (2, "Alive")] {
+    for (index, verdict) in ["Unmonitored", "Unmonitored", "Alive", "Unverifiable"]
+        .into_iter()
+        .enumerate()
+    {
         nodes[index].name = format!("node-{}", index + 1);
         nodes[index].verdict = verdict.to_owned();
         facts.nodes.as_mut().unwrap()[index].unknown = index > 0;
     }
     let checks = checks::all(&facts);
     let found = checks.iter().find(|check| check.name == "nodes").unwrap();
-    assert_eq!(found.reason, "1 node down: node-2");
+    assert_eq!(found.reason, "2 nodes down: node-2, node-4");
 }
 
 #[test]

@@ -138,6 +138,24 @@ async fn a_node_with_an_open_case_is_suspect() {
     leader.end().await;
 }
 
+/// Guards a node that does not return from a cluster restart.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unmonitored_node_is_down_if_kubernetes_marked_it() {
+    let mut live = cluster(3, |index| index == 0);
+    let words = live["words"].as_array_mut().unwrap();
+    let unmonitored = words.len();
+    words.push(json!("Unmonitored"));
+    live["nodes"][0][2] = json!(unmonitored);
+    live["nodes"][1][2] = json!(unmonitored);
+    let leader = Leader::start("unmonitored", live).await;
+    let dashboard = leader.dashboard(program());
+    let mut browser = Browser::start(&leader.folder.0);
+    browser.open(&dashboard.url, WINDOW);
+    browser.until("#headline", "1 of 3 nodes is down");
+    browser.until("#legend", "1 not checked by peers");
+    leader.end().await;
+}
+
 /// Guards those who use no mouse, or see no picture: every node is reached by keys and read out.
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_reach_every_node_and_a_screen_reader_tells_of_it() {

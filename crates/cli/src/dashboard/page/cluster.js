@@ -21,8 +21,12 @@ const KIND_OF = new Map([
 /** Zones shown one by one; a label may be anything, and each node could have its own. */
 const ZONES_MAX = 24;
 
+/** Verdicts that say nothing about a node's health, so its Ready condition decides, as in `down.rs`. */
+const UNCHECKED = ["Unmonitored", "Unverifiable"];
+
 /** The kind of a verdict, one of a later version included. */
-export function kindOf(verdict, suspected) {
+export function kindOf(verdict, suspected, ready) {
+  if (ready === "Unknown" && UNCHECKED.includes(verdict)) return "down";
   const kind = KIND_OF.get(verdict) ?? "unseen";
   return kind === "alive" && suspected ? "suspected" : kind;
 }
@@ -63,7 +67,7 @@ export class Cluster {
       node.rule = live.words[rule];
       node.ready = live.words[ready];
       node.since = now - since;
-      node.kind = kindOf(node.verdict, suspected);
+      node.kind = kindOf(node.verdict, suspected, node.ready);
       changed.push(node);
     }
     if (moved) this.#settle();
