@@ -18,6 +18,7 @@ mod decide;
 mod facts;
 mod fence;
 mod memory;
+pub mod names;
 mod reason;
 
 pub use decide::{Action, COMMAND_INTERVAL, CONFIRMATION_MAX_AGE_S, PROOF_MAX_AGE, decide};

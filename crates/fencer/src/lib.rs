@@ -47,8 +47,6 @@ use crate::config::FencerConfig;
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// The duration of a watch, which bounds how long a dead connection goes unnoticed.
 const WATCH_SECONDS: u32 = 30;
-/// The fencers' Lease.
-const LEASE: &str = "swimlet-fencer";
 
 /// What the fencer's tasks share.
 struct Context {
@@ -148,7 +146,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
 async fn elect(context: &Context, client: Client, identity: String, stop: CancellationToken) {
     let config = ElectionConfig {
         namespace: context.config.namespace.clone(),
-        lease: LEASE.to_owned(),
+        lease: swimlet_fence::names::LEASE.to_owned(),
         identity,
         timing: Timing::DEFAULT,
     };

@@ -12,13 +12,10 @@ use kube::{Api, ResourceExt};
 use serde_json::json;
 use swimlet_cluster::Fault;
 use swimlet_cluster::fault::timed;
+use swimlet_fence::names::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE, is_fencer_taint};
 
 use crate::{CALL_TIMEOUT, Context};
 
-const TAINT_KEY: &str = "node.kubernetes.io/out-of-service";
-/// The value that tells the fencer's taint from one that an operator has set.
-const TAINT_VALUE: &str = "swimlet";
-const TAINT_EFFECT: &str = "NoSchedule";
 const SHUTDOWN_TAINT: &str = "node.cloudprovider.kubernetes.io/shutdown";
 /// The reason of the `DisruptionTarget` condition on a released pod.
 const POD_REASON: &str = "DeletionByNodeFence";
@@ -32,9 +29,7 @@ fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
 }
 
 fn is_ours(taint: &Taint) -> bool {
-    taint.key == TAINT_KEY
-        && taint.value.as_deref() == Some(TAINT_VALUE)
-        && taint.effect == TAINT_EFFECT
+    is_fencer_taint(&taint.key, taint.value.as_deref(), &taint.effect)
 }
 
 pub(crate) fn taint(node: &Node) -> swimlet_fence::Taint {

@@ -4,6 +4,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, Taint};
 use kube::api::{Api, ListParams};
 use swimlet_cluster::Fault;
+use swimlet_fence::names::{LEASE, is_fencer_taint};
 use swimlet_policy::{NodeFence, NodeLivenessPolicy};
 use tokio::time::sleep;
 
@@ -11,9 +12,6 @@ use super::facts::LEASE_WATCHED;
 use crate::cluster::Cluster;
 use crate::fencing::{Listed, Unreadable, list};
 
-/// The fencer's taint, as `kubectl taint` spells it.
-pub(super) const TAINT: &str = "node.kubernetes.io/out-of-service=swimlet:NoSchedule";
-const LEASE: &str = "swimlet-fencer";
 const SELECTOR: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=fencer";
 
 /// The policies, the fences and the fencers.
@@ -53,8 +51,7 @@ impl FencingFacts {
 
 /// Whether a taint is the fencer's, and not an operator's or another controller's.
 pub(super) fn is_fencers(taint: &Taint) -> bool {
-    let value = taint.value.as_deref().unwrap_or_default();
-    format!("{}={value}:{}", taint.key, taint.effect) == TAINT
+    is_fencer_taint(&taint.key, taint.value.as_deref(), &taint.effect)
 }
 
 async fn pods(cluster: &Cluster) -> Listed<bool> {

@@ -2,10 +2,10 @@
 
 use kube::ResourceExt;
 use swimlet_fence::Reason;
+use swimlet_fence::names::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
 use swimlet_policy::{MethodType, NodeLivenessPolicy};
 
 use super::super::facts::Facts;
-use super::super::fencing::TAINT;
 use super::{Check, some};
 use crate::fencing::{self, Fence, Unreadable};
 use crate::status::GRANT;
@@ -142,7 +142,10 @@ fn open_fences(fences: &[Fence]) -> Option<Check> {
 fn stray_taints(mut tainted: Vec<&str>, fences: &[Fence]) -> Option<Check> {
     let is_fenced = |node: &str| fences.iter().any(|it| it.node == node && it.allows_taint());
     tainted.retain(|node| !is_fenced(node));
-    let remove = format!("kubectl taint node {} {TAINT}-", tainted.first()?);
+    let remove = format!(
+        "kubectl taint node {} {TAINT_KEY}={TAINT_VALUE}:{TAINT_EFFECT}-",
+        tainted.first()?
+    );
     let reason = format!(
         "swimlet's out-of-service taint is on {} without a fence: {}. No new pods start there, and \
          Kubernetes may force-detach volumes. A working fencer removes the taint within seconds",
