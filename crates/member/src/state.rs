@@ -58,14 +58,7 @@ impl StateFile {
         if let Some(seed) = self.content.reset_seed {
             return seed;
         }
-        let mut seed = [0; 32];
-        let random = rustls::crypto::ring::default_provider().secure_random;
-        if random.fill(&mut seed).is_err() {
-            warn!(
-                "cannot get random bytes from the operating system; peers will take longer to \
-                 notice a restart of this process"
-            );
-        }
+        let seed = swimlet_transport::random_reset_seed();
         self.content.reset_seed = Some(seed);
         self.save();
         seed

@@ -15,7 +15,6 @@ use std::num::ParseIntError;
 use std::str::FromStr;
 use std::time::Duration;
 
-use swimlet_process::random_seed;
 use swimlet_process::settings::{Errors, Layers};
 use swimlet_protocol::name::CLUSTER_ID_BYTES_MAX;
 use swimlet_protocol::{ClusterId, Identity, MemberKey, NodeName, Role};
@@ -84,14 +83,10 @@ pub fn identity_for(host: &Identity) -> Identity {
 }
 
 fn transport_config(identity: Identity, listen: Vec<SocketAddr>) -> Config {
-    let mut reset_seed = [0; 32];
-    for chunk in reset_seed.chunks_mut(8) {
-        chunk.copy_from_slice(&random_seed().to_le_bytes());
-    }
     Config {
         // Links are short-lived here, so most attempts to fetch revocations find none.
         revocation_interval: Duration::from_secs(300),
-        ..Config::new(identity, listen, reset_seed)
+        ..Config::new(identity, listen, swimlet_transport::random_reset_seed())
     }
 }
 

@@ -12,6 +12,20 @@ use crate::enrol_request::Enrolment;
 use crate::event::Refusal;
 use crate::revocation::Revocations;
 
+/// Returns a new [`Config::reset_seed`] from the operating system's random number generator.
+#[must_use]
+pub fn random_reset_seed() -> [u8; 32] {
+    let mut seed = [0; 32];
+    let random = rustls::crypto::ring::default_provider().secure_random;
+    if random.fill(&mut seed).is_err() {
+        tracing::warn!(
+            "cannot get random bytes from the operating system; peers will take longer to \
+             notice a restart of this process"
+        );
+    }
+    seed
+}
+
 /// The configuration of a transport; [`Config::new`] sets the defaults.
 #[derive(Clone, Debug)]
 pub struct Config {

@@ -52,7 +52,7 @@ mod transport;
 #[cfg(target_os = "linux")]
 mod udp;
 
-pub use config::{Config, StartError};
+pub use config::{Config, StartError, random_reset_seed};
 pub use credentials::{Credentials, CredentialsError, Validity};
 #[cfg(feature = "test-hooks")]
 pub use endpoint::RECEIVE_BUFFER_LIMIT;
