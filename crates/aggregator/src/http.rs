@@ -33,7 +33,7 @@ use super::query::{self, Question};
 use super::request_view;
 use super::reviews::{Refusal, Reviews};
 use super::units::NAMED_MAX;
-use super::view;
+use super::{Aggregator, view};
 use swimlet_api::v1;
 use swimlet_api::v1::live::Head;
 use swimlet_member::handle::Handle;
@@ -55,6 +55,31 @@ pub(crate) struct Sources {
     /// What the status pages look at.
     pub(crate) board: Arc<Board>,
     pub(crate) networks: Networks,
+}
+
+impl Sources {
+    /// The sources of `aggregator`, with no settings to show and no CA rotation.
+    pub(crate) fn new(
+        aggregator: &Aggregator,
+        identity: Identity,
+        mode: Mode,
+        profile: Profile,
+        networks: Networks,
+    ) -> Self {
+        Self {
+            identity,
+            mode,
+            profile,
+            member: aggregator.member.clone(),
+            transport: aggregator.transport.clone(),
+            edge: aggregator.edge.clone(),
+            questions: aggregator.questions.clone(),
+            ca_rotation: watch::Sender::new(None).subscribe(),
+            settings: Value::Object(serde_json::Map::new()),
+            board: Arc::new(Board::new(aggregator.member.clock())),
+            networks,
+        }
+    }
 }
 
 /// What the query of `/v1/live` may say.

@@ -52,7 +52,6 @@ use crate::enrol::registrar::Registrar;
 #[cfg(feature = "test-hooks")]
 pub use http::authentication_only;
 use judging::{Judging, Parts};
-use live::Board;
 use network::Networks;
 use query::Question;
 use reviews::Reviews;
@@ -146,18 +145,11 @@ pub async fn run(
     let (aggregator, roster) = assemble_with(spec, network_trust.is_some(), &mut tasks).await?;
     info!(identity = %config.member.identity, mode = %config.mode, "aggregator started");
     let networks = monitor_networks(&aggregator, &config, network_trust.zip(roster), &mut tasks);
+    let identity = config.member.identity.clone();
     let sources = http::Sources {
-        identity: config.member.identity.clone(),
-        mode: config.mode,
-        profile: config.profile,
-        member: aggregator.member.clone(),
-        transport: aggregator.transport.clone(),
-        edge: aggregator.edge.clone(),
-        questions: aggregator.questions.clone(),
         ca_rotation,
         settings: shown,
-        board: Arc::new(Board::new(aggregator.member.clock())),
-        networks,
+        ..http::Sources::new(&aggregator, identity, config.mode, config.profile, networks)
     };
     let reviews = Reviews::new(reviewer, config.lease_namespace.clone());
     let v1 = http::router(sources, reviews);

@@ -52,6 +52,7 @@ mod limits;
 mod list_watch;
 pub mod mode;
 mod node;
+mod node_condition;
 pub mod nodes;
 pub mod pod_network;
 pub mod pods;

@@ -5,19 +5,18 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Api, Patch, PatchParams};
+use kube::Api;
 use serde_json::json;
 use swimlet_protocol::NodeName;
 use swimlet_verdict::NodeRef;
 use tokio::time::sleep;
 
 use super::{CONDITION, PodNetwork, Problem};
-use crate::FIELD_MANAGER;
 use crate::context::Context;
 use crate::events::Note;
-use crate::fault::{self, Fault};
+use crate::fault::Fault;
 use crate::mode::Mode;
-use crate::node::NodeView;
+use crate::node_condition;
 
 const PASS_INTERVAL: Duration = Duration::from_millis(500);
 /// At most five writes per second.
@@ -126,15 +125,6 @@ async fn patch(context: &Context, update: &Update) -> Result<(), Fault> {
     if update.is_transition {
         condition["lastTransitionTime"] = json!(now);
     }
-    let patch = Patch::Strategic(json!({
-        "metadata": { "uid": update.node.uid.as_str() },
-        "status": { "conditions": [condition] },
-    }));
-    let params = PatchParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
-    let nodes: Api<NodeView> = Api::all(context.clients.main.clone());
-    let patched = nodes.patch_status(update.node.name.as_str(), &params, &patch);
-    fault::timed(TIMEOUT, patched).await.map(drop)
+    let nodes = Api::all(context.clients.main.clone());
+    node_condition::patch(&nodes, &update.node, None, condition, TIMEOUT).await
 }

@@ -3,14 +3,13 @@
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use kube::api::{Api, Patch, PatchParams};
+use kube::Api;
 use serde_json::json;
 use swimlet_verdict::{NodeRef, NodeSeen, WriteOutcome};
 
 use super::CALL_TIMEOUT;
 use super::machine::{self, End, Now, Step, Stored};
 use super::schedule::Begun;
-use crate::FIELD_MANAGER;
 use crate::clock::Clock;
 use crate::context::Context;
 use crate::events::Note;
@@ -18,6 +17,7 @@ use crate::fault::{self, Fault};
 use crate::lease::{self, NODE_LEASE_NAMESPACE};
 use crate::list_watch::Watched;
 use crate::node::{NodeView, micros};
+use crate::node_condition;
 use crate::policy::Labels;
 
 /// Runs one attempt to its end.
@@ -95,27 +95,14 @@ async fn patch(
 ) -> Result<(), Fault> {
     let transition = Timestamp::from_microsecond(step.condition.transition_us)
         .map_err(|error| Fault::Unusable(error.to_string()))?;
-    let patch = Patch::Strategic(json!({
-        "metadata": {
-            "uid": node.uid.as_str(),
-            "resourceVersion": step.version,
-        },
-        "status": {
-            "conditions": [{
-                "type": "Ready",
-                "status": "Unknown",
-                "reason": step.condition.reason,
-                "message": step.condition.message,
-                "lastTransitionTime": Time(transition),
-            }],
-        },
-    }));
-    let params = PatchParams {
-        field_manager: Some(FIELD_MANAGER.to_owned()),
-        ..PatchParams::default()
-    };
-    let patched = nodes.patch_status(node.name.as_str(), &params, &patch);
-    fault::timed(CALL_TIMEOUT, patched).await.map(drop)
+    let condition = json!({
+        "type": "Ready",
+        "status": "Unknown",
+        "reason": step.condition.reason,
+        "message": step.condition.message,
+        "lastTransitionTime": Time(transition),
+    });
+    node_condition::patch(nodes, node, Some(&step.version), condition, CALL_TIMEOUT).await
 }
 
 fn stored(view: &NodeView) -> Option<Stored<'_>> {
