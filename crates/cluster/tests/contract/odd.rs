@@ -34,29 +34,21 @@ fn odd_nodes() -> Vec<(&'static str, Value, WriteOutcome)> {
     let of = |conditions: Value| json!({"status": {"conditions": conditions}});
     let mut many = vec![ready()];
     many.extend((0..299).map(|index| json!({"type": format!("P{index}"), "status": "False"})));
-    let ahead = "2099-01-01T00:00:00Z";
+    let with_times = |mut ready: Value| {
+        (ready["type"], ready["status"]) = (json!("Ready"), json!("True"));
+        of(json!([ready]))
+    };
+    let ahead = json!({"lastHeartbeatTime": "2099-01-01T00:00:00Z", "lastTransitionTime": THEN});
     let taint = json!([{"key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule"}]);
     let exempt = json!({"node.kubernetes.io/exclude-disruption": "true"});
     vec![
-        (
-            "no times",
-            of(json!([{"type": "Ready", "status": "True"}])),
-            Written,
-        ),
+        ("no times", with_times(json!({})), Written),
         (
             "null times",
-            of(
-                json!([{"type": "Ready", "status": "True", "lastHeartbeatTime": null, "lastTransitionTime": null}]),
-            ),
+            with_times(json!({"lastHeartbeatTime": null, "lastTransitionTime": null})),
             Written,
         ),
-        (
-            "a clock decades ahead",
-            of(
-                json!([{"type": "Ready", "status": "True", "lastHeartbeatTime": ahead, "lastTransitionTime": THEN}]),
-            ),
-            Written,
-        ),
+        ("a clock decades ahead", with_times(ahead), Written),
         ("a port that is none", no_port(), Written),
         ("300 conditions", of(json!(many)), Written),
         // Left to the startup grace.

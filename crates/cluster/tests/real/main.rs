@@ -326,15 +326,8 @@ async fn three_candidates_and_one_leader() {
         edges.push(Running::with_clients(clients(&cluster).await, config));
     }
     let leading = |edges: &[Running]| -> Vec<usize> {
-        let leads = |edge: &&(usize, &Running)| edge.1.handle.leadership().leads();
-        edges
-            .iter()
-            .enumerate()
-            .collect::<Vec<_>>()
-            .iter()
-            .filter(leads)
-            .map(|(i, _)| *i)
-            .collect()
+        let leads = |index: &usize| edges[*index].handle.leadership().leads();
+        (0..edges.len()).filter(leads).collect()
     };
     until("one leads", async || leading(&edges).len() == 1).await;
 
