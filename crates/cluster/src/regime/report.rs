@@ -337,14 +337,16 @@ impl Observer {
     }
 
     fn writes(&self, looked: &[(&Kubelet, Option<Duration>)]) -> Writes {
-        let durations = looked
+        let standard = rate(LEASE_DURATION_DEFAULT);
+        // Shares of the default rate add up exactly, so default Leases save exactly nothing.
+        let shares = looked
             .iter()
-            .map(|(_, duration)| duration.map_or(0.0, rate));
+            .map(|(_, duration)| duration.map_or(0.0, rate) / standard);
         #[expect(clippy::cast_precision_loss, reason = "at most 20,000 nodes")]
         let (nodes, samples) = (self.kubelets.len() as f64, looked.len().max(1) as f64);
         Writes {
-            leases_per_s: nodes * durations.sum::<f64>() / samples,
-            leases_standard_per_s: nodes * rate(LEASE_DURATION_DEFAULT),
+            leases_per_s: nodes * standard * (shares.sum::<f64>() / samples),
+            leases_standard_per_s: nodes * standard,
             leases_relaxed_per_s: nodes * rate(LEASE_RELAXED),
             status_reports_per_s: self.reports.rate(),
         }

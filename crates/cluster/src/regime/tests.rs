@@ -194,6 +194,16 @@ fn a_cluster_with_the_defaults_is_standard() {
     );
 }
 
+/// Guards the gauge of avoided renewals against rounding errors.
+#[test]
+fn default_leases_save_exactly_nothing() {
+    let mut town = Town::of([Some(40); 30], 50);
+    town.run(20);
+    let writes = town.report().writes;
+    let saved = writes.leases_standard_per_s - writes.leases_per_s;
+    assert!(saved == 0.0, "{saved}");
+}
+
 /// Guards the API server: what is observed costs next to nothing, however large the cluster.
 #[test]
 fn looks_stay_within_their_budget() {
