@@ -289,13 +289,23 @@ async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
         admin: admin.clone(),
         done: Arc::default(),
     };
+    let patched = Arc::clone(&hook.done);
     clients.main = Client::new(hook, "default");
     let mut edge = Running::with_clients(clients, config("agg-0", Mode::Enforce));
     let seen = edge.node("a").await;
     edge.leads().await;
 
-    edge.handle.decide(decision(&seen)).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Conflict);
+    // A writer that was stalled gives the decision back before it patches.
+    let outcome = loop {
+        edge.handle.decide(decision(&seen)).unwrap();
+        let outcome = edge.outcome().await;
+        if patched.load(Ordering::SeqCst) {
+            break outcome;
+        }
+        let given_back = [WriteOutcome::Superseded, WriteOutcome::Failed];
+        assert!(given_back.contains(&outcome), "{outcome:?}");
+    };
+    assert_eq!(outcome, WriteOutcome::Conflict);
     let after = node(&admin, "a").await;
     assert_eq!(condition(&after, "Ready")["status"], "True");
     assert_eq!(

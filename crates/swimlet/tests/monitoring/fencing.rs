@@ -66,7 +66,7 @@ fn a_failing_fence_device_fires_each_alert_of_the_fencer() {
 
         drop(fencer);
         firing(&prometheus, &["SwimletNoFencerLeader"]).await;
-        prints(&mesh, &["doctor"], &["no fencer renews the Lease"]);
+        prints(&mesh, &["doctor"], &["no fencer renews the Lease"]).await;
         prometheus.scrape(&mesh);
         firing(&prometheus, &[]).await;
     });
@@ -77,19 +77,20 @@ async fn fail_and_recover(mesh: &Mesh, prometheus: &Prometheus) {
     let node = name(VICTIM);
     firing(prometheus, &[device]).await;
     let findings = ["node-1 is the leader", "bmc of node-6 (AgentFailed)"];
-    prints(mesh, &["doctor"], &findings);
+    prints(mesh, &["doctor"], &findings).await;
 
     mesh.kill(VICTIM).await;
     firing(prometheus, &[device, stalled]).await;
-    prints(mesh, &["explain", &node], &["stalled Reason NoProof"]);
+    prints(mesh, &["explain", &node], &["stalled Reason NoProof"]).await;
     report(mesh, "on");
     firing(prometheus, &[device, stalled, actions, overdue]).await;
-    prints(mesh, &["status"], &["PoweringOff (PowerOffTimedOut)"]);
+    prints(mesh, &["status"], &["PoweringOff (PowerOffTimedOut)"]).await;
     report(mesh, "off");
     firing(prometheus, &[device, fenced]).await;
-    prints(mesh, &["explain", &node], &["Proof bmc reported"]);
+    prints(mesh, &["explain", &node], &["Proof bmc reported"]).await;
 
-    prints(mesh, &["unfence", &node], &["Completed"]);
+    let unfenced = run(mesh, &["unfence", &node]);
+    assert!(unfenced.contains("Completed"), "{unfenced}");
     report(mesh, "on");
     mesh.revive(VICTIM).await;
     prometheus.formed(NODES).await;
@@ -178,14 +179,23 @@ async fn firing(prometheus: &Prometheus, wanted: &[&str]) {
     seen.await.unwrap();
 }
 
-pub(crate) fn prints(mesh: &Mesh, args: &[&str], parts: &[&str]) {
+/// Repeats a command until it prints all `parts`. Alerts lag behind the state that commands read.
+pub(crate) async fn prints(mesh: &Mesh, args: &[&str], parts: &[&str]) {
+    let what = format!("{args:?} to print {parts:?}");
+    let printed = eventually(SOON, &what, async || {
+        let words = run(mesh, args);
+        anyhow::ensure!(parts.iter().all(|part| words.contains(part)), "{words}");
+        Ok(Some(()))
+    });
+    printed.await.unwrap();
+}
+
+/// Runs a command once, and returns its output without line breaks.
+fn run(mesh: &Mesh, args: &[&str]) -> String {
     let mut command = Command::new(PROGRAM);
     command.env_clear().args(args).arg("--kubeconfig");
     let output = command.arg(mesh.folder().join("kubeconfig")).output();
     let output = output.unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    for part in parts {
-        assert!(words.contains(part), "{part:?} is missing in:\n{text}");
-    }
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -44,7 +44,7 @@ fn a_node_without_a_pod_network_fires_the_alert() {
                 panel_has_data(&prometheus, panel.title, query.expr).await;
             }
         }
-        prints(&mesh, &["doctor"], &["ok pod network: no findings among 6"]);
+        prints(&mesh, &["doctor"], &["ok pod network: no findings among 6"]).await;
         fail_and_recover(&mesh, &prometheus).await;
     });
 }
@@ -63,12 +63,12 @@ async fn fail_and_recover(mesh: &Mesh, prometheus: &Prometheus) {
     prometheus.until(relayed, "1").await;
     let finding = "Pods on node node-6 are unreachable";
     let parts = [finding, "Via agent node-6", "Host network: worst pairs"];
-    prints(mesh, &["network"], &parts);
-    prints(mesh, &["explain", "node-6"], &[finding]);
-    prints(mesh, &["explain", "node-5"], &["none about this node"]);
-    prints(mesh, &["doctor"], &[finding, "1 finding in total"]);
+    prints(mesh, &["network"], &parts).await;
+    prints(mesh, &["explain", "node-6"], &[finding]).await;
+    prints(mesh, &["explain", "node-5"], &["none about this node"]).await;
+    prints(mesh, &["doctor"], &[finding, "1 finding in total"]).await;
 
     firewall([]);
     prometheus.until_any(&format!("absent({firing})")).await;
-    prints(mesh, &["network"], &["Findings none"]);
+    prints(mesh, &["network"], &["Findings none"]).await;
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::{Output, Stdio};
+use std::time::Duration;
 
 use http::Uri;
 use k8s_openapi::api::rbac::v1::{ClusterRoleBinding, RoleBinding};
@@ -13,6 +14,7 @@ use swimlet_protocol::Role;
 use swimlet_rig::{User, eventually, http_get, json_of};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
+use tokio::time::Instant;
 
 /// A node dies. kubectl finds the plugin on the PATH, and by the API server's pod proxy it tells
 /// who leads and why the node was written, and serves the status page: to the admin, to whoever has
@@ -28,8 +30,10 @@ pub(crate) async fn a_person_asks(world: World) -> World {
 
     let node = world.victim(0);
     let name = node.name().to_owned();
+    let killed = Instant::now();
     world.kill(&node);
     world.wait_unreachable(&name).await;
+    wait_written(&programs, &admin, &name, killed).await;
     let page = success(&ask(&programs, &admin, &["explain", &name]).await);
     for part in [
         "set by swimlet:",
@@ -56,11 +60,18 @@ pub(crate) async fn a_person_asks(world: World) -> World {
         assert!(page.contains(right), "{right:?} is missing in:\n{page}");
     }
     bind(&world).await;
-    let page = success(&ask(&programs, &anna, &["explain", &name]).await);
-    assert!(
-        page.contains("Unreachable") && !page.contains("not allowed to"),
-        "{page}"
-    );
+    // The API server's authorizer learns of new bindings through a watch.
+    let allowed = eventually(SOON, "the bindings to apply", async || {
+        let output = ask(&programs, &anna, &["explain", &name]).await;
+        let page = words(&output);
+        anyhow::ensure!(
+            output.status.success() && !page.contains("not allowed to"),
+            "{page}"
+        );
+        Ok(Some(page))
+    });
+    let page = allowed.await.unwrap();
+    assert!(page.contains("Unreachable"), "{page}");
 
     the_status_page_shows(&programs, &anna, &name).await;
     let output = ask(&programs, &anna, &["doctor", "-o", "json"]).await;
@@ -72,6 +83,23 @@ pub(crate) async fn a_person_asks(world: World) -> World {
 
     world.revive(&node).await;
     world
+}
+
+/// Waits until `explain` lists a write after `since`. The leader learns the outcome of its write
+/// after other clients see the Node.
+async fn wait_written(programs: &Path, kubeconfig: &Path, node: &str, since: Instant) {
+    let written = eventually(SOON, "the write in the history", async || {
+        let output = ask(programs, kubeconfig, &["explain", node, "-o", "json"]).await;
+        let story: Value = serde_json::from_slice(&output.stdout)?;
+        let is_new = |past: &Value| {
+            let ago = past["ago_ms"].as_u64().map(Duration::from_millis);
+            past["outcome"] == "written" && ago.is_some_and(|ago| ago <= since.elapsed())
+        };
+        let mut past = story["past"].as_array().into_iter().flatten();
+        anyhow::ensure!(past.any(is_new), "{story:#}");
+        Ok(Some(()))
+    });
+    written.await.unwrap();
 }
 
 /// What the page shows comes through the API server's proxy, the answers that wait for news too.

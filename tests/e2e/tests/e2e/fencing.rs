@@ -63,6 +63,22 @@ async fn nothing_is_released(world: &World, node: &Node, pod: &str) {
         .unwrap();
 }
 
+/// Waits until a fencer has read the Node again.
+async fn fencer_reads(world: &World, node: &Node) {
+    let fencer = User::service_account(NAMESPACE, "swimlet-fencer").username();
+    let began = Timestamp::now();
+    let read = eventually(SOON, "the fencer to read the Node", async || {
+        let reads = world.control_plane.audit_where(|it| {
+            let request = (&*it.verb, &*it.resource, &*it.name, it.code);
+            it.user == fencer
+                && it.received > began
+                && request == ("get", "nodes", node.name(), 200)
+        })?;
+        Ok((!reads.is_empty()).then_some(()))
+    });
+    read.await.unwrap();
+}
+
 /// Waits for the node to return, and checks that no two pods have written at the same time.
 async fn returns(world: &World, node: &Node) {
     world.wait_returned(node).await;
@@ -292,6 +308,8 @@ pub(crate) async fn false_proof(world: World) -> World {
         wait_fence(&world, &node, Phase::Pending, "no shutdown taint appeared").await;
         nothing_is_released(&world, &node, &pod).await;
         taint("-").await;
+        // A taint is proof only if the fencer has seen the Node without it.
+        fencer_reads(&world, &node).await;
         nothing_is_released(&world, &node, &pod).await;
         node.die().unwrap();
         taint("").await;

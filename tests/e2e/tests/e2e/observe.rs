@@ -28,11 +28,11 @@ pub(crate) async fn death(world: World) -> World {
     let note = event.note.unwrap_or_default();
     assert!(note.contains("NodeUnreachableFromPeers"), "{note}");
     let leader = world.leader().await;
-    let log = world.log(Role::Aggregator, &leader).await;
-    assert!(
-        log.contains(&name) && log.contains("Unreachable"),
-        "the log says nothing of {name}"
-    );
+    let logged = eventually(SOON, "the decision in the leader's log", async || {
+        let log = world.log(Role::Aggregator, &leader).await;
+        Ok((log.contains(&name) && log.contains("Unreachable")).then_some(()))
+    });
+    logged.await.unwrap();
     // The in-tree controller notices too, much later, and by its own reason.
     let ready = world.wait_ready(&name, "Unknown", None).await;
     assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use swimlet_e2e::{Release, World, is_write};
 use swimlet_protocol::Role;
 use swimlet_rig::Signal;
@@ -14,11 +15,14 @@ const WELL_BEYOND_A_DETECTION: Duration = Duration::from_secs(20);
 
 /// Steady state: no write to any Node or Pod, few writes in all, and no word of an agent.
 pub(crate) async fn steady_state(world: World) -> World {
-    let requests = world.swimlet_requests(is_write).len();
+    let began = Timestamp::now();
     let heartbeat_requests = world.heartbeat_requests().len();
     world.nothing_is_written(WATCHED).await;
     assert_eq!(world.heartbeat_requests().len(), heartbeat_requests);
-    let recent = world.swimlet_requests(is_write).len() - requests;
+    let watched = began..began + WATCHED;
+    let recent = world
+        .swimlet_requests(|it| is_write(it) && watched.contains(&it.received))
+        .len();
     let rate = recent as f64 / WATCHED.as_secs_f64();
     assert!(
         rate <= 0.6,

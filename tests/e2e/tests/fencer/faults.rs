@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use swimlet_e2e::NAMESPACE;
 use swimlet_e2e::fencing::{PASSWORD, is_tainted, kubectl, wait_fence};
+use swimlet_e2e::{NAMESPACE, SOON};
 use swimlet_fixtures::control_plane::metric;
 use swimlet_policy::Phase::{self, Pending, PoweringOff, Released};
-use swimlet_rig::holds;
+use swimlet_rig::{eventually, holds};
 
 use crate::lab::Lab;
 use crate::machine::Script;
@@ -89,15 +89,7 @@ async fn a_failing_bmc_stalls_its_fence_until_it_is_repaired() {
         wait_fence(client, CONTROL, Released, "").await;
         lab.wait_metric(STALLED, FAULTS.len()).await;
         for (name, _, phase, words) in FAULTS {
-            let status = wait_fence(client, name, phase, words).await;
-            let stalled = status.conditions.iter().find(|it| it.type_ == "Stalled");
-            let stalled = stalled.filter(|it| it.status == true.into()).unwrap();
-            let reason = if phase == Pending {
-                "NoProof"
-            } else {
-                "PowerOffTimedOut"
-            };
-            assert_eq!(stalled.reason, reason, "{name}");
+            wait_stalled(client, name, phase, words).await;
         }
         // Long enough for another reading of every BMC.
         let check = async || nothing_is_released(&lab).await;
@@ -127,4 +119,23 @@ async fn a_failing_bmc_stalls_its_fence_until_it_is_repaired() {
         let series = format!("apiserver_flowcontrol_dispatched_requests_total{{{labels}}}");
         assert!(metric(client, &series).await > 0.0, "{series}");
     }
+}
+
+/// Waits for one status with the phase, the words and the Stalled condition. A slow answer of the
+/// leader clears the condition for a while.
+async fn wait_stalled(client: &kube::Client, name: &str, phase: Phase, words: &str) {
+    let reason = if phase == Pending {
+        "NoProof"
+    } else {
+        "PowerOffTimedOut"
+    };
+    let what = format!("the fence of {name} to stall with {reason}");
+    let stalled = eventually(2 * SOON, &what, async || {
+        let status = wait_fence(client, name, phase, words).await;
+        let stalled = status.conditions.iter().find(|it| it.type_ == "Stalled");
+        let fits = stalled.is_some_and(|it| it.status == true.into() && it.reason == reason);
+        anyhow::ensure!(fits, "{stalled:?}");
+        Ok(Some(()))
+    });
+    stalled.await.unwrap();
 }
