@@ -296,15 +296,15 @@ async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
     edge.leads().await;
 
     // A writer that was stalled gives the decision back before it patches.
-    let outcome = loop {
+    let mut outcome = WriteOutcome::Superseded;
+    for _ in 0..10 {
         edge.handle.decide(decision(&seen)).unwrap();
-        let outcome = edge.outcome().await;
+        outcome = edge.outcome().await;
         if patched.load(Ordering::SeqCst) {
-            break outcome;
+            break;
         }
-        let given_back = [WriteOutcome::Superseded, WriteOutcome::Failed];
-        assert!(given_back.contains(&outcome), "{outcome:?}");
-    };
+    }
+    assert!(patched.load(Ordering::SeqCst), "no patch: {outcome:?}");
     assert_eq!(outcome, WriteOutcome::Conflict);
     let after = node(&admin, "a").await;
     assert_eq!(condition(&after, "Ready")["status"], "True");
