@@ -30,8 +30,8 @@ struct Glance {
     nodes: Vec<v1::Standing>,
     /// The fences that have not ended, stalled ones first.
     fences: Vec<Fence>,
-    /// The nodes that are down by their Ready condition alone.
-    #[serde(skip)]
+    /// The nodes that swimlet cannot check and that are down by their Ready condition.
+    #[serde(rename = "down_unchecked")]
     unknown: BTreeSet<String>,
 }
 

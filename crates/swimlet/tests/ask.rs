@@ -292,6 +292,7 @@ async fn an_unmonitored_node_is_down_once_kubernetes_marks_it() {
     prints("status", "1 of 1 node down");
     prints("status", "Unmonitored (NoAgentEver); down: Ready=Unknown");
     prints("doctor", "1 node down: node-1");
+    assert_eq!(place.json(&["status"])["down_unchecked"], json!(["node-1"]));
 }
 
 /// `/v1` opens for a token of the right audience and the right permission, and for nothing else,
