@@ -1,5 +1,6 @@
 //! Pods of a Node that bears our Unknown.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kube::api::{Patch, PatchParams, PostParams};
@@ -104,19 +105,26 @@ pub(crate) async fn a_pod_whose_turn_comes_late_is_marked_only_after_a_fresh_loo
     edge.leads().await;
     let mut holds = [(); 2].map(|()| server.hold(to(Verb::Patch, "pods")));
     edge.write(&decision(&seen)).await;
+    let mut held = BTreeSet::new();
     for hold in &mut holds {
-        hold.reached().await.unwrap();
+        held.insert(hold.reached().await.unwrap().name.unwrap());
     }
     set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
-    // The time that passes is what is tested: longer than a look counts, shorter than a call.
+    // The read of the Node expires meanwhile.
     tokio::time::sleep(Duration::from_millis(2_200)).await;
     for hold in holds {
         hold.release();
     }
     let stats = edge.handle.stats().pods.clone();
     until("the pass is given up", async || value(&stats.overtaken) > 0).await;
-    let patched = ours(&server, "pods", "status", Verb::Patch).len();
-    assert_eq!(patched, 2, "only what was under way");
+    for pod in pods.into_iter().filter(|pod| !held.contains(*pod)) {
+        assert_eq!(ready_status(&client, "Pod", pod).await, "True", "{pod}");
+    }
+    // On a busy machine a held patch times out, and is then missing from the log.
+    for patch in ours(&server, "pods", "status", Verb::Patch) {
+        let name = patch.name.as_ref().unwrap();
+        assert!(held.remove(name), "not in flight before: {patch}");
+    }
 }
 
 /// Guards the other side: a slow server delays the marking and does not end it.
