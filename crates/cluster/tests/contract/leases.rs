@@ -9,7 +9,7 @@ use swimlet_verdict::{Input, LeaseRead, WriteOutcome};
 
 use crate::server::Server;
 use crate::support::{Scene, kubelet, read, set_ready, start, to};
-use swimlet_fixtures::edge::{Running, condition, decision};
+use swimlet_fixtures::edge::{Running, condition, decision, until};
 
 /// Guards the live read: a fingerprint that moves with the kubelet, 404 as none.
 pub(crate) async fn leases_are_read_live(server: Server) {
@@ -29,8 +29,12 @@ pub(crate) async fn leases_are_read_live(server: Server) {
         }
     }
     alive.kill().await.unwrap();
-    let still = lease(&mut edge, &seen.node).await;
-    assert_eq!(lease(&mut edge, &seen.node).await, still);
+    // The API server may still apply a renewal that was in flight.
+    until("the Lease stands still", async || {
+        let still = lease(&mut edge, &seen.node).await;
+        matches!(still, LeaseRead::Renewed { .. }) && lease(&mut edge, &seen.node).await == still
+    })
+    .await;
     let mut nobody = seen.node.clone();
     nobody.name = "nobody".parse().unwrap();
     assert_eq!(lease(&mut edge, &nobody).await, LeaseRead::None);

@@ -41,7 +41,7 @@ pub(crate) async fn marking_stops_when_the_node_recovers(server: Server) {
         seen,
     } = Scene::of(server, Mode::Enforce, &["web"]).await;
     let mut hold = server.hold(to(Verb::List, "pods"));
-    edge.handle.decide(decision(&seen)).unwrap();
+    edge.write(&decision(&seen)).await;
     hold.reached().await.unwrap();
     set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
     loop {
@@ -66,12 +66,12 @@ pub(crate) async fn a_pod_that_changes_meanwhile_is_read_again_and_marked(server
     let Scene {
         server,
         client,
-        edge,
+        mut edge,
         seen,
     } = Scene::of(server, Mode::Enforce, &["web"]).await;
     let patch = to(Verb::Patch, "pods");
     let mut hold = server.hold(patch);
-    edge.handle.decide(decision(&seen)).unwrap();
+    edge.write(&decision(&seen)).await;
     hold.reached().await.unwrap();
     let label = json!({"metadata": {"labels": {"touched": "yes"}}});
     let pods = objects(&client, "Pod", "pods", true);
@@ -129,18 +129,21 @@ pub(crate) async fn a_pod_whose_turn_comes_late_is_marked_only_after_a_fresh_loo
 
 /// Guards the other side: a slow server delays the marking and does not end it.
 pub(crate) async fn pods_are_all_marked_through_a_slow_server(server: Server) {
+    // Two at a time, these outlast one read of the Node.
+    let names: Vec<String> = (10..26).map(|index| format!("p{index}")).collect();
+    let pods: Vec<&str> = names.iter().map(String::as_str).collect();
     let Scene {
         server,
         client,
         mut edge,
         seen,
-    } = Scene::of(server, Mode::Enforce, &["p1", "p2", "p3", "p4", "p5", "p6"]).await;
-    server.delay_all(to(Verb::Patch, "pods"), Duration::from_millis(1_100));
+    } = Scene::of(server, Mode::Enforce, &pods).await;
+    server.delay_all(to(Verb::Patch, "pods"), Duration::from_millis(300));
     edge.write(&decision(&seen)).await;
     let stats = edge.handle.stats().pods.clone();
     until("all are dealt with", async || value(&stats.nodes) == 1).await;
-    assert_eq!(ready_status(&client, "Pod", "p6").await, "False");
-    assert_eq!(value(&stats.marked), 6);
+    assert_eq!(ready_status(&client, "Pod", "p25").await, "False");
+    assert_eq!(value(&stats.marked), 16);
     assert!(value(&stats.rechecked) > 0);
 }
 
@@ -150,12 +153,12 @@ pub(crate) async fn pods_of_a_node_that_is_held_alive_are_left_alone_for_a_while
     let Scene {
         server,
         client,
-        edge,
+        mut edge,
         seen,
     } = Scene::of(server, Mode::Enforce, &["web"]).await;
     let mut hold = server.hold(to(Verb::List, "pods"));
     let dead = decision(&seen);
-    edge.handle.decide(dead.clone()).unwrap();
+    edge.write(&dead).await;
     hold.reached().await.unwrap();
     let alive = Decision {
         verdict: Verdict::Alive,
@@ -243,7 +246,7 @@ pub(crate) async fn a_hold_stops_the_marking_of_pods(server: Server) {
     let seen = edge.node("a").await;
     edge.leads().await;
     let mut list = server.hold(to(Verb::List, "pods"));
-    edge.handle.decide(decision(&seen)).unwrap();
+    edge.write(&decision(&seen)).await;
     list.reached().await.unwrap();
     annotate(&client, "a", json!({"swimlet.dev/hold": ""})).await;
     list.release();

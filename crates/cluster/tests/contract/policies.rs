@@ -11,7 +11,8 @@ use swimlet_verdict::{AgentPod, HeartbeatRequest, NodeSeen, Policy, Profile, Wri
 use crate::heartbeats::next_pod;
 use crate::server::Server;
 use crate::support::{
-    Scene, dead, events, objects, ours, ready_status, start, status_patch, to, unknown, value,
+    Scene, dead, decide_until_held, events, objects, ours, ready_status, start, status_patch, to,
+    unknown, value,
 };
 use swimlet_fixtures::control_plane::{agent_pod, make_running};
 use swimlet_fixtures::edge::{PATIENCE, Running, config, decision, until};
@@ -115,8 +116,7 @@ pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_write(server: 
     let (mut edge, seen) = enforcing_leader(&server).await;
 
     let mut patch = server.hold(status_patch());
-    edge.handle.decide(decision(&seen)).unwrap();
-    patch.reached().await.unwrap();
+    decide_until_held(&mut edge, &seen, &mut patch).await;
     label(&client, "a", Mode::Observe).await;
     patch.release();
     assert_eq!(edge.outcome().await, WriteOutcome::Conflict);
@@ -175,7 +175,9 @@ pub(crate) async fn heartbeat_requests_follow_each_nodes_mode(server: Server) {
     label(&client, "a", Mode::Enforce).await;
     assert!(next_pod(&mut edge, "a").await.is_some());
     assert!(edge.handle.request_heartbeat(request("b", &b)).is_err());
-    assert_eq!(ours(&server, "pods", "", Verb::Patch).len(), 1);
+    let patches = || ours(&server, "pods", "", Verb::Patch).len();
+    until("the patch is answered", async || patches() > 0).await;
+    assert_eq!(patches(), 1);
 }
 
 /// Starts a leader whose default is enforce mode, and returns it with Node "a".

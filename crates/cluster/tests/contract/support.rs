@@ -8,11 +8,11 @@ use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::{Value, json};
 use swimlet_cluster::Mode;
-use swimlet_standin::{HollowKubelet, HollowPod, KubeletSpec, Matcher, RequestRecord, Verb};
-use swimlet_verdict::NodeSeen;
+use swimlet_standin::{Hold, HollowKubelet, HollowPod, KubeletSpec, Matcher, RequestRecord, Verb};
+use swimlet_verdict::{NodeSeen, WriteOutcome};
 
 use crate::server::Server;
-use swimlet_fixtures::edge::{Running, config};
+use swimlet_fixtures::edge::{Running, config, decision};
 
 /// A Node "a" whose kubelet has died, and an edge that has seen it and leads.
 pub(crate) struct Scene {
@@ -42,6 +42,19 @@ pub(crate) const US: &str = "swimlet/";
 
 pub(crate) fn start(server: &Server, mode: Mode) -> Running {
     Running::start(server.config(), config("agg-0", mode))
+}
+
+/// Decides until the write reaches `hold`. A writer whose read was slow gives the decision back.
+pub(crate) async fn decide_until_held(edge: &mut Running, seen: &NodeSeen, hold: &mut Hold) {
+    let mut reached = std::pin::pin!(hold.reached());
+    for _ in 0..10 {
+        edge.handle.decide(decision(seen)).unwrap();
+        tokio::select! {
+            request = &mut reached => return assert!(request.is_some()),
+            outcome = edge.outcome() => assert_eq!(outcome, WriteOutcome::Superseded),
+        }
+    }
+    panic!("every decision was given back");
 }
 
 /// A kubelet with pods, whose port is of no interest here.

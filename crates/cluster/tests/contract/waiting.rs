@@ -137,17 +137,18 @@ async fn withdraw_while_the_node_is_read(server: Server, mode: Mode) {
 pub(crate) async fn a_decision_whose_read_took_too_long_is_not_written(server: Server) {
     let Scene {
         server,
+        client,
         mut edge,
         seen,
-        ..
     } = Scene::of(server, Mode::Enforce, &[]).await;
-    let read = to(Verb::Get, "nodes");
-    let mut hold = server.hold(read);
+    let node = crate::support::read(&client, "Node", "a").await;
+    let mut hold = server.hold(to(Verb::Get, "nodes"));
     edge.handle.decide(decision(&seen)).unwrap();
     hold.reached().await.unwrap();
     // The time that passes is what is tested: longer than a read may take, shorter than a call.
     tokio::time::sleep(Duration::from_millis(2_200)).await;
-    hold.release();
+    // A busy API server could use up the rest of the call's time.
+    hold.answer(Answer::json(StatusCode::OK, &node));
     assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
     assert!(ours(&server, "nodes", "status", Verb::Patch).is_empty());
 }
@@ -191,19 +192,19 @@ pub(crate) async fn decisions_do_not_outlive_the_leadership_in_which_they_were_m
     let mut edge = start(&server, Mode::Enforce);
     let seen = every_node(&mut edge, names.len()).await;
     edge.leads().await;
-    // Shorter than a read may take, longer than the Lease needs to be let go and taken again.
-    let mut hold = server.hold(to(Verb::Get, "nodes"));
-    server.delay_all(to(Verb::Get, "nodes"), Duration::from_millis(1_500));
+    let mut holds = [(); WRITES_AT_ONCE].map(|()| server.hold(to(Verb::Get, "nodes")));
     for node in seen.values() {
         edge.handle.decide(decision(node)).unwrap();
     }
-    hold.reached().await.unwrap();
+    for hold in &mut holds {
+        hold.reached().await.unwrap();
+    }
     edge.handle.stand(false);
     let handle = edge.handle.clone();
     until("the Lease is let go", async || !handle.leadership().leads()).await;
     edge.handle.stand(true);
     edge.leads().await;
-    hold.release();
+    drop(holds);
     for _ in &names {
         let outcome = edge.outcome().await;
         assert!(

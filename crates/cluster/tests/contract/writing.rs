@@ -14,7 +14,8 @@ use swimlet_verdict::{Input, WriteOutcome};
 
 use crate::server::Server;
 use crate::support::{
-    Scene, US, annotate, dead, events, kubelet, ours, read, set_ready, start, status_patch, to,
+    Scene, US, annotate, dead, decide_until_held, events, kubelet, ours, read, set_ready, start,
+    status_patch, to,
 };
 use swimlet_fixtures::edge::{Running, condition, config, decision, unreachable, until};
 
@@ -80,8 +81,7 @@ pub(crate) async fn a_ready_that_lands_between_read_and_patch_wins(server: Serve
     } = Scene::of(server, Mode::Enforce, &[]).await;
     let mut hold = server.hold(status_patch());
 
-    edge.handle.decide(decision(&seen)).unwrap();
-    hold.reached().await.unwrap();
+    decide_until_held(&mut edge, &seen, &mut hold).await;
     set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
     hold.release();
 
@@ -146,16 +146,13 @@ pub(crate) async fn after_a_call_in_doubt_the_node_is_read_again(server: Server)
         seen,
         ..
     } = Scene::of(server, Mode::Enforce, &[]).await;
-    let hold = server.hold(status_patch());
-    edge.handle.decide(decision(&seen)).unwrap();
+    let mut hold = server.hold(status_patch());
+    decide_until_held(&mut edge, &seen, &mut hold).await;
+    let before = ours(&server, "nodes", "", Verb::Get).len();
     assert_eq!(edge.outcome().await, WriteOutcome::Failed);
     drop(hold);
     let reads = ours(&server, "nodes", "", Verb::Get);
-    assert_eq!(
-        reads.len(),
-        2,
-        "one before the patch and one after it: {reads:?}"
-    );
+    assert_eq!(reads.len(), before + 1, "one after the patch: {reads:?}");
 }
 
 /// Guards observe: nothing is changed, and it says what it would have done.
@@ -311,14 +308,18 @@ pub(crate) async fn a_pause_works_while_everything_is_slow(server: Server) {
         edge.handle.decide(decision(&seen)).unwrap();
     }
     pause(&client, json!("everything is slow")).await;
-    edge.next("the pause", |input| {
-        (input == Input::Paused(true)).then_some(())
+    let (mut paused, mut outcomes) = (false, 0);
+    edge.next("the pause and every outcome", |input| {
+        paused |= input == Input::Paused(true);
+        outcomes += usize::from(matches!(input, Input::Written { .. }));
+        (paused && outcomes == NODES).then_some(())
     })
     .await;
-    // What was on its way arrives; nothing follows it.
-    tokio::time::sleep(Duration::from_millis(1_500)).await;
     let sent = ours(&server, "nodes", "status", Verb::Patch).len();
     assert!(sent < NODES, "{sent}");
+    let last = edge.last_seen(&format!("n{}", NODES - 1)).await;
+    edge.handle.decide(decision(&last)).unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(ours(&server, "nodes", "status", Verb::Patch).len(), sent);
     assert!(
