@@ -16,6 +16,7 @@ use anyhow::{Context, bail, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
+use swimlet_fence::names::TAINT_KEY;
 use swimlet_member::start::Tasks;
 use swimlet_policy::{NodeFence, Phase};
 use swimlet_process::supervisor::Shutdown;
@@ -26,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use self::bmc::{Machine, Power};
 use self::changes::{Change, Changes};
 use self::install::{Files, POWER_OFF_DELAY_S};
-use self::workload::{POD, TAINT, VOLUME};
+use self::workload::{POD, VOLUME};
 use crate::cluster::DemoNode;
 use crate::incident::Incident;
 use crate::observer::is_ready;
@@ -220,7 +221,7 @@ impl Failover<'_, '_> {
         match (was_tainted, workload::is_tainted(node)) {
             (false, true) => {
                 ensure_off(self.machine.power(), "the node was tainted")?;
-                let text = format!("{name} has the taint {TAINT}");
+                let text = format!("{name} has the taint {TAINT_KEY}");
                 self.tell(Tone::Step, "tainted", &text, fields);
             }
             (true, false) => {

@@ -7,12 +7,12 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{from_value, json};
+use swimlet_fence::names::TAINT_KEY;
 
 use crate::observer::Picture;
 
 pub(super) const POD: &str = "db-0";
 pub(super) const VOLUME: &str = "data-db-0";
-pub(super) const TAINT: &str = "node.kubernetes.io/out-of-service";
 
 pub(super) fn pods(client: &Client) -> Api<Pod> {
     Api::namespaced(client.clone(), "default")
@@ -20,7 +20,7 @@ pub(super) fn pods(client: &Client) -> Api<Pod> {
 
 pub(super) fn is_tainted(node: &Node) -> bool {
     let mut taints = node.spec.iter().flat_map(|it| it.taints.iter().flatten());
-    taints.any(|taint| taint.key == TAINT)
+    taints.any(|taint| taint.key == TAINT_KEY)
 }
 
 /// Creates the pod, already Ready on `node`, and returns its UID.
@@ -41,7 +41,7 @@ pub(super) async fn replace(client: &Client, from: &str, now: &Picture) -> anyho
     let node = Api::<Node>::all(client.clone()).get(from).await?;
     ensure!(
         is_tainted(&node),
-        "{POD} was deleted, but {from} lacks the taint {TAINT}, so its volume stays attached"
+        "{POD} was deleted, but {from} lacks the taint {TAINT_KEY}, so its volume stays attached"
     );
     let attachments = Api::<VolumeAttachment>::all(client.clone());
     attachments.delete(VOLUME, &DeleteParams::default()).await?;
