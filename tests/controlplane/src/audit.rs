@@ -121,12 +121,17 @@ impl Log {
     ///
     /// Other clients see a write before its response is logged, so this waits for the writes in flight.
     pub(crate) fn events(&mut self) -> Result<&[AuditEvent]> {
+        self.events_with(|| std::thread::sleep(POLL))
+    }
+
+    /// The same; `pause` runs between two reads of the file.
+    fn events_with(&mut self, mut pause: impl FnMut()) -> Result<&[AuditEvent]> {
         self.read()?;
         for (id, received) in self.in_flight.clone() {
             while self.in_flight.contains_key(&id)
                 && jiff::Timestamp::now() < received + IN_FLIGHT_MAX
             {
-                std::thread::sleep(POLL);
+                pause();
                 self.read()?;
             }
         }

@@ -64,12 +64,11 @@ fn a_write_in_flight_is_waited_for() {
     let response = response.replace("2026-01-02T03:04:05.678901Z", &received.to_string());
     fs::write(&path, response.replace("ResponseComplete", ARRIVAL)).unwrap();
     let mut file = File::options().append(true).open(&path).unwrap();
-    let server = std::thread::spawn(move || {
-        std::thread::sleep(Duration::from_millis(200));
-        file.write_all(response.as_bytes()).unwrap();
-    });
-    let events = Log::new(path.clone()).events().unwrap().to_vec();
-    server.join().unwrap();
+    let respond = || file.write_all(response.as_bytes()).unwrap();
+    let events = Log::new(path.clone())
+        .events_with(respond)
+        .unwrap()
+        .to_vec();
     fs::remove_file(path).unwrap();
     let stages: Vec<_> = events.iter().map(|event| event.stage).collect();
     assert_eq!(stages, [AuditStage::ResponseComplete]);
