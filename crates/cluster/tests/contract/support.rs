@@ -44,13 +44,21 @@ pub(crate) fn start(server: &Server, mode: Mode) -> Running {
     Running::start(server.config(), config("agg-0", mode))
 }
 
-/// Decides until the write reaches `hold`. A writer whose read was slow gives the decision back.
-pub(crate) async fn decide_until_held(edge: &mut Running, seen: &NodeSeen, hold: &mut Hold) {
+/// Decides until the write reaches `hold`, and returns the number of attempts. A writer whose read was
+/// slow gives the decision back.
+pub(crate) async fn decide_until_held(
+    edge: &mut Running,
+    seen: &NodeSeen,
+    hold: &mut Hold,
+) -> usize {
     let mut reached = std::pin::pin!(hold.reached());
-    for _ in 0..10 {
+    for attempt in 1..=10 {
         edge.handle.decide(decision(seen)).unwrap();
         tokio::select! {
-            request = &mut reached => return assert!(request.is_some()),
+            request = &mut reached => {
+                assert!(request.is_some());
+                return attempt;
+            }
             outcome = edge.outcome() => assert_eq!(outcome, WriteOutcome::Superseded),
         }
     }

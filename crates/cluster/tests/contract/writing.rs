@@ -147,8 +147,12 @@ pub(crate) async fn after_a_call_in_doubt_the_node_is_read_again(server: Server)
         ..
     } = Scene::of(server, Mode::Enforce, &[]).await;
     let mut hold = server.hold(status_patch());
-    decide_until_held(&mut edge, &seen, &mut hold).await;
+    let attempts = decide_until_held(&mut edge, &seen, &mut hold).await;
     let before = ours(&server, "nodes", "", Verb::Get).len();
+    assert!(
+        (1..=attempts).contains(&before),
+        "{before} reads in {attempts} attempts"
+    );
     assert_eq!(edge.outcome().await, WriteOutcome::Failed);
     drop(hold);
     let reads = ours(&server, "nodes", "", Verb::Get);
