@@ -13,7 +13,7 @@ use swimlet_verdict::{Input, WatchHealth, WriteOutcome};
 
 use crate::plain::object;
 use crate::server::Server;
-use crate::support::{US, dead, objects, ours, ready_status, status_patch, to, value};
+use crate::support::{US, assert_read_back, dead, objects, ours, reached, ready_status, to, value};
 use swimlet_fixtures::edge::{QUICK, Running, config, decision, until};
 
 fn quick() -> EdgeConfig {
@@ -51,10 +51,8 @@ pub(crate) async fn a_write_that_html_answers_is_looked_up(server: Server) {
     let mut edge = Running::start(server.config(), config("agg-0", Mode::Enforce));
     let seen = edge.node("a").await;
     edge.leads().await;
-    server.answer_next(1, status_patch(), Answer::html(StatusCode::OK));
-    edge.handle.decide(decision(&seen)).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
-    assert_eq!(ours(&server, "nodes", "", Verb::Get).len(), 2);
+    let html = Answer::html(StatusCode::OK);
+    assert_read_back(&server, &mut edge, &seen, Some(html)).await;
     edge.write(&decision(&seen)).await;
 }
 
@@ -171,7 +169,7 @@ pub(crate) async fn a_watch_that_breaks_goes_on_where_it_was(server: Server) {
     server.away().await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     server.back().await.unwrap();
-    next.reached().await.unwrap();
+    reached(&mut next).await;
     let nodes = objects(&client, "Node", "nodes", false);
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "b"}});
     let node = serde_json::from_value(node).unwrap();

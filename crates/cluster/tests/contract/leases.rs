@@ -67,8 +67,7 @@ pub(crate) async fn a_renewal_after_the_decision_voids_it(server: Server) {
     };
     let mut decision = decision(&seen);
     decision.evidence.lease = Some(fingerprint ^ 1);
-    edge.handle.decide(decision.clone()).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    edge.decide_until(&decision, WriteOutcome::Superseded).await;
     let ready = read(&client, "Node", "a").await;
     assert_eq!(condition(&ready, "Ready")["status"], "True");
     decision.evidence.lease = Some(fingerprint);

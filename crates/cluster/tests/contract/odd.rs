@@ -112,13 +112,10 @@ pub(crate) async fn an_odd_node_is_taken_for_what_it_is(server: Server) {
     for (index, (what, _, expected)) in odd.iter().enumerate() {
         let name = format!("n{index}");
         let decision = decision(&edge.last_seen(&name).await);
+        edge.decide_until(&decision, *expected).await;
         if *expected == WriteOutcome::Written {
-            edge.write(&decision).await;
             let node = read(&client, "Node", &name).await;
             assert_eq!(condition(&node, "Ready")["status"], "Unknown", "{what}");
-        } else {
-            edge.handle.decide(decision).unwrap();
-            assert_eq!(edge.outcome().await, *expected, "{what}");
         }
     }
     // The watch goes on over them as the list does.

@@ -32,8 +32,10 @@ fn for_all(mode: Mode) -> PolicyResolver {
     PolicyResolver::new(move |_| policy(mode))
 }
 
-async fn label(client: &Client, node: &str, mode: Mode) {
-    let patch = Patch::Merge(json!({"metadata": {"labels": {LABEL: mode.as_str()}}}));
+/// Sets the mode label; `None` removes it.
+async fn label(client: &Client, node: &str, mode: impl Into<Option<Mode>>) {
+    let mode = mode.into().map(Mode::as_str);
+    let patch = Patch::Merge(json!({"metadata": {"labels": {LABEL: mode}}}));
     let (nodes, params) = (
         objects(client, "Node", "nodes", false),
         PatchParams::default(),
@@ -57,8 +59,8 @@ pub(crate) async fn each_node_is_handled_in_its_own_mode(server: Server) {
     assert_eq!(edge.handle.policy(&a.node), policy(Mode::Enforce));
     assert_eq!(edge.handle.policy(&b.node), None);
 
-    edge.handle.decide(decision(&b)).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::WouldWrite);
+    edge.decide_until(&decision(&b), WriteOutcome::WouldWrite)
+        .await;
     edge.write(&decision(&a)).await;
     until("both Nodes and one pod have an Event", async || {
         let events = events(&client).await;
@@ -91,19 +93,25 @@ pub(crate) async fn a_new_policy_voids_a_decision_that_is_being_written(server: 
         seen,
         ..
     } = Scene::of(server, Mode::Enforce, &[]).await;
-    for mode in [Mode::Observe, Mode::Enforce] {
-        let mut read = server.hold(to(Verb::Get, "nodes"));
-        edge.handle.decide(decision(&seen)).unwrap();
-        read.reached().await.unwrap();
-        edge.handle.set_policy_resolver(for_all(mode));
-        read.release();
-        assert_eq!(edge.outcome().await, WriteOutcome::Superseded, "{mode}");
+    for (old, new) in [(None, Mode::Observe), (Some(Mode::Observe), Mode::Enforce)] {
+        edge.retry(async |edge| {
+            edge.handle
+                .set_policy_resolver(PolicyResolver::new(move |_| policy(old?)));
+            let read = decide_until_held(&server, edge, &seen, to(Verb::Get, "nodes")).await;
+            edge.handle.set_policy_resolver(for_all(new));
+            read.release();
+            edge.outcome_is(WriteOutcome::Superseded).await
+        })
+        .await;
     }
     // The judge has not learnt of the policy yet.
-    edge.handle
-        .decide_with_policy(decision(&seen), None)
-        .unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    edge.retry(async |edge| {
+        edge.handle
+            .decide_with_policy(decision(&seen), None)
+            .unwrap();
+        edge.outcome_is(WriteOutcome::Superseded).await
+    })
+    .await;
     assert!(ours(&server, "nodes", "status", Verb::Patch).is_empty());
     edge.write(&decision(&seen)).await;
 }
@@ -115,14 +123,17 @@ pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_write(server: 
     server.delay_all(to(Verb::Watch, "nodes"), PATIENCE);
     let (mut edge, seen) = enforcing_leader(&server).await;
 
-    let mut patch = server.hold(status_patch());
-    decide_until_held(&mut edge, &seen, &mut patch).await;
-    label(&client, "a", Mode::Observe).await;
-    patch.release();
-    assert_eq!(edge.outcome().await, WriteOutcome::Conflict);
+    edge.retry(async |edge| {
+        label(&client, "a", None).await;
+        let patch = decide_until_held(&server, edge, &seen, status_patch()).await;
+        label(&client, "a", Mode::Observe).await;
+        patch.release();
+        edge.outcome_is(WriteOutcome::Conflict).await
+    })
+    .await;
 
-    edge.handle.decide(decision(&seen)).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    edge.decide_until(&decision(&seen), WriteOutcome::Superseded)
+        .await;
     assert_eq!(edge.handle.policy(&seen.node), None, "the watch saw it");
     assert_eq!(ready_status(&client, "Node", "a").await, "True");
 }

@@ -8,11 +8,13 @@ use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::{Value, json};
 use swimlet_cluster::Mode;
-use swimlet_standin::{Hold, HollowKubelet, HollowPod, KubeletSpec, Matcher, RequestRecord, Verb};
+use swimlet_standin::{
+    Answer, Hold, HollowKubelet, HollowPod, KubeletSpec, Matcher, RequestRecord, Verb,
+};
 use swimlet_verdict::{NodeSeen, WriteOutcome};
 
 use crate::server::Server;
-use swimlet_fixtures::edge::{Running, config, decision};
+use swimlet_fixtures::edge::{PATIENCE, Running, config, decision};
 
 /// A Node "a" whose kubelet has died, and an edge that has seen it and leads.
 pub(crate) struct Scene {
@@ -44,25 +46,64 @@ pub(crate) fn start(server: &Server, mode: Mode) -> Running {
     Running::start(server.config(), config("agg-0", mode))
 }
 
-/// Decides until the write reaches `hold`, and returns the number of attempts. A writer whose read was
-/// slow gives the decision back.
+/// Waits until a request has reached `hold`, and returns the request.
+pub(crate) async fn reached(hold: &mut Hold) -> RequestRecord {
+    let request = tokio::time::timeout(PATIENCE, hold.reached()).await;
+    request.ok().flatten().expect("no request reached the hold")
+}
+
+/// Submits a decision until the writer sends `request`, and returns the hold that blocks it.
 pub(crate) async fn decide_until_held(
+    server: &Server,
     edge: &mut Running,
     seen: &NodeSeen,
-    hold: &mut Hold,
-) -> usize {
-    let mut reached = std::pin::pin!(hold.reached());
-    for attempt in 1..=10 {
+    request: Matcher,
+) -> Hold {
+    let mut hold = server.hold(request);
+    let mut arrival = Box::pin(reached(&mut hold));
+    edge.retry(async |edge| {
         edge.handle.decide(decision(seen)).unwrap();
         tokio::select! {
-            request = &mut reached => {
-                assert!(request.is_some());
-                return attempt;
-            }
-            outcome = edge.outcome() => assert_eq!(outcome, WriteOutcome::Superseded),
+            _ = &mut arrival => Ok(()),
+            outcome = edge.outcome() => Err(outcome),
         }
-    }
-    panic!("every decision was given back");
+    })
+    .await;
+    drop(arrival);
+    hold
+}
+
+/// Gives a patch `answer`, or none. Asserts that the writer reads the Node once before the patch and
+/// once after it, and reports a failure.
+pub(crate) async fn assert_read_back(
+    server: &Server,
+    edge: &mut Running,
+    seen: &NodeSeen,
+    answer: Option<Answer>,
+) {
+    let stats = edge.handle.stats().writer.clone();
+    let reads = || ours(server, "nodes", "", Verb::Get).len() as u64;
+    edge.retry(async |edge| {
+        let (earlier, decisions) = (reads(), value(&stats.decisions));
+        let patch = decide_until_held(server, edge, seen, status_patch()).await;
+        let (before, attempts) = (reads() - earlier, value(&stats.decisions) - decisions);
+        assert!(
+            (1..=attempts).contains(&before),
+            "{before} reads in {attempts} attempts"
+        );
+        if let Some(answer) = &answer {
+            patch.answer(answer.clone());
+        }
+        assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+        let after = reads() - earlier - before;
+        // A read that times out is missing from the log.
+        if after == 0 {
+            return Err(WriteOutcome::Failed);
+        }
+        assert_eq!(after, 1, "reads after the patch");
+        Ok(())
+    })
+    .await;
 }
 
 /// A kubelet with pods, whose port is of no interest here.

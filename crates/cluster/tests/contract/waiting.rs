@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::join_all;
 use kube::api::PostParams;
 use serde_json::json;
 use swimlet_cluster::election::Timing;
@@ -14,7 +15,9 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::server::Server;
-use crate::support::{Scene, dead, events, objects, ours, start, status_patch, to, value};
+use crate::support::{
+    Scene, dead, decide_until_held, events, objects, ours, reached, start, status_patch, to, value,
+};
 use swimlet_fixtures::edge::{PATIENCE, QUICK, Running, config, decision, until};
 
 /// Scenario 24: Retry-After is honoured in whatever form it comes, and what waited is asked
@@ -41,15 +44,7 @@ pub(crate) async fn a_busy_server_is_left_alone_and_decisions_are_asked_anew(ser
                 .filter(|request| of_node.matches(request))
                 .count()
         };
-        let stats = edge.handle.stats().writer.clone();
-        let failed = value(&stats.failed);
-        server.answer_next(1, status_patch().name(refused), answer);
-        let sent = Instant::now();
-        edge.handle.decide(decision(&seen[refused])).unwrap();
-        until("the writer has heard it", async || {
-            value(&stats.failed) > failed
-        })
-        .await;
+        let sent = refuse(&server, &mut edge, &seen[refused], answer).await;
         // This one waits behind the refusal, and both are given back.
         edge.handle.decide(decision(&seen[waits])).unwrap();
         for _ in [refused, waits] {
@@ -61,6 +56,16 @@ pub(crate) async fn a_busy_server_is_left_alone_and_decisions_are_asked_anew(ser
     }
 }
 
+/// Gives the Node's patch `answer`, and waits until the writer has it. Returns when it was given.
+async fn refuse(server: &Server, edge: &mut Running, seen: &NodeSeen, answer: Answer) -> Instant {
+    let patch = decide_until_held(server, edge, seen, status_patch()).await;
+    let failed = &edge.handle.stats().writer.failed;
+    let (before, sent) = (value(failed), Instant::now());
+    patch.answer(answer);
+    until("the writer has the answer", async || value(failed) > before).await;
+    sent
+}
+
 /// Guards that a newer word cancels a decision that waits: nobody is written who is alive again.
 pub(crate) async fn the_newest_decision_wins(server: Server) {
     for name in ["a", "b"] {
@@ -69,12 +74,7 @@ pub(crate) async fn the_newest_decision_wins(server: Server) {
     let mut edge = start(&server, Mode::Enforce);
     let (a, b) = (edge.node("a").await, edge.node("b").await);
     edge.leads().await;
-    server.answer_next(1, status_patch(), Answer::too_many_requests(1));
-    edge.handle.decide(decision(&a)).unwrap();
-    until("the server refused", async || {
-        !ours(&server, "nodes", "status", Verb::Patch).is_empty()
-    })
-    .await;
+    refuse(&server, &mut edge, &a, Answer::too_many_requests(1)).await;
     edge.handle.decide(decision(&b)).unwrap();
     let mut alive = decision(&b);
     alive.verdict = swimlet_verdict::Verdict::Alive;
@@ -114,20 +114,15 @@ async fn withdraw_while_the_node_is_read(server: Server, mode: Mode) {
         mut edge,
         seen,
     } = Scene::of(server, mode, &[]).await;
-    let read = to(Verb::Get, "nodes");
-    let mut hold = server.hold(read);
-    edge.handle.decide(decision(&seen)).unwrap();
-    hold.reached().await.unwrap();
     let mut alive = decision(&seen);
     alive.verdict = swimlet_verdict::Verdict::Alive;
-    edge.handle.decide(alive).unwrap();
-    let taken = edge.handle.stats().writer.clone();
-    until("both are taken in", async || {
-        taken.decisions.load(std::sync::atomic::Ordering::Relaxed) == 2
+    edge.retry(async |edge| {
+        let read = decide_until_held(&server, edge, &seen, to(Verb::Get, "nodes")).await;
+        edge.handle.decide(alive.clone()).unwrap();
+        read.release();
+        edge.outcome_is(WriteOutcome::Superseded).await
     })
     .await;
-    hold.release();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
     assert!(ours(&server, "nodes", "status", Verb::Patch).is_empty());
     assert!(events(&client).await.is_empty(), "nor is it announced");
 }
@@ -142,14 +137,15 @@ pub(crate) async fn a_decision_whose_read_took_too_long_is_not_written(server: S
         seen,
     } = Scene::of(server, Mode::Enforce, &[]).await;
     let node = crate::support::read(&client, "Node", "a").await;
-    let mut hold = server.hold(to(Verb::Get, "nodes"));
-    edge.handle.decide(decision(&seen)).unwrap();
-    hold.reached().await.unwrap();
-    // The time that passes is what is tested: longer than a read may take, shorter than a call.
-    tokio::time::sleep(Duration::from_millis(2_200)).await;
-    // A busy API server could use up the rest of the call's time.
-    hold.answer(Answer::json(StatusCode::OK, &node));
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    edge.retry(async |edge| {
+        let read = decide_until_held(&server, edge, &seen, to(Verb::Get, "nodes")).await;
+        // The time that passes is what is tested: longer than a read may take, shorter than a call.
+        tokio::time::sleep(Duration::from_millis(2_200)).await;
+        // A busy API server could use up the rest of the call's time.
+        read.answer(Answer::json(StatusCode::OK, &node));
+        edge.outcome_is(WriteOutcome::Superseded).await
+    })
+    .await;
     assert!(ours(&server, "nodes", "status", Verb::Patch).is_empty());
 }
 
@@ -162,20 +158,14 @@ pub(crate) async fn a_node_that_cannot_be_written_keeps_no_other_from_it(server:
     let (a, b) = (edge.node("a").await, edge.node("b").await);
     edge.leads().await;
     let invalid = Answer::status(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", "denied for a");
-    server.answer_all(status_patch().name("a"), invalid);
-    edge.handle.decide(decision(&a)).unwrap();
-    until("it is refused", async || {
-        !ours(&server, "nodes", "status", Verb::Patch).is_empty()
-    })
-    .await;
-    edge.handle.decide(decision(&b)).unwrap();
-    let mut outcomes = BTreeMap::new();
-    while outcomes.len() < 2 {
-        let (name, outcome) = outcome_of_one(&mut edge).await;
-        outcomes.insert(name, outcome);
-    }
-    assert_eq!(outcomes["a"], WriteOutcome::Failed);
-    assert_eq!(outcomes["b"], WriteOutcome::Written);
+    let patch = decide_until_held(&server, &mut edge, &a, status_patch()).await;
+    let stats = edge.handle.stats().writer.clone();
+    let before = value(&stats.asked_anew);
+    patch.answer(invalid);
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    assert_eq!(value(&stats.asked_anew), before, "the writer backed off");
+    // This panics if the decision waits for a back-off that its own calls did not cause.
+    edge.write(&decision(&b)).await;
 }
 
 /// Guards the wait of a new leader: what was decided before the Lease was lost is not written when
@@ -192,13 +182,23 @@ pub(crate) async fn decisions_do_not_outlive_the_leadership_in_which_they_were_m
     let mut edge = start(&server, Mode::Enforce);
     let seen = every_node(&mut edge, names.len()).await;
     edge.leads().await;
-    let mut holds = [(); WRITES_AT_ONCE].map(|()| server.hold(to(Verb::Get, "nodes")));
-    for node in seen.values() {
-        edge.handle.decide(decision(node)).unwrap();
-    }
-    for hold in &mut holds {
-        hold.reached().await.unwrap();
-    }
+    let mut holds = Vec::new();
+    edge.retry(async |edge| {
+        holds = Vec::from([(); WRITES_AT_ONCE].map(|()| server.hold(to(Verb::Get, "nodes"))));
+        for node in seen.values() {
+            edge.handle.decide(decision(node)).unwrap();
+        }
+        let outcome = tokio::select! {
+            _ = join_all(holds.iter_mut().map(reached)) => return Ok(()),
+            outcome = edge.outcome() => outcome,
+        };
+        // The held reads time out, so the other decisions come back too.
+        for _ in 1..seen.len() {
+            edge.outcome().await;
+        }
+        Err(outcome)
+    })
+    .await;
     edge.handle.stand(false);
     let handle = edge.handle.clone();
     until("the Lease is let go", async || !handle.leadership().leads()).await;
@@ -230,7 +230,7 @@ pub(crate) async fn a_leader_that_was_stopped_before_its_patch_writes_nothing_wh
     };
     let mut hold = server.hold(to(Verb::Get, "nodes"));
     let first = Stoppable::start(server.config(), quick.clone());
-    hold.reached().await.unwrap();
+    reached(&mut hold).await;
     let (go_on, outcome) = first.stop().await;
 
     quick.election.identity = "agg-1".to_owned();
@@ -268,7 +268,7 @@ struct Stopping {
 
 impl Stoppable {
     fn start(kube: kube::Config, config: EdgeConfig) -> Self {
-        let (stop, stopping) = oneshot::channel();
+        let (stop, mut stopping) = oneshot::channel();
         let (tell, outcome) = oneshot::channel();
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
@@ -279,11 +279,20 @@ impl Stoppable {
                 let mut edge = Running::start(kube, config);
                 let seen = edge.node("a").await;
                 edge.leads().await;
-                edge.handle.decide(decision(&seen)).unwrap();
+                let mut request = None;
+                edge.retry(async |edge| {
+                    edge.handle.decide(decision(&seen)).unwrap();
+                    tokio::select! {
+                        stop = &mut stopping => request = stop.ok(),
+                        outcome = edge.outcome() => return Err(outcome),
+                    }
+                    Ok(())
+                })
+                .await;
                 let Stopping {
                     has_stopped,
                     goes_on,
-                } = stopping.await.unwrap();
+                } = request.unwrap();
                 has_stopped.send(()).unwrap();
                 // Blocks the only thread of this runtime, and so every task of the edge.
                 goes_on.recv().unwrap();

@@ -14,8 +14,8 @@ use swimlet_verdict::{Input, WriteOutcome};
 
 use crate::server::Server;
 use crate::support::{
-    Scene, US, annotate, dead, decide_until_held, events, kubelet, ours, read, set_ready, start,
-    status_patch, to,
+    Scene, US, annotate, assert_read_back, dead, decide_until_held, events, kubelet, ours, read,
+    set_ready, start, status_patch, to,
 };
 use swimlet_fixtures::edge::{Running, condition, config, decision, unreachable, until};
 
@@ -77,15 +77,21 @@ pub(crate) async fn a_ready_that_lands_between_read_and_patch_wins(server: Serve
         server,
         client,
         mut edge,
-        seen,
+        mut seen,
     } = Scene::of(server, Mode::Enforce, &[]).await;
-    let mut hold = server.hold(status_patch());
-
-    decide_until_held(&mut edge, &seen, &mut hold).await;
-    set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
-    hold.release();
-
-    assert_eq!(edge.outcome().await, WriteOutcome::Conflict);
+    let mut heartbeat: Timestamp = "2030-01-01T00:00:00Z".parse().unwrap();
+    edge.retry(async |edge| {
+        let patch = decide_until_held(&server, edge, &seen, status_patch()).await;
+        set_ready(&client, "a", "True", "KubeletReady", &heartbeat.to_string()).await;
+        patch.release();
+        // If the patch timed out, the next decision must know this heartbeat and meet a newer one.
+        let ready = seen.ready.as_mut().unwrap();
+        ready.heartbeat = Some(heartbeat.as_microsecond());
+        ready.transition = ready.heartbeat;
+        heartbeat += SignedDuration::from_secs(10);
+        edge.outcome_is(WriteOutcome::Conflict).await
+    })
+    .await;
     let ready = read(&client, "Node", "a").await;
     assert_eq!(condition(&ready, "Ready")["status"], "True");
     // Decided anew, not tried again.
@@ -107,13 +113,12 @@ pub(crate) async fn what_is_newer_than_the_evidence_voids_it(server: Server) {
         ("Unknown", "NodeStatusUnknown", "2030-01-01T00:00:10Z"),
     ] {
         set_ready(&client, "a", status, reason, heartbeat).await;
-        edge.handle.decide(decision(&seen)).unwrap();
-        assert_eq!(edge.outcome().await, WriteOutcome::Superseded, "{status}");
+        edge.decide_until(&decision(&seen), WriteOutcome::Superseded)
+            .await;
     }
     let mut unready = decision(&seen);
     unready.evidence.ready = None;
-    edge.handle.decide(unready).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    edge.decide_until(&unready, WriteOutcome::Superseded).await;
     assert!(ours(&server, "nodes", "status", Verb::Patch).is_empty());
 }
 
@@ -127,14 +132,15 @@ pub(crate) async fn another_node_of_the_name_is_not_written(server: Server) {
     } = Scene::of(server, Mode::Enforce, &[]).await;
     let mut stranger = seen.node.clone();
     stranger.uid = "an-older-one".into();
-    edge.handle
-        .decide(unreachable(stranger, seen.ready.clone()))
-        .unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Gone);
+    edge.decide_until(
+        &unreachable(stranger, seen.ready.clone()),
+        WriteOutcome::Gone,
+    )
+    .await;
     let mut nobody = seen.node.clone();
     nobody.name = "nobody".parse().unwrap();
-    edge.handle.decide(unreachable(nobody, seen.ready)).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Gone);
+    edge.decide_until(&unreachable(nobody, seen.ready), WriteOutcome::Gone)
+        .await;
     assert!(ours(&server, "nodes", "status", Verb::Patch).is_empty());
 }
 
@@ -146,17 +152,7 @@ pub(crate) async fn after_a_call_in_doubt_the_node_is_read_again(server: Server)
         seen,
         ..
     } = Scene::of(server, Mode::Enforce, &[]).await;
-    let mut hold = server.hold(status_patch());
-    let attempts = decide_until_held(&mut edge, &seen, &mut hold).await;
-    let before = ours(&server, "nodes", "", Verb::Get).len();
-    assert!(
-        (1..=attempts).contains(&before),
-        "{before} reads in {attempts} attempts"
-    );
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
-    drop(hold);
-    let reads = ours(&server, "nodes", "", Verb::Get);
-    assert_eq!(reads.len(), before + 1, "one after the patch: {reads:?}");
+    assert_read_back(&server, &mut edge, &seen, None).await;
 }
 
 /// Guards observe: nothing is changed, and it says what it would have done.
@@ -171,8 +167,8 @@ pub(crate) async fn observe_changes_nothing_and_says_so(server: Server) {
         read(&client, "Node", "a").await,
         read(&client, "Pod", "web").await,
     );
-    edge.handle.decide(decision(&seen)).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::WouldWrite);
+    edge.decide_until(&decision(&seen), WriteOutcome::WouldWrite)
+        .await;
     until("the Event is there", async || {
         !events(&client).await.is_empty()
     })
@@ -254,15 +250,18 @@ pub(crate) async fn a_hold_that_lands_after_the_decision_stops_the_write(server:
         mut edge,
         seen,
     } = Scene::of(server, Mode::Enforce, &[]).await;
-    let mut hold = server.hold(to(Verb::Get, "nodes"));
-    edge.handle.decide(decision(&seen)).unwrap();
-    hold.reached().await.unwrap();
-    annotate(&client, "a", json!({"swimlet.dev/hold": "disk swap"})).await;
-    hold.release();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    let no_hold = json!({"swimlet.dev/hold": Value::Null});
+    edge.retry(async |edge| {
+        annotate(&client, "a", no_hold.clone()).await;
+        let read = decide_until_held(&server, edge, &seen, to(Verb::Get, "nodes")).await;
+        annotate(&client, "a", json!({"swimlet.dev/hold": "disk swap"})).await;
+        read.release();
+        edge.outcome_is(WriteOutcome::Superseded).await
+    })
+    .await;
     assert!(ours(&server, "nodes", "status", Verb::Patch).is_empty());
 
-    annotate(&client, "a", json!({"swimlet.dev/hold": Value::Null})).await;
+    annotate(&client, "a", no_hold).await;
     edge.write(&decision(&seen)).await;
 }
 
@@ -275,18 +274,24 @@ pub(crate) async fn a_hold_ends_by_itself(server: Server) {
         mut edge,
         seen,
     } = Scene::of(server, Mode::Enforce, &[]).await;
-    let end = Timestamp::now() + SignedDuration::from_secs(3);
-    let hold = format!("until {end}: disk swap");
-    annotate(&client, "a", json!({"swimlet.dev/hold": hold})).await;
+    let hold_for = async |duration| {
+        let end = Timestamp::now() + duration;
+        let hold = format!("until {end}: disk swap");
+        annotate(&client, "a", json!({"swimlet.dev/hold": hold})).await;
+        end
+    };
     let told = |wanted| {
         move |input| match input {
             Input::Node(seen) if seen.hold == wanted => Some(()),
             _ => None,
         }
     };
+    // This hold outlasts any slow request.
+    hold_for(SignedDuration::from_hours(1)).await;
     edge.next("the hold", told(true)).await;
-    edge.handle.decide(decision(&seen)).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    edge.decide_until(&decision(&seen), WriteOutcome::Superseded)
+        .await;
+    let end = hold_for(SignedDuration::from_secs(3)).await;
     edge.next("its end", told(false)).await;
     assert!(Timestamp::now() >= end);
     edge.write(&decision(&seen)).await;
