@@ -10,7 +10,7 @@ use swimlet_standin::{Answer, StatusCode, Verb};
 use swimlet_verdict::{AgentPod, HeartbeatRequest, Input};
 
 use crate::server::Server;
-use crate::support::{dead, ours, to, value};
+use crate::support::{dead, ours, reached, to, value};
 use swimlet_fixtures::control_plane::{agent_pod, make_running};
 use swimlet_fixtures::edge::{Running, config, decision, until};
 
@@ -99,7 +99,7 @@ pub(crate) async fn a_request_for_an_outdated_pod_changes_nothing(server: Server
     // The pod is replaced while the patch is in flight.
     let mut patch = server.hold(to(Verb::Patch, "pods"));
     edge.handle.request_heartbeat(request(&pod)).unwrap();
-    patch.reached().await.unwrap();
+    reached(&mut patch).await;
     delete(&server, "agent-a").await;
     make_running(&pods(&server), agent_pod("agent-a", "a")).await;
     patch.release();
@@ -208,7 +208,7 @@ pub(crate) async fn a_broken_watch_is_reported_and_a_relist_drops_deleted_pods(s
     })
     .await;
     server.back().await.unwrap();
-    watch.reached().await.unwrap();
+    reached(&mut watch).await;
     delete(&server, "agent-b").await;
     watch.answer(Answer::watch_expired());
     let change = edge.next("the deletion", |input| match input {

@@ -11,7 +11,7 @@ use swimlet_verdict::{Decision, Verdict};
 
 use crate::server::Server;
 use crate::support::{
-    annotate, dead, objects, ours, ready_status, set_ready, start, to, unknown, value,
+    annotate, dead, objects, ours, reached, ready_status, set_ready, start, to, unknown, value,
 };
 use swimlet_fixtures::edge::{Running, decision, until};
 
@@ -66,7 +66,7 @@ pub(crate) async fn an_answer_stops_the_marking_under_another_writers_unknown(se
     for (refute, given_up) in ways.into_iter().zip(1..) {
         let mut list = server.hold(to(Verb::List, "pods"));
         handle.confirm_unreachable(|_| true);
-        list.reached().await.unwrap();
+        reached(&mut list).await;
         refute();
         list.release();
         let overtaken = &handle.stats().pods.overtaken;
@@ -136,7 +136,7 @@ pub(crate) async fn an_operator_marks_nothing_on_an_outdated_read(server: Server
     let patches = Matcher::any().verb(Verb::Patch).user_agent("operator");
     let mut patch = server.hold(patches.clone());
     let change = async {
-        patch.reached().await.unwrap();
+        reached(&mut patch).await;
         let pods = objects(&client, "Pod", "pods", true);
         let label = Patch::Merge(json!({"metadata": {"labels": {"touched": "yes"}}}));
         let params = PatchParams::default();

@@ -15,7 +15,8 @@ use tokio::time::Instant;
 use crate::regime::serve_gauge;
 use crate::server::Server;
 use crate::support::{
-    Scene, annotate, dead, objects, ours, read, ready_status, set_ready, start, to, unknown, value,
+    Scene, annotate, dead, objects, ours, reached, read, ready_status, set_ready, start, to,
+    unknown, value,
 };
 use swimlet_fixtures::edge::{Running, condition, config, decision, until};
 
@@ -42,7 +43,7 @@ pub(crate) async fn marking_stops_when_the_node_recovers(server: Server) {
     } = Scene::of(server, Mode::Enforce, &["web"]).await;
     let mut hold = server.hold(to(Verb::List, "pods"));
     edge.write(&decision(&seen)).await;
-    hold.reached().await.unwrap();
+    reached(&mut hold).await;
     set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
     loop {
         let ready = edge.node("a").await.ready.unwrap();
@@ -72,7 +73,7 @@ pub(crate) async fn a_pod_that_changes_meanwhile_is_read_again_and_marked(server
     let patch = to(Verb::Patch, "pods");
     let mut hold = server.hold(patch);
     edge.write(&decision(&seen)).await;
-    hold.reached().await.unwrap();
+    reached(&mut hold).await;
     let label = json!({"metadata": {"labels": {"touched": "yes"}}});
     let pods = objects(&client, "Pod", "pods", true);
     pods.patch("web", &PatchParams::default(), &Patch::Merge(label))
@@ -107,7 +108,7 @@ pub(crate) async fn a_pod_whose_turn_comes_late_is_marked_only_after_a_fresh_loo
     edge.write(&decision(&seen)).await;
     let mut held = BTreeSet::new();
     for hold in &mut holds {
-        held.insert(hold.reached().await.unwrap().name.unwrap());
+        held.insert(reached(hold).await.name.unwrap());
     }
     set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
     // The read of the Node expires meanwhile.
@@ -159,7 +160,7 @@ pub(crate) async fn pods_of_a_node_that_is_held_alive_are_left_alone_for_a_while
     let mut hold = server.hold(to(Verb::List, "pods"));
     let dead = decision(&seen);
     edge.write(&dead).await;
-    hold.reached().await.unwrap();
+    reached(&mut hold).await;
     let alive = Decision {
         verdict: Verdict::Alive,
         ..dead
@@ -247,7 +248,7 @@ pub(crate) async fn a_hold_stops_the_marking_of_pods(server: Server) {
     edge.leads().await;
     let mut list = server.hold(to(Verb::List, "pods"));
     edge.write(&decision(&seen)).await;
-    list.reached().await.unwrap();
+    reached(&mut list).await;
     annotate(&client, "a", json!({"swimlet.dev/hold": ""})).await;
     list.release();
     let stats = edge.handle.stats().pods.clone();

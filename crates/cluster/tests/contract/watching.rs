@@ -7,7 +7,7 @@ use swimlet_standin::{Answer, StatusCode, Verb};
 use swimlet_verdict::{Input, WatchHealth};
 
 use crate::server::Server;
-use crate::support::{dead, kubelet, objects, start, to};
+use crate::support::{dead, kubelet, objects, reached, start, to};
 use swimlet_fixtures::edge::until;
 
 /// Guards the relist: what vanished while nobody watched is told.
@@ -20,7 +20,7 @@ pub(crate) async fn a_node_that_vanished_before_a_relist_is_told_as_gone(server:
     let mut hold = server.hold(watch);
     let mut edge = start(&server, Mode::Observe);
     let seen = edge.node("a").await;
-    hold.reached().await.unwrap();
+    reached(&mut hold).await;
     // The list is read, and no watch is open yet.
     let nodes = objects(&client, "Node", "nodes", false);
     nodes.delete("a", &DeleteParams::default()).await.unwrap();
