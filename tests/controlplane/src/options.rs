@@ -31,7 +31,7 @@ pub struct Options {
     /// The nodes that run etcd and the control plane behind a load balancer: one or three. With
     /// none, it runs on a host that is not a node, as in a managed cluster.
     pub control_plane_nodes: Vec<NodeSpec>,
-    /// How that load balancer treats a dead API server.
+    /// How that load balancer treats a dead API server. It does not check a single one.
     pub dead_connections: DeadConnections,
     /// The controllers to run, as `--controllers` names them. None: no
     /// controller manager at all.

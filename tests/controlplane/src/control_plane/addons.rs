@@ -41,6 +41,11 @@ impl ControlPlane {
             DeadConnections::Closed => "on-marked-down shutdown-sessions",
             DeadConnections::LeftOpen => "",
         };
+        // A failed check of the only server would turn a slow answer into an outage.
+        let check = match self.servers.len() {
+            1 => "no-check",
+            _ => "check",
+        };
         let servers = self.servers.iter();
         let servers: String = servers
             .map(|it| format!("  server {} {}\n", it.name(), self.address_of(it)))
@@ -60,7 +65,7 @@ listen api
   retries 2
   option redispatch 1
   option httpchk GET /readyz
-  default-server check check-ssl verify none inter 2s downinter 500ms fall 3 rise 1 {on_death}
+  default-server {check} check-ssl verify none inter 2s downinter 500ms fall 3 rise 1 {on_death}
 {servers}"
         );
         run(Command::new("haproxy").arg("-v"), "haproxy")?;
