@@ -55,8 +55,32 @@ fn parents(mounts: &str, own: &str) -> Vec<PathBuf> {
     }
 }
 
+/// A node's share of a saturated machine, in percent of the default weight of a cgroup.
+///
+/// With the kernel's autogroups, everything outside the nodes shares one default weight: the tests,
+/// load balancers and managed control planes. At equal weights, 25 nodes would starve them. These
+/// weights follow what each side uses, so that all slow down together.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct CpuWeight(u32);
+
+impl CpuWeight {
+    pub(crate) const WORKER: Self = Self(10);
+    pub(crate) const CONTROL_PLANE: Self = Self(40);
+
+    fn apply(self, directory: &Path) -> Result<()> {
+        for (file, default) in [("cpu.shares", 1024), ("cpu.weight", 100)] {
+            let file = directory.join(file);
+            if file.exists() {
+                fs::write(&file, (default * self.0 / 100).to_string())
+                    .with_context(|| format!("cannot write {}", file.display()))?;
+            }
+        }
+        Ok(())
+    }
+}
+
 /// Makes an empty cgroup. Leftovers of an earlier boot would stall the kubelet for a minute.
-pub(crate) fn create(directory: &Path) -> Result<()> {
+pub(crate) fn create(directory: &Path, weight: CpuWeight) -> Result<()> {
     remove(directory);
     ensure!(!directory.exists(), "{} is in use", directory.display());
     for directory in [directory.to_owned(), directory.join(SYSTEM)] {
@@ -71,7 +95,7 @@ pub(crate) fn create(directory: &Path) -> Result<()> {
             }
         }
     }
-    Ok(())
+    weight.apply(directory)
 }
 
 /// The processes in a cgroup and below it.

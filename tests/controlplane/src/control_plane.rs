@@ -11,6 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use self::services::{Ports, machine_place};
 use crate::audit::{self, AuditEvent, AuditStage};
 use crate::binary::{Component, coredns_binary};
+use crate::cgroup::CpuWeight;
 use crate::host::{Host, locked};
 use crate::netns::Network;
 use crate::node::{self, Node};
@@ -263,7 +264,8 @@ impl ControlPlane {
         );
         self.write_files()?;
         if !specs.is_empty() {
-            let hosts = specs.iter().map(|spec| self.boot_host(&spec.name));
+            let names = specs.iter().map(|spec| &spec.name);
+            let hosts = names.map(|name| self.boot_host(name, CpuWeight::CONTROL_PLANE));
             self.servers = hosts.collect::<Result<_>>()?;
             self.start_load_balancer()?;
         }

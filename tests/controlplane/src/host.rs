@@ -12,6 +12,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use rustix::process::Signal;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use crate::cgroup::CpuWeight;
 use crate::machine::Machine;
 use crate::netns::{self, Cable, Leg};
 use crate::process::{Process, run, send};
@@ -222,7 +223,7 @@ impl Host {
     }
 
     /// Gives the host power, with a new kernel state and its old disk, and starts its services.
-    pub(crate) fn boot(&self) -> Result<()> {
+    pub(crate) fn boot(&self, weight: CpuWeight) -> Result<()> {
         let leg = self.leg()?;
         {
             let mut machine = locked(&self.0.machine);
@@ -235,6 +236,7 @@ impl Host {
                 name,
                 folder,
                 &leg.namespace,
+                weight,
                 &self.0.workdir,
             )?);
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::cgroup;
+use crate::cgroup::{self, CpuWeight};
 use crate::process::{Process, append};
 use crate::workdir::Workdir;
 
@@ -32,6 +32,7 @@ impl Machine {
         name: &str,
         folder: &Path,
         namespace: &str,
+        weight: CpuWeight,
         workdir: &Workdir,
     ) -> Result<Self> {
         let program = std::env::current_exe()?;
@@ -45,7 +46,9 @@ impl Machine {
         }
         let cgroups = cgroup::directories(namespace)?;
         workdir.note_cgroups(&cgroups)?;
-        cgroups.iter().try_for_each(|it| cgroup::create(it))?;
+        cgroups
+            .iter()
+            .try_for_each(|it| cgroup::create(it, weight))?;
         let booted = folder.join("booted");
         let _ = fs::remove_file(&booted);
         let mut command = Command::new("bash");

@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use rustix::process::Signal;
 
 use crate::binary::Component;
+use crate::cgroup::CpuWeight;
 use crate::host::Host;
 use crate::process::{Process, send};
 
@@ -124,7 +125,11 @@ impl Node {
     /// # Errors
     /// When it has power, or does not boot.
     pub fn power_on(&self) -> Result<()> {
-        self.boot()
+        let weight = match self.service(Component::ApiServer.name()) {
+            Ok(_) => CpuWeight::CONTROL_PLANE,
+            Err(_) => CpuWeight::WORKER,
+        };
+        self.boot(weight)
     }
 
     /// Shuts down as `poweroff` does without the kubelet's graceful node shutdown: every process

@@ -365,6 +365,36 @@ async fn faults_of_the_network_come_and_go() {
     comes_to_reach(a, b).await;
 }
 
+/// Guards the tests on a saturated machine: workers cannot starve the control plane, and a slow API
+/// server keeps its connections.
+#[tokio::test]
+async fn the_only_api_server_has_priority_and_may_stall() {
+    /// Longer than three failed health checks.
+    const STALL: Duration = Duration::from_secs(12);
+    /// A node's own cgroup is its root.
+    const WEIGHT: &str =
+        "cd /sys/fs/cgroup; cat cpu.weight || cat cpu/cpu.shares || cat cpu,cpuacct/cpu.shares";
+    let mut options = Options::namespaces();
+    options.control_plane_nodes = vec![NodeSpec::new("a")];
+    let control_plane = ControlPlane::start(options).await.unwrap();
+    let worker = control_plane.add_node(&NodeSpec::new("b")).await.unwrap();
+    let weight = |node: &Node| -> u32 {
+        let weight = node.run(Command::new("sh").args(["-c", WEIGHT])).unwrap();
+        weight.trim().parse().unwrap()
+    };
+    assert!(weight(&control_plane.nodes()[0]) >= 4 * weight(&worker));
+
+    let nodes: Api<ApiNode> = Api::all(control_plane.client(&User::Admin).await.unwrap());
+    let api_server = control_plane.api_server().unwrap();
+    nodes.get("a").await.unwrap();
+    api_server.freeze().unwrap();
+    let (answer, ()) = tokio::join!(nodes.get("a"), async {
+        tokio::time::sleep(STALL).await;
+        api_server.thaw().unwrap();
+    });
+    answer.unwrap();
+}
+
 /// Guards the machine: nothing of a rig survives it.
 #[tokio::test]
 async fn nothing_is_left_behind() {

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::ControlPlane;
 use super::addons::DNS_LABEL;
+use crate::cgroup::CpuWeight;
 use crate::host::{Host, locked};
 use crate::node::{Access, Node, NodeSpec};
 use crate::user::User;
@@ -43,7 +44,7 @@ impl ControlPlane {
     /// # Errors
     /// When the rig does not run in namespaces, or the node is not Ready within three minutes.
     pub async fn add_node(&self, spec: &NodeSpec) -> Result<Node> {
-        let node = self.start_node(self.boot_host(&spec.name)?, spec)?;
+        let node = self.start_worker(spec)?;
         self.wait_node_ready(&node).await?;
         Ok(node)
     }
@@ -53,7 +54,7 @@ impl ControlPlane {
     /// # Errors
     /// As for [`ControlPlane::add_node`].
     pub async fn add_nodes(&self, specs: &[NodeSpec]) -> Result<Vec<Node>> {
-        let start = |spec: &NodeSpec| self.start_node(self.boot_host(&spec.name)?, spec);
+        let start = |spec| self.start_worker(spec);
         let nodes: Vec<_> = specs.iter().map(start).collect::<Result<_>>()?;
         for node in &nodes {
             self.wait_node_ready(node).await?;
@@ -76,9 +77,9 @@ impl ControlPlane {
         self.nodes().iter().try_for_each(|it| it.import(archive))
     }
 
-    pub(super) fn boot_host(&self, name: &str) -> Result<Host> {
+    pub(super) fn boot_host(&self, name: &str, weight: CpuWeight) -> Result<Host> {
         let host = self.add_host(name)?;
-        host.boot()?;
+        host.boot(weight)?;
         Ok(host)
     }
 
@@ -96,6 +97,10 @@ impl ControlPlane {
                 .await?;
         }
         Ok(())
+    }
+
+    fn start_worker(&self, spec: &NodeSpec) -> Result<Node> {
+        self.start_node(self.boot_host(&spec.name, CpuWeight::WORKER)?, spec)
     }
 
     fn start_node(&self, host: Host, spec: &NodeSpec) -> Result<Node> {
