@@ -4,14 +4,21 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::process::ExitCode;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::sync::{Mutex, PoisonError};
+use std::thread::{Scope, ScopedJoinHandle};
+use std::time::Duration;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use swimlet_e2e::{Release, World};
+use swimlet_rig::CpuTimes;
 use tokio::time::Instant;
 
-/// Clusters at once. A cluster mostly waits, and then takes about a quarter of a core.
+/// The most clusters at once. A cluster mostly waits, and then takes about a third of a core.
 const CLUSTERS_PER_CORE: usize = 2;
+/// Another cluster starts only while this many cores are idle for each one that runs. Clusters on a
+/// saturated machine miss their deadlines.
+const SPARE_CORES_PER_CLUSTER: f64 = 0.5;
+/// Long enough to include the periodic work of kubelets.
+const IDLE_SAMPLE: Duration = Duration::from_secs(10);
 /// With room to spare for nine nodes.
 const INOTIFY_PER_CLUSTER: usize = 100;
 /// A failed scenario takes its cluster down, so that the next has a clean one. This bounds the
@@ -62,18 +69,42 @@ pub(crate) fn run(stages: &'static [Stage]) -> ExitCode {
     let clusters = arguments.test_threads.unwrap_or_else(clusters_at_once);
     // A trial only waits for its result.
     arguments.test_threads = Some(trials.len());
-    let queue = Mutex::new(queue.into_iter());
-    let next = || queue.lock().unwrap().next();
     std::thread::scope(|threads| {
-        for _ in 0..clusters {
-            threads.spawn(|| {
-                while let Some((stage, selected)) = next() {
-                    stage.play(selected);
-                }
-            });
-        }
+        threads.spawn(move || start_stages(threads, queue, clusters));
         libtest_mimic::run(&arguments, trials).exit_code()
     })
+}
+
+/// Starts one stage after the other, each when the machine has room for it.
+fn start_stages<'scope>(
+    threads: &'scope Scope<'scope, '_>,
+    queue: Vec<(&'static Stage, Selected)>,
+    clusters: usize,
+) {
+    let mut running = Vec::new();
+    for (stage, selected) in queue {
+        wait_for_room(&mut running, clusters);
+        let (starting, started) = sync_channel(0);
+        running.push(threads.spawn(move || stage.play(selected, starting)));
+        let _ = started.recv();
+    }
+}
+
+/// One stage always runs, however busy the machine is.
+fn wait_for_room(running: &mut Vec<ScopedJoinHandle<'_, ()>>, clusters: usize) {
+    while !running.is_empty() {
+        let before = CpuTimes::now().unwrap();
+        std::thread::sleep(IDLE_SAMPLE);
+        running.retain(|stage| !stage.is_finished());
+        let spare = SPARE_CORES_PER_CLUSTER * running.len() as f64;
+        if running.len() < clusters && idle_cores_since(&before) >= spare {
+            return;
+        }
+    }
+}
+
+fn idle_cores_since(earlier: &CpuTimes) -> f64 {
+    CpuTimes::now().unwrap().idle_cores_since(earlier)
 }
 
 /// As many as the machine's cores and its limit of inotify instances allow.
@@ -85,12 +116,12 @@ fn clusters_at_once() -> usize {
 }
 
 impl Stage {
-    fn play(&self, selected: Selected) {
-        /// A start takes both cores for a while, so they take turns.
-        static STARTING: Mutex<()> = Mutex::new(());
+    /// Drops `starting` when its first cluster has started, or failed to.
+    fn play(&self, selected: Selected, starting: SyncSender<()>) {
         let runtime = tokio::runtime::Runtime::new().unwrap();
-        let (mut cluster, mut starts) = (None, 0);
+        let (mut cluster, mut starts, mut starting) = (None, 0, Some(starting));
         for (scenario, result) in selected {
+            let before = CpuTimes::now().unwrap();
             let outcome = catch_unwind(AssertUnwindSafe(|| {
                 let world = cluster.take().unwrap_or_else(|| {
                     starts += 1;
@@ -98,7 +129,7 @@ impl Stage {
                         starts <= STARTS_PER_STAGE,
                         "not run: earlier scenarios of its stage failed"
                     );
-                    let _turn = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
+                    let _starting = starting.take();
                     timed(&format!("starting a cluster for {}", scenario.name), || {
                         runtime.block_on((self.start)())
                     })
@@ -113,9 +144,9 @@ impl Stage {
             }));
             let _ = result.send(outcome.map_err(|panic| {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
-                text.or(panic.downcast_ref::<&str>().copied())
-                    .unwrap_or("it panicked")
-                    .into()
+                let text = text.or(panic.downcast_ref::<&str>().copied());
+                let (text, idle) = (text.unwrap_or("it panicked"), idle_cores_since(&before));
+                format!("{text}\n{idle:.1} cores were idle on average").into()
             }));
         }
     }
@@ -123,8 +154,9 @@ impl Stage {
 
 /// Logs where a run's time goes.
 fn timed(what: &str, work: impl FnOnce() -> World) -> World {
-    let began = Instant::now();
+    let (began, before) = (Instant::now(), CpuTimes::now().unwrap());
     let world = work();
-    eprintln!("{:>4} s  {what}", began.elapsed().as_secs());
+    let (took, idle) = (began.elapsed().as_secs(), idle_cores_since(&before));
+    eprintln!("{took:>4} s, {idle:.1} cores idle  {what}");
     world
 }
