@@ -314,8 +314,8 @@ async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
     );
 
     // The old evidence is void from here on; evidence about the new state is not.
-    edge.handle.decide(decision(&seen)).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    edge.decide_until(&decision(&seen), WriteOutcome::Superseded)
+        .await;
     while edge.last_seen("a").await.ready == seen.ready {
         edge.node("a").await;
     }
@@ -436,8 +436,8 @@ async fn a_missing_verb_is_named() {
         handle.readiness().to_string() == "missing RBAC permissions: patch nodes/status"
     })
     .await;
-    edge.handle.decide(decision(&seen)).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    edge.decide_until(&decision(&seen), WriteOutcome::Failed)
+        .await;
     assert_eq!(
         condition(&node(&admin, "a").await, "Ready")["status"],
         "True"
