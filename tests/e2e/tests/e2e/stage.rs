@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::process::ExitCode;
 use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Mutex, PoisonError};
 use std::thread::{Scope, ScopedJoinHandle};
 use std::time::Duration;
 
@@ -118,6 +119,8 @@ fn clusters_at_once() -> usize {
 impl Stage {
     /// Drops `starting` when its first cluster has started, or failed to.
     fn play(&self, selected: Selected, starting: SyncSender<()>) {
+        /// A start takes both cores for a while, so a restart after a failure waits its turn too.
+        static TURN: Mutex<()> = Mutex::new(());
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let (mut cluster, mut starts, mut starting) = (None, 0, Some(starting));
         for (scenario, result) in selected {
@@ -130,6 +133,7 @@ impl Stage {
                         "not run: earlier scenarios of its stage failed"
                     );
                     let _starting = starting.take();
+                    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
                     timed(&format!("starting a cluster for {}", scenario.name), || {
                         runtime.block_on((self.start)())
                     })
