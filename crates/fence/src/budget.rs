@@ -9,21 +9,32 @@ use crate::{Facts, Fence, Other, Phase, Policy, Reason};
 
 /// Checks the limits against the acting fences, and those admitted ones that `counts` accepts.
 pub(crate) fn check(
-    fence: &Fence,
     facts: &Facts,
     policy: &Policy,
     counts: impl Fn(&Other) -> bool,
 ) -> Result<(), Reason> {
     let admitted = |other: &Other| other.phase == Phase::Admitted && counts(other);
     let has_place = |other: &&Other| other.phase.is_acting() || admitted(other);
-    let pool = || facts.others.iter().filter(|other| other.same_pool);
-    if pool().filter(has_place).count() >= policy.max_fenced {
+    let pool = facts.others.iter().filter(|other| other.same_pool);
+    if pool.filter(has_place).count() >= policy.max_fenced {
         return Err(Reason::BudgetExhausted);
     }
     let mut everywhere = facts.others.iter().filter(has_place);
     if facts.node.control_plane && everywhere.any(|other| other.control_plane) {
         return Err(Reason::ControlPlaneBusy);
     }
+    Ok(())
+}
+
+/// Checks the cool-down against the same fences as [`check`].
+pub(crate) fn check_cooldown(
+    fence: &Fence,
+    facts: &Facts,
+    policy: &Policy,
+    counts: impl Fn(&Other) -> bool,
+) -> Result<(), Reason> {
+    let admitted = |other: &Other| other.phase == Phase::Admitted && counts(other);
+    let pool = || facts.others.iter().filter(|other| other.same_pool);
     let starts = pool().filter_map(|other| other.last_start);
     let last_start = starts.chain(fence.start_times.last().copied()).max();
     let recent = last_start.is_some_and(|start| facts.now - start < policy.cooldown_s);

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::{
-    Device, Facts, Fence, OPERATOR, Phase, Policy, Power, PowerOn, Ready, Reason, Verdict, budget,
+    Device, Facts, Fence, OFF_MUST_LAST, OPERATOR, Other, Phase, Policy, Power, PowerOn, Ready,
+    Reason, Verdict, budget,
 };
 
 /// How long a power reading is proof, counted from its request. A machine that is powered on right
@@ -13,6 +14,9 @@ pub const PROOF_MAX_AGE: Duration = Duration::from_secs(15);
 pub const CONFIRMATION_MAX_AGE_S: i64 = 300;
 /// The minimum time between two power commands. Some BMCs reject a command that follows another.
 pub const COMMAND_INTERVAL: Duration = Duration::from_secs(5);
+/// The longest time from a command that works to its proof: a slow reading, and one more after
+/// `Off` has lasted.
+const PROOF_EXPECTED_WITHIN: Duration = OFF_MUST_LAST.saturating_add(Duration::from_secs(30));
 /// How long after the end of an attempt a device may still cut the power, in seconds.
 const LATE_POWER_OFF_S: i64 = 60;
 /// The start times that are kept: the largest `repeatLimit`.
@@ -75,7 +79,8 @@ pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
     next.unwrap_or_else(|reason| step.wait(reason))
 }
 
-/// Opens a new episode if the node is unreachable and its policy has fencing.
+/// Opens a new episode if the node is Unknown, is not known to run, and its policy has fencing. It
+/// does not matter who marked the node, or why: only the leader's live verdict counts.
 fn begin(previous: Option<&Fence>, facts: &Facts) -> Action {
     let node = &facts.node;
     let unfenced = |it: &Fence| it.reason == Reason::Unfenced && it.heartbeat == node.heartbeat;
@@ -85,12 +90,7 @@ fn begin(previous: Option<&Fence>, facts: &Facts) -> Action {
     if matches!(node.ready, Ready::True | Ready::False) || previous.is_some_and(unfenced) {
         return Action::Idle;
     }
-    let unreachable = match facts.leader.map(|leader| leader.verdict) {
-        Some(Verdict::Unreachable) => true,
-        Some(Verdict::Running) => false,
-        Some(Verdict::Undecided) | None => node.ready == Ready::Marked,
-    };
-    if !unreachable {
+    if facts.leader.map(|leader| leader.verdict) == Some(Verdict::Running) {
         return Action::Wait;
     }
     Action::Save(Fence {
@@ -206,19 +206,19 @@ impl<'a> Step<'a> {
     fn permission(&self) -> Result<&'a Policy, Reason> {
         let node = &self.facts.node;
         let policy = self.facts.policy.as_ref().map_err(|reason| *reason)?;
-        let leader = self.facts.leader.ok_or(Reason::NotConfirmed)?;
+        let leader = self.facts.leader;
+        // An operator who knows that the machine is off needs no leader to agree.
+        let confirmed = self.is_unreachable() || self.is_confirmed();
         let blocks = [
             (node.held, Reason::Held),
-            (leader.paused, Reason::Paused),
+            (leader.is_some_and(|it| it.paused), Reason::Paused),
             (node.in_maintenance, Reason::Maintenance),
-            (leader.circuit_breaker, Reason::CircuitBreaker),
-            (node.taint.foreign, Reason::ForeignTaint),
-            (leader.verdict != Verdict::Unreachable, Reason::NotConfirmed),
-            // In observe mode swimlet may have marked nothing.
             (
-                policy.enforce && node.ready != Ready::Marked,
-                Reason::NotMarked,
+                leader.is_some_and(|it| it.circuit_breaker),
+                Reason::CircuitBreaker,
             ),
+            (node.taint.foreign, Reason::ForeignTaint),
+            (!confirmed, Reason::NotConfirmed),
             (
                 !policy.enforce && self.fence.phase != Phase::Pending,
                 Reason::Observing,
@@ -226,6 +226,10 @@ impl<'a> Step<'a> {
         ];
         let block = blocks.into_iter().find(|(applies, _)| *applies);
         block.map_or(Ok(policy), |(_, reason)| Err(reason))
+    }
+
+    fn is_unreachable(&self) -> bool {
+        self.facts.leader.map(|leader| leader.verdict) == Some(Verdict::Unreachable)
     }
 
     fn is_confirmed(&self) -> bool {
@@ -263,6 +267,9 @@ impl<'a> Step<'a> {
         let mut order = devices.iter().skip(from).chain(devices);
         let device = order.find(|device| device.can_switch && device.power == Power::On);
         let device = device.ok_or(Reason::StillOn)?;
+        if !self.is_unreachable() {
+            return Err(Reason::NotConfirmed);
+        }
         if self.facts.node.control_plane && !self.facts.node.quorum_without_it {
             return Err(Reason::QuorumAtRisk);
         }
@@ -295,9 +302,8 @@ impl<'a> Step<'a> {
         let admitted =
             fence.phase == Phase::Admitted && fence.policy.as_ref() == Some(&policy.name);
         // Of admitted fences that compete, those later in the alphabet give up their place.
-        budget::check(fence, facts, policy, |other| {
-            !admitted || other.name < facts.node.name
-        })?;
+        let precedes = |other: &Other| !admitted || other.name < facts.node.name;
+        budget::check(facts, policy, precedes)?;
         let (phase, reason, method) = match self.proof() {
             Proof::Unread => return Ok(Action::ReadPower),
             Proof::Missing => return Err(Reason::NoProof),
@@ -307,6 +313,7 @@ impl<'a> Step<'a> {
                 (Phase::PoweringOff, Reason::PoweringOff, &*device.method)
             }
         };
+        budget::check_cooldown(fence, facts, policy, precedes)?;
         if !policy.enforce {
             let off = phase == Phase::Releasing;
             return Err(if off {
@@ -321,7 +328,13 @@ impl<'a> Step<'a> {
                 next.policy = Some(policy.name.clone());
             }));
         }
-        if budget::check(fence, facts, policy, |_| true).is_err() {
+        let alone = budget::check(facts, policy, |_| true).and(budget::check_cooldown(
+            fence,
+            facts,
+            policy,
+            |_| true,
+        ));
+        if alone.is_err() {
             return Ok(Action::Wait);
         }
         Ok(self.act(phase, reason, method))
@@ -331,9 +344,17 @@ impl<'a> Step<'a> {
     fn power_off(&self, policy: &Policy) -> Result<Action, Reason> {
         let (fence, facts) = (self.fence, self.facts);
         let elapsed = facts.now - fence.power_off_time.unwrap_or_default();
+        let trying = if fence.reason == Reason::PowerOffTimedOut {
+            Reason::PowerOffTimedOut
+        } else {
+            Reason::PoweringOff
+        };
+        let since_command = facts.since_command.unwrap_or(facts.watched);
         let devices = match self.proof() {
-            Proof::Unread => return Ok(Action::ReadPower),
+            // The device gets time to obey, and the next command follows a new reading.
+            Proof::Unread => return Ok(self.command(Action::ReadPower)),
             Proof::Off(method) => return Ok(self.act(Phase::Releasing, Reason::ProvenOff, method)),
+            Proof::Missing if since_command < PROOF_EXPECTED_WITHIN => return Err(trying),
             Proof::Missing => return Err(Reason::NoProof),
             Proof::On(devices) => devices,
         };
@@ -341,10 +362,10 @@ impl<'a> Step<'a> {
         let current = devices.iter().position(is_current).unwrap_or_default();
         let timed_out = elapsed >= devices[current].timeout_s;
         let device = self.switch(policy, devices, current + usize::from(timed_out))?;
-        let reason = if timed_out || fence.reason == Reason::PowerOffTimedOut {
+        let reason = if timed_out {
             Reason::PowerOffTimedOut
         } else {
-            Reason::PoweringOff
+            trying
         };
         if timed_out || !is_current(device) || fence.reason != reason {
             return Ok(self.act(Phase::PoweringOff, reason, &device.method));
@@ -397,14 +418,16 @@ impl<'a> Step<'a> {
         if self.facts.node.has_pods || self.facts.node.has_attachments {
             return Err(Reason::AwaitingDetach);
         }
-        let devices = match (self.proof(), self.devices()) {
-            (Proof::On(_), _) => return Ok(self.enter(Phase::Returning, Reason::AwaitingReturn)),
-            (_, None) => return Ok(Action::ReadPower),
-            (_, Some(devices)) => devices,
+        let Some(devices) = self.devices() else {
+            return Ok(Action::ReadPower);
         };
+        // Every feed is switched on, also after the first has started the machine.
         let device = devices
             .iter()
             .find(|it| it.can_switch && it.power == Power::Off);
+        if device.is_none() && matches!(self.proof(), Proof::On(_)) {
+            return Ok(self.enter(Phase::Returning, Reason::AwaitingReturn));
+        }
         let device = device.ok_or(Reason::CannotPowerOn)?;
         // Only this reason shows the error of a failed command.
         if self.fence.reason != Reason::AwaitingReturn {

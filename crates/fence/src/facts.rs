@@ -22,7 +22,7 @@ pub struct Facts {
     pub leader: Option<Leader>,
     /// The fences of all other nodes, read after this node's own.
     pub others: Vec<Other>,
-    /// The power state; `None` if it has not been read since the last release step or command.
+    /// The power state; `None` if it must be read again, as after a release step or command.
     pub readings: Option<Readings>,
     /// The episode and the Unix time of an operator's confirmation that the machine is off.
     pub confirmed_off: Option<(i64, i64)>,
@@ -66,7 +66,7 @@ pub enum Ready {
     False,
     /// `Unknown`, with the reason `NodeUnreachableFromPeers`. A kubelet can write that too.
     Marked,
-    /// `Unknown`, with another reason.
+    /// `Unknown`, with another reason. The rules treat it like `Marked`.
     Unknown,
 }
 

@@ -11,7 +11,7 @@
 //! ```
 //!
 //! Silence only starts a fence. Only a fresh reading of `Off`, or an operator's confirmation,
-//! releases anything.
+//! releases anything. [`Memory::assess`] decides which readings of `Off` count.
 
 mod budget;
 mod decide;
@@ -19,6 +19,7 @@ mod facts;
 mod fence;
 mod memory;
 pub mod names;
+mod proof;
 mod reason;
 
 pub use decide::{Action, COMMAND_INTERVAL, CONFIRMATION_MAX_AGE_S, PROOF_MAX_AGE, decide};
@@ -27,4 +28,5 @@ pub use facts::{
 };
 pub use fence::{Fence, OPERATOR, Phase};
 pub use memory::Memory;
+pub use proof::{Doubt, Evidence, OFF_MUST_LAST};
 pub use reason::Reason;

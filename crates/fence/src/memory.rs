@@ -2,7 +2,13 @@
 
 use std::time::Duration;
 
-use crate::{Action, Device, Facts, Power, Readings};
+use crate::proof::History;
+use crate::{Action, Device, Doubt, Evidence, Facts, Fence, Power, Readings};
+
+/// How long a reading serves a waiting fence, within [`ACTIVE_FOR`] of the episode's start or of a
+/// command. Later it serves until it expires. Many BMCs log every request as a login.
+const READ_INTERVAL: Duration = Duration::from_secs(5);
+const ACTIVE_FOR: Duration = Duration::from_secs(60);
 
 /// The times and readings of one fence that are not stored. Losing them is safe: the delays start
 /// again, and the power is read again.
@@ -16,6 +22,11 @@ pub struct Memory {
     last_command: Option<Duration>,
     on_since: Option<Duration>,
     readings: Option<(Duration, Vec<Device>)>,
+    /// Whether the fence has waited since the readings.
+    waited: bool,
+    /// Whether the readings are proof that will expire.
+    expiring: bool,
+    history: History,
 }
 
 impl Memory {
@@ -30,6 +41,15 @@ impl Memory {
             };
         }
         let age = |then| now.saturating_sub(then);
+        let is_active = age(self.last_command.unwrap_or(self.since)) < ACTIVE_FOR;
+        let is_due = |(began, _): &mut (Duration, _)| age(*began) >= READ_INTERVAL;
+        if self.waited && is_active {
+            self.readings.take_if(is_due);
+        }
+        // The cool-down would outlast such a proof, and the node would never be released.
+        if let (Ok(policy), Some(_), true) = (&mut facts.policy, &self.readings, self.expiring) {
+            policy.cooldown_s = 0;
+        }
         facts.watched = age(self.since);
         facts.since_command = self.last_command.map(age);
         facts.readings = self.readings.clone().map(|(began, devices)| Readings {
@@ -40,6 +60,31 @@ impl Memory {
     }
 
     /// Records the result of [`Action::ReadPower`], whose first request was sent at `began`.
+    /// Returns the methods whose `Off` is not proof; they count as `Unknown`.
+    pub fn assess(
+        &mut self,
+        began: Duration,
+        fence: &Fence,
+        mut readings: Vec<(Device, Evidence)>,
+    ) -> Vec<(String, Doubt)> {
+        // The power-off delay starts again after any `Off`, whether or not it is proof.
+        self.record(began, readings.iter().map(|it| it.0.clone()).collect());
+        let doubts = self.history.assess(began, fence, &mut readings);
+        let expires = |(device, evidence): &(Device, Evidence)| {
+            (device.power, *evidence) == (Power::Off, Evidence::Expiring)
+        };
+        self.expiring =
+            readings.iter().any(expires) && readings.iter().all(|it| it.0.power != Power::On);
+        self.readings = Some((began, readings.into_iter().map(|it| it.0).collect()));
+        doubts
+    }
+
+    /// Records that this method found the machine running, and cut its power.
+    pub fn cut(&mut self, method: &str) {
+        self.history.cut(method);
+    }
+
+    /// Like [`assess`](Self::assess), for readings in which every `Off` is proof.
     pub fn record(&mut self, began: Duration, devices: Vec<Device>) {
         let reports = |power| devices.iter().any(|device| device.power == power);
         if reports(Power::On) {
@@ -48,16 +93,20 @@ impl Memory {
             self.on_since = None;
         }
         self.readings = Some((began, devices));
+        (self.waited, self.expiring) = (false, false);
     }
 
     /// Records that an action was attempted, whatever its outcome. A reading serves for at most one
     /// release step or command.
     pub fn attempted(&mut self, now: Duration, action: &Action) {
-        if matches!(action, Action::PowerOff(_) | Action::PowerOn(_)) {
-            self.last_command = Some(now);
-        }
-        if !matches!(action, Action::Save(_) | Action::ReadPower) {
-            self.readings = None;
+        match action {
+            Action::Save(_) | Action::ReadPower => {}
+            Action::Wait => self.waited = true,
+            Action::PowerOff(_) | Action::PowerOn(_) => {
+                (self.last_command, self.readings) = (Some(now), None);
+                self.history.commanded();
+            }
+            _ => self.readings = None,
         }
     }
 }

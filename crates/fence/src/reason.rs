@@ -1,7 +1,19 @@
 //! Why a fence is in its phase.
 
+use std::time::Duration;
+
+// How long a fence may be in its phase with a reason before it is stalled.
+/// Only an operator ends the wait.
+const AT_ONCE: Option<Duration> = Some(Duration::ZERO);
+/// The wait takes seconds, unless something is broken or switched off.
+const SHORTLY: Option<Duration> = Some(Duration::from_secs(120));
+/// The wait may be part of a planned reboot, or of a slow detach.
+const EVENTUALLY: Option<Duration> = Some(Duration::from_secs(900));
+/// The wait ends by itself, or no pod depends on it.
+const NEVER: Option<Duration> = None;
+
 macro_rules! reasons {
-    ($($name:ident, $stalled:literal, $message:literal;)*) => {
+    ($($name:ident, $stalls:ident, $message:literal;)*) => {
         /// Why a fence is in its phase.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
@@ -25,52 +37,63 @@ macro_rules! reasons {
                 match self { $(Self::$name => $message,)* }
             }
 
-            /// Returns whether the fence is unlikely to continue without an operator.
-            #[must_use]
-            pub const fn is_stalled(self) -> bool {
-                match self { $(Self::$name => $stalled,)* }
+            const fn patience(self) -> Option<Duration> {
+                match self { $(Self::$name => $stalls,)* }
             }
         }
     };
 }
 
-// The name, whether the fence is stalled, and the message.
+// The name, when the fence is stalled, and the message.
 reasons! {
-    NotConfirmed, false, "the leading aggregator has not confirmed that the node is unreachable";
-    NotMarked, false, "the node is not marked with the reason NodeUnreachableFromPeers";
-    NoPolicy, true, "no NodeLivenessPolicy enables fencing for the node";
-    OverlappingPolicies, true, "several NodeLivenessPolicies select the node; change their selectors";
-    Observing, false, "the policy's fencing mode is Observe";
-    Paused, false, "swimlet is paused by the swimlet.dev/pause annotation";
-    Held, false, "the node has the swimlet.dev/hold annotation";
-    Maintenance, false, "a condition of the node announces maintenance";
-    CircuitBreaker, true, "a circuit breaker has tripped; see kubectl swimlet status";
-    ForeignTaint, false, "an operator or another controller has set the out-of-service taint";
-    BudgetExhausted, true, "the pool has reached maxFenced; repair or delete a fenced node";
-    CoolingDown, false, "another fence in the pool started less than cooldownSeconds ago";
-    ControlPlaneBusy, true, "another control-plane node is being fenced";
-    QuorumAtRisk, true, "the other Ready control-plane nodes are not a majority, so the power stays on";
-    RepeatLimit, true, "the node has reached repeatLimit; repair it, and delete this NodeFence to reset the count";
-    PowerOffDelay, false, "the machine is on; waiting for powerOffDelaySeconds";
-    StillOn, true, "the machine is on, and no method that reports this may cut its power";
-    NoProof, true, "no method proves that the machine is off; if you know that it is, run kubectl swimlet fence";
-    WouldPowerOff, false, "observe mode: the fencer would cut the power";
-    WouldRelease, false, "observe mode: the machine is off, and the fencer would release its pods";
-    Admitted, false, "the fence has reserved a place in the budget";
-    PoweringOff, false, "cutting the power";
-    PowerOffTimedOut, true, "the machine did not power off in time; nothing is released until it does";
-    ProvenOff, false, "the machine is off; releasing its pods";
-    AwaitingDetach, false, "the pods are released; waiting for them and their volume attachments to go";
-    AwaitingReturn, false, "the pods are released; the taint stays until the node is Ready with a new boot ID";
-    CannotPowerOn, true, "the pods are released, but no method can power the machine on";
-    NotRebooted, true, "the node is back without a reboot, so it was not off; check the method, then run kubectl swimlet unfence";
-    NodeAlive, false, "the node showed a sign of life";
-    ProofLost, false, "the machine was powered on during the release";
-    Returned, false, "the node is back with a new boot ID";
-    Unfenced, false, "an operator ended the fence";
+    NotConfirmed, SHORTLY, "the leading aggregator has not confirmed that the node is unreachable";
+    NotMarked, SHORTLY, "a fencer of an earlier release waits for the reason NodeUnreachableFromPeers";
+    NoPolicy, AT_ONCE, "no NodeLivenessPolicy enables fencing for the node";
+    OverlappingPolicies, AT_ONCE, "several NodeLivenessPolicies select the node; change their selectors";
+    Observing, SHORTLY, "the policy's fencing mode is Observe";
+    Paused, SHORTLY, "swimlet is paused by the swimlet.dev/pause annotation";
+    Held, EVENTUALLY, "the node has the swimlet.dev/hold annotation";
+    Maintenance, EVENTUALLY, "a condition of the node announces maintenance";
+    CircuitBreaker, AT_ONCE, "a circuit breaker has tripped; see kubectl swimlet status";
+    ForeignTaint, EVENTUALLY, "an operator or another controller has set the out-of-service taint";
+    BudgetExhausted, AT_ONCE, "the pool has reached maxFenced; repair or delete a fenced node";
+    CoolingDown, NEVER, "another fence in the pool started less than cooldownSeconds ago";
+    ControlPlaneBusy, AT_ONCE, "another control-plane node is being fenced";
+    QuorumAtRisk, AT_ONCE, "the other Ready control-plane nodes are not a majority, so the power stays on";
+    RepeatLimit, AT_ONCE, "the node has reached repeatLimit; repair it, and delete this NodeFence to reset the count";
+    PowerOffDelay, NEVER, "the machine is on; waiting for powerOffDelaySeconds";
+    StillOn, AT_ONCE, "the machine is on, and no method that reports this may cut its power";
+    NoProof, AT_ONCE, "no method proves that the machine is off; if you know that it is, run kubectl swimlet fence";
+    WouldPowerOff, NEVER, "observe mode: the fencer would cut the power";
+    WouldRelease, NEVER, "observe mode: the machine is off, and the fencer would release its pods";
+    Admitted, SHORTLY, "the fence has reserved a place in the budget";
+    PoweringOff, NEVER, "cutting the power";
+    PowerOffTimedOut, AT_ONCE, "the machine did not power off in time; nothing is released until it does";
+    ProvenOff, SHORTLY, "the machine is off; releasing its pods";
+    AwaitingDetach, EVENTUALLY, "the pods are released; waiting for them and their volume attachments to go";
+    AwaitingReturn, NEVER, "the pods are released; the taint stays until the node is Ready with a new boot ID";
+    CannotPowerOn, AT_ONCE, "the pods are released, but no method can power the machine on";
+    NotRebooted, AT_ONCE, "the node is back without a reboot, so it was not off; check the method, then run kubectl swimlet unfence";
+    NodeAlive, NEVER, "the node showed a sign of life";
+    ProofLost, NEVER, "the machine was powered on during the release";
+    Returned, NEVER, "the node is back with a new boot ID";
+    Unfenced, NEVER, "an operator ended the fence";
 }
 
 impl Reason {
+    /// Returns whether the reason stalls a fence at once.
+    #[must_use]
+    pub const fn is_stalled(self) -> bool {
+        matches!(self.patience(), Some(patience) if patience.is_zero())
+    }
+
+    /// Returns whether a fence that has been in its phase for this long is unlikely to continue
+    /// without an operator.
+    #[must_use]
+    pub fn is_stalled_after(self, in_phase: Duration) -> bool {
+        self.patience().is_some_and(|patience| in_phase >= patience)
+    }
+
     /// Returns the reason with this name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {

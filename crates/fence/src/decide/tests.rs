@@ -1,7 +1,7 @@
 //! Cases that the simulation's honest devices and fixed policies do not reach.
 
 use super::*;
-use crate::{Leader, Memory, Node, Readings, Taint};
+use crate::{Doubt, Evidence, Leader, Memory, Node, Readings, Taint};
 
 fn fence(phase: Phase, reason: Reason) -> Fence {
     Fence {
@@ -208,4 +208,157 @@ fn a_power_on_does_not_keep_the_reason_that_delayed_it() {
     let next = saved(&fence(Phase::Released, Reason::AwaitingDetach), &facts);
     assert_eq!(next, fence(Phase::Released, Reason::AwaitingReturn));
     assert_eq!(decide(Some(&next), &facts), Action::PowerOn("m0".into()));
+}
+
+/// A fencer's memory, and the methods `m0`, `m1` and so on.
+struct Reader {
+    memory: Memory,
+    evidence: Vec<Evidence>,
+}
+
+impl Reader {
+    fn new(evidence: &[Evidence]) -> Self {
+        let mut reader = Self {
+            memory: Memory::default(),
+            evidence: evidence.to_vec(),
+        };
+        reader.recall(0);
+        reader
+    }
+
+    fn recall(&mut self, second: u64) -> Facts {
+        let (mut facts, episode) = (facts(&[]), Some((String::new(), 1)));
+        let policy = facts.policy.as_mut().unwrap();
+        (policy.cooldown_s, policy.power_off_delay) = (60, Duration::ZERO);
+        let now = Duration::from_secs(second);
+        self.memory.recall(now, episode, &mut facts);
+        facts
+    }
+
+    fn read(&mut self, second: u64, fence: &Fence, powers: &[Power]) -> (Facts, Vec<Doubt>) {
+        let devices = facts(powers).readings.unwrap().devices.into_iter();
+        let readings = devices.zip(self.evidence.clone()).collect();
+        let now = Duration::from_secs(second);
+        let doubts = self.memory.assess(now, fence, readings);
+        let doubts = doubts.into_iter().map(|it| it.1).collect();
+        (self.recall(second), doubts)
+    }
+}
+
+#[test]
+fn an_outlet_is_no_proof_while_another_is_silent_but_a_silent_bmc_does_not_matter() {
+    use Evidence::{Feeds, Machine};
+    let releasing = fence(Phase::Releasing, Reason::ProvenOff);
+    for (evidence, doubts) in [
+        ([Feeds, Feeds], vec![Doubt::OtherFeed]),
+        ([Feeds, Machine], vec![]),
+        ([Machine, Feeds], vec![]),
+    ] {
+        let read = Reader::new(&evidence).read(0, &releasing, &[Power::Off, Power::Unknown]);
+        let taints = decide(Some(&releasing), &read.0) == Action::Taint;
+        assert_eq!((taints, read.1), (doubts.is_empty(), doubts));
+    }
+}
+
+#[test]
+fn off_must_last_after_a_command_and_the_fence_is_not_stalled_meanwhile() {
+    let cutting = fence(Phase::PoweringOff, Reason::PoweringOff);
+    let mut reader = Reader::new(&[Evidence::Machine]);
+    for (second, power) in [(5, Power::Off), (19, Power::Off)] {
+        let (facts, doubts) = reader.read(second, &cutting, &[power]);
+        assert_eq!(doubts, [Doubt::TooRecent]);
+        assert_eq!(decide(Some(&cutting), &facts), Action::Wait);
+    }
+    reader.read(20, &cutting, &[Power::On]);
+    let (_, doubts) = reader.read(25, &cutting, &[Power::Off]);
+    assert_eq!(doubts, [Doubt::TooRecent]);
+    let (facts, _) = reader.read(40, &cutting, &[Power::Off]);
+    assert_eq!(saved(&cutting, &facts).phase, Phase::Releasing);
+}
+
+#[test]
+fn a_machine_that_may_be_suspended_is_off_only_once_the_fencer_has_cut_it() {
+    let evidence = [Evidence::OffOrSuspended { accepted: false }];
+    let cutting = fence(Phase::PoweringOff, Reason::PoweringOff);
+    let mut reader = Reader::new(&evidence);
+    reader.read(0, &cutting, &[Power::Off]);
+    let (facts, doubts) = reader.read(60, &cutting, &[Power::Off]);
+    assert_eq!(doubts, [Doubt::MaybeSuspended]);
+    assert_eq!(saved(&cutting, &facts).reason, Reason::NoProof);
+    reader.memory.cut("m0");
+    let releasing = saved(&cutting, &reader.read(61, &cutting, &[Power::Off]).0);
+    // Another fencer can finish the release.
+    let (facts, _) = Reader::new(&evidence).read(0, &releasing, &[Power::Off]);
+    assert_eq!(decide(Some(&releasing), &facts), Action::Taint);
+}
+
+#[test]
+fn an_accepted_risk_releases_a_suspended_machine_but_never_resumes_it() {
+    let mut reader = Reader::new(&[Evidence::OffOrSuspended { accepted: true }]);
+    let releasing = fence(Phase::Releasing, Reason::ProvenOff);
+    let (facts, _) = reader.read(0, &releasing, &[Power::Off]);
+    assert_eq!(decide(Some(&releasing), &facts), Action::Taint);
+    let released = fence(Phase::Released, Reason::AwaitingReturn);
+    let (mut facts, _) = reader.read(1, &released, &[Power::Off]);
+    (facts.node.taint.ours, facts.node.has_pods) = (true, false);
+    facts.policy.as_mut().unwrap().power_on = PowerOn::Always;
+    assert_eq!(saved(&released, &facts).reason, Reason::CannotPowerOn);
+}
+
+#[test]
+fn every_feed_is_powered_on_again() {
+    let mut facts = facts(&[Power::On, Power::Off]);
+    (facts.node.taint.ours, facts.node.has_pods) = (true, false);
+    facts.policy.as_mut().unwrap().power_on = PowerOn::Always;
+    let released = fence(Phase::Released, Reason::AwaitingReturn);
+    let action = decide(Some(&released), &facts);
+    assert_eq!(action, Action::PowerOn("m1".into()));
+}
+
+#[test]
+fn only_an_expiring_proof_skips_the_cool_down() {
+    use Power::{Off, On, Unknown};
+    let mut pending = fence(Phase::Pending, Reason::NotConfirmed);
+    pending.start_times = vec![990];
+    for (powers, reason) in [
+        ([Off, Unknown], Reason::Admitted),
+        ([Off, On], Reason::CoolingDown),
+        ([Unknown, Off], Reason::CoolingDown),
+    ] {
+        let mut reader = Reader::new(&[Evidence::Expiring, Evidence::Machine]);
+        let (facts, _) = reader.read(0, &pending, &powers);
+        assert_eq!(saved(&pending, &facts).reason, reason, "{powers:?}");
+    }
+}
+
+#[test]
+fn a_confirmation_without_a_leader_releases_but_cuts_no_power() {
+    let pending = fence(Phase::Pending, Reason::NoProof);
+    for (power, reason) in [
+        (Power::Unknown, Reason::Admitted),
+        (Power::On, Reason::NotConfirmed),
+    ] {
+        let mut facts = facts(&[power]);
+        (facts.leader, facts.node.ready) = (None, Ready::Unknown);
+        assert_eq!(saved(&pending, &facts).reason, Reason::NotConfirmed);
+        facts.confirmed_off = Some((1, 1000));
+        assert_eq!(saved(&pending, &facts).reason, reason);
+    }
+}
+
+#[test]
+fn a_waiting_fence_reads_every_five_seconds_and_later_every_fifteen() {
+    let pending = fence(Phase::Pending, Reason::NoProof);
+    let mut reader = Reader::new(&[Evidence::Machine]);
+    let mut reads = Vec::new();
+    for second in 0..100 {
+        if decide(Some(&pending), &reader.recall(second)) == Action::ReadPower {
+            reader.read(second, &pending, &[Power::Unknown]);
+            reads.push(second);
+        }
+        let now = Duration::from_secs(second);
+        reader.memory.attempted(now, &Action::Wait);
+    }
+    assert_eq!(reads[..3], [0, 5, 10]);
+    assert_eq!(reads[11..], [55, 71, 87]);
 }

@@ -9,8 +9,11 @@ mod world;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swimlet_fence::{Action, Fence, Memory, Phase, PowerOn, Ready, Reason, decide};
+use swimlet_fence::{Action, Evidence, Fence, Memory, Phase, PowerOn, Ready, Reason, decide};
 use world::{Bmc, World};
+
+/// The longest patience of a reason, and time for the steps before it.
+const STALLED_WITHIN_S: i64 = 1100;
 
 /// What a fencer keeps in memory about one node.
 #[derive(Default)]
@@ -36,6 +39,8 @@ struct Coverage {
     killed_in: BTreeSet<Phase>,
     recreated_in: BTreeSet<Phase>,
     releases: u32,
+    /// The reasons with which the fences of dead nodes were stalled when the faults had settled.
+    stalled: BTreeSet<Reason>,
 }
 
 struct Run<'a> {
@@ -45,6 +50,8 @@ struct Run<'a> {
     fencers: [Vec<Worker>; 2],
     /// Whether fencers stall and lose writes.
     faulty: bool,
+    /// When each node's fence entered its phase.
+    phase_times: Vec<i64>,
     coverage: &'a mut Coverage,
 }
 
@@ -163,14 +170,19 @@ impl Run<'_> {
         }
         require(policy.enforce, "observe mode changes nothing");
         let confirmed = silent >= seconds(5) && !world.leader_down && !world.undecided;
-        require(confirmed, "the leader has confirmed the failure");
+        let by_operator =
+            world.facts(node).confirmed_off.is_some() && !matches!(action, Action::PowerOff(_));
         require(
-            api.node.ready == Ready::Marked,
-            "swimlet has marked the node",
+            confirmed || by_operator,
+            "the leader or an operator has confirmed the failure",
+        );
+        require(
+            matches!(api.node.ready, Ready::Marked | Ready::Unknown),
+            "the node is Unknown",
         );
         let held = api.node.held || api.node.in_maintenance || api.node.taint.foreign;
         require(
-            !held && !world.paused && !world.circuit_breaker,
+            !held && (world.leader_down || !(world.paused || world.circuit_breaker)),
             "nothing blocks the fence",
         );
         require(
@@ -184,10 +196,13 @@ impl Run<'_> {
         let lost = self.faulty && self.world.random.one_in(10);
         worker.memory.attempted(seconds(now), &decided.action);
         if decided.action == Action::ReadPower {
-            return worker
-                .memory
-                .record(seconds(now), self.world.read_power(node));
+            if let Some(fence) = &self.world.api[node].fence {
+                let readings = self.world.read_power(node);
+                worker.memory.assess(seconds(now), fence, readings);
+            }
+            return;
         }
+        let is_hypervisor = self.world.evidence != Evidence::Machine;
         let delay = 1 + self.world.random.below(15);
         let (host, api) = (&mut self.world.hosts[node], &mut self.world.api[node]);
         let (runs, obeys) = (host.runs(now), host.bmc == Bmc::Working);
@@ -196,6 +211,12 @@ impl Run<'_> {
             _ if lost => {}
             Action::Save(fence) if api.fence_version == decided.fence_version => {
                 self.save(node, fence)
+            }
+            Action::PowerOff(method) if is_hypervisor => {
+                if obeys && host.on_since.is_some() && !host.suspended {
+                    host.power_off();
+                    worker.memory.cut(&method);
+                }
             }
             Action::PowerOff(_) => {
                 host.off_at = host.off_at.or(obeys.then_some(now + delay));
@@ -226,6 +247,9 @@ impl Run<'_> {
         self.coverage.reasons.insert(fence.reason);
         let starts = self.phase(node) == Some(Phase::Admitted) && fence.phase.is_acting();
         let was_cutting = self.phase(node) == Some(Phase::PoweringOff);
+        if self.phase(node) != Some(fence.phase) {
+            self.phase_times[node] = self.world.now;
+        }
         let api = &mut self.world.api[node];
         let earlier = api.fence.replace(fence.clone()).map(|it| it.start_times);
         api.fence_version += 1;
@@ -266,16 +290,39 @@ impl Run<'_> {
         }
     }
 
+    /// Whatever faults remain, a dead node is released, or its fence is stalled.
+    fn check_no_dead_end(&mut self, node: usize) {
+        let world = &self.world;
+        if world.hosts[node].on_since.is_some() || !world.policies[node % 2].enforce {
+            return;
+        }
+        let fence = world.api[node].fence.as_ref();
+        let in_phase = seconds(world.now - self.phase_times[node]);
+        let stalled = fence.filter(|it| it.reason.is_stalled_after(in_phase));
+        let released = world.api[node].pod.is_none()
+            && matches!(self.phase(node), Some(Phase::Released | Phase::Returning));
+        let unfenced = fence.is_some_and(|it| it.reason == Reason::Unfenced);
+        self.coverage.stalled.extend(stalled.map(|it| it.reason));
+        self.require(
+            released || unfenced || stalled.is_some(),
+            node,
+            "a dead node is released, or its fence is stalled",
+        );
+    }
+
     /// Once the faults end, a failed node is released unless a limit or its policy prevents that.
     fn check_progress(&self, node: usize) {
         let Some(fence) = &self.world.api[node].fence else {
             return;
         };
+        // Neither a device nor an operator can prove that a suspended machine is off.
+        let (host, policy) = (&self.world.hosts[node], &self.world.policies[node % 2]);
+        let maybe_suspended = self.world.evidence != Evidence::Machine && !policy.enforce;
         let explained = match fence.phase {
+            _ if fence.reason == Reason::NoProof => host.suspended || maybe_suspended,
             Phase::Pending => matches!(
                 fence.reason,
-                Reason::NotMarked
-                    | Reason::BudgetExhausted
+                Reason::BudgetExhausted
                     | Reason::ControlPlaneBusy
                     | Reason::QuorumAtRisk
                     | Reason::RepeatLimit
@@ -283,7 +330,7 @@ impl Run<'_> {
                     | Reason::WouldPowerOff
                     | Reason::WouldRelease
             ),
-            Phase::PoweringOff => matches!(fence.reason, Reason::QuorumAtRisk | Reason::NotMarked),
+            Phase::PoweringOff => fence.reason == Reason::QuorumAtRisk,
             Phase::Admitted | Phase::Releasing => false,
             Phase::Released | Phase::Returning | Phase::Completed | Phase::Aborted => true,
         };
@@ -299,13 +346,30 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
         fencers: [(); 2].map(|()| nodes.clone().map(|_| Worker::default()).collect()),
         world,
         faulty: true,
+        phase_times: vec![0; nodes.len()],
         coverage,
     };
     (0..1200).for_each(|_| run.second());
 
     run.faulty = false;
+    // In a third of the schedules, whatever is broken now stays so for a long time.
+    if seed.is_multiple_of(3) {
+        (0..STALLED_WITHIN_S).for_each(|_| run.second());
+        nodes.clone().for_each(|node| run.check_no_dead_end(node));
+    }
+
     run.world.calm();
-    (0..1000).for_each(|_| run.second());
+    for _ in 0..10 {
+        for node in nodes.clone() {
+            let reason = run.world.api[node].fence.as_ref().map(|it| it.reason);
+            let is_off = run.world.hosts[node].on_since.is_none();
+            if is_off && reason == Some(Reason::NoProof) && run.world.evidence != Evidence::Machine
+            {
+                run.world.confirm_off(node);
+            }
+        }
+        (0..100).for_each(|_| run.second());
+    }
     nodes.clone().for_each(|node| run.check_progress(node));
 
     // A fence that is cutting the power goes on, so a machine may need another repair.
@@ -341,11 +405,15 @@ fn a_thousand_random_schedules_keep_the_invariants() {
         "{:?}",
         coverage.recreated_in
     );
+    for reason in [Reason::NotConfirmed, Reason::Held, Reason::Paused] {
+        assert!(coverage.stalled.contains(&reason), "{reason:?}");
+    }
     let unseen = Reason::ALL
         .iter()
         .filter(|it| !coverage.reasons.contains(it));
-    // These need a changed policy or a false proof. The unit tests cover them.
+    // These need an earlier release, a changed policy or a false proof.
     let expected = [
+        "NotMarked",
         "NoPolicy",
         "OverlappingPolicies",
         "Observing",

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use swimlet_fence::{
-    Device, Facts, Fence, Leader, Node, Other, Policy, Power, PowerOn, Ready, Taint, Verdict,
+    Device, Evidence, Facts, Fence, Leader, Node, Other, Policy, Power, PowerOn, Ready, Taint,
+    Verdict,
 };
 
 /// The fastest boot, from power-on to the first pod.
@@ -49,8 +50,10 @@ pub(crate) struct Host {
     boots: u32,
     cut_off: bool,
     pub(crate) bmc: Bmc,
-    /// The outlet of one of its two power supplies is off.
+    /// The outlet of one of its two power supplies is off, and the other's PDU is silent.
     outlet_off: bool,
+    /// It is a virtual machine that is suspended: it is silent, and its device reports `Off`.
+    pub(crate) suspended: bool,
     /// When an accepted command will cut the power.
     pub(crate) off_at: Option<i64>,
     pub(crate) last_answer: i64,
@@ -82,6 +85,10 @@ pub(crate) struct World {
     /// Node `n` is in pool `n % 2`.
     pub(crate) policies: [Policy; 2],
     pub(crate) read_only: bool,
+    /// What the BMCs are. A hypervisor's command returns only when the machine is off.
+    pub(crate) evidence: Evidence,
+    /// The BMCs report `Off` as soon as they accept a command.
+    reports_early: bool,
     pub(crate) paused: bool,
     pub(crate) circuit_breaker: bool,
     pub(crate) leader_down: bool,
@@ -95,6 +102,7 @@ impl Host {
     }
 
     pub(crate) fn power_on(&mut self, now: i64) {
+        self.suspended = false;
         if self.on_since.is_none() {
             self.on_since = Some(now);
             self.boots += 1;
@@ -103,6 +111,7 @@ impl Host {
 
     pub(crate) fn power_off(&mut self) {
         (self.on_since, self.off_at, self.runs_pod) = (None, None, None);
+        self.suspended = false;
     }
 }
 
@@ -166,6 +175,12 @@ impl World {
             api: (0..size).map(Objects::new).collect(),
             policies,
             read_only: random.one_in(6),
+            evidence: random.pick(&[
+                Evidence::Machine,
+                Evidence::Machine,
+                Evidence::OffOrSuspended { accepted: false },
+            ]),
+            reports_early: random.one_in(2),
             paused: false,
             circuit_breaker: false,
             leader_down: false,
@@ -182,7 +197,7 @@ impl World {
             if host.off_at.is_some_and(|at| at <= now) {
                 host.power_off();
             }
-            if host.runs(now + REGISTER_S) && !host.cut_off {
+            if host.runs(now + REGISTER_S) && !host.cut_off && !host.suspended {
                 host.last_answer = now;
                 let ready = if host.runs(now) {
                     Ready::True
@@ -203,7 +218,7 @@ impl World {
             } else if now - host.last_answer >= DETECTION_S
                 && matches!(api.node.ready, Ready::True | Ready::False)
             {
-                let by_kubernetes = self.random.one_in(10);
+                let by_kubernetes = self.random.one_in(3);
                 api.node.ready = if by_kubernetes {
                     Ready::Unknown
                 } else {
@@ -222,18 +237,19 @@ impl World {
         let episode = api.fence.as_ref().map(|fence| fence.episode);
         // An operator keeps a confirmed machine from booting unseen until the confirmation expires.
         let promised = api.confirmed_off.is_some_and(|(_, at)| now - at <= 310);
-        match random.below(30) {
+        match random.below(31) {
             0..=2 => host.power_off(),
             3..=6 => host.cut_off |= host.runs(now) || !promised,
             7..=9 => host.cut_off = false,
             10..=13 if !(promised && host.cut_off) => host.power_on(now),
             14..=16 => host.bmc = random.pick(&[Bmc::Working, Bmc::Silent, Bmc::Stuck]),
-            // The outlet would be false proof if the BMC could not contradict it.
             17 => host.outlet_off = !host.outlet_off,
             18..=20 if host.on_since.is_none() => {
                 api.confirmed_off = episode.map(|episode| (episode, now));
                 api.fence_version += 1;
             }
+            // A fence that an operator ends forgets its command, and would believe an early `Off`.
+            21..=23 if self.reports_early && host.off_at.is_some() => {}
             21 if random.one_in(3) => {
                 api.unfence = episode;
                 api.fence_version += 1;
@@ -261,8 +277,16 @@ impl World {
                 api.node.taint.foreign = random.one_in(4);
                 api.node_version += 1;
             }
+            30 if self.evidence != Evidence::Machine => host.suspended = host.runs(now),
             _ => {}
         }
+    }
+
+    /// Does what an operator is told to do about a fence without proof.
+    pub(crate) fn confirm_off(&mut self, index: usize) {
+        let api = &mut self.api[index];
+        api.confirmed_off = api.fence.as_ref().map(|fence| (fence.episode, self.now));
+        api.fence_version += 1;
     }
 
     /// Ends every fault except for those of the machines.
@@ -283,15 +307,15 @@ impl World {
         }
     }
 
-    pub(crate) fn read_power(&self, index: usize) -> Vec<Device> {
+    pub(crate) fn read_power(&self, index: usize) -> Vec<(Device, Evidence)> {
         let host = &self.hosts[index];
+        let early = self.reports_early && host.off_at.is_some();
         let bmc = match (host.bmc, host.on_since) {
             (Bmc::Silent, _) => Power::Unknown,
-            (_, Some(_)) => Power::On,
-            (_, None) => Power::Off,
+            (_, Some(_)) if !host.suspended && !early => Power::On,
+            _ => Power::Off,
         };
-        let contradicts = host.outlet_off && bmc == Power::On;
-        let outlet = if contradicts {
+        let outlet = if host.outlet_off {
             Power::Off
         } else {
             Power::Unknown
@@ -303,8 +327,9 @@ impl World {
             timeout_s: 20,
         };
         vec![
-            device("outlet", outlet, false),
-            device("bmc", bmc, !self.read_only),
+            (device("pdu-a", outlet, false), Evidence::Feeds),
+            (device("pdu-b", Power::Unknown, false), Evidence::Feeds),
+            (device("bmc", bmc, !self.read_only), self.evidence),
         ]
     }
 

@@ -1,0 +1,125 @@
+//! When a device's `Off` is proof that the machine cannot run again without booting.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::{Device, Fence, Phase, Power};
+
+/// How long a device must keep reporting `Off` after the fencer's command. OpenBMC reports `Off` as
+/// soon as it accepts the command, and then holds the power button for up to 15 s.
+pub const OFF_MUST_LAST: Duration = Duration::from_secs(15);
+
+/// What a method's `Off` says about the machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Evidence {
+    /// The machine is off.
+    Machine,
+    /// Some of its power feeds are off. Other methods may switch further ones.
+    Feeds,
+    /// The machine is off, or suspended with its memory intact.
+    OffOrSuspended {
+        /// Whether the policy accepts that risk.
+        accepted: bool,
+    },
+    /// The machine stopped a moment ago. The proof expires, and cannot be read again.
+    Expiring,
+}
+
+/// Why a method's `Off` is not proof.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Doubt {
+    /// The state of another power feed is unknown.
+    OtherFeed,
+    /// The machine may be suspended.
+    MaybeSuspended,
+    /// It has not lasted for [`OFF_MUST_LAST`].
+    TooRecent,
+}
+
+impl Doubt {
+    /// Returns the doubt in words.
+    #[must_use]
+    pub const fn message(self) -> &'static str {
+        match self {
+            Self::OtherFeed => {
+                "reports Off, but another method's outlet may still feed the machine"
+            }
+            Self::MaybeSuspended => {
+                "reports Off, as it would for a suspended machine; see the method's acceptRisks"
+            }
+            Self::TooRecent => "reports Off, which must last 15 s after a power-off command",
+        }
+    }
+}
+
+/// What earlier readings and commands of one episode have shown, by method.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct History {
+    /// The first reading of `Off` since the last command or reading of `On`.
+    off_since: BTreeMap<String, Duration>,
+    /// The methods that cut the power of the running machine, and have not reported `On` since.
+    cut: BTreeSet<String>,
+}
+
+impl History {
+    pub(crate) fn commanded(&mut self) {
+        self.off_since.clear();
+    }
+
+    pub(crate) fn cut(&mut self, method: &str) {
+        self.cut.insert(method.to_owned());
+    }
+
+    /// Turns each `Off` that is not proof into `Unknown`, and returns those methods.
+    pub(crate) fn assess(
+        &mut self,
+        began: Duration,
+        fence: &Fence,
+        readings: &mut [(Device, Evidence)],
+    ) -> Vec<(String, Doubt)> {
+        let unknown_feed = readings.iter().any(|(device, evidence)| {
+            (device.power, *evidence) == (Power::Unknown, Evidence::Feeds)
+        });
+        let mut doubts = Vec::new();
+        for (device, evidence) in readings {
+            if device.power == Power::On {
+                self.off_since.remove(&device.method);
+                self.cut.remove(&device.method);
+            }
+            if device.power != Power::Off {
+                continue;
+            }
+            let since = *self.off_since.entry(device.method.clone()).or_insert(began);
+            let lasted = began.saturating_sub(since) >= OFF_MUST_LAST;
+            let maybe_suspended = self.may_be_suspended(fence, &device.method, *evidence);
+            // Powering a suspended machine on would resume it.
+            device.can_switch &= !maybe_suspended;
+            let doubt = match evidence {
+                Evidence::Feeds if unknown_feed => Doubt::OtherFeed,
+                Evidence::OffOrSuspended { accepted: false } if maybe_suspended => {
+                    Doubt::MaybeSuspended
+                }
+                Evidence::Expiring => continue,
+                _ if fence.phase == Phase::PoweringOff && !lasted => Doubt::TooRecent,
+                _ => continue,
+            };
+            device.power = Power::Unknown;
+            doubts.push((device.method.clone(), doubt));
+        }
+        doubts
+    }
+
+    fn may_be_suspended(&self, fence: &Fence, method: &str, evidence: Evidence) -> bool {
+        let Evidence::OffOrSuspended { accepted } = evidence else {
+            return false;
+        };
+        // Unless the risk is accepted, such a method begins a release only after it cut the power.
+        let cut_earlier = !accepted
+            && fence.phase.allows_taint()
+            && fence.power_off_time.is_some()
+            && fence.method.as_deref() == Some(method);
+        !cut_earlier && !self.cut.contains(method)
+    }
+}
