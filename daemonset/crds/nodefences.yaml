@@ -188,6 +188,15 @@ spec:
               reason:
                 description: Why the fence is in this phase, in CamelCase.
                 type: string
+              remainingPods:
+                description: >-
+                  The pods that stay on the node because they tolerate the taint, as
+                  NAMESPACE/NAME. At most 64 are listed, those of DaemonSets last.
+                items:
+                  type: string
+                maxItems: 64
+                type: array
+                x-kubernetes-list-type: atomic
               startTimes:
                 description: When the latest fences of this node started, oldest first.
                 items:

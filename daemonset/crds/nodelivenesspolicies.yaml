@@ -53,7 +53,9 @@ spec:
                 properties:
                   cooldownSeconds:
                     default: 60
-                    description: The minimum time between the starts of two fences in the pool.
+                    description: >-
+                      The minimum time between the starts of two fences in the pool. It does not
+                      delay a release by CloudShutdownTaint, whose proof would expire.
                     format: int32
                     maximum: 86400.0
                     minimum: 0.0
@@ -74,6 +76,18 @@ spec:
                     items:
                       description: One way to prove that a machine is off.
                       properties:
+                        acceptRisks:
+                          description: "The cases in which the method's Off counts as proof, although the machine may run on or resume. Each can corrupt data. Suspended: the device reports a suspended machine as off. StaleCache: the cloud controller may taint an instance that has started again. ChassisOn: the Redfish system is Off, and its chassis is On or unreadable."
+                          items:
+                            description: A case in which a method's Off is not proof.
+                            enum:
+                            - Suspended
+                            - StaleCache
+                            - ChassisOn
+                            type: string
+                          maxItems: 8
+                          type: array
+                          x-kubernetes-list-type: set
                         fenceAgent:
                           description: The settings of the type FenceAgent.
                           nullable: true
@@ -104,6 +118,34 @@ spec:
                               items:
                                 description: The fence agent's parameters for one node.
                                 properties:
+                                  additionalDevices:
+                                    description: >-
+                                      Further devices that feed the machine, such as a second PDU. All devices must
+                                      be off.
+                                    items:
+                                      description: A further device of a target.
+                                      properties:
+                                        parameters:
+                                          additionalProperties:
+                                            type: string
+                                          description: >-
+                                            The parameters that identify the device and its outlets. They override the
+                                            target's.
+                                          maxProperties: 32
+                                          minProperties: 1
+                                          type: object
+                                        secretName:
+                                          description: Replaces the target's Secret for this device.
+                                          maxLength: 253
+                                          nullable: true
+                                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                          type: string
+                                      required:
+                                      - parameters
+                                      type: object
+                                    maxItems: 3
+                                    type: array
+                                    x-kubernetes-list-type: atomic
                                   node:
                                     description: The Node's name.
                                     maxLength: 253
@@ -114,7 +156,7 @@ spec:
                                       type: string
                                     description: >-
                                       The parameters that identify the machine, such as ip or plug. They override the
-                                      method's.
+                                      method's. plug may list several outlets, such as "3,4"; all of them must be off.
                                     maxProperties: 32
                                     minProperties: 1
                                     type: object
@@ -173,6 +215,14 @@ spec:
                                     maxLength: 253
                                     nullable: true
                                     pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                    type: string
+                                  serialNumber:
+                                    description: >-
+                                      The SerialNumber that the BMC must report, for a system without a UUID. It
+                                      replaces the default of systemUUID.
+                                    maxLength: 128
+                                    minLength: 1
+                                    nullable: true
                                     type: string
                                   systemUUID:
                                     description: >-
@@ -448,6 +498,28 @@ spec:
                       - message
                       - method
                       - node
+                      - reason
+                      type: object
+                    type: array
+                    x-kubernetes-list-type: atomic
+                  warnings:
+                    default: []
+                    description: What the methods cannot prove, even if their devices work.
+                    items:
+                      description: A limit of what a method proves.
+                      properties:
+                        message:
+                          description: The limit, in words.
+                          type: string
+                        method:
+                          description: The method's name.
+                          type: string
+                        reason:
+                          description: "The limit, in CamelCase: UnknownAgent, or the name of a risk that the method does not accept."
+                          type: string
+                      required:
+                      - message
+                      - method
                       - reason
                       type: object
                     type: array

@@ -116,6 +116,11 @@ pub struct NodeFenceStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>", length(max = 32), extend("items" = {"type": "string", "format": "date-time"}))]
     pub start_times: Vec<Time>,
+    /// The pods that stay on the node because they tolerate the taint, as NAMESPACE/NAME. At most
+    /// 64 are listed, those of DaemonSets last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 64), extend("x-kubernetes-list-type" = "atomic"))]
+    pub remaining_pods: Vec<String>,
     /// Released is True while the node's pods are released. Stalled is True if the fence needs an
     /// operator.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -23,7 +23,8 @@ pub struct Fencing {
     /// A node counts until it returns or its Node is deleted.
     #[serde(default = "one_node", deserialize_with = "limit_or_one_node")]
     pub max_fenced: Limit,
-    /// The minimum time between the starts of two fences in the pool.
+    /// The minimum time between the starts of two fences in the pool. It does not delay a release
+    /// by CloudShutdownTaint, whose proof would expire.
     #[serde(default = "number::<60>")]
     #[schemars(with = "i32", range(min = 0, max = 86400))]
     pub cooldown_seconds: u32,
@@ -117,12 +118,31 @@ pub struct Method {
     #[serde(default = "number::<60>")]
     #[schemars(with = "i32", range(min = 5, max = 600))]
     pub timeout_seconds: u32,
+    /// The cases in which the method's Off counts as proof, although the machine may run on or
+    /// resume. Each can corrupt data. Suspended: the device reports a suspended machine as off.
+    /// StaleCache: the cloud controller may taint an instance that has started again. ChassisOn:
+    /// the Redfish system is Off, and its chassis is On or unreadable.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 8), extend("x-kubernetes-list-type" = "set"))]
+    pub accept_risks: Vec<Risk>,
     /// The settings of the type Redfish.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redfish: Option<Redfish>,
     /// The settings of the type FenceAgent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence_agent: Option<FenceAgent>,
+}
+
+/// A case in which a method's Off is not proof.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub enum Risk {
+    /// The device reports a suspended or hibernated machine as off.
+    Suspended,
+    /// The cloud controller may taint an instance that has started again.
+    StaleCache,
+    /// The Redfish system is Off, and its chassis is On or unreadable.
+    ChassisOn,
 }
 
 /// The kind of a fencing method.
@@ -172,6 +192,11 @@ pub struct RedfishTarget {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(pattern(r"^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$"))]
     pub system_uuid: Option<String>,
+    /// The SerialNumber that the BMC must report, for a system without a UUID. It replaces the
+    /// default of systemUUID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 128))]
+    pub serial_number: Option<String>,
     /// Replaces the method's Secret for this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253), pattern(OBJECT_NAME))]
@@ -211,9 +236,28 @@ pub struct AgentTarget {
     #[schemars(length(max = 253), pattern(OBJECT_NAME))]
     pub node: String,
     /// The parameters that identify the machine, such as ip or plug. They override the method's.
+    /// plug may list several outlets, such as "3,4"; all of them must be off.
     #[schemars(extend("minProperties" = 1, "maxProperties" = 32))]
     pub parameters: BTreeMap<String, String>,
     /// Replaces the method's Secret for this node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 253), pattern(OBJECT_NAME))]
+    pub secret_name: Option<String>,
+    /// Further devices that feed the machine, such as a second PDU. All devices must be off.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 3), extend("x-kubernetes-list-type" = "atomic"))]
+    pub additional_devices: Vec<AgentDevice>,
+}
+
+/// A further device of a target.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct AgentDevice {
+    /// The parameters that identify the device and its outlets. They override the target's.
+    #[schemars(extend("minProperties" = 1, "maxProperties" = 32))]
+    pub parameters: BTreeMap<String, String>,
+    /// Replaces the target's Secret for this device.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253), pattern(OBJECT_NAME))]
     pub secret_name: Option<String>,
@@ -235,6 +279,10 @@ pub struct FencingStatus {
     #[serde(default)]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub problems: Vec<DeviceProblem>,
+    /// What the methods cannot prove, even if their devices work.
+    #[serde(default)]
+    #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
+    pub warnings: Vec<MethodWarning>,
 }
 
 impl FencingStatus {
@@ -246,6 +294,7 @@ impl FencingStatus {
             last_check_time,
             healthy_devices: 0,
             problems: Vec::new(),
+            warnings: Vec::new(),
         }
     }
 }
@@ -262,5 +311,17 @@ pub struct DeviceProblem {
     /// a check.
     pub reason: String,
     /// The cause, in words.
+    pub message: String,
+}
+
+/// A limit of what a method proves.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct MethodWarning {
+    /// The method's name.
+    pub method: String,
+    /// The limit, in CamelCase: UnknownAgent, or the name of a risk that the method does not accept.
+    pub reason: String,
+    /// The limit, in words.
     pub message: String,
 }

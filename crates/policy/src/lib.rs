@@ -23,8 +23,8 @@ mod selector;
 pub use condition::{Condition, ConditionStatus};
 pub use fence::{Confirmation, NodeFence, NodeFenceSpec, NodeFenceStatus, Phase, Unfence};
 pub use fencing::{
-    AgentTarget, DeviceProblem, FenceAgent, Fencing, FencingStatus, Method, MethodType, PowerOn,
-    Redfish, RedfishTarget,
+    AgentDevice, AgentTarget, DeviceProblem, FenceAgent, Fencing, FencingStatus, Method,
+    MethodType, MethodWarning, PowerOn, Redfish, RedfishTarget, Risk,
 };
 pub use limit::Limit;
 pub use policy::{
