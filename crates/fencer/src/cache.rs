@@ -8,8 +8,8 @@ use kube::Resource;
 use kube::api::ObjectMeta;
 use serde::Deserialize;
 
-/// A Node with only its identity, labels, taints, Ready condition, boot ID and system UUID. Managed
-/// fields and the image list make up most of a whole one.
+/// A Node with only its identity, labels, taints, provider ID, Ready condition, boot ID and system
+/// UUID. Managed fields and the image list make up most of a whole one.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(from = "Node")]
 pub(crate) struct CachedNode(Node);
@@ -33,6 +33,7 @@ impl From<Node> for CachedNode {
             },
             spec: node.spec.map(|spec| NodeSpec {
                 taints: spec.taints,
+                provider_id: spec.provider_id,
                 ..NodeSpec::default()
             }),
             status: Some(NodeStatus {
@@ -96,7 +97,7 @@ mod tests {
         let ready = json!({"type": "Ready", "status": "Unknown", "reason": "r"});
         let needed = json!({
             "metadata": {"name": "n", "uid": "u", "resourceVersion": "1", "labels": {"a": "b"}},
-            "spec": {"taints": [{"key": "k", "effect": "NoSchedule"}]},
+            "spec": {"taints": [{"key": "k", "effect": "NoSchedule"}], "providerID": "p"},
             "status": {"conditions": [ready], "nodeInfo": {"bootID": "b", "systemUUID": "s"}},
         });
         let mut whole = needed.clone();

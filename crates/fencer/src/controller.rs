@@ -1,7 +1,7 @@
 //! The loop for each node: read the facts, decide, act.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -18,9 +18,9 @@ use swimlet_telemetry::catalogue::fencer::ACTIONS;
 use tokio::time::Instant;
 
 use crate::cache::CachedNode;
-use crate::device::{self, Problem, READ_TIMEOUT, State};
+use crate::device::{State, method};
 use crate::observe::{self, Observed};
-use crate::{Context, health, release, status};
+use crate::{Context, health, lock, release, status};
 
 /// The nodes that are handled at once. A silent device blocks one of them for 10 s.
 const NODES_AT_ONCE: u16 = 16;
@@ -49,7 +49,7 @@ struct Progress {
     memory: Memory,
     /// The episode, and when the node last lacked the cloud's shutdown taint in it.
     without_shutdown_taint: Option<(Episode, Instant)>,
-    /// The errors of the latest readings, and of the latest action.
+    /// Why the latest readings are no proof, and the error of the latest action.
     read_errors: Vec<String>,
     action_error: Option<String>,
 }
@@ -57,10 +57,6 @@ struct Progress {
 /// Identifies the `NodeFence` with the policy's version, and the episode. A changed policy may name
 /// other devices, so it voids the readings.
 type Episode = Option<(String, i64)>;
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Runs the controller. Followers run it too, to keep their cache of Nodes warm.
 pub(crate) async fn run(controller: Controller<CachedNode>, context: Arc<Context>) {
@@ -183,11 +179,9 @@ impl Reconciler {
                 LATER
             });
         };
-        let stored = seen
-            .object
-            .as_ref()
-            .and_then(|object| object.status.as_ref());
-        if stored.is_some_and(|status| status.message != progress.message(seen, fence)) {
+        let message = progress.message(seen, fence);
+        let is_outdated = |object: &NodeFence| status::is_outdated(object, &message);
+        if seen.object.as_ref().is_some_and(is_outdated) {
             self.save(seen, fence, progress).await?;
         }
         let urgent = fence.phase == Phase::Releasing
@@ -198,66 +192,53 @@ impl Reconciler {
                     | Reason::PoweringOff
                     | Reason::PowerOffDelay
             );
-        Ok(if urgent { SOON } else { LATER })
+        let has_given_up =
+            fence.phase == Phase::Pending && seen.object.as_ref().is_some_and(status::is_stalled);
+        Ok(if urgent && !has_given_up { SOON } else { LATER })
     }
 
     async fn save(&self, seen: &Observed, fence: &Fence, progress: &Progress) -> Result<(), Fault> {
         let message = progress.message(seen, fence);
-        status::save(
-            &self.context,
-            &seen.node,
-            seen.object.as_ref(),
-            fence,
-            &message,
-        )
-        .await?;
-        let before = seen.fence.as_ref().map(|old| (old.phase, old.reason));
-        if before != Some((fence.phase, fence.reason)) {
-            status::announce(&self.context, &seen.node, fence, &message).await;
-        }
-        Ok(())
+        status::save(&self.context, seen, fence, &message).await
     }
 
     async fn read_power(&self, seen: &Observed, progress: &mut Progress) {
-        let began = self.origin.elapsed();
+        let Some(fence) = &seen.fence else { return };
+        let (began, name) = (self.origin.elapsed(), seen.node.name_any());
         let new_taint = progress.has_new_shutdown_taint(seen);
         let read = async |method: &Method| {
-            let Some(device) = device::open(&self.context, method, &seen.node, new_taint).await?
-            else {
-                return Ok(None);
-            };
             let policy = seen.policy.as_ref();
             match policy.and_then(|policy| health::wrong_machine(policy, &seen.node, method)) {
                 Some(problem) => Err(problem),
-                None => device.read().await.map(Some),
+                None => method::read(&self.context, method, &seen.node, new_taint).await,
             }
         };
-        let reads = methods(seen)
-            .iter()
-            .map(|method| device::within(READ_TIMEOUT, read(method)));
-        let results = join_all(reads.collect::<Vec<_>>()).await;
-        progress.read_errors.clear();
-        let mut devices = Vec::new();
-        for (method, result) in methods(seen).iter().zip(results) {
+        let mut methods = Vec::from_iter(methods(seen));
+        methods.retain(|method| method::applies(method, &name));
+        let reads: Vec<_> = methods.iter().map(|method| read(method)).collect();
+        let results = join_all(reads).await;
+        let (mut readings, mut errors) = (Vec::new(), Vec::new());
+        for (method, result) in methods.into_iter().zip(results) {
             let power = match result {
-                Ok(None) => continue,
-                Ok(Some(State::Off)) => Power::Off,
-                Ok(Some(State::On)) => Power::On,
+                Ok(State::Off) => Power::Off,
+                Ok(State::On) => Power::On,
                 Err(problem) => {
-                    progress
-                        .read_errors
-                        .push(format!("{}: {problem}", method.name));
+                    errors.push(format!("{}: {problem}", method.name));
                     Power::Unknown
                 }
             };
-            devices.push(swimlet_fence::Device {
+            let device = swimlet_fence::Device {
                 method: method.name.clone(),
                 power,
-                can_switch: device::can_switch(method),
+                can_switch: method::can_switch(method),
                 timeout_s: method.timeout_seconds.into(),
-            });
+            };
+            readings.push((device, method::evidence(method)));
         }
-        progress.memory.record(began, devices);
+        for (method, doubt) in progress.memory.assess(began, fence, readings) {
+            errors.push(format!("{method}: {}", doubt.message()));
+        }
+        progress.read_errors = errors;
     }
 
     /// Changes the machine, the Node or its pods, and returns whether that succeeded.
@@ -286,6 +267,11 @@ impl Reconciler {
             ),
             Action::Idle | Action::Wait | Action::Save(_) | Action::ReadPower => return true,
         };
+        // A command can take many seconds, and the pause before the next counts from its end.
+        progress.memory.attempted(self.origin.elapsed(), action);
+        if let (Action::PowerOff(method), Ok(_)) = (action, &result) {
+            progress.memory.cut(method);
+        }
         let outcome = match &result {
             Ok(true) => "done",
             Ok(false) => "conflict",
@@ -306,19 +292,9 @@ impl Reconciler {
     async fn switch(&self, seen: &Observed, name: &str, to: State) -> Result<bool, String> {
         let method = methods(seen)
             .iter()
-            .find(|it| it.name == name && device::can_switch(it));
+            .find(|it| it.name == name && method::can_switch(it));
         let method = method.ok_or("the method cannot switch the power")?;
-        let switch = async {
-            match device::open(&self.context, method, &seen.node, false).await? {
-                Some(device) => device.switch(to).await,
-                None => Err(Problem::new(
-                    "Misconfigured",
-                    "the method has no target for the node",
-                )),
-            }
-        };
-        let result =
-            device::within(Duration::from_secs(method.timeout_seconds.into()), switch).await;
+        let result = method::switch(&self.context, method, &seen.node, to).await;
         result
             .map(|()| true)
             .map_err(|problem| format!("{name}: {problem}"))
@@ -378,13 +354,15 @@ impl Progress {
             Reason::NoProof | Reason::StillOn | Reason::CannotPowerOn => {
                 self.read_errors.iter().collect()
             }
-            Reason::PoweringOff
-            | Reason::PowerOffTimedOut
-            | Reason::ProvenOff
-            | Reason::AwaitingReturn => self.action_error.iter().collect(),
+            Reason::PoweringOff | Reason::PowerOffTimedOut => {
+                self.action_error.iter().chain(&self.read_errors).collect()
+            }
+            Reason::ProvenOff | Reason::AwaitingReturn => self.action_error.iter().collect(),
             _ => Vec::new(),
         };
-        let errors = errors.into_iter().map(|error| format!(" ({error})"));
+        let remaining = release::describe_remaining(seen.remaining_pods(fence));
+        let errors = errors.into_iter().chain(&remaining);
+        let errors = errors.map(|error| format!(" ({error})"));
         fence.reason.message().to_owned() + &errors.collect::<String>()
     }
 }

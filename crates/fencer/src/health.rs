@@ -23,7 +23,7 @@ use swimlet_telemetry::admin::Readiness;
 use swimlet_telemetry::catalogue::fencer::{DEVICES, FENCES, PHASES, STALLED};
 
 use crate::cache::CachedNode;
-use crate::device::{self, Problem, READ_TIMEOUT, State};
+use crate::device::{Problem, State, method};
 use crate::observe::{self, list};
 use crate::{CALL_TIMEOUT, Context, leader, status};
 
@@ -85,6 +85,8 @@ pub(crate) fn wrong_machine(
 
 async fn count(context: &Context) -> Result<(), Fault> {
     let (fences, policies) = tokio::try_join!(list::<NodeFence>(context), list(context))?;
+    let stalled = fences.iter().filter(|fence| status::is_stalled(fence));
+    metrics::gauge!(STALLED).set(stalled.count() as f64);
     let fences: Vec<_> = fences.iter().filter_map(status::fence).collect();
     for phase in PHASES {
         let count = fences
@@ -93,8 +95,6 @@ async fn count(context: &Context) -> Result<(), Fault> {
             .count();
         metrics::gauge!(FENCES, "phase" => *phase).set(count as f64);
     }
-    let stalled = fences.iter().filter(|fence| fence.reason.is_stalled());
-    metrics::gauge!(STALLED).set(stalled.count() as f64);
     let checks = || policies.iter().filter_map(last_check);
     let healthy: f64 = checks().map(|check| f64::from(check.healthy_devices)).sum();
     let failing: usize = checks().map(|check| check.problems.len()).sum();
@@ -134,19 +134,6 @@ async fn check_due(context: &Context) -> Result<(), Fault> {
     Ok(())
 }
 
-async fn read(context: &Context, method: &Method, node: &Node) -> Result<State, Problem> {
-    let read = async {
-        match device::open(context, method, node, false).await? {
-            Some(device) => device.read().await,
-            None => Err(Problem::new(
-                "NoTarget",
-                "no method has a target for the node",
-            )),
-        }
-    };
-    device::within(READ_TIMEOUT, read).await
-}
-
 /// Returns whether the node has run without interruption since `before` was read.
 async fn still_runs(context: &Context, before: &Node) -> bool {
     let now = context.nodes.get(&ObjectRef::new(&before.name_any()));
@@ -156,7 +143,7 @@ async fn still_runs(context: &Context, before: &Node) -> bool {
     now.is_some_and(|now| same(&now))
         && leader::ask(context, before)
             .await
-            .is_ok_and(|it| it.verdict == Verdict::Running)
+            .is_ok_and(|(leader, _)| leader.is_some_and(|it| it.verdict == Verdict::Running))
 }
 
 /// The devices to check. A node that no method covers is listed with the first method, and fails.
@@ -164,7 +151,7 @@ fn devices<'a>(methods: &'a [Method], nodes: &'a [Arc<CachedNode>]) -> Vec<(&'a 
     let mut devices: Vec<(&Method, &Node)> = Vec::new();
     for node in nodes {
         let name = node.name_any();
-        let mut own = Vec::from_iter(methods.iter().filter(|it| device::applies(it, &name)));
+        let mut own = Vec::from_iter(methods.iter().filter(|it| method::applies(it, &name)));
         if own.is_empty() {
             own.extend(methods.first());
         }
@@ -186,7 +173,7 @@ async fn check(
     let mut reads = Vec::new();
     for (index, &(method, node)) in devices.iter().enumerate() {
         if observe::ready(node) == Ready::True {
-            reads.push(async move { (index, read(context, method, node).await) });
+            reads.push(async move { (index, method::check(context, method, node).await) });
         }
     }
     let mut results: HashMap<_, _> = stream::iter(reads)
@@ -199,6 +186,8 @@ async fn check(
 
     let generation = policy.metadata.generation.unwrap_or_default();
     let mut status = FencingStatus::new(generation, Time(Timestamp::now()));
+    let warning = |it| method::warning(it, nodes.iter().map(|node| &***node));
+    status.warnings = methods.iter().filter_map(warning).collect();
     for (index, (method, node)) in devices.into_iter().enumerate() {
         let problem = match results.remove(&index) {
             Some(Ok(State::On)) => {
@@ -207,7 +196,7 @@ async fn check(
             }
             Some(Ok(State::Off)) if still_runs(context, node).await => Some(Problem::new(
                 WRONG_MACHINE,
-                "the device reported Off while the node was running; check its address",
+                "the device reported Off while the node was running; check its address and outlets",
             )),
             // Only a reading of `On` clears a wrong machine.
             Some(Err(problem)) => wrong_machine(policy, node, method).or(Some(problem)),

@@ -1,4 +1,4 @@
-//! One HTTP/1.1 request on a connection of its own. It uses no proxy and follows no redirect, so
+//! One HTTP/1.1 request on a connection of its own. It uses no proxy and follows no redirect itself, so
 //! credentials reach only the configured host.
 
 use bytes::Bytes;

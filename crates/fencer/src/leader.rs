@@ -16,11 +16,12 @@ use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 use serde::de::DeserializeOwned;
 use swimlet_api::v1;
-use swimlet_cluster::PAUSE_ANNOTATION;
+use swimlet_cluster::fault::timed;
+use swimlet_cluster::{Fault, PAUSE_ANNOTATION};
 use swimlet_fence::{Leader, Verdict};
 use tokio::net::TcpStream;
 
-use crate::Context;
+use crate::{CALL_TIMEOUT, Context};
 
 const AGGREGATORS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=aggregator";
 /// Shorter than other calls: the leader may have died with the node, and its successor is near.
@@ -34,16 +35,38 @@ const RUNNING: [&str; 5] = [
     "AgentMissing",
 ];
 
-/// Returns the leader's current view of this Node object.
-pub(crate) async fn ask(context: &Context, node: &Node) -> anyhow::Result<Leader> {
-    let answer = tokio::time::timeout(TIMEOUT, query(context, node)).await;
-    answer.context("the leading aggregator did not answer")?
+/// Returns the leader's current view of this Node object, and why it gave none. A pause is reported
+/// even then, because it also stops a release that an operator has confirmed.
+pub(crate) async fn ask(
+    context: &Context,
+    node: &Node,
+) -> Result<(Option<Leader>, Option<String>), Fault> {
+    let leases = Api::<Lease>::namespaced(context.client.clone(), &context.config.namespace);
+    let lease = timed(CALL_TIMEOUT, leases.get_opt(&context.config.lease_name)).await?;
+    let lease = lease.unwrap_or_default();
+    let pause = lease.annotations().get(PAUSE_ANNOTATION);
+    let paused = pause.is_some_and(|value| value != "false");
+    let answer = tokio::time::timeout(TIMEOUT, query(context, &lease, node)).await;
+    let answer = answer.context("the leading aggregator did not answer");
+    Ok(match answer.flatten() {
+        Ok(mut leader) => {
+            leader.paused |= paused;
+            (Some(leader), None)
+        }
+        Err(error) => {
+            let only_paused = Leader {
+                verdict: Verdict::Undecided,
+                last_answer: None,
+                paused,
+                circuit_breaker: false,
+            };
+            (paused.then_some(only_paused), Some(format!("{error:#}")))
+        }
+    })
 }
 
-async fn query(context: &Context, node: &Node) -> anyhow::Result<Leader> {
-    let Context { client, config, .. } = context;
-    let leases = Api::<Lease>::namespaced(client.clone(), &config.namespace);
-    let lease = leases.get(&config.lease_name).await?;
+async fn query(context: &Context, lease: &Lease, node: &Node) -> anyhow::Result<Leader> {
+    let config = &context.config;
     let holder = lease
         .spec
         .as_ref()
@@ -77,11 +100,10 @@ async fn query(context: &Context, node: &Node) -> anyhow::Result<Leader> {
     } else {
         Verdict::Undecided
     };
-    let pause = lease.annotations().get(PAUSE_ANNOTATION);
     Ok(Leader {
         verdict,
         last_answer: standing.heard_ms_ago.map(Duration::from_millis),
-        paused: status.paused.is_some() || pause.is_some_and(|value| value != "false"),
+        paused: status.paused.is_some(),
         circuit_breaker: status.brakes.iter().any(|name| name != "paused"),
     })
 }

@@ -7,7 +7,7 @@
 //! | `controller` | the loop for each node: read, decide, act |
 //! | `observe`, `leader` | the facts, from the API server and the leading aggregator |
 //! | `cache` | what the Node watch keeps of each Node |
-//! | [`device`] | Redfish, fence agents and the cloud shutdown taint |
+//! | [`device`] | Redfish, fence agents and the cloud shutdown taint, and what each proves |
 //! | `status`, `release` | writes to the `NodeFence`, and to the Node and its pods |
 //! | `health` | periodic checks of the devices, and the gauges |
 
@@ -22,7 +22,7 @@ mod observe;
 mod release;
 mod status;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -57,12 +57,17 @@ struct Context {
     /// The election only avoids duplicate work. Safety comes from the preconditions of each write.
     leadership: watch::Sender<Leadership>,
     events: Recorder,
+    logins: device::Logins,
 }
 
 impl Context {
     fn leads(&self) -> bool {
         self.leadership.borrow().leads()
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn watch_config() -> watcher::Config {
@@ -103,6 +108,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
         nodes: controller.store(),
         leadership: watch::Sender::default(),
         events: Recorder::new(clients.main.clone(), reporter),
+        logins: device::Logins::default(),
         client: clients.main,
     });
 

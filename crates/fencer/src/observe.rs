@@ -36,9 +36,22 @@ pub(crate) struct Observed {
     pub(crate) policy: Option<NodeLivenessPolicy>,
     /// The pods to release.
     pub(crate) pods: Vec<Pod>,
+    /// The pods that tolerate the taint, as `NAMESPACE/NAME`.
+    tolerating_pods: Vec<String>,
     /// Why the leader gave no answer.
     pub(crate) leader_error: Option<String>,
     pub(crate) facts: Facts,
+}
+
+impl Observed {
+    /// The pods that stay on the node once its fence is in this state.
+    pub(crate) fn remaining_pods(&self, fence: &Fence) -> &[String] {
+        if fence.phase.allows_taint() {
+            &self.tolerating_pods
+        } else {
+            &[]
+        }
+    }
 }
 
 /// Reads the facts; `None` if the Node is gone.
@@ -49,9 +62,9 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
     let object = fences.iter().find(|it| it.name_any() == name).cloned();
     let fence = object.as_ref().and_then(status::fence);
     let phase = fence.as_ref().map(|fence| fence.phase);
-    let pods = match phase {
-        Some(Phase::Releasing | Phase::Released) => release::pods(context, &name).await?,
-        _ => Vec::new(),
+    let (pods, tolerating_pods) = match phase {
+        Some(phase) if phase.allows_taint() => release::pods(context, &name).await?,
+        _ => Default::default(),
     };
     let has_attachments = match &fence {
         Some(fence) if fence.phase == Phase::Released => {
@@ -60,7 +73,7 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
         _ => false,
     };
     // The signs of life come last, so that they are the newest facts.
-    let leader = leader::ask(context, cached).await;
+    let (leader, leader_error) = leader::ask(context, cached).await?;
     let nodes = Api::<Node>::all(client.clone());
     let leases = Api::<Lease>::namespaced(client.clone(), "kube-node-lease");
     let (node, lease) = tokio::try_join!(
@@ -92,7 +105,7 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
             } else {
                 Reason::NoPolicy
             }),
-        leader: leader.as_ref().ok().copied(),
+        leader,
         others: others(context, &name, &fences, policy.as_ref()),
         readings: None,
         confirmed_off: spec
@@ -100,13 +113,13 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
             .map(|it| (it.episode, it.time.0.as_second())),
         unfence: spec.and_then(|spec| Some(spec.unfence.as_ref()?.episode)),
     };
-    let leader_error = leader.err().map(|error| format!("{error:#}"));
     Ok(Some(Observed {
         node,
         object,
         fence,
         policy,
         pods,
+        tolerating_pods,
         leader_error,
         facts,
     }))

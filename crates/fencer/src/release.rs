@@ -21,6 +21,8 @@ const SHUTDOWN_TAINT: &str = "node.cloudprovider.kubernetes.io/shutdown";
 const POD_REASON: &str = "DeletionByNodeFence";
 /// The API server's write throughput does not grow beyond this.
 const PODS_AT_ONCE: usize = 16;
+/// A message has to fit a line or two.
+const PODS_NAMED_MAX: usize = 3;
 
 fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
     node.spec
@@ -75,12 +77,35 @@ pub(crate) async fn set_taint(context: &Context, node: &Node, present: bool) -> 
     .map(drop)
 }
 
-/// Lists the node's pods that are still to be released.
-pub(crate) async fn pods(context: &Context, node: &str) -> Result<Vec<Pod>, Fault> {
+/// Returns the node's pods that are still to be released, and the names of those that tolerate the
+/// taint and stay. Pods of DaemonSets are named last, because they are expected to stay.
+pub(crate) async fn pods(context: &Context, node: &str) -> Result<(Vec<Pod>, Vec<String>), Fault> {
     let pods = Api::<Pod>::all(context.client.clone());
     let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
-    let pods = timed(CALL_TIMEOUT, pods.list(&on_node)).await?;
-    Ok(pods.into_iter().filter(needs_release).collect())
+    let mut pods = timed(CALL_TIMEOUT, pods.list(&on_node)).await?.items;
+    pods.sort_by_key(|pod| {
+        pod.owner_references()
+            .iter()
+            .any(|it| it.kind == "DaemonSet")
+    });
+    let remaining = pods
+        .iter()
+        .filter(|pod| tolerates_taint(pod) && !has_ended(pod));
+    let name = |pod: &Pod| format!("{}/{}", pod.namespace().unwrap_or_default(), pod.name_any());
+    let remaining = remaining.map(name).collect();
+    pods.retain(needs_release);
+    Ok((pods, remaining))
+}
+
+/// Names the first pods that stay, for a fence's message; `None` if none does.
+pub(crate) fn describe_remaining(pods: &[String]) -> Option<String> {
+    let (named, others) = pods.split_at(pods.len().min(PODS_NAMED_MAX));
+    let more = match others.len() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    let names = named.join(", ");
+    (!pods.is_empty()).then(|| format!("pods that tolerate the taint stay: {names}{more}"))
 }
 
 fn conditions(pod: &Pod) -> impl Iterator<Item = &PodCondition> {
@@ -97,27 +122,30 @@ fn has_ended(pod: &Pod) -> bool {
     matches!(phase, Some("Failed" | "Succeeded"))
 }
 
-/// The effect is ignored: a pod that tolerates `NoExecute` has asked to stay, and the replacement of
-/// one that tolerates `NoSchedule` could land on the same node.
-fn tolerates_taint(toleration: &Toleration) -> bool {
-    let key = toleration.key.as_deref().unwrap_or_default();
-    if toleration.operator.as_deref() == Some("Exists") {
-        return key.is_empty() || key == TAINT_KEY;
-    }
-    key == TAINT_KEY
-}
-
-fn needs_release(pod: &Pod) -> bool {
+/// Matches as the scheduler does. The replacement of such a pod could land on the same node.
+fn tolerates_taint(pod: &Pod) -> bool {
+    let matches = |toleration: &Toleration| {
+        let is =
+            |field: &Option<String>, wanted: &str| field.as_deref().unwrap_or_default() == wanted;
+        let (key, effect) = (&toleration.key, &toleration.effect);
+        (is(key, "") || is(key, TAINT_KEY))
+            && (is(effect, "") || is(effect, TAINT_EFFECT))
+            && (is(&toleration.operator, "Exists") || is(&toleration.value, TAINT_VALUE))
+    };
     let mut tolerations = pod
         .spec
         .iter()
-        .flat_map(|spec| spec.tolerations.iter().flatten());
+        .flat_map(|it| it.tolerations.iter().flatten());
+    tolerations.any(matches)
+}
+
+fn needs_release(pod: &Pod) -> bool {
     let is_mirror = pod
         .annotations()
         .contains_key("kubernetes.io/config.mirror");
     // A pod without conditions was created with a nodeName, and no kubelet has seen it. It may be a
     // replacement, and its own replacement would come to this node again.
-    if is_mirror || tolerations.any(tolerates_taint) || conditions(pod).next().is_none() {
+    if is_mirror || tolerates_taint(pod) || conditions(pod).next().is_none() {
         return false;
     }
     if !has_ended(pod) {
@@ -205,17 +233,20 @@ mod tests {
         assert!(!released(json!({}), usual(), "Succeeded", Some("")));
         assert!(!released(json!({}), usual(), "Pending", None));
         assert!(!released(mirror, usual(), "Running", Some("")));
-        assert!(!released(
-            json!({}),
-            json!({"operator": "Exists"}),
-            "Running",
-            Some("")
-        ));
-        assert!(!released(
-            json!({}),
-            json!({"key": TAINT_KEY}),
-            "Running",
-            Some("")
-        ));
+        for (toleration, stays) in [
+            (json!({"operator": "Exists"}), true),
+            (json!({"operator": "Exists", "effect": "NoSchedule"}), true),
+            (json!({"operator": "Exists", "key": TAINT_KEY}), true),
+            (json!({"key": TAINT_KEY, "value": TAINT_VALUE}), true),
+            (
+                json!({"operator": "Exists", "effect": "PreferNoSchedule"}),
+                false,
+            ),
+            (json!({"operator": "Exists", "effect": "NoExecute"}), false),
+            (json!({"key": TAINT_KEY, "value": "nodeshutdown"}), false),
+        ] {
+            let is_released = released(json!({}), toleration.clone(), "Running", Some(""));
+            assert_eq!(is_released, !stays, "{toleration}");
+        }
     }
 }

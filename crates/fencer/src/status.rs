@@ -1,5 +1,7 @@
 //! Stores a [`Fence`] in its `NodeFence`, and reports each change as an Event.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -11,10 +13,14 @@ use swimlet_cluster::fault::timed;
 use swimlet_fence::{Fence, Phase, Reason};
 use swimlet_policy::{self as api, Condition, NodeFence, NodeFenceSpec, NodeFenceStatus};
 
+use crate::observe::Observed;
 use crate::{CALL_TIMEOUT, Context};
 
 /// An Event's note may have 1,024 bytes.
 const NOTE_BYTES_MAX: usize = 1000;
+/// The length of `remainingPods` that the CRD allows.
+const REMAINING_PODS_MAX: usize = 64;
+const STALLED: &str = "Stalled";
 
 const PHASES: [(Phase, api::Phase); 8] = [
     (Phase::Pending, api::Phase::Pending),
@@ -51,6 +57,31 @@ pub(crate) fn fence(object: &NodeFence) -> Option<Fence> {
     })
 }
 
+/// Returns whether the stored reason, after the time in its phase, stalls the fence now.
+fn stalls(status: &NodeFenceStatus) -> bool {
+    let since = status.phase_time.as_ref();
+    let in_phase =
+        since.and_then(|it| Duration::try_from(Timestamp::now().duration_since(it.0)).ok());
+    Reason::parse(&status.reason)
+        .is_some_and(|it| it.is_stalled_after(in_phase.unwrap_or_default()))
+}
+
+fn has_stalled_condition(status: &NodeFenceStatus) -> bool {
+    let mut conditions = status.conditions.iter();
+    conditions.any(|it| it.type_ == STALLED && it.status == true.into())
+}
+
+/// Returns whether the fence is unlikely to continue without an operator.
+pub(crate) fn is_stalled(object: &NodeFence) -> bool {
+    object.status.as_ref().is_some_and(stalls)
+}
+
+/// Returns whether the status must be stored again, although its phase and reason are the same.
+pub(crate) fn is_outdated(object: &NodeFence, message: &str) -> bool {
+    let status = object.status.as_ref();
+    status.is_some_and(|it| it.message != message || has_stalled_condition(it) != stalls(it))
+}
+
 fn update(status: &mut NodeFenceStatus, fence: &Fence, message: &str) {
     let now = Time(Timestamp::now());
     let time = |second| Time(Timestamp::from_second(second).unwrap_or_default());
@@ -70,27 +101,24 @@ fn update(status: &mut NodeFenceStatus, fence: &Fence, message: &str) {
     status.power_off_time = fence.power_off_time.map(time);
     status.start_times = fence.start_times.iter().copied().map(time).collect();
     let released = matches!(fence.phase, Phase::Released | Phase::Returning);
-    for (type_, applies) in [
-        ("Released", released),
-        ("Stalled", fence.reason.is_stalled()),
-    ] {
+    for (type_, applies) in [("Released", released), (STALLED, stalls(status))] {
         Condition::new(type_, applies, &status.reason, message, now.clone())
             .set_in(&mut status.conditions);
     }
 }
 
-/// Stores the state, and creates the object if needed. Fails with a conflict if the object has
+/// Stores and announces the state, and creates the object if needed. Fails with a conflict if the object has
 /// changed since it was read.
 pub(crate) async fn save(
     context: &Context,
-    node: &Node,
-    object: Option<&NodeFence>,
+    seen: &Observed,
     fence: &Fence,
     message: &str,
 ) -> Result<(), Fault> {
+    let node = &seen.node;
     let (fences, params) = (Api::all(context.client.clone()), PostParams::default());
     let name = node.name_any();
-    let mut object = match object {
+    let mut object = match &seen.object {
         Some(object) => object.clone(),
         None => {
             let mut new = NodeFence::new(&name, NodeFenceSpec::new(node.uid().unwrap_or_default()));
@@ -99,10 +127,18 @@ pub(crate) async fn save(
             timed(CALL_TIMEOUT, fences.create(&params, &new)).await?
         }
     };
-    update(object.status.get_or_insert_default(), fence, message);
-    timed(CALL_TIMEOUT, fences.replace_status(&name, &params, &object))
-        .await
-        .map(drop)
+    let status = object.status.get_or_insert_default();
+    let summary = |it: &NodeFenceStatus| (it.phase, it.reason.clone(), has_stalled_condition(it));
+    let before = summary(status);
+    update(status, fence, message);
+    let remaining = seen.remaining_pods(fence).iter().take(REMAINING_PODS_MAX);
+    status.remaining_pods = remaining.cloned().collect();
+    let (changed, stalled) = (summary(status) != before, has_stalled_condition(status));
+    timed(CALL_TIMEOUT, fences.replace_status(&name, &params, &object)).await?;
+    if changed {
+        announce(context, node, fence, stalled, message).await;
+    }
+    Ok(())
 }
 
 /// Deletes the fence of an earlier Node of the same name.
@@ -118,8 +154,8 @@ pub(crate) async fn delete(context: &Context, object: &NodeFence) -> Result<(), 
         .map(drop)
 }
 
-/// Logs a new phase or reason, and records it as an Event on the Node.
-pub(crate) async fn announce(context: &Context, node: &Node, fence: &Fence, message: &str) {
+/// Logs a new phase, reason or stall, and records it as an Event on the Node.
+async fn announce(context: &Context, node: &Node, fence: &Fence, stalled: bool, message: &str) {
     let (phase, reason) = (format!("{:?}", fence.phase), fence.reason.as_str());
     tracing::info!(
         node = node.name_any(),
@@ -130,7 +166,7 @@ pub(crate) async fn announce(context: &Context, node: &Node, fence: &Fence, mess
     );
     let note = format!("{reason}: {message}");
     let event = Event {
-        type_: if fence.reason.is_stalled() {
+        type_: if stalled {
             EventType::Warning
         } else {
             EventType::Normal
@@ -148,5 +184,29 @@ pub(crate) async fn announce(context: &Context, node: &Node, fence: &Fence, mess
     .await
     {
         tracing::warn!(node = node.name_any(), "cannot record an Event: {fault}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::SignedDuration;
+
+    use super::*;
+
+    #[test]
+    fn a_wait_that_outlasts_its_patience_is_stored_again_as_stalled() {
+        let mut object = NodeFence::new("n", NodeFenceSpec::new("uid".to_owned()));
+        let status = object.status.get_or_insert_default();
+        status.reason = "NotConfirmed".to_owned();
+        let waiting = fence(&object).unwrap();
+        update(object.status.as_mut().unwrap(), &waiting, "m");
+        assert!(!is_stalled(&object) && !is_outdated(&object, "m"));
+
+        let since = Time(Timestamp::now() - SignedDuration::from_mins(3));
+        object.status.as_mut().unwrap().phase_time = Some(since);
+        assert!(is_stalled(&object) && is_outdated(&object, "m"));
+        update(object.status.as_mut().unwrap(), &waiting, "m");
+        assert!(has_stalled_condition(object.status.as_ref().unwrap()));
+        assert!(!is_outdated(&object, "m"));
     }
 }

@@ -62,12 +62,11 @@ spec:
       expression: |-
         variables.taints.filter(t, !(t in variables.ours)) ==
         variables.taintsBefore.filter(t, !(t in variables.oursBefore))
-    - message: the fencer may taint only a Node that is marked NodeUnreachableFromPeers
+    - message: the fencer may taint only a Node that is marked Ready=Unknown
       reason: Forbidden
       expression: |-
         size(variables.ours) <= size(variables.oursBefore) ||
-        variables.conditionsBefore.exists(c, c.type == 'Ready' && c.status == 'Unknown' &&
-          'reason' in c && c.reason == 'NodeUnreachableFromPeers')
+        variables.conditionsBefore.exists(c, c.type == 'Ready' && c.status == 'Unknown')
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -3,77 +3,106 @@
 //! The agent gets no arguments and almost no environment. Its parameters, credentials included, are
 //! `key=value` lines on standard input.
 
+mod log;
+mod parameters;
+pub(crate) mod table;
+
 use std::collections::BTreeMap;
+use std::io;
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
-use super::{Credentials, Device, Problem, State};
+use self::table::{Known, Off, Transport};
+use super::{Credentials, Device, Problem, READ_TIMEOUT, State, within};
 
+/// The parameters that choose the device and the outlet, each with its older name.
+pub(super) const ADDRESS_PARAMETERS: [[&str; 2]; 2] = [["ip", "ipaddr"], ["plug", "port"]];
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// The output that is kept. A status is one line.
-const OUTPUT_MAX: u64 = 64 * 1024;
-/// Parameters that choose the action, turn a failure into `off`, write a file or run a program.
-const FORBIDDEN: [&str; 11] = [
-    "action",
-    "option",
-    "operation",
-    "missing_as_off",
-    "debug",
-    "debug_file",
-    "logfile",
-    "exec",
-    "sudo",
-    "use_sudo",
-    "ssh_options",
-];
-const FORBIDDEN_SUFFIXES: [&str; 2] = ["_path", "_script"];
-/// Parts of parameter names that belong into the Secret, since many users can read a policy.
-const SECRET_WORDS: [&str; 3] = ["passw", "secret", "token"];
+/// The output that is kept of each stream. A status is one line, and a verbose log some dozens.
+const OUTPUT_MAX: usize = 256 * 1024;
+/// The variables that carry a pod's cloud identity, its proxy and its CA certificates.
+const CLOUD_PREFIXES: [&str; 5] = ["ALIBABA_CLOUD_", "AWS_", "AZURE_", "GOOGLE_", "OS_"];
+const CLOUD_SUFFIXES: [&str; 3] = ["_PROXY", "_CA_BUNDLE", "SSL_CERT_FILE"];
 
-/// A fence agent with the parameters for one machine.
+/// A fence agent with the parameters for one machine's outlets on one device.
 pub struct Agent {
     program: PathBuf,
-    input: String,
+    known: Option<Known>,
+    /// One for each outlet.
+    inputs: Vec<String>,
+    environment: Vec<(String, String)>,
+    /// What no message may contain.
+    secrets: Vec<String>,
+}
+
+/// One finished run of an agent.
+struct Run {
+    action: &'static str,
+    code: Option<i32>,
+    output: String,
+    log: String,
 }
 
 impl Agent {
     /// Prepares calls of the program in `allowed` whose file name is `program`.
     ///
     /// # Errors
-    /// If the program is not allowed, or a parameter is forbidden or malformed.
+    /// If the program is not allowed or does not control the power, or a parameter is forbidden or
+    /// malformed.
     pub fn new(
         program: &str,
         allowed: &[PathBuf],
         parameters: &BTreeMap<String, String>,
         credentials: &Credentials,
     ) -> Result<Self, Problem> {
+        let known = table::lookup(program);
+        if known.is_some_and(|it| it.off == Off::Nothing) {
+            return Err(Problem::misconfigured(format!(
+                "{program} does not report a machine's power, so it cannot prove that it is off"
+            )));
+        }
         let path = allowed
             .iter()
             .find(|path| path.file_name().is_some_and(|name| name == program));
         let not_allowed = || Problem::misconfigured(format!("{program} is not in fence-agents"));
         let program = path.ok_or_else(not_allowed)?.clone();
-        let is_secret = |key: &&String| SECRET_WORDS.iter().any(|word| key.contains(word));
-        if let Some(key) = parameters.keys().find(is_secret) {
+        if let Some(key) = parameters.keys().find(|key| parameters::is_secret(key)) {
             return Err(Problem::misconfigured(format!(
                 "move the parameter {key:?} to the Secret"
             )));
         }
-        let mut input = String::new();
-        let parameters = parameters.iter().map(|(key, value)| (&**key, &**value));
-        for (key, value) in parameters.chain(credentials.iter()) {
-            check(key, value)?;
-            input.extend([key, "=", value, "\n"]);
+        // The Secret would win, and several devices or nodes would silently be the same one.
+        for names in ADDRESS_PARAMETERS {
+            let sets = |map: &BTreeMap<_, _>| names.iter().any(|name| map.contains_key(*name));
+            if sets(parameters) && sets(&credentials.0) {
+                let message = format!("both the policy and the Secret set {}", names[0]);
+                return Err(Problem::misconfigured(message));
+            }
         }
-        Ok(Self { program, input })
+        let all = parameters.iter().map(|(key, value)| (&**key, &**value));
+        let all: Vec<_> = all.chain(credentials.iter()).collect();
+        let transport = known.map(|it| it.transport);
+        let environment = match transport {
+            Some(Transport::Cloud) | None => cloud_environment(),
+            Some(_) => Vec::new(),
+        };
+        Ok(Self {
+            program,
+            known,
+            inputs: parameters::inputs(&all, transport)?,
+            secrets: secrets(&all, credentials, &environment),
+            environment,
+        })
     }
 
-    /// Returns the exit code and the standard output. Standard error may contain credentials.
-    async fn run(&self, action: &str) -> Result<(Option<i32>, String), Problem> {
-        let failed = |error: std::io::Error| {
+    async fn run(&self, action: &'static str, input: &str) -> Result<Run, Problem> {
+        let failed = |error: io::Error| {
             Problem::misconfigured(format!("cannot run {}: {error}", self.program.display()))
         };
         let mut command = Command::new(&self.program);
@@ -81,28 +110,114 @@ impl Agent {
         command.process_group(0);
         let child = command
             .env_clear()
+            .envs(self.environment.iter().cloned())
             .env("PATH", PATH)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
+            .stderr(Stdio::piped())
             .spawn();
         let Running(child) = &mut Running(child.map_err(failed)?);
+        // Only the log has the device's own answer.
+        let verbosity = match self.known.map(|it| it.transport) {
+            Some(Transport::Ipmi | Transport::Snmp) => "verbose=1\nverbose_level=2\n",
+            _ => "",
+        };
         // The action comes first: without one, an agent whose input is cut short would reboot.
-        let input = format!("action={action}\n{}", self.input);
+        let input = format!("action={action}\n{verbosity}{input}");
         if let Some(mut stdin) = child.stdin.take() {
-            stdin.write_all(input.as_bytes()).await.map_err(failed)?;
+            // An agent that ends without reading its input says why in its log.
+            let _ = stdin.write_all(input.as_bytes()).await;
         }
-        let mut output = Vec::new();
-        if let Some(stdout) = child.stdout.take() {
-            stdout
-                .take(OUTPUT_MAX)
-                .read_to_end(&mut output)
-                .await
-                .map_err(failed)?;
-        }
-        let status = child.wait().await.map_err(failed)?;
-        Ok((status.code(), String::from_utf8_lossy(&output).into_owned()))
+        let streams = tokio::try_join!(text(child.stdout.take()), text(child.stderr.take()));
+        let (output, log) = streams.map_err(failed)?;
+        Ok(Run {
+            action,
+            code: child.wait().await.map_err(failed)?.code(),
+            output,
+            log,
+        })
     }
+
+    fn failure(&self, run: &Run) -> Problem {
+        let end = run.code.map_or("was killed".to_owned(), |code| {
+            format!("exited with {code}")
+        });
+        let excerpt = log::excerpt(&run.log, &self.secrets);
+        let detail = match &*excerpt {
+            "" => "check its address and credentials",
+            excerpt => excerpt,
+        };
+        let message = format!("the fence agent {end} for action={}: {detail}", run.action);
+        Problem::new(log::reason(&run.log), message)
+    }
+
+    async fn read_outlet(&self, input: &str) -> Result<State, Problem> {
+        let run = self.run("status", input).await?;
+        let prints = |status| run.output.lines().any(|line| line.trim() == status);
+        match run.code {
+            Some(0) => Ok(State::On),
+            _ if log::has_no_such_outlet(&run.log) => Err(Problem::misconfigured(
+                "the device has no such outlet; check the parameter plug",
+            )),
+            // Bad arguments exit with 2 as well, so the exit code alone does not prove `off`.
+            Some(2) if prints("Status: OFF") && !prints("Status: ON") => Ok(State::Off),
+            _ => Err(self.failure(&run)),
+        }
+    }
+
+    /// Returns `wanted` if an outlet is in that state, and `otherwise` if none is. The outlets are
+    /// read one by one, because many PDUs allow a single session.
+    async fn find(&self, wanted: State, otherwise: State) -> Result<State, Problem> {
+        for input in &self.inputs {
+            if self.read_outlet(input).await? == wanted {
+                return Ok(wanted);
+            }
+        }
+        Ok(otherwise)
+    }
+}
+
+fn cloud_environment() -> Vec<(String, String)> {
+    let variables = std::env::vars_os();
+    let text =
+        variables.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let is_wanted = |(name, _): &(String, String)| {
+        let name = name.to_ascii_uppercase();
+        CLOUD_PREFIXES.iter().any(|it| name.starts_with(it))
+            || CLOUD_SUFFIXES.iter().any(|it| name.ends_with(it))
+    };
+    text.filter(is_wanted).collect()
+}
+
+/// Every value of the Secret, the SNMP community, the HTTP login, and credentials in variables.
+fn secrets(
+    all: &[(&str, &str)],
+    credentials: &Credentials,
+    environment: &[(String, String)],
+) -> Vec<String> {
+    let value = |keys: &[&str]| all.iter().rfind(|it| keys.contains(&it.0)).map(|it| it.1);
+    let login = value(&["username", "login"]).zip(value(&["password", "passwd"]));
+    let login = login.map(|(user, password)| STANDARD.encode(format!("{user}:{password}")));
+    let variables = environment
+        .iter()
+        .filter(|(name, value)| parameters::is_secret(name) || value.contains('@'));
+    let values = credentials.iter().map(|it| it.1);
+    let values = values.chain(value(&["community"]));
+    let values = values.chain(variables.map(|it| &*it.1));
+    values.map(str::to_owned).chain(login).collect()
+}
+
+/// Reads a stream to its end. One that is too long is an error, because its rest might refute it.
+async fn text(stream: Option<impl AsyncRead + Unpin>) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if let Some(stream) = stream {
+        let mut limited = stream.take(OUTPUT_MAX as u64 + 1);
+        limited.read_to_end(&mut bytes).await?;
+    }
+    if bytes.len() > OUTPUT_MAX {
+        return Err(io::Error::other("it prints too much"));
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// An agent's process. Dropping it early kills its helpers too, so that none of them sends a power
@@ -125,57 +240,29 @@ impl Drop for Running {
 
 impl Device for Agent {
     fn read(&self) -> BoxFuture<'_, Result<State, Problem>> {
-        Box::pin(async {
-            let (code, output) = self.run("status").await?;
-            let prints = |status| output.lines().any(|line| line.trim() == status);
-            // Bad arguments exit with 2 as well, so the exit code alone does not prove `off`.
-            match code {
-                Some(2) if prints("Status: OFF") && !prints("Status: ON") => Ok(State::Off),
-                Some(0) => Ok(State::On),
-                code => Err(failure("status", code)),
-            }
-        })
+        Box::pin(self.find(State::On, State::Off))
+    }
+
+    fn check(&self, _: bool) -> BoxFuture<'_, Result<State, Problem>> {
+        Box::pin(within(READ_TIMEOUT, self.find(State::Off, State::On)))
     }
 
     fn switch(&self, to: State) -> BoxFuture<'_, Result<(), Problem>> {
         Box::pin(async move {
             let action = if to == State::On { "on" } else { "off" };
-            match self.run(action).await? {
-                (Some(0), _) => Ok(()),
-                (code, _) => Err(failure(action, code)),
+            let may_suspend = self.known.is_some_and(|it| it.off == Off::OrSuspended);
+            for input in &self.inputs {
+                let run = self.run(action, input).await?;
+                if run.code != Some(0) {
+                    return Err(self.failure(&run));
+                }
+                // An agent that finds the machine suspended sends no command, and succeeds.
+                if may_suspend && to == State::Off && !run.output.contains("Powered OFF") {
+                    let message = "the machine was off or suspended already";
+                    return Err(Problem::new("AlreadyOff", message));
+                }
             }
+            Ok(())
         })
     }
-}
-
-fn failure(action: &str, code: Option<i32>) -> Problem {
-    let end = code.map_or("was killed".to_owned(), |code| {
-        format!("exited with {code}")
-    });
-    let message =
-        format!("the fence agent {end} for action={action}; check its address and credentials");
-    Problem::new("AgentFailed", message)
-}
-
-fn check(key: &str, value: &str) -> Result<(), Problem> {
-    // Agents treat `-` and `_` alike.
-    let name = key.replace('-', "_");
-    let is_word = name.starts_with(|c: char| c.is_ascii_lowercase())
-        && name
-            .chars()
-            .all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_'));
-    let has_suffix = FORBIDDEN_SUFFIXES
-        .iter()
-        .any(|suffix| name.ends_with(suffix));
-    if !is_word || has_suffix || FORBIDDEN.contains(&&*name) {
-        return Err(Problem::misconfigured(format!(
-            "the parameter {key:?} is not allowed"
-        )));
-    }
-    if value.chars().any(char::is_control) {
-        return Err(Problem::misconfigured(format!(
-            "the value of {key} has a control character"
-        )));
-    }
-    Ok(())
 }

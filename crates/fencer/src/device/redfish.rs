@@ -1,30 +1,52 @@
 //! A machine's BMC, through the DMTF Redfish API.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
-use http::uri::Authority;
-use http::{Method, Request, Uri};
-use http_body_util::Full;
-use rustls::pki_types::ServerName;
-use serde_json::{Value, json};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+mod account;
+mod client;
 
-use super::{Credentials, Device, Problem, State, tls};
+use std::sync::{Arc, Mutex};
+
+use futures::future::BoxFuture;
+use serde_json::{Value, json};
+
+use self::client::{Client, bad_answer, link};
+use super::{Credentials, Device, Problem, READ_TIMEOUT, State, within};
+use crate::lock;
 
 const SERVICE_ROOT: &str = "/redfish/v1/";
+/// The types of chassis that contain more than one machine, and stay on when it is off.
+const SHARED_CHASSIS: [&str; 6] = ["Enclosure", "Pod", "Rack", "RackGroup", "Row", "Zone"];
+/// The chassis that are read. A system links to its own, and perhaps to what contains that.
+const CHASSIS_MAX: usize = 4;
 
-/// One system of a BMC. Every reading and every command first checks the system's UUID.
+/// What a system must report to be the node's machine.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Identity {
+    /// Its `UUID`.
+    Uuid(String),
+    /// Its `SerialNumber`.
+    SerialNumber(String),
+    /// Its `UUID` and its `SerialNumber`.
+    Both(String, String),
+}
+
+/// What earlier requests have found. A slow BMC cannot answer all of them within one reading.
+#[derive(Default)]
+pub(crate) struct Links {
+    systems: Option<String>,
+    system: Option<String>,
+    account: account::Progress,
+}
+
+/// One system of a BMC. Every reading and every command first checks the system's identity.
 pub struct Redfish {
-    authority: Authority,
+    client: Client,
     /// The system's path; `None` for the BMC's only system.
     system: Option<String>,
-    uuid: u128,
-    authorization: String,
-    tls: TlsConnector,
+    uuid: Option<u128>,
+    serial_number: Option<String>,
+    reads_chassis: bool,
+    links: Arc<Mutex<Links>>,
 }
 
 impl Redfish {
@@ -33,131 +55,195 @@ impl Redfish {
     /// # Errors
     /// If the URL or the UUID is invalid, or `username`, `password` or `ca.crt` is missing.
     pub fn new(url: &str, uuid: &str, credentials: &Credentials) -> Result<Self, Problem> {
-        let url = url
-            .parse::<Uri>()
-            .ok()
-            .filter(|url| url.scheme_str() == Some("https"));
-        let parts = url
+        Self::with_identity(url, Identity::Uuid(uuid.to_owned()), credentials)
+    }
+
+    /// Prepares requests to the system at `url`, which must report `identity`.
+    ///
+    /// # Errors
+    /// As for [`new`](Self::new), and if the serial number is blank.
+    pub fn with_identity(
+        url: &str,
+        identity: Identity,
+        credentials: &Credentials,
+    ) -> Result<Self, Problem> {
+        let (uuid, serial_number) = match identity {
+            Identity::Uuid(uuid) => (Some(uuid), None),
+            Identity::SerialNumber(serial_number) => (None, Some(serial_number)),
+            Identity::Both(uuid, serial_number) => (Some(uuid), Some(serial_number)),
+        };
+        if serial_number
             .as_ref()
-            .and_then(|url| Some((url.authority()?, url.path())));
-        let parts = parts.filter(|(authority, _)| !authority.as_str().contains('@'));
-        let (authority, path) = parts
-            .ok_or_else(|| Problem::misconfigured("the url must be https://HOST[:PORT][/PATH]"))?;
-        let login = [
-            credentials.require("username")?,
-            credentials.require("password")?,
-        ];
+            .is_some_and(|it| it.trim().is_empty())
+        {
+            return Err(Problem::misconfigured("the serialNumber is blank"));
+        }
+        let invalid = || Problem::misconfigured("the systemUUID is invalid");
+        let uuid = uuid.map(|uuid| parse_uuid(&uuid).ok_or_else(invalid));
+        let (client, path) = Client::new(url, credentials)?;
         Ok(Self {
-            authority: authority.clone(),
-            system: (!matches!(path.trim_end_matches('/'), "" | "/redfish/v1"))
-                .then(|| path.to_owned()),
-            uuid: parse_uuid(uuid)
-                .ok_or_else(|| Problem::misconfigured("the systemUUID is invalid"))?,
-            authorization: format!("Basic {}", STANDARD.encode(login.join(":"))),
-            tls: tls::connector(credentials.require("ca.crt")?)
-                .ok_or_else(|| Problem::misconfigured("ca.crt has no valid PEM certificate"))?,
+            client,
+            system: Some(path).filter(|it| !matches!(it.trim_end_matches('/'), "" | "/redfish/v1")),
+            uuid: uuid.transpose()?,
+            serial_number,
+            reads_chassis: true,
+            links: Arc::default(),
         })
     }
 
-    async fn send(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Problem> {
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(HOST, self.authority.as_str())
-            .header(AUTHORIZATION, &self.authorization)
-            .header(ACCEPT, "application/json")
-            .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(body))
-            .map_err(|_| bad_answer("an invalid link"))?;
-        let host = self.authority.host().trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned());
-        let name = name.map_err(|_| Problem::misconfigured("the url has an invalid host"))?;
-        let stream = TcpStream::connect((host, self.authority.port_u16().unwrap_or(443))).await;
-        let stream = stream.map_err(|error| no_answer(&error))?;
-        let stream = self.tls.connect(name, stream).await;
-        let stream =
-            stream.map_err(|error| Problem::new("TLSFailed", format!("TLS failed: {error}")))?;
-        let response = crate::http::exchange(stream, request).await;
-        let response = response.map_err(|error| no_answer(&*error))?;
-        match response.status().as_u16() {
-            200..300 => Ok(response.into_body()),
-            401 | 403 => Err(Problem::new(
-                "Unauthorized",
-                "the BMC rejected the credentials",
-            )),
-            code => Err(bad_answer(&format!("HTTP {code}"))),
+    /// Believes the system's `Off`, whatever its chassis reports.
+    pub fn ignore_chassis(&mut self) {
+        self.reads_chassis = false;
+    }
+
+    pub(super) fn share_links(&mut self, links: Arc<Mutex<Links>>) {
+        self.links = links;
+    }
+
+    /// The BMC's host and port.
+    pub(super) fn address(&self) -> &str {
+        self.client.address()
+    }
+
+    async fn system_path(&self) -> Result<String, Problem> {
+        let (systems, system) = {
+            let links = lock(&self.links);
+            (links.systems.clone(), links.system.clone())
+        };
+        if let Some(path) = system.or_else(|| self.system.clone()) {
+            return Ok(path);
         }
-    }
-
-    async fn get(&self, path: &str) -> Result<Value, Problem> {
-        let body = self.send(Method::GET, path, Bytes::new()).await?;
-        serde_json::from_slice(&body).map_err(|_| bad_answer("invalid JSON"))
-    }
-
-    async fn only_system(&self) -> Result<Value, Problem> {
-        let root = self.get(SERVICE_ROOT).await?;
-        let systems = self.get(link(&root["Systems"]["@odata.id"])?).await?;
-        match systems["Members"].as_array().map(Vec::as_slice) {
-            Some([system]) => self.get(link(&system["@odata.id"])?).await,
-            _ => Err(Problem::misconfigured(
+        let systems = match systems {
+            Some(path) => path,
+            None => link(&self.client.get(SERVICE_ROOT).await?["Systems"]["@odata.id"])?.to_owned(),
+        };
+        lock(&self.links).systems = Some(systems.clone());
+        let systems = self.client.get(&systems).await?;
+        let Some([system]) = systems["Members"].as_array().map(Vec::as_slice) else {
+            return Err(Problem::misconfigured(
                 "the BMC does not have exactly one system; add the system's path to the url",
-            )),
-        }
+            ));
+        };
+        let path = link(&system["@odata.id"])?.to_owned();
+        lock(&self.links).system = Some(path.clone());
+        Ok(path)
     }
 
     /// Reads the system, and checks that it is the expected machine.
     async fn system(&self) -> Result<Value, Problem> {
-        let system = match &self.system {
-            Some(path) => self.get(path).await?,
-            None => self.only_system().await?,
-        };
-        let uuid = system["UUID"].as_str().and_then(parse_uuid);
-        let uuid = uuid.ok_or_else(|| bad_answer("a system without a valid UUID"))?;
-        if self.uuid != uuid && self.uuid != swap_fields(uuid) {
-            let message = format!("the BMC's system is {uuid:032x}, not {:032x}", self.uuid);
-            return Err(Problem::new("UUIDMismatch", message));
+        let found = async { self.client.get_with_path(&self.system_path().await?).await };
+        let found = found.await;
+        let mut links = lock(&self.links);
+        match &found {
+            Ok((_, path)) => links.system = Some(path.clone()),
+            // New firmware may have moved the system.
+            Err(problem) if problem.reason == client::BAD_ANSWER => *links = Links::default(),
+            Err(_) => {}
         }
-        Ok(system)
+        let (system, _) = found?;
+        self.identify(&system).map(|()| system)
     }
+
+    fn identify(&self, system: &Value) -> Result<(), Problem> {
+        if let Some(expected) = self.uuid {
+            let uuid = system["UUID"].as_str().and_then(parse_uuid);
+            let uuid = uuid.ok_or_else(|| {
+                bad_answer("a system without a valid UUID; set serialNumber in the target")
+            })?;
+            if expected != uuid && expected != swap_fields(uuid) {
+                let message = format!("the BMC's system is {uuid:032x}, not {expected:032x}");
+                return Err(Problem::new("UUIDMismatch", message));
+            }
+        }
+        // Some BMCs pad the serial number with spaces.
+        let serial_number = system["SerialNumber"].as_str().map(str::trim);
+        match &self.serial_number {
+            Some(expected) if serial_number != Some(expected.trim()) => {
+                let message =
+                    format!("the BMC's system does not have the serial number {expected}");
+                Err(Problem::new("SerialNumberMismatch", message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns whether the system's own chassis reports a power state other than `Off`.
+    async fn chassis_has_power(&self, system: &Value) -> Result<bool, Problem> {
+        let all = system["Links"]["Chassis"].as_array();
+        let all = all
+            .filter(|_| self.reads_chassis)
+            .map_or(&[][..], Vec::as_slice);
+        for entry in all.iter().take(CHASSIS_MAX) {
+            let chassis = self.client.get(link(&entry["@odata.id"])?).await;
+            let chassis = chassis.map_err(|problem| Problem {
+                message: format!("cannot read the chassis: {problem}"),
+                ..problem
+            })?;
+            let systems = chassis["Links"]["ComputerSystems"].as_array();
+            let is_shared = systems.is_some_and(|systems| systems.len() > 1)
+                || SHARED_CHASSIS
+                    .iter()
+                    .any(|it| chassis["ChassisType"] == *it);
+            if !is_shared && chassis["PowerState"].as_str().is_some_and(|it| it != "Off") {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+fn state(system: &Value) -> Result<State, Problem> {
+    match system["PowerState"].as_str() {
+        Some("Off") => Ok(State::Off),
+        Some("On" | "PoweringOn" | "PoweringOff" | "Paused") => Ok(State::On),
+        _ => Err(bad_answer("an unknown PowerState")),
+    }
+}
+
+fn reset_action(system: &Value) -> &Value {
+    &system["Actions"]["#ComputerSystem.Reset"]
 }
 
 impl Device for Redfish {
     fn read(&self) -> BoxFuture<'_, Result<State, Problem>> {
         Box::pin(async {
-            match self.system().await?["PowerState"].as_str() {
-                Some("Off") => Ok(State::Off),
-                Some("On" | "PoweringOn" | "PoweringOff" | "Paused") => Ok(State::On),
-                _ => Err(bad_answer("an unknown PowerState")),
+            let system = self.system().await?;
+            let state = state(&system)?;
+            // OpenBMC's system is `Off` from the moment that it accepts a command.
+            if state == State::Off && self.chassis_has_power(&system).await? {
+                let message =
+                    "the system is Off, but its chassis is not; see the method's acceptRisks";
+                return Err(Problem::new("ChassisOn", message));
             }
+            Ok(state)
+        })
+    }
+
+    fn check(&self, switches: bool) -> BoxFuture<'_, Result<State, Problem>> {
+        Box::pin(async move {
+            within(READ_TIMEOUT, self.system_path()).await?;
+            // These are the requests of a fence that finds the system off.
+            let reading = async {
+                let system = self.system().await?;
+                self.chassis_has_power(&system).await.map(|_| system)
+            };
+            let system = within(READ_TIMEOUT, reading).await?;
+            let state = state(&system)?;
+            if switches && state == State::On {
+                account::check(&self.client, reset_action(&system), &self.links).await?;
+            }
+            Ok(state)
         })
     }
 
     fn switch(&self, to: State) -> BoxFuture<'_, Result<(), Problem>> {
         Box::pin(async move {
             let system = self.system().await?;
-            let target = link(&system["Actions"]["#ComputerSystem.Reset"]["target"])?;
+            let target = link(&reset_action(&system)["target"])?;
             let body = json!({"ResetType": if to == State::On { "On" } else { "ForceOff" }});
-            self.send(Method::POST, target, body.to_string().into())
-                .await
-                .map(drop)
+            self.client.post(target, &body).await
         })
     }
-}
-
-fn bad_answer(what: &str) -> Problem {
-    Problem::new("BadAnswer", format!("the BMC answered with {what}"))
-}
-
-fn no_answer(error: &dyn std::error::Error) -> Problem {
-    Problem::new("NoAnswer", format!("cannot reach the BMC: {error}"))
-}
-
-/// Accepts only a path, so that a BMC cannot direct a request elsewhere.
-fn link(value: &Value) -> Result<&str, Problem> {
-    let path = value
-        .as_str()
-        .filter(|path| path.starts_with('/') && !path.starts_with("//"));
-    path.ok_or_else(|| bad_answer("a missing or invalid link"))
 }
 
 /// Parses a UUID. All zeros and all ones mean that the firmware has none.

@@ -4,10 +4,16 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+};
 use tokio_rustls::TlsConnector;
+use x509_parser::x509::SubjectPublicKeyInfo;
+
+use super::Problem;
 
 /// Accepts a valid chain to a certificate of the bundle, or a server certificate that is itself in
 /// the bundle. Most BMCs ship with a self-signed certificate that names no usable host. In both
@@ -15,20 +21,26 @@ use tokio_rustls::TlsConnector;
 #[derive(Debug)]
 struct Verifier {
     bundle: Vec<CertificateDer<'static>>,
-    chains: Arc<WebPkiServerVerifier>,
+    /// `None` if no certificate of the bundle can be a root.
+    chains: Option<Arc<WebPkiServerVerifier>>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 /// Returns a connector that trusts only the PEM `bundle`; `None` if that is invalid or empty.
 pub(super) fn connector(bundle: &str) -> Option<TlsConnector> {
     let bundle = CertificateDer::pem_slice_iter(bundle.as_bytes());
     let bundle: Vec<_> = bundle.collect::<Result<_, _>>().ok()?;
+    if !bundle.iter().any(|it| public_key(it).is_ok()) {
+        return None;
+    }
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(bundle.iter().cloned());
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
     let verifier = Verifier {
         bundle,
-        chains: chains.build().ok()?,
+        chains: chains.build().ok(),
+        algorithms: provider.signature_verification_algorithms,
     };
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -37,6 +49,28 @@ pub(super) fn connector(bundle: &str) -> Option<TlsConnector> {
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
     Some(Arc::new(config).into())
+}
+
+/// Explains a failed handshake, with the way out.
+pub(super) fn problem(error: &std::io::Error) -> Problem {
+    let cause = error.get_ref().and_then(|it| it.downcast_ref::<Error>());
+    let way_out = match cause {
+        Some(Error::InvalidCertificate(cause)) if *cause != CertificateError::BadSignature => {
+            "put the BMC's own certificate into ca.crt"
+        }
+        _ => {
+            "the BMC needs TLS 1.2 with ECDHE and AES-GCM, and no RSA key below 2048 bits; update \
+             its firmware or certificate, or use a fence agent such as fence_ipmilan"
+        }
+    };
+    Problem::new("TLSFailed", format!("TLS failed: {error}; {way_out}"))
+}
+
+/// rustls' own parser rejects the X.509 version 1 certificates of old BMCs.
+fn public_key<'a>(certificate: &'a CertificateDer<'_>) -> Result<SubjectPublicKeyInfo<'a>, Error> {
+    let parsed = x509_parser::parse_x509_certificate(certificate);
+    let (_, parsed) = parsed.map_err(|_| CertificateError::BadEncoding)?;
+    Ok(parsed.tbs_certificate.subject_pki)
 }
 
 impl ServerCertVerifier for Verifier {
@@ -51,8 +85,9 @@ impl ServerCertVerifier for Verifier {
         if self.bundle.iter().any(|pinned| pinned == certificate) {
             return Ok(ServerCertVerified::assertion());
         }
-        self.chains
-            .verify_server_cert(certificate, intermediates, name, ocsp, now)
+        let chains = self.chains.as_ref();
+        let chains = chains.ok_or(CertificateError::UnknownIssuer)?;
+        chains.verify_server_cert(certificate, intermediates, name, ocsp, now)
     }
 
     fn verify_tls12_signature(
@@ -61,8 +96,19 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains
-            .verify_tls12_signature(message, certificate, signature)
+        // In TLS 1.2 a scheme does not name the curve, so it has several algorithms.
+        let key = public_key(certificate)?.subject_public_key.data;
+        let schemes = self.algorithms.mapping.iter();
+        let offered = schemes.filter(|(scheme, _)| *scheme == signature.scheme);
+        let mut algorithms = offered.flat_map(|(_, algorithms)| *algorithms);
+        if algorithms.any(|it| {
+            it.verify_signature(&key, message, signature.signature())
+                .is_ok()
+        }) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(CertificateError::BadSignature.into())
+        }
     }
 
     fn verify_tls13_signature(
@@ -71,11 +117,11 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains
-            .verify_tls13_signature(message, certificate, signature)
+        let key = public_key(certificate)?.raw.into();
+        verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }

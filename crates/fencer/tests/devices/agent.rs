@@ -48,6 +48,9 @@ async fn off_needs_both_the_exit_code_and_the_status_line() {
         let agent = agent(&program, &[("exits", exits), ("prints", prints)]).unwrap();
         let read = agent.read().await;
         assert!(!format!("{read:?}").contains(PASSWORD));
+        // The script's last error line is the password.
+        let shown = |problem: &Problem| problem.message.ends_with(": password=***");
+        assert!(read.as_ref().err().is_none_or(shown), "{read:?}");
         assert_eq!(read.ok(), state, "{exits} {prints}");
         assert_eq!(agent.switch(State::Off).await.is_ok(), exits == "0");
     }
@@ -99,7 +102,65 @@ fn unlisted_programs_and_unsafe_parameters_are_rejected() {
         ("plug", "1\naction=reboot"),
         ("plug=1", ""),
         ("password", "in the policy"),
+        ("Password", "in the policy"),
+        ("runonfail", "id"),
+        ("runonwarn", "id"),
+        ("openrc", "x"),
+        ("network-fencing", "1"),
+        ("plug", "3,"),
+        ("plug", "\"3,4\""),
     ] {
         assert!(agent(program, &[parameter]).is_err(), "{parameter:?}");
     }
+}
+
+fn accepts(program: &str, parameter: (&str, &str)) -> bool {
+    let allowed = [Path::new("/nonexistent").join(program)];
+    Agent::new(
+        program,
+        &allowed,
+        &map(&[parameter]),
+        &Credentials::default(),
+    )
+    .is_ok()
+}
+
+#[test]
+fn a_value_stays_one_argument_and_real_agents_get_the_parameters_they_need() {
+    for (program, parameter, accepted) in [
+        ("fence_ipmilan", ("ip", "10.0.9.1"), true),
+        ("fence_ipmilan", ("username", "power user"), true),
+        ("fence_ipmilan", ("cipher", "3 chassis power cycle"), false),
+        ("fence_ipmilan", ("ip", "a\u{a0}b"), false),
+        ("fence_virsh", ("plug", "vm;id"), false),
+        ("fence_virsh", ("username", "-oProxyCommand=id"), false),
+        ("fence_apc_snmp", ("plug", "Server 1"), true),
+        ("fence_apc_snmp", ("ip", "-Lf/tmp/x"), false),
+        ("fence_new", ("ip", "a b"), false),
+        ("fence_new", ("plug", "db 1"), true),
+        ("fence_vmware_rest", ("plug", "db 1 (old)"), true),
+        ("fence_vmware_rest", ("api_path", "/rest"), true),
+        ("fence_azure_arm", ("resourceGroup", "db"), true),
+    ] {
+        assert_eq!(
+            accepts(program, parameter),
+            accepted,
+            "{program} {parameter:?}"
+        );
+    }
+}
+
+#[test]
+fn an_agent_that_closes_a_path_instead_of_cutting_power_is_refused() {
+    for program in ["fence_scsi", "fence_mpath", "fence_brocade", "fence_ifmib"] {
+        assert!(!accepts(program, ("plug", "1")), "{program}");
+    }
+}
+
+#[test]
+fn a_secret_cannot_redirect_a_target_to_another_device() {
+    let allowed = [PathBuf::from("/nonexistent/fence_test")];
+    let secret = Credentials(map(&[("ipaddr", "b")]));
+    let with = |parameter| Agent::new("fence_test", &allowed, &map(&[parameter]), &secret);
+    assert!(with(("plug", "1")).is_ok() && with(("ip", "a")).is_err());
 }

@@ -1,10 +1,15 @@
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use rustls::SupportedProtocolVersion;
 use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use serde_json::{Value, json};
-use swimlet_fencer::device::{Credentials, Device, Redfish, State};
+use swimlet_fencer::device::{Credentials, Device, Identity, Redfish, State};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
@@ -22,6 +27,11 @@ struct Behaviour {
     get_code: u16,
     post_code: u16,
     silent: bool,
+    /// Further resources, by path.
+    resources: HashMap<&'static str, Value>,
+    /// The `Location` of a 308, by path.
+    redirects: HashMap<&'static str, String>,
+    requests: usize,
     /// The bodies of the reset requests.
     resets: Vec<Value>,
 }
@@ -42,16 +52,31 @@ impl Bmc {
         let key = KeyPair::generate().unwrap();
         let names = CertificateParams::new([certified_for.to_owned()]).unwrap();
         let certificate = names.signed_by(&key, &ca).unwrap();
+        let der = certificate.der().to_vec();
+        let mut bmc = Self::with_certificate(der, &key, rustls::ALL_VERSIONS).await;
+        bmc.ca = ca.pem();
+        bmc
+    }
+
+    async fn with_certificate(
+        der: Vec<u8>,
+        key: &KeyPair,
+        versions: &[&'static SupportedProtocolVersion],
+    ) -> Self {
+        let certificate = format!(
+            "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
+            STANDARD.encode(&der)
+        );
         let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+        let key = provider.key_provider.load_private_key(key).unwrap();
+        let certified = SingleCertAndKey::from(CertifiedKey::new(vec![der.into()], key));
         let config = rustls::ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
+            .with_protocol_versions(versions)
             .unwrap()
             .with_no_client_auth()
-            .with_single_cert(
-                vec![certificate.der().clone()],
-                PrivateKeyDer::Pkcs8(key.serialize_der().into()),
-            );
-        let tls = TlsAcceptor::from(Arc::new(config.unwrap()));
+            .with_cert_resolver(Arc::new(certified));
+        let tls = TlsAcceptor::from(Arc::new(config));
         let behaviour = Arc::new(Mutex::new(Behaviour {
             system: json!({
                 "UUID": UUID.to_uppercase(),
@@ -62,6 +87,9 @@ impl Bmc {
             get_code: 200,
             post_code: 204,
             silent: false,
+            resources: HashMap::new(),
+            redirects: HashMap::new(),
+            requests: 0,
             resets: Vec::new(),
         }));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -74,8 +102,8 @@ impl Bmc {
         });
         Self {
             url,
-            ca: ca.pem(),
-            certificate: certificate.pem(),
+            ca: certificate.clone(),
+            certificate,
             behaviour,
             _server: server,
         }
@@ -119,18 +147,23 @@ async fn serve(
     if behaviour.lock().unwrap().silent {
         return std::future::pending().await;
     }
+    let path = head.split(' ').nth(1).unwrap();
+    let location = behaviour.lock().unwrap().redirects.get(path).cloned();
     let (code, answer) = {
         let mut it = behaviour.lock().unwrap();
+        it.requests += 1;
         match head.split(" HTTP").next().unwrap() {
             // Like some real BMCs, it repeats the request in its error.
             _ if !head.contains(LOGIN) => (401, json!(head)),
+            _ if location.is_some() => (308, Value::Null),
+            _ if it.resources.contains_key(path) => (200, it.resources[path].clone()),
             "GET /redfish/v1/" => (200, json!({"Systems": {"@odata.id": "/systems"}})),
             "GET /systems" => (
                 200,
                 json!({"Members": vec![json!({"@odata.id": "/systems/1"}); it.systems]}),
             ),
-            "GET /systems/1" => (it.get_code, it.system.clone()),
-            "POST /reset" => {
+            "GET /systems/1" | "GET /systems/1/" => (it.get_code, it.system.clone()),
+            "POST /reset" | "POST /reset/" => {
                 it.resets.push(serde_json::from_slice(&body).unwrap());
                 (it.post_code, json!(PASSWORD))
             }
@@ -143,7 +176,8 @@ async fn serve(
         answer.to_string()
     };
     let head = format!(
-        "HTTP/1.1 {code} X\r\nConnection: close\r\nContent-Length: {}",
+        "HTTP/1.1 {code} X\r\nConnection: close\r\nLocation: {}\r\nContent-Length: {}",
+        location.unwrap_or_default(),
         answer.len()
     );
     stream
@@ -285,4 +319,168 @@ async fn a_certificate_needs_a_chain_and_a_name_or_a_pin() {
     let secret = |ca| Credentials(map(&[("username", "a"), ("password", "b"), ("ca.crt", ca)]));
     assert!(Redfish::new(&bmc.url, UUID, &secret("")).is_err());
     assert!(Redfish::new(&bmc.url.replace("https", "http"), UUID, &secret(&bmc.ca)).is_err());
+}
+
+fn reference(path: &str) -> Value {
+    json!({"@odata.id": path})
+}
+
+#[tokio::test]
+async fn a_system_is_not_off_while_its_own_chassis_has_power() {
+    let bmc = Bmc::start("127.0.0.1").await;
+    bmc.set(|it| it.system["Links"] = json!({"Chassis": [reference("/chassis")]}));
+    assert_eq!(failure(&bmc.usual_device()).await, "BadAnswer");
+    let two = json!({"ComputerSystems": [{}, {}]});
+    for (chassis, is_off) in [
+        (json!({"PowerState": "Off"}), true),
+        (json!({}), true),
+        (
+            json!({"PowerState": "On", "ChassisType": "Enclosure"}),
+            true,
+        ),
+        (json!({"PowerState": "On", "Links": two}), true),
+        (json!({"PowerState": "PoweringOff"}), false),
+        (
+            json!({"PowerState": "On", "ChassisType": "RackMount"}),
+            false,
+        ),
+    ] {
+        bmc.set(|it| drop(it.resources.insert("/chassis", chassis.clone())));
+        let read = bmc.usual_device().read().await.map_err(|it| it.reason);
+        assert_eq!(
+            read,
+            is_off.then_some(State::Off).ok_or("ChassisOn"),
+            "{chassis}"
+        );
+    }
+    let mut accepting = bmc.usual_device();
+    accepting.ignore_chassis();
+    assert_eq!(accepting.read().await, Ok(State::Off));
+}
+
+#[tokio::test]
+async fn a_redirect_is_followed_only_on_the_same_host_and_paths_are_found_once() {
+    let (bmc, other) = (Bmc::start("127.0.0.1").await, Bmc::start("127.0.0.1").await);
+    let redirect = |from, to: String| bmc.set(|it| drop(it.redirects.insert(from, to)));
+    redirect("/systems/1", format!("{}/systems/1/", bmc.url));
+    redirect("/reset", "/reset/".to_owned());
+    let device = bmc.usual_device();
+    device.switch(State::Off).await.unwrap();
+    assert_eq!(bmc.resets().len(), 1);
+    bmc.set(|it| it.requests = 0);
+    assert_eq!(device.read().await, Ok(State::Off));
+    bmc.set(|it| assert_eq!(it.requests, 1));
+
+    let elsewhere = format!("{}/systems/1", other.url);
+    for to in [&elsewhere, &elsewhere["https:".len()..], "/systems/1"] {
+        redirect("/systems/1", to.to_owned());
+        assert_eq!(failure(&bmc.usual_device()).await, "BadAnswer", "{to}");
+    }
+    other.set(|it| assert_eq!(it.requests, 0));
+}
+
+#[tokio::test]
+async fn a_system_without_a_uuid_is_identified_by_its_serial_number() {
+    let bmc = Bmc::start("127.0.0.1").await;
+    bmc.set(|it| (it.system["UUID"], it.system["SerialNumber"]) = (Value::Null, json!("S1  ")));
+    let secret = map(&[
+        ("username", "admin"),
+        ("password", PASSWORD),
+        ("ca.crt", &bmc.ca),
+    ]);
+    let device =
+        |identity| Redfish::with_identity(&bmc.url, identity, &Credentials(secret.clone()));
+    let by_serial = |serial: &str| device(Identity::SerialNumber(serial.to_owned()));
+    assert_eq!(by_serial("S1").unwrap().read().await, Ok(State::Off));
+    assert_eq!(
+        failure(&by_serial("S2").unwrap()).await,
+        "SerialNumberMismatch"
+    );
+    assert!(by_serial("S2").unwrap().switch(State::Off).await.is_err());
+    assert!(by_serial(" ").is_err() && bmc.resets().is_empty());
+    let both = device(Identity::Both(UUID.to_owned(), "S1".to_owned()));
+    assert_eq!(failure(&both.unwrap()).await, "BadAnswer");
+}
+
+#[tokio::test]
+async fn the_check_finds_an_account_that_cannot_switch_the_power() {
+    let bmc = Bmc::start("127.0.0.1").await;
+    let check = async |switches| {
+        bmc.usual_device()
+            .check(switches)
+            .await
+            .map_err(|it| it.reason)
+    };
+    bmc.set(|it| it.system["PowerState"] = json!("On"));
+    assert_eq!(check(true).await, Ok(State::On), "the API does not tell");
+
+    let root = json!({"Systems": reference("/systems"), "AccountService": reference("/service")});
+    let account = json!({"UserName": "admin", "Links": {"Role": reference("/role")}});
+    let resources = [
+        ("/redfish/v1/", root),
+        ("/service", json!({"Accounts": reference("/accounts")})),
+        (
+            "/accounts",
+            json!({"Members": [reference("/other"), reference("/own")]}),
+        ),
+        ("/own", account),
+        (
+            "/role",
+            json!({"AssignedPrivileges": ["Login", "ConfigureSelf"]}),
+        ),
+    ];
+    bmc.set(|it| it.resources.extend(resources));
+    assert_eq!(check(true).await, Err("CannotSwitch"));
+    assert_eq!(check(false).await, Ok(State::On));
+    let operator = json!({"AssignedPrivileges": ["Login", "ConfigureComponents"]});
+    bmc.set(|it| drop(it.resources.insert("/role", operator)));
+    assert_eq!(check(true).await, Ok(State::On));
+
+    let reset = json!({"target": "/reset", "ResetType@Redfish.AllowableValues": ["On"]});
+    bmc.set(|it| it.system["Actions"]["#ComputerSystem.Reset"] = reset);
+    assert_eq!(check(true).await, Err("CannotSwitch"));
+    assert!(bmc.resets().is_empty());
+}
+
+/// An expired certificate of X.509 version 1. Its own signature is void, which a pin never checks.
+fn ancient_certificate(key: &KeyPair) -> Vec<u8> {
+    const VERSION_3: [u8; 5] = [0xa0, 3, 2, 1, 2];
+    let mut params = CertificateParams::default();
+    params.not_after = rcgen::date_time_ymd(2010, 1, 1);
+    let mut der = params.self_signed(key).unwrap().der().to_vec();
+    let at = der.windows(5).position(|it| it == VERSION_3).unwrap();
+    der[at + 4] = 0;
+    der
+}
+
+#[tokio::test]
+async fn a_pinned_certificate_of_any_age_works_but_only_with_its_key() {
+    let (key, other_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    for version in rustls::ALL_VERSIONS {
+        let bmc = Bmc::with_certificate(ancient_certificate(&key), &key, &[version]).await;
+        assert_eq!(bmc.usual_device().read().await, Ok(State::Off));
+        let impostor =
+            Bmc::with_certificate(ancient_certificate(&key), &other_key, &[version]).await;
+        assert_eq!(failure(&impostor.usual_device()).await, "TLSFailed");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_handshake_names_the_way_out() {
+    /// What a server without a common cipher suite sends.
+    const HANDSHAKE_FAILURE: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
+    let mut bmc = Bmc::start("bmc.invalid").await;
+    let message = bmc.usual_device().read().await.unwrap_err().message;
+    assert!(message.contains("own certificate into ca.crt"), "{message}");
+
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    bmc.url = format!("https://{}", listener.local_addr().unwrap());
+    let old_bmc = async {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.write_all(&HANDSHAKE_FAILURE).await.unwrap();
+        stream
+    };
+    let device = bmc.usual_device();
+    let message = tokio::join!(device.read(), old_bmc).0.unwrap_err().message;
+    assert!(message.contains("use a fence agent"), "{message}");
 }

@@ -1,0 +1,64 @@
+//! What is known about each fence agent, from the sources of fence-agents 4.12.
+
+/// What an agent's `Status: OFF` means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Off {
+    /// The machine is off.
+    Machine,
+    /// The outlet is off.
+    Outlet,
+    /// The machine is off, or suspended with its memory intact.
+    OrSuspended,
+    /// Nothing about the power: a storage or network path is closed, or the agent only acts.
+    Nothing,
+}
+
+/// How an agent reaches its device.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Transport {
+    /// It runs `ipmitool`, and quotes only the user name and the password.
+    Ipmi,
+    /// It runs `snmpget` and `snmpset`, and quotes every value. Some take any answer but "on" for
+    /// off, including "No Such Instance".
+    Snmp,
+    /// It sends HTTP requests itself.
+    Http,
+    /// Like `Http`, and it may need the pod's cloud identity and proxy.
+    Cloud,
+    /// It pastes values into a command line or a remote shell.
+    Shell,
+}
+
+/// One row of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Known {
+    pub(crate) off: Off,
+    pub(crate) transport: Transport,
+}
+
+/// The agents' names, without `fence_`.
+#[rustfmt::skip]
+const AGENTS: &[(Off, Transport, &str)] = &[
+    (Off::Machine, Transport::Ipmi, "idrac ilo3 ilo4 ilo5 imm ipmilan ipmilanplus"),
+    (Off::Machine, Transport::Snmp, "ibmblade intelmodular"),
+    (Off::Machine, Transport::Http, "cisco_ucs redfish xenapi"),
+    (Off::Machine, Transport::Cloud, "gce ibm_powervs ibm_vpc openstack"),
+    (Off::Machine, Transport::Shell, "alom bladecenter drac drac5 hpblade ilo ilo2 ilo3_ssh ilo4_ssh \
+        ilo5_ssh ilo_moonshot ilo_mp ilo_ssh ironic rsa rsb"),
+    (Off::Outlet, Transport::Snmp, "apc_snmp eaton_snmp emerson ipdu lindypdu tripplite_snmp"),
+    (Off::Outlet, Transport::Http, "eps"),
+    (Off::Outlet, Transport::Shell, "apc cdu cyberpower_ssh netio raritan wti"),
+    (Off::OrSuspended, Transport::Http, "pve rhevm skalar vmware_rest vmware_soap vmware_vcloud"),
+    (Off::OrSuspended, Transport::Cloud, "aliyun aws azure_arm kubevirt"),
+    (Off::OrSuspended, Transport::Shell, "amt lpar vbox virsh vmware"),
+    (Off::Nothing, Transport::Shell, "ack_manual brocade cisco_mds compute dummy evacuate \
+        heuristics_ping ifmib kdump mpath ovh rcd_serial sanbox2 sbd scsi"),
+];
+
+/// Returns what is known about the program, such as `fence_ipmilan`.
+pub(crate) fn lookup(program: &str) -> Option<Known> {
+    let name = program.strip_prefix("fence_")?;
+    let mut rows = AGENTS.iter();
+    let &(off, transport, _) = rows.find(|row| row.2.split(' ').any(|it| it == name))?;
+    Some(Known { off, transport })
+}

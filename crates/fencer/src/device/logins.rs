@@ -1,0 +1,62 @@
+//! What the fencer remembers about devices, so that it logs in no more often than it must.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::redfish::Links;
+use super::{LOGIN_FAILED, Problem, UNAUTHORIZED};
+use crate::lock;
+
+/// BMCs lock an account after a few failed logins, usually for five minutes, and some extend that
+/// with every further attempt.
+const PAUSE_AFTER_REJECTION: Duration = Duration::from_secs(600);
+/// Shorter, because the device may only have been unreachable, and a fence may be waiting.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(120);
+/// Longer than the interval of the periodic check.
+const LINKS_UNUSED_MAX: Duration = Duration::from_secs(3600);
+
+/// Both maps have one entry for each device and version of its Secret, until that entry expires.
+#[derive(Default)]
+pub(crate) struct Logins {
+    paused: Mutex<HashMap<String, (Instant, Problem)>>,
+    links: Mutex<HashMap<String, (Instant, SharedLinks)>>,
+}
+
+type SharedLinks = Arc<Mutex<Links>>;
+
+impl Logins {
+    /// Fails with the account's latest problem while its logins are paused.
+    pub(super) fn permit(&self, account: &str) -> Result<(), Problem> {
+        let mut paused = lock(&self.paused);
+        let now = Instant::now();
+        paused.retain(|_, (until, _)| *until > now);
+        let pause = paused.get(account);
+        pause.map_or(Ok(()), |(_, problem)| Err(problem.clone()))
+    }
+
+    /// Pauses the account's logins if the problem is a failed one. Returns the problem to report.
+    pub(super) fn failed(&self, account: String, mut problem: Problem) -> Problem {
+        let pause = match problem.reason {
+            UNAUTHORIZED => PAUSE_AFTER_REJECTION,
+            LOGIN_FAILED => PAUSE_AFTER_FAILURE,
+            _ => return problem,
+        };
+        let minutes = pause.as_secs() / 60;
+        problem.message +=
+            &format!("; logins pause for {minutes} minutes, or until the Secret changes");
+        lock(&self.paused).insert(account, (Instant::now() + pause, problem.clone()));
+        problem
+    }
+
+    /// Returns what earlier requests have found about a Redfish system.
+    pub(super) fn links(&self, system: String) -> SharedLinks {
+        let (mut all, now) = (lock(&self.links), Instant::now());
+        all.retain(|_, (used, _)| now - *used < LINKS_UNUSED_MAX);
+        let (used, links) = all.entry(system).or_insert_with(|| (now, Arc::default()));
+        *used = now;
+        links.clone()
+    }
+}
