@@ -583,6 +583,49 @@ tests:
               summary: "No fencer is the leader: swimlet cannot fence failed nodes"
               description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+  - name: "SwimletNoFencerLeader: the fencer's image cannot be pulled"
+    interval: 30s
+    input_series:
+      - series: "up{cluster=\"east\",instance=\"f\",pod=\"swimlet-fencer-1-a\"}"
+        values: "0x24"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SwimletNoFencerLeader
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "No fencer is the leader: swimlet cannot fence failed nodes"
+              description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+  - name: "SwimletNoFencerLeader: no fencer pod can be scheduled"
+    interval: 30s
+    input_series:
+      - series: "kube_deployment_spec_replicas{cluster=\"east\",deployment=\"swimlet-fencer\"}"
+        values: "2x24"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SwimletNoFencerLeader
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "No fencer is the leader: swimlet cannot fence failed nodes"
+              description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+  - name: "SwimletNoFencerLeader: the fencer starts after two minutes"
+    interval: 30s
+    input_series:
+      - series: "kube_deployment_spec_replicas{cluster=\"east\",deployment=\"swimlet-fencer\"}"
+        values: "2x24"
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "_x4 1x20"
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SwimletNoFencerLeader
+        exp_alerts: []
   - name: "SwimletNoFencerLeader: a standby takes over"
     interval: 30s
     input_series:

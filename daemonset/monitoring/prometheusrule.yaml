@@ -193,7 +193,11 @@ spec:
             runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwriteswithheld"
         - alert: SwimletNoFencerLeader
           expr: |-
-            count by (cluster) (up and on (cluster, instance) last_over_time(swimlet_fencer_leader[6h]))
+            count by (cluster) (
+              (up and on (cluster, instance) last_over_time(swimlet_fencer_leader[6h]))
+              or up{pod=~"swimlet-fencer-.+"}
+              or kube_deployment_spec_replicas{deployment="swimlet-fencer"} > 0
+            )
             unless on (cluster)
             sum by (cluster) (swimlet_fencer_leader) > 0
           for: 5m

@@ -113,7 +113,15 @@ pub(super) async fn run(
             Request::Unfence => json!({"unfence": {"episode": episode}}),
             Request::Fence { prompt } => {
                 let open = !has_ended(status.phase) && status.reason != "NodeAlive";
-                ensure!(open, "{node} has no open fence: {}", clean(&status.message));
+                let hint = match &*status.reason {
+                    "Unfenced" => format!(". To open one, run: kubectl delete nodefence {node}"),
+                    _ => String::new(),
+                };
+                ensure!(
+                    open,
+                    "{node} has no open fence: {}{hint}",
+                    clean(&status.message)
+                );
                 if prompt {
                     confirm(&node)?;
                 }

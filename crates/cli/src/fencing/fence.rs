@@ -118,15 +118,31 @@ pub(super) const fn next_after(reason: Reason) -> Option<&'static str> {
         }
         Reason::PowerOffDelay => "the fencer cuts the power, unless the node shows a sign of life",
         Reason::NodeAlive => "the fence ends once the power-off command can no longer take effect",
-        Reason::Observing | Reason::WouldPowerOff | Reason::WouldRelease => {
+        Reason::Observing => {
+            "set the fencing mode to Enforce, or run: kubectl swimlet unfence NODE"
+        }
+        Reason::WouldPowerOff | Reason::WouldRelease => {
             "nothing, until the policy's fencing mode is Enforce"
         }
-        Reason::Paused
-        | Reason::Held
-        | Reason::Maintenance
-        | Reason::ForeignTaint
-        | Reason::NotConfirmed
-        | Reason::NotMarked => "the fence continues once this reason no longer applies",
+        Reason::NotConfirmed => {
+            "restore the leading aggregator, or make sure that the machine is off and run: kubectl swimlet fence NODE"
+        }
+        Reason::NotMarked => "upgrade the fencer",
+        Reason::Paused => "remove the annotation swimlet.dev/pause from the aggregators' Lease",
+        Reason::Held => "to continue, run: kubectl annotate node NODE swimlet.dev/hold-",
+        Reason::Maintenance => "finish the maintenance and clear its condition, or delete the Node",
+        Reason::ForeignTaint => {
+            "Kubernetes releases the pods for that taint; remove it to let the fencer continue"
+        }
+        Reason::Admitted => {
+            "the fencer continues, unless another fence stays Admitted; unfence that one"
+        }
+        Reason::ProvenOff => {
+            "the fencer taints the node and deletes its pods; if that fails, check admission webhooks and RBAC"
+        }
+        Reason::AwaitingDetach => {
+            "the fencer powers the machine on once its pods and volume attachments are gone; check their finalizers and the CSI driver"
+        }
         _ => return None,
     })
 }

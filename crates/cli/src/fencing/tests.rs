@@ -102,7 +102,8 @@ fn a_method_is_proof_only_once_the_release_has_begun() {
 
 #[test]
 fn every_stalled_reason_has_a_next_step_of_its_own() {
-    for &reason in Reason::ALL.iter().filter(|reason| reason.is_stalled()) {
+    let can_stall = |reason: &&Reason| reason.is_stalled_after(std::time::Duration::MAX);
+    for &reason in Reason::ALL.iter().filter(can_stall) {
         assert!(fence::next_after(reason).is_some(), "{reason:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Alerts on the fencer. Without a fencer there are no series, so none of them fires.
+//! Alerts on the fencer. None of them fires unless the fencer is enabled.
 //!
 //! The gauges are read from the leader, because a fencer that has lost the API server keeps its
 //! last values.
@@ -17,6 +17,8 @@ const RELEASING: &str = r#"swimlet_fences{cluster="east",instance="f",phase="Rel
 const RELEASED: &str = r#"swimlet_fences{cluster="east",instance="f",phase="Released"}"#;
 const FAILING: &str = r#"swimlet_fence_devices{cluster="east",instance="f",state="failing"}"#;
 const UNTAINT: &str = r#"swimlet_fencer_actions_total{cluster="east",instance="f",action="untaint",outcome="failed"}"#;
+const REPLICAS: &str =
+    r#"kube_deployment_spec_replicas{cluster="east",deployment="swimlet-fencer"}"#;
 const ON_THE_LEADER: &str = "  and on (cluster, instance) swimlet_fencer_leader == 1";
 
 const fn fires(summary: &'static str) -> Option<Firing> {
@@ -32,7 +34,7 @@ pub(super) const FENCE_STALLED: Alert = Alert {
     holds: "2m",
     expr: &[
         "max by (cluster) (",
-        // A release whose writes keep failing has no stalled reason.
+        // A release whose writes keep failing counts as stalled only after two minutes.
         r#"  (swimlet_fences_stalled or min_over_time(swimlet_fences{phase="Releasing"}[2m]))"#,
         ON_THE_LEADER,
         ") > 0",
@@ -186,9 +188,14 @@ pub(super) const NO_FENCER_LEADER: Alert = Alert {
     name: "SwimletNoFencerLeader",
     severity: Severity::Warning,
     holds: "5m",
-    // A fencer that is down is still a scrape target. One that was uninstalled is not.
+    // A fencer that is down is still a scrape target. One that was uninstalled is not. A pod that
+    // never got an address is known only to kube-state-metrics.
     expr: &[
-        "count by (cluster) (up and on (cluster, instance) last_over_time(swimlet_fencer_leader[6h]))",
+        "count by (cluster) (",
+        "  (up and on (cluster, instance) last_over_time(swimlet_fencer_leader[6h]))",
+        r#"  or up{pod=~"swimlet-fencer-.+"}"#,
+        r#"  or kube_deployment_spec_replicas{deployment="swimlet-fencer"} > 0"#,
+        ")",
         "unless on (cluster)",
         "sum by (cluster) (swimlet_fencer_leader) > 0",
     ],
@@ -206,6 +213,27 @@ pub(super) const NO_FENCER_LEADER: Alert = Alert {
             series: &[(FIRST_UP, "1x4 0x20"), (FIRST, "1x4 stale")],
             at: "10m",
             fires: fires("No fencer is the leader: swimlet cannot fence failed nodes"),
+        },
+        Case {
+            about: "the fencer's image cannot be pulled",
+            series: &[(
+                r#"up{cluster="east",instance="f",pod="swimlet-fencer-1-a"}"#,
+                "0x24",
+            )],
+            at: "10m",
+            fires: fires("No fencer is the leader: swimlet cannot fence failed nodes"),
+        },
+        Case {
+            about: "no fencer pod can be scheduled",
+            series: &[(REPLICAS, "2x24")],
+            at: "10m",
+            fires: fires("No fencer is the leader: swimlet cannot fence failed nodes"),
+        },
+        Case {
+            about: "the fencer starts after two minutes",
+            series: &[(REPLICAS, "2x24"), (FIRST, "_x4 1x20")],
+            at: "10m",
+            fires: None,
         },
         Case {
             about: "a standby takes over",

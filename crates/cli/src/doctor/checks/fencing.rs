@@ -1,5 +1,7 @@
 //! The checks of fencing. Each is left out where it has nothing to examine.
 
+use std::time::Duration;
+
 use kube::ResourceExt;
 use swimlet_fence::Reason;
 use swimlet_fence::names::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
@@ -15,8 +17,6 @@ use crate::text::{age, as_u64, count};
 const FENCERS: usize = 2;
 /// The fencer checks the devices every five minutes. An older result says little.
 const DEVICE_CHECK_MAX_AGE_S: i64 = 3_600;
-/// The leading aggregator's confirmation and the release of the pods each take seconds.
-const SHORT_STEP_MAX_S: u64 = 120;
 
 pub(super) fn all(facts: &Facts) -> Vec<Check> {
     let tainted = facts.nodes.iter().flatten().filter(|node| node.fenced);
@@ -29,7 +29,8 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     let fencing = policies.iter().filter(|it| it.spec.fencing.is_some());
     let is_needed = fencing.clone().next().is_some() || !fences.is_empty();
     let mut checks = Vec::from_iter(is_needed.then(|| fencer(facts)));
-    checks.extend(fencing.filter_map(|policy| devices(facts, policy)));
+    checks.extend(fencing.clone().filter_map(|policy| devices(facts, policy)));
+    checks.extend(fencing.flat_map(method_limits));
     checks.extend(open_fences(&fences));
     checks.extend(stray_taints(tainted, &fences));
     checks
@@ -112,12 +113,25 @@ fn devices(facts: &Facts, policy: &NodeLivenessPolicy) -> Option<Check> {
     Some(Check::fine(NAME, reason))
 }
 
+/// A limit is no fault, and an operator may have to live with it, so it does not fail the check.
+fn method_limits(policy: &NodeLivenessPolicy) -> impl Iterator<Item = Check> {
+    let check = policy.status.iter().flat_map(|status| &status.fencing);
+    check.flat_map(|it| &it.warnings).map(|warning| {
+        let (name, method, message) = (policy.name_any(), &warning.method, &warning.message);
+        Check::fine(
+            "fence methods",
+            format!("{name}: {method} has a limit: {message}"),
+        )
+    })
+}
+
 fn open_fences(fences: &[Fence]) -> Option<Check> {
     const NAME: &str = "fences";
     let is_stuck = |fence: &&Fence| {
-        let reason = Reason::parse(&fence.reason);
-        let is_short = matches!(reason, Some(Reason::NotConfirmed | Reason::ProvenOff));
-        fence.stalled || (is_short && fence.since_s > Some(SHORT_STEP_MAX_S))
+        // A fencer that is down does not set the condition.
+        let in_phase = Duration::from_secs(fence.since_s.unwrap_or_default());
+        fence.stalled
+            || Reason::parse(&fence.reason).is_some_and(|it| it.is_stalled_after(in_phase))
     };
     let stuck: Vec<_> = fences.iter().filter(is_stuck).collect();
     let list = |fences: &[&Fence]| {

@@ -68,6 +68,14 @@ fn working_fencing_has_no_finding() {
 }
 
 #[test]
+fn the_limit_of_a_method_is_shown() {
+    let warning = json!({"method": "vm", "reason": "Suspended", "message": "it may resume"});
+    let reasons =
+        reasons(|it| device_check(it).warnings = vec![serde_json::from_value(warning).unwrap()]);
+    assert_eq!(reasons[2], "db: vm has a limit: it may resume");
+}
+
+#[test]
 fn a_fencer_that_is_missing_alone_or_not_leading_is_found() {
     finds("fencer", Health::Broken, &["no fencer pod"], |facts| {
         enable(facts).pods = Ok(Vec::new());
