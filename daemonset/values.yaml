@@ -111,7 +111,7 @@ fencer:
   enabled: false
   # The Secrets in swimlet's namespace that policies may name.
   secrets: [swimlet-fencing]
-  # An image with swimlet and fence agents. Empty uses `image`, which is enough for Redfish.
+  # An image from Dockerfile.fence-agents. Empty uses `image`, which is enough for Redfish.
   image: ""
   # Absolute paths of the fence agents that policies may run, such as /usr/sbin/fence_ipmilan.
   agents: []

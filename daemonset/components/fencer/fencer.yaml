@@ -114,7 +114,14 @@ spec:
             - name: token
               mountPath: /var/run/secrets/swimlet
               readOnly: true
+            - name: agent-files
+              mountPath: /tmp
       volumes:
+        # Fence agents keep temporary files and ssh's known hosts here.
+        - name: agent-files
+          emptyDir:
+            medium: Memory
+            sizeLimit: 64Mi
         # Authenticates the fencer to the aggregators. The API server does not accept this audience.
         - name: token
           projected:

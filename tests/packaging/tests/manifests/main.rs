@@ -193,6 +193,22 @@ fn the_fencer_reads_only_the_listed_secrets() {
     }
 }
 
+#[test]
+fn the_fencer_has_one_writable_tmp_even_if_the_user_mounts_one() {
+    let own = json!([{"name": "own", "mountPath": "/tmp"}]);
+    for (extra, expected) in [(json!([]), "agent-files"), (own, "own")] {
+        let values = json!({"fencer": {"enabled": true, "extraVolumeMounts": extra}});
+        let objects = by_name(template(&values.to_string()).unwrap());
+        let pod = &objects["Deployment/swimlet-system/swimlet-fencer"]["spec"]["template"];
+        let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array();
+        let at_tmp = mounts
+            .unwrap()
+            .iter()
+            .filter(|it| it["mountPath"] == "/tmp");
+        assert_eq!(Vec::from_iter(at_tmp.map(|it| &it["name"])), [expected]);
+    }
+}
+
 /// The same with what watches swimlet.
 #[test]
 fn the_chart_brings_the_monitoring_too() {
