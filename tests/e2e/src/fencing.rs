@@ -18,8 +18,15 @@ use crate::{NAMESPACE, Release, SOON, World};
 
 /// The key of the fencer's taint.
 pub const TAINT: &str = "node.kubernetes.io/out-of-service";
-/// The fence agent that the tests use.
+/// The fence agent that most tests use.
 pub const AGENT: &str = "/usr/sbin/fence_ipmilan";
+/// All fence agents that the tests use.
+pub const AGENTS: [&str; 4] = [
+    AGENT,
+    "/usr/sbin/fence_apc_snmp",
+    "/usr/sbin/fence_redfish",
+    "/usr/sbin/fence_vmware_rest",
+];
 
 /// Runs kubectl as the admin. The arguments are separated by spaces.
 pub async fn kubectl(cluster: &ControlPlane, line: &str) -> Result<String> {
@@ -64,6 +71,16 @@ pub fn policy(nodes: &[&str], method: Value, mode: &str, power_on: &str) -> Valu
             "methods": [method],
         }},
     })
+}
+
+/// A method that runs a fence agent, with the parameters for each node and the Secret `ipmi`.
+#[must_use]
+pub fn agent_method(name: &str, program: &str, targets: &[(&str, Value)]) -> Value {
+    let target =
+        |(node, parameters): &(&str, Value)| json!({"node": node, "parameters": parameters});
+    let targets = Vec::from_iter(targets.iter().map(target));
+    let agent = json!({"program": program, "secretName": "ipmi", "targets": targets});
+    json!({"name": name, "type": "FenceAgent", "fenceAgent": agent})
 }
 
 /// Waits for a node's fence to be in `phase`, with `words` in its reason or message.
@@ -112,15 +129,17 @@ impl World {
                 )
             })
             .unzip();
+        self.install_fencer_with(json!({"extraVolumes": volumes, "extraVolumeMounts": mounts}))
+            .await;
+    }
+
+    /// Enables the fencer on the aggregators' nodes, with these further Helm values.
+    pub async fn install_fencer_with(&self, mut fencer: Value) {
         let places = Vec::from_iter(self.places().iter().map(|it| it.name()));
-        let fencer = json!({
-            "enabled": true,
-            "secrets": ["swimlet-fencing", "ipmi"],
-            "agents": [AGENT],
-            "affinity": on_hosts("In", &places),
-            "extraVolumes": volumes,
-            "extraVolumeMounts": mounts,
-        });
+        fencer["enabled"] = json!(true);
+        fencer["secrets"] = json!(["swimlet-fencing", "ipmi"]);
+        fencer["agents"] = json!(AGENTS);
+        fencer["affinity"] = on_hosts("In", &places);
         let values = format!("--set-json=fencer={fencer}");
         let upgrade = ["upgrade", "swimlet", "daemonset", "-n", NAMESPACE];
         let upgrade = [&upgrade[..], &["--reuse-values", &values]].concat();

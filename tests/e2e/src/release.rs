@@ -69,6 +69,25 @@ impl Release {
         Self::build(&commit, tree.clone(), &tree.join("target"))
     }
 
+    /// Builds `Dockerfile.fence-agents` on this release's image. Returns its name and its archive.
+    ///
+    /// # Errors
+    /// Without root, debootstrap or Debian's packages.
+    pub fn fence_agents_image(&self) -> Result<(String, PathBuf)> {
+        let (base, context) = (releases()?.join("debian"), releases()?.join("fence-agents"));
+        run(Command::new(self.tree.join("tests/e2e/debian-base")).arg(&base))?;
+        let base_archive = base.with_extension("tar");
+        build_image(&base, &[], "example.test/debian:1", &base_archive)?;
+        fs::create_dir_all(&context)?;
+        let recipe = self.tree.join("Dockerfile.fence-agents");
+        fs::copy(recipe, context.join("Dockerfile"))?;
+        let from = |name, archive: &Path| format!("{name}=docker-archive:{}", archive.display());
+        let (base, swimlet) = (from("BASE", &base_archive), from("SWIMLET", &self.archive));
+        let (image, archive) = ("example.test/fence-agents:1", context.with_extension("tar"));
+        build_image(&context, &[&base, &swimlet], image, &archive)?;
+        Ok((image.to_owned(), archive))
+    }
+
     /// Does what `just image` does, with buildah in place of Docker.
     fn build(label: &str, tree: PathBuf, target_dir: &Path) -> Result<Self> {
         let target = format!("{}-unknown-linux-musl", std::env::consts::ARCH);

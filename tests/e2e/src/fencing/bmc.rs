@@ -17,7 +17,10 @@ use crate::{NAMESPACE, SOON};
 /// The password of every BMC.
 pub const PASSWORD: &str = "bmc-password";
 
-/// sushy-tools for all machines, and on request one `ipmi_sim` each.
+/// How far the ports of `devices.py` are from sushy-tools'.
+const DEVICES_OFFSET: u16 = 90;
+
+/// sushy-tools for all machines, and on request one `ipmi_sim` each and the mocks of `devices.py`.
 pub struct Bmcs {
     host: Host,
     folder: PathBuf,
@@ -73,6 +76,82 @@ impl Bmcs {
         ipmi.arg(self.address.ip().to_string());
         ipmi.args([&self.ipmi_port(machine), PASSWORD]);
         self.host.spawn("ipmi_sim", &ipmi).unwrap()
+    }
+
+    /// Starts the PDUs, the vCenter and the OpenBMCs of `devices.py`.
+    pub async fn start_devices(&self) {
+        let address = self.devices_address();
+        let mut devices = Command::new(target_dir().join("sushy/bin/python"));
+        devices.arg(script("devices.py")).arg(&self.folder);
+        devices.args([
+            &address.ip().to_string(),
+            &address.port().to_string(),
+            PASSWORD,
+        ]);
+        devices.args((0..self.machines.len()).map(uuid));
+        self.host.spawn("devices", &devices).unwrap();
+        let listens = async || Ok(Some(tokio::net::TcpStream::connect(address).await?));
+        eventually(SOON, "the mock devices to listen", listens)
+            .await
+            .unwrap();
+    }
+
+    fn devices_address(&self) -> SocketAddr {
+        (self.address.ip(), self.address.port() + DEVICES_OFFSET).into()
+    }
+
+    /// The parameters of `fence_apc_snmp` for a machine's `feeds` (1, 2 or both) on PDU 0 or 1.
+    #[must_use]
+    pub fn outlets(&self, machine: &str, pdu: u16, feeds: &[usize]) -> Value {
+        let outlet = |feed: &usize| (2 * self.index(machine) + feed).to_string();
+        let plug = Vec::from_iter(feeds.iter().map(outlet)).join(",");
+        let address = self.devices_address();
+        json!({"ip": address.ip(), "ipport": (address.port() + pdu).to_string(), "plug": plug})
+    }
+
+    /// The parameters of `fence_vmware_rest` for a machine.
+    #[must_use]
+    pub fn virtual_machine(&self, machine: &str) -> Value {
+        let address = self.devices_address();
+        json!({
+            "ip": address.ip(),
+            "ipport": address.port().to_string(),
+            "ssl_insecure": "1",
+            "api_path": "/rest",
+            "plug": uuid(self.index(machine)),
+        })
+    }
+
+    /// A Redfish target for a machine's OpenBMC, whose system has no UUID.
+    #[must_use]
+    pub fn openbmc(&self, machine: &str) -> Value {
+        let id = uuid(self.index(machine));
+        let url = format!("https://{}/redfish/v1/Systems/{id}", self.devices_address());
+        json!({"node": machine, "url": url, "serialNumber": id})
+    }
+
+    /// The parameters of `fence_redfish` for a machine's OpenBMC.
+    #[must_use]
+    pub fn openbmc_parameters(&self, machine: &str) -> Value {
+        let address = self.devices_address();
+        json!({
+            "ip": address.ip(),
+            "ipport": address.port().to_string(),
+            "ssl_insecure": "1",
+            "systems_uri": format!("/redfish/v1/Systems/{}", uuid(self.index(machine))),
+        })
+    }
+
+    /// The lines that `devices.py` has logged about a machine.
+    #[must_use]
+    pub fn device_log(&self, machine: &str) -> Vec<String> {
+        let log = fs::read_to_string(self.file(machine, "log")).unwrap_or_default();
+        log.lines().map(str::to_owned).collect()
+    }
+
+    /// Leaves a command to cut the power, as an operator would at the BMC.
+    pub fn request_power_off(&self, machine: &str) {
+        self.write(machine, "request", "0");
     }
 
     /// Ends sushy-tools.
@@ -151,7 +230,7 @@ impl Bmcs {
         self.write(machine, "power", if on { "1" } else { "0" });
     }
 
-    /// Gives the machine's Redfish BMC one of the faults that `redfish.py` lists; `""` is none.
+    /// Gives the machine's devices a fault that `redfish.py` or `devices.py` lists; `""` is none.
     pub fn set_fault(&self, machine: &str, fault: &str) {
         self.write(machine, "fault", fault);
     }

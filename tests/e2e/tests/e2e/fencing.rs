@@ -8,8 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::{Api, ListParams};
 use serde_json::{Value, json};
-use swimlet_e2e::fencing::{self, Kind, PASSWORD, TAINT, Workload, is_tainted};
-use swimlet_e2e::{Mode, NAMESPACE, SOON, Setup, World, programs};
+use swimlet_e2e::fencing::{self, Kind, PASSWORD, TAINT, Workload, agent_method, is_tainted};
+use swimlet_e2e::{Mode, NAMESPACE, Release, SOON, Setup, World, programs};
 use swimlet_policy::{NodeFence, NodeFenceStatus, Phase};
 use swimlet_rig::{CSI_DRIVER, Node, User, eventually, holds};
 use tokio::time::Instant;
@@ -23,6 +23,16 @@ pub(crate) async fn cluster() -> World {
     world.control_plane.install_csi_driver().await.unwrap();
     Workload::create(&world, Kind::StatefulSet, "db", &WORKERS).await;
     world.install_fencer().await;
+    world
+}
+
+/// The same with the image of `Dockerfile.fence-agents`, and nothing of the machine's.
+pub(crate) async fn cluster_with_agents_image() -> World {
+    let (image, archive) = Release::current().fence_agents_image().unwrap();
+    let world = World::start(Setup::new(5, 1), Mode::Enforce).await;
+    world.control_plane.load_image(&archive).unwrap();
+    Workload::create(&world, Kind::StatefulSet, "db", &WORKERS).await;
+    world.install_fencer_with(json!({"image": image})).await;
     world
 }
 
@@ -274,6 +284,60 @@ pub(crate) async fn fence_agent(world: World) -> World {
         returns(&world, &node).await;
         let status = wait_fence(&world, &node, Phase::Completed, "").await;
         assert_eq!(status.method.as_deref(), Some("ipmi"));
+    })
+    .await;
+    world
+}
+
+/// The agents run in the fencer's pod: without root, and on a read-only file system.
+pub(crate) async fn agents_from_the_image(world: World) -> World {
+    let bmcs = world.start_bmcs("bmc-image").await;
+    bmcs.start_devices().await;
+    bmcs.serve(world.workers(), async {
+        let outlets = WORKERS.map(|node| (node, bmcs.outlets(node, 0, &[1, 2])));
+        let machines = WORKERS.map(|node| (node, bmcs.virtual_machine(node)));
+        for method in [
+            bmcs.ipmi_method(),
+            agent_method("pdu", "fence_apc_snmp", &outlets),
+            agent_method("vm", "fence_vmware_rest", &machines),
+        ] {
+            let policy = policy(method.clone(), "Enforce", "AfterPowerOff");
+            let check = world.set_policy(&policy).await;
+            assert_eq!(check.healthy_devices, 2, "{check:?}");
+            let (_, node) = database(&world, None).await;
+            node.link_down().unwrap();
+            database(&world, Some(&node)).await;
+            returns(&world, &node).await;
+            let status = wait_fence(&world, &node, Phase::Completed, "").await;
+            assert_eq!(json!(status.method), method["name"]);
+        }
+    })
+    .await;
+    world
+}
+
+/// The kubelet hangs, so the node is Unknown for another reason long before it is unreachable.
+pub(crate) async fn frozen_then_off(world: World) -> World {
+    let bmcs = world.start_bmcs("bmc-frozen").await;
+    bmcs.serve(world.workers(), async {
+        let policy = policy(bmcs.redfish_method(0), "Enforce", "Never");
+        world.set_policy(&policy).await;
+        let (pod, node) = database(&world, None).await;
+        node.kubelet().freeze().unwrap();
+        let ready = eventually(2 * SOON, "the node to be Unknown", async || {
+            Ok(Some(world.ready(node.name()).await?).filter(|it| it.status == "Unknown"))
+        });
+        let reason = ready.await.unwrap().reason.unwrap();
+        eprintln!("the frozen node is marked {reason}");
+        assert_ne!(reason, "NodeUnreachableFromPeers");
+        nothing_is_released(&world, &node, &pod).await;
+
+        bmcs.switch(&node, false);
+        database(&world, Some(&node)).await;
+        let status = wait_fence(&world, &node, Phase::Released, "swimlet-agent").await;
+        assert_eq!(status.power_off_time, None);
+        bmcs.switch(&node, true);
+        returns(&world, &node).await;
     })
     .await;
     world

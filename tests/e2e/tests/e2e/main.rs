@@ -78,6 +78,12 @@ const STAGES: &[Stage] = stages! {
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
         "fencing_without_a_bmc_needs_an_operator": fencing::operator,
     }
+    fencing::cluster() => {
+        "full_fencing_a_frozen_node_is_released_once_it_is_switched_off": fencing::frozen_then_off,
+    }
+    fencing::cluster_with_agents_image() => {
+        "full_fencing_by_ipmi_snmp_and_rest_agents_from_the_image": fencing::agents_from_the_image,
+    }
     pod_network::cluster() => {
         "pod_network_that_never_worked_is_found": pod_network::never_worked,
         "pod_network_without_forwarding_sets_the_condition": pod_network::forwarding_off,

@@ -25,8 +25,8 @@ const INOTIFY_PER_CLUSTER: usize = 100;
 /// A failed scenario takes its cluster down, so that the next has a clean one. This bounds the
 /// time of a run in which everything fails.
 const STARTS_PER_STAGE: usize = 2;
-/// Scenarios whose names start with this run only with `--ignored`.
-const SOAK: &str = "soak_";
+/// Scenarios whose names start with one of these run only with `--ignored`, as in `.ci/full`.
+const SLOW: [&str; 2] = ["soak_", "full_"];
 
 pub(crate) type Started = Pin<Box<dyn Future<Output = World>>>;
 
@@ -53,7 +53,7 @@ pub(crate) fn run(stages: &'static [Stage]) -> ExitCode {
         for scenario in stage.scenarios {
             let (sender, result) = sync_channel(1);
             let trial = Trial::test(scenario.name, move || result.recv()?)
-                .with_ignored_flag(scenario.name.starts_with(SOAK));
+                .with_ignored_flag(SLOW.iter().any(|it| scenario.name.starts_with(it)));
             if !arguments.list
                 && !arguments.is_filtered_out(&trial)
                 && !arguments.is_ignored(&trial)

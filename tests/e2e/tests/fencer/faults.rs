@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use swimlet_e2e::SOON;
 use swimlet_e2e::fencing::{PASSWORD, is_tainted, kubectl, wait_fence};
-use swimlet_e2e::{NAMESPACE, SOON};
 use swimlet_fixtures::control_plane::metric;
 use swimlet_policy::Phase::{self, Pending, PoweringOff, Released};
 use swimlet_rig::{eventually, holds};
 
-use crate::lab::Lab;
+use crate::lab::{Lab, WRONG_PASSWORD};
 use crate::machine::Script;
 
 /// The machine, its fault in `redfish.py`, and the phase and the words of its stalled fence.
@@ -24,13 +24,17 @@ const FAULTS: [(&str, &str, Phase, &str); 13] = [
     ("reset-500", "POST 500", PoweringOff, "HTTP 500"),
     ("powering-off", "PoweringOff", PoweringOff, "in time"),
     ("password", "", Pending, "rejected the credentials"),
-    ("ipmi-password", "", Pending, "agent exited with 1"),
+    (
+        "ipmi-password",
+        "",
+        Pending,
+        "RMCP+ session; Failed: Unable to obtain correct plug status or plug is not available; logins pause",
+    ),
     ("ipmi-silent", "", Pending, "(ipmi: "),
     ("other-machine", "", Pending, "the BMC's system is"),
 ];
 /// A machine whose BMC works, so it is off soon. It follows `other-machine`, which gets its BMC.
 const CONTROL: &str = "control";
-const WRONG_PASSWORD: &str = "wrong-password";
 const STALLED: &str = "swimlet_fences_stalled";
 
 /// IPMI for the machines that are named so, and Redfish for the others.
@@ -67,16 +71,7 @@ async fn a_failing_bmc_stalls_its_fence_until_it_is_repaired() {
     let names = FAULTS.iter().map(|fault| fault.0).chain([CONTROL]);
     let lab = Lab::start(names.map(|it| (it.to_owned(), Script::new())).collect()).await;
     let (bmcs, client) = (&lab.bmcs, &lab.client);
-    bmcs.store_secrets(client, "-wrong", WRONG_PASSWORD).await;
-    let secrets = [
-        "swimlet-fencing",
-        "swimlet-fencing-wrong",
-        "ipmi",
-        "ipmi-wrong",
-    ];
-    let rules = json!([{"op": "replace", "path": "/rules/0/resourceNames", "value": secrets}]);
-    let allow = format!("-n {NAMESPACE} patch role swimlet-fencer-secrets --type=json -p {rules}");
-    kubectl(&lab.cluster, &allow).await.unwrap();
+    lab.store_wrong_secrets().await;
     for (name, fault, ..) in FAULTS {
         bmcs.set_fault(name, fault);
     }

@@ -13,9 +13,10 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::DeleteParams;
 use kube::{Api, Client};
 use serde_json::{Value, json};
-use swimlet_e2e::fencing::{self, AGENT, Bmcs, PASSWORD, apply, kubectl};
+use swimlet_e2e::fencing::{self, AGENTS, Bmcs, PASSWORD, apply, kubectl};
 use swimlet_e2e::{NAMESPACE, Release, SOON};
 use swimlet_fixtures::control_plane::{self, base, make_running};
+use swimlet_policy::NodeLivenessPolicy;
 use swimlet_rig::{ControlPlane, Options, Process, User, eventually, http_get, metric};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, mpsc, oneshot};
@@ -24,6 +25,8 @@ use crate::machine::{Machine, Script};
 
 /// The name of the fake aggregator and of its node.
 const LEADER: &str = "leader";
+
+pub(crate) const WRONG_PASSWORD: &str = "wrong-password";
 
 /// The fencer's request for a node's report, and the way to answer it.
 type Query = (String, oneshot::Sender<Value>);
@@ -77,13 +80,57 @@ impl Lab {
 
     /// Applies a policy that fences all machines at once.
     pub(crate) async fn set_policy(&self, methods: Value, power_on: &str) {
+        self.set_policy_with_cooldown(methods, power_on, 0).await;
+    }
+
+    pub(crate) async fn set_policy_with_cooldown(
+        &self,
+        methods: Value,
+        power_on: &str,
+        seconds: u32,
+    ) {
         let names = Vec::from_iter(self.machines.keys().map(String::as_str));
         let mut policy = fencing::policy(&names, Value::Null, "Enforce", power_on);
         let fencing = &mut policy["spec"]["fencing"];
         fencing["methods"] = methods;
         fencing["maxFenced"] = json!(names.len());
         fencing["powerOffDelaySeconds"] = json!(0);
+        fencing["cooldownSeconds"] = json!(seconds);
         apply(&self.cluster, &policy).await.unwrap();
+    }
+
+    /// Stores the Secrets `swimlet-fencing-wrong` and `ipmi-wrong`, and lets the fencer read them.
+    pub(crate) async fn store_wrong_secrets(&self) {
+        self.bmcs
+            .store_secrets(&self.client, "-wrong", WRONG_PASSWORD)
+            .await;
+        let secrets = [
+            "swimlet-fencing",
+            "swimlet-fencing-wrong",
+            "ipmi",
+            "ipmi-wrong",
+        ];
+        let rules = json!([{"op": "replace", "path": "/rules/0/resourceNames", "value": secrets}]);
+        let allow =
+            format!("-n {NAMESPACE} patch role swimlet-fencer-secrets --type=json -p {rules}");
+        kubectl(&self.cluster, &allow).await.unwrap();
+    }
+
+    /// Waits for the policy to have warnings, and returns each as `METHOD REASON`.
+    pub(crate) async fn warnings(&self) -> Vec<String> {
+        let policies = Api::<NodeLivenessPolicy>::all(self.client.clone());
+        let checked = async || {
+            Ok(policies
+                .get("workers")
+                .await?
+                .status
+                .and_then(|it| it.fencing))
+        };
+        let check = eventually(SOON, "the policy to be checked", checked).await;
+        let warnings = check.unwrap().warnings.into_iter();
+        warnings
+            .map(|it| format!("{} {}", it.method, it.reason))
+            .collect()
     }
 
     /// Kills the fencer, if one runs, and starts another that need not wait for the Lease.
@@ -101,7 +148,12 @@ impl Lab {
         std::fs::write(&token, "unchecked").unwrap();
         let kubeconfig = self.cluster.kubeconfig(&fencer()).await.unwrap();
         let mut command = Command::new(&Release::current().program);
-        command.args(["fencer", "--node-name=fencer", "--fence-agents", AGENT]);
+        command.args([
+            "fencer",
+            "--node-name=fencer",
+            "--fence-agents",
+            &AGENTS.join(","),
+        ]);
         command.arg(format!("--admin-bind={}", ports(&self.cluster, 1)));
         command.arg("--kubeconfig").arg(kubeconfig);
         command.arg("--token-file").arg(token);

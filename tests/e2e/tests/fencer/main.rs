@@ -1,6 +1,6 @@
-//! The fencer's process with its shipped permissions, against a real API server, sushy-tools and
-//! `ipmi_sim`. The test plays the kubelets and the leading aggregator, so it can run many failures
-//! at once and interrupt a fence at an exact step.
+//! The fencer's process with its shipped permissions, against a real API server, sushy-tools,
+//! `ipmi_sim` and mock devices. The test plays the kubelets and the leading aggregator, so it can run
+//! many failures at once and interrupt a fence at an exact step.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -8,3 +8,5 @@ mod faults;
 mod interruptions;
 mod lab;
 mod machine;
+mod proofs;
+mod releases;
