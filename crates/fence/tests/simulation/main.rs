@@ -206,17 +206,17 @@ impl Run<'_> {
         let delay = 1 + self.world.random.below(15);
         let (host, api) = (&mut self.world.hosts[node], &mut self.world.api[node]);
         let (runs, obeys) = (host.runs(now), host.bmc == Bmc::Working);
+        let is_up = host.on_since.is_some() && !host.suspended;
         let node_is_current = api.node_version == decided.node_version;
         match decided.action {
             _ if lost => {}
             Action::Save(fence) if api.fence_version == decided.fence_version => {
                 self.save(node, fence)
             }
+            Action::PowerOff(_) if is_hypervisor && !(obeys && is_up) => {}
             Action::PowerOff(method) if is_hypervisor => {
-                if obeys && host.on_since.is_some() && !host.suspended {
-                    host.power_off();
-                    worker.memory.cut(&method);
-                }
+                host.power_off();
+                worker.memory.cut(&method);
             }
             Action::PowerOff(_) => {
                 host.off_at = host.off_at.or(obeys.then_some(now + delay));
@@ -315,7 +315,7 @@ impl Run<'_> {
         let Some(fence) = &self.world.api[node].fence else {
             return;
         };
-        // Neither a device nor an operator can prove that a suspended machine is off.
+        // Nothing proves that a suspended machine is off, and observe mode stops no machine.
         let (host, policy) = (&self.world.hosts[node], &self.world.policies[node % 2]);
         let maybe_suspended = self.world.evidence != Evidence::Machine && !policy.enforce;
         let explained = match fence.phase {
