@@ -19,12 +19,16 @@ use swimlet_fixtures::control_plane::{self, base, make_running};
 use swimlet_policy::NodeLivenessPolicy;
 use swimlet_rig::{ControlPlane, Options, Process, User, eventually, http_get, metric};
 use tokio::net::TcpListener;
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc, oneshot};
 
 use crate::machine::{Machine, Script};
 
 /// The name of the fake aggregator and of its node.
 const LEADER: &str = "leader";
+
+/// Shares of the machine: a lab takes one, or all.
+const SHARES: u32 = 64;
+static CPU: Semaphore = Semaphore::const_new(SHARES as usize);
 
 pub(crate) const WRONG_PASSWORD: &str = "wrong-password";
 
@@ -38,6 +42,7 @@ pub(crate) struct Lab {
     pub(crate) machines: BTreeMap<String, Mutex<Machine>>,
     /// Every fencer so far. The last one runs.
     pub(crate) fencers: Mutex<Vec<Process>>,
+    _cpu: SemaphorePermit<'static>,
 }
 
 /// The start of one of three blocks of 100 ports. Clusters in one process are three ports apart.
@@ -53,7 +58,17 @@ fn fencer() -> User {
 impl Lab {
     /// Starts with running machines that swimlet has marked, each with one pod.
     pub(crate) async fn start(scripts: Vec<(String, Script)>) -> Self {
+        Self::start_with_shares(scripts, 1).await
+    }
+
+    /// The same while no other lab runs. Many fence agents at once take a core, and each has 10 s.
+    pub(crate) async fn start_alone(scripts: Vec<(String, Script)>) -> Self {
+        Self::start_with_shares(scripts, SHARES).await
+    }
+
+    async fn start_with_shares(scripts: Vec<(String, Script)>, shares: u32) -> Self {
         Release::current();
+        let cpu = CPU.acquire_many(shares).await.unwrap();
         let mut options = Options::machine();
         options.controllers = vec!["garbage-collector-controller".to_owned()];
         let cluster = ControlPlane::start(options).await.unwrap();
@@ -75,6 +90,7 @@ impl Lab {
             bmcs,
             machines,
             fencers: Mutex::default(),
+            _cpu: cpu,
         }
     }
 
