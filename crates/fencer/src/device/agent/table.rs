@@ -23,7 +23,8 @@ pub(crate) enum Transport {
     Snmp,
     /// It sends HTTP requests itself.
     Http,
-    /// Like `Http`, and it may need the pod's cloud identity and proxy.
+    /// Like `Http`, and it may need the pod's cloud identity and proxy. `fence_aws` and `fence_gce`
+    /// also contact the instance metadata service, so no test may run them.
     Cloud,
     /// It pastes values into a command line or a remote shell.
     Shell,
