@@ -84,8 +84,11 @@ pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
 fn begin(previous: Option<&Fence>, facts: &Facts) -> Action {
     let node = &facts.node;
     let unfenced = |it: &Fence| it.reason == Reason::Unfenced && it.heartbeat == node.heartbeat;
-    let Ok(policy) = &facts.policy else {
-        return Action::Idle;
+    // An overlap opens a fence too, which stalls: otherwise nobody would hear of the dead node.
+    let policy = match &facts.policy {
+        Ok(policy) => Some(policy.name.clone()),
+        Err(Reason::OverlappingPolicies) => None,
+        Err(_) => return Action::Idle,
     };
     if matches!(node.ready, Ready::True | Ready::False) || previous.is_some_and(unfenced) {
         return Action::Idle;
@@ -99,7 +102,7 @@ fn begin(previous: Option<&Fence>, facts: &Facts) -> Action {
         episode: previous.map_or(1, |it| it.episode.saturating_add(1)),
         heartbeat: node.heartbeat.clone(),
         boot_id: node.boot_id.clone(),
-        policy: Some(policy.name.clone()),
+        policy,
         method: None,
         power_off_time: None,
         start_times: previous

@@ -24,6 +24,8 @@ pub enum Evidence {
     },
     /// The machine stopped a moment ago. The proof expires, and cannot be read again.
     Expiring,
+    /// The device cannot tell whether the machine runs, but has just seen that it has power.
+    PowerRemains,
 }
 
 /// Why a method's `Off` is not proof.
@@ -36,6 +38,8 @@ pub enum Doubt {
     MaybeSuspended,
     /// It has not lasted for [`OFF_MUST_LAST`].
     TooRecent,
+    /// Another device sees that the machine has power.
+    PowerRemains,
 }
 
 impl Doubt {
@@ -50,6 +54,7 @@ impl Doubt {
                 "reports Off, as it would for a suspended machine; see the method's acceptRisks"
             }
             Self::TooRecent => "reports Off, which must last 15 s after a power-off command",
+            Self::PowerRemains => "reports Off, but another method sees that the machine has power",
         }
     }
 }
@@ -82,6 +87,7 @@ impl History {
         let unknown_feed = readings.iter().any(|(device, evidence)| {
             (device.power, *evidence) == (Power::Unknown, Evidence::Feeds)
         });
+        let has_power = readings.iter().any(|it| it.1 == Evidence::PowerRemains);
         let mut doubts = Vec::new();
         for (device, evidence) in readings {
             if device.power == Power::On {
@@ -97,6 +103,7 @@ impl History {
             // Powering a suspended machine on would resume it.
             device.can_switch &= !maybe_suspended;
             let doubt = match evidence {
+                _ if has_power => Doubt::PowerRemains,
                 Evidence::Feeds if unknown_feed => Doubt::OtherFeed,
                 Evidence::OffOrSuspended { accepted: false } if maybe_suspended => {
                     Doubt::MaybeSuspended

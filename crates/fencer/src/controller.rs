@@ -12,13 +12,13 @@ use kube::runtime::controller::{self, Action as Next};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use swimlet_cluster::Fault;
-use swimlet_fence::{Action, Fence, Memory, Phase, Power, Ready, Reason, decide};
+use swimlet_fence::{Action, Evidence, Fence, Memory, Phase, Power, Ready, Reason, decide};
 use swimlet_policy::{Method, NodeFence};
 use swimlet_telemetry::catalogue::fencer::ACTIONS;
 use tokio::time::Instant;
 
 use crate::cache::CachedNode;
-use crate::device::{State, method};
+use crate::device::{CHASSIS_ON, State, method};
 use crate::observe::{self, Observed};
 use crate::{Context, health, lock, release, status};
 
@@ -219,6 +219,10 @@ impl Reconciler {
         let results = join_all(reads).await;
         let (mut readings, mut errors) = (Vec::new(), Vec::new());
         for (method, result) in methods.into_iter().zip(results) {
+            let evidence = match &result {
+                Err(problem) if problem.reason == CHASSIS_ON => Evidence::PowerRemains,
+                _ => method::evidence(method),
+            };
             let power = match result {
                 Ok(State::Off) => Power::Off,
                 Ok(State::On) => Power::On,
@@ -233,7 +237,7 @@ impl Reconciler {
                 can_switch: method::can_switch(method),
                 timeout_s: method.timeout_seconds.into(),
             };
-            readings.push((device, method::evidence(method)));
+            readings.push((device, evidence));
         }
         for (method, doubt) in progress.memory.assess(began, fence, readings) {
             errors.push(format!("{method}: {}", doubt.message()));

@@ -23,6 +23,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const UNAUTHORIZED: &str = "Unauthorized";
 /// The reason of a [`Problem`] if an agent does not tell a rejected account from other failures.
 const LOGIN_FAILED: &str = "LoginFailed";
+/// The reason of a [`Problem`] if a system reports `Off` while its chassis has power.
+pub(crate) const CHASSIS_ON: &str = "ChassisOn";
 
 /// The power state that a device reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

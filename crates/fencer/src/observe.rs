@@ -87,6 +87,7 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
     let all = context.nodes.state();
     let resolved = resolve(&policies, node.labels());
     let policy = resolved.fencing().map(|(policy, _)| policy.clone());
+    let wants_fencing = (resolved.policies().iter()).any(|it| it.spec.fencing.is_some());
     let spec = object.as_ref().map(|object| &object.spec);
     let facts = Facts {
         now: Timestamp::now().as_second(),
@@ -100,7 +101,7 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
         policy: policy
             .as_ref()
             .and_then(|policy| settings(policy, &all))
-            .ok_or(if resolved.overlaps() {
+            .ok_or(if resolved.overlaps() && wants_fencing {
                 Reason::OverlappingPolicies
             } else {
                 Reason::NoPolicy

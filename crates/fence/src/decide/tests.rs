@@ -100,6 +100,36 @@ fn a_policy_that_stops_fencing_stops_a_fence_in_progress() {
 }
 
 #[test]
+fn a_dead_node_with_overlapping_policies_gets_a_stalled_fence() {
+    let mut facts = facts(&[Power::Off]);
+    facts.policy = Err(Reason::NoPolicy);
+    assert_eq!(decide(None, &facts), Action::Idle);
+    facts.policy = Err(Reason::OverlappingPolicies);
+    let Action::Save(opened) = decide(None, &facts) else {
+        panic!("no fence was opened");
+    };
+    let waiting = saved(&opened, &facts);
+    assert_eq!(waiting.reason, Reason::OverlappingPolicies);
+    assert!(waiting.reason.is_stalled());
+}
+
+#[test]
+fn no_off_is_proof_while_another_device_sees_power() {
+    let devices = facts(&[Power::Off, Power::Unknown])
+        .readings
+        .unwrap()
+        .devices;
+    let fence = fence(Phase::Admitted, Reason::Admitted);
+    let doubts = |second| {
+        let readings = devices.iter().cloned().zip([Evidence::Machine, second]);
+        Memory::default().assess(Duration::ZERO, &fence, readings.collect())
+    };
+    assert_eq!(doubts(Evidence::Machine), []);
+    let doubt = ("m0".to_owned(), Doubt::PowerRemains);
+    assert_eq!(doubts(Evidence::PowerRemains), [doubt]);
+}
+
+#[test]
 fn the_taint_goes_on_return_even_without_a_policy_or_a_leader() {
     let mut facts = facts(&[]);
     (facts.policy, facts.leader) = (Err(Reason::NoPolicy), None);

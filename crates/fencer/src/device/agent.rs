@@ -148,7 +148,7 @@ impl Agent {
             excerpt => excerpt,
         };
         let message = format!("the fence agent {end} for action={}: {detail}", run.action);
-        Problem::new(log::reason(&run.log), message)
+        Problem::new(log::reason(&self.program, &run.log), message)
     }
 
     async fn read_outlet(&self, input: &str) -> Result<State, Problem> {

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use self::client::{Client, bad_answer, link};
-use super::{Credentials, Device, Problem, READ_TIMEOUT, State, within};
+use super::{CHASSIS_ON, Credentials, Device, Problem, READ_TIMEOUT, State, UNAUTHORIZED, within};
 use crate::lock;
 
 const SERVICE_ROOT: &str = "/redfish/v1/";
@@ -175,9 +175,17 @@ impl Redfish {
             .map_or(&[][..], Vec::as_slice);
         for entry in all.iter().take(CHASSIS_MAX) {
             let chassis = self.client.get(link(&entry["@odata.id"])?).await;
-            let chassis = chassis.map_err(|problem| Problem {
-                message: format!("cannot read the chassis: {problem}"),
-                ..problem
+            // The account has just read the system, so a refusal is no rejected login.
+            let chassis = chassis.map_err(|problem| {
+                let reason = match problem.reason {
+                    UNAUTHORIZED => "ChassisForbidden",
+                    other => other,
+                };
+                let way_out = "see the method's acceptRisks";
+                Problem::new(
+                    reason,
+                    format!("cannot read the chassis: {problem}; {way_out}"),
+                )
             })?;
             let systems = chassis["Links"]["ComputerSystems"].as_array();
             let is_shared = systems.is_some_and(|systems| systems.len() > 1)
@@ -213,7 +221,7 @@ impl Device for Redfish {
             if state == State::Off && self.chassis_has_power(&system).await? {
                 let message =
                     "the system is Off, but its chassis is not; see the method's acceptRisks";
-                return Err(Problem::new("ChassisOn", message));
+                return Err(Problem::new(CHASSIS_ON, message));
             }
             Ok(state)
         })

@@ -1,5 +1,7 @@
 //! Reads an agent's standard error, which may contain credentials.
 
+use std::path::Path;
+
 use crate::device::{LOGIN_FAILED, UNAUTHORIZED};
 
 /// What `ipmitool -v` and net-snmp print if the device rejects the account.
@@ -11,10 +13,13 @@ const REJECTED: [&str; 5] = [
     "Unknown user name",
 ];
 /// What agents print for a rejected account, and for some other failures too.
-const MAYBE_REJECTED: [&str; 3] = [
+const MAYBE_REJECTED: [&str; 5] = [
     "Unable to connect/login",
     "Unable to get PowerState",
     "Activate Session",
+    // `fence_redfish` takes the body of a 401 for the list of systems.
+    "KeyError: 'Members'",
+    "send_get_request",
 ];
 /// The length of an excerpt, in characters. A policy's status lists up to 500.
 const EXCERPT_MAX: usize = 300;
@@ -22,11 +27,13 @@ const EXCERPT_MAX: usize = 300;
 const FRAGMENT_MIN: usize = 4;
 
 /// Returns the reason of a failed run.
-pub(super) fn reason(log: &str) -> &'static str {
+pub(super) fn reason(program: &Path, log: &str) -> &'static str {
+    // This agent can end without a word after a 401.
+    let is_silent_redfish = program.ends_with("fence_redfish") && log.trim().is_empty();
     let has = |signs: &[&str]| signs.iter().any(|sign| log.contains(sign));
     if has(&REJECTED) {
         UNAUTHORIZED
-    } else if has(&MAYBE_REJECTED) {
+    } else if has(&MAYBE_REJECTED) || is_silent_redfish {
         LOGIN_FAILED
     } else {
         "AgentFailed"
@@ -84,6 +91,16 @@ fn redact(line: &str, secrets: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_that_may_be_a_rejected_login_pauses_logins() {
+        let redfish = Path::new("/usr/sbin/fence_redfish");
+        for log in ["KeyError: 'Members'\n", "Failed: send_get_request: x", "\n"] {
+            assert_eq!(reason(redfish, log), LOGIN_FAILED, "{log}");
+        }
+        assert_eq!(reason(redfish, "Failed: Timed out"), "AgentFailed");
+        assert_eq!(reason(Path::new("fence_other"), ""), "AgentFailed");
+    }
 
     #[test]
     fn an_excerpt_has_the_errors_and_no_form_of_a_secret() {

@@ -42,18 +42,19 @@ pub(crate) struct Known {
 const AGENTS: &[(Off, Transport, &str)] = &[
     (Off::Machine, Transport::Ipmi, "idrac ilo3 ilo4 ilo5 imm ipmilan ipmilanplus"),
     (Off::Machine, Transport::Snmp, "ibmblade intelmodular"),
-    (Off::Machine, Transport::Http, "cisco_ucs redfish xenapi"),
+    (Off::Machine, Transport::Http, "redfish xenapi"),
     (Off::Machine, Transport::Cloud, "gce ibm_powervs ibm_vpc openstack"),
-    (Off::Machine, Transport::Shell, "alom bladecenter drac drac5 hpblade ilo ilo2 ilo3_ssh ilo4_ssh \
-        ilo5_ssh ilo_moonshot ilo_mp ilo_ssh ironic rsa rsb"),
+    (Off::Machine, Transport::Shell, "alom bladecenter drac drac5 hds_cb hpblade ilo ilo2 \
+        ilo3_ssh ilo4_ssh ilo5_ssh ilo_moonshot ilo_mp ilo_ssh ironic rsa rsb"),
     (Off::Outlet, Transport::Snmp, "apc_snmp eaton_snmp emerson ipdu lindypdu tripplite_snmp"),
     (Off::Outlet, Transport::Http, "eps"),
-    (Off::Outlet, Transport::Shell, "apc cdu cyberpower_ssh netio raritan wti"),
-    (Off::OrSuspended, Transport::Http, "pve rhevm skalar vmware_rest vmware_soap vmware_vcloud"),
+    (Off::Outlet, Transport::Shell, "apc cdu cyberpower_ssh netio powerman raritan raritan_px3 wti"),
+    (Off::OrSuspended, Transport::Http, "cisco_ucs docker ecloud ibmz pve rhevm skalar vmware_rest \
+        vmware_soap vmware_vcloud"),
     (Off::OrSuspended, Transport::Cloud, "aliyun aws azure_arm kubevirt"),
-    (Off::OrSuspended, Transport::Shell, "amt lpar vbox virsh vmware"),
-    (Off::Nothing, Transport::Shell, "ack_manual brocade cisco_mds compute dummy evacuate \
-        heuristics_ping ifmib kdump mpath ovh rcd_serial sanbox2 sbd scsi"),
+    (Off::OrSuspended, Transport::Shell, "amt ldom lpar vbox virsh vmware zvmip"),
+    (Off::Nothing, Transport::Shell, "ack_manual brocade cisco_mds compute crosslink dummy \
+        evacuate heuristics_ping ifmib kdump mpath ovh rcd_serial sanbox2 sbd scsi"),
 ];
 
 /// Returns what is known about the program, such as `fence_ipmilan`.
@@ -62,4 +63,29 @@ pub(crate) fn lookup(program: &str) -> Option<Known> {
     let mut rows = AGENTS.iter();
     let &(off, transport, _) = rows.find(|row| row.2.split(' ').any(|it| it == name))?;
     Some(Known { off, transport })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The programs of Debian 12's package `fence-agents`.
+    const PACKAGED: &str = "ack_manual aliyun alom amt apc apc_snmp aws azure_arm bladecenter brocade \
+        cdu cisco_mds cisco_ucs compute crosslink cyberpower_ssh docker drac drac5 \
+        dummy eaton_snmp ecloud emerson eps evacuate gce hds_cb heuristics_ping \
+        hpblade ibm_powervs ibm_vpc ibmblade ibmz idrac ifmib ilo ilo2 ilo3 \
+        ilo3_ssh ilo4 ilo4_ssh ilo5 ilo5_ssh ilo_moonshot ilo_mp ilo_ssh imm \
+        intelmodular ipdu ipmilan ipmilanplus ironic kdump kubevirt ldom lindypdu \
+        lpar mpath netio openstack ovh powerman pve raritan raritan_px3 rcd_serial \
+        redfish rhevm rsa rsb sanbox2 sbd scsi skalar tripplite_snmp vbox virsh \
+        vmware vmware_rest vmware_soap vmware_vcloud wti xenapi zvmip";
+
+    #[test]
+    fn each_packaged_agent_has_exactly_one_row() {
+        for name in PACKAGED.split(' ') {
+            let rows = AGENTS.iter();
+            let rows = rows.filter(|row| row.2.split(' ').any(|it| it == name));
+            assert_eq!(rows.count(), 1, "fence_{name}");
+        }
+    }
 }
