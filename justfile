@@ -14,6 +14,10 @@ test:
 e2e *arguments:
     tests/run {{arguments}}
 
+# Random faults on a real cluster, checked by three rules: `just chaos --seed 7 --minutes 60 --leases off`.
+chaos *options:
+    tests/run --chaos {{options}}
+
 # The unit tests alone.
 fast:
     cargo test --workspace --lib
@@ -50,6 +54,10 @@ fencing-report:
 api-report:
     tests/run --prepare
     cargo test --workspace --bench api_report
+
+# What 5,000 idle nodes cost the API server and etcd with Leases off, from per-request costs; two minutes.
+proof-report:
+    cargo test --workspace --bench proof_report
 
 # What the status page costs a browser, how soon it shows a verdict, and pictures of it; three minutes.
 # What is measured is the browser, so the tests' build will do.

@@ -1,4 +1,4 @@
-# One agent per node. Agents have no API server credentials and make no API requests.
+# One agent per node. Agents have no permissions and make no API requests.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -89,6 +89,8 @@ spec:
               value: /var/run/secrets/swimlet/token
             - name: SWIMLET_CA_FILE
               value: /var/run/secrets/swimlet/ca.crt
+            - name: SWIMLET_PROOF_TOKEN_FILE
+              value: /var/run/secrets/swimlet-proof/token
             - name: SWIMLET_LOG_FORMAT
               value: json
           ports:
@@ -127,6 +129,9 @@ spec:
             - name: identity
               mountPath: /var/run/secrets/swimlet
               readOnly: true
+            - name: proof
+              mountPath: /var/run/secrets/swimlet-proof
+              readOnly: true
       volumes:
         - name: state
           emptyDir:
@@ -144,3 +149,12 @@ spec:
               - configMap:
                   name: swimlet-ca
                   optional: true
+        # While node Leases are slow or off, the agent sends this token to its own kubelet. The kubelet can deny it only
+        # while it reaches the API server. A kubelet accepts only the default audience.
+        - name: proof
+          projected:
+            defaultMode: 0440
+            sources:
+              - serviceAccountToken:
+                  expirationSeconds: 3600
+                  path: token

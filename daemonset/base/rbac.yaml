@@ -7,7 +7,7 @@ kind: ServiceAccount
 metadata:
   name: swimlet-agent
   namespace: swimlet-system
-# Agents do not use the Kubernetes API: they have no API token and no role.
+# Agents do not use the Kubernetes API. Bind no role to this account: the proof check needs a token without permissions.
 automountServiceAccountToken: false
 ---
 apiVersion: v1

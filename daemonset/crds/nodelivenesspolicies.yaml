@@ -327,7 +327,7 @@ spec:
                     type: integer
                 type: object
               maxMarked:
-                description: "How many nodes of the pool may be marked at once: a count, or a percentage that rounds up. The cluster-wide circuit breakers apply in any case."
+                description: "How many nodes of the pool may be marked on their peers' evidence alone: a count, or a percentage that rounds up. It delays further marks and does not cap them: a node is marked beyond the limit once its kubelet has left a heartbeat request unanswered for 15 s, or has missed two Lease renewals."
                 nullable: true
                 x-kubernetes-int-or-string: true
                 x-kubernetes-validations:
@@ -405,7 +405,9 @@ spec:
             - nodeSelector
             type: object
             x-kubernetes-validations:
-            - message: fencing.mode Enforce needs mode Enforce, because only marked nodes are fenced
+            - message: >-
+                fencing.mode Enforce needs mode Enforce, because swimlet changes no node that
+                it only observes
               rule: self.mode == 'Enforce' || !has(self.fencing) || self.fencing.mode == 'Observe'
           status:
             description: >-

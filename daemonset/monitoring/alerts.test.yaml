@@ -53,7 +53,7 @@ tests:
               brake: "minority"
             exp_annotations:
               summary: "Circuit breaker minority has tripped: swimlet marks only nodes whose heartbeats have also stopped"
-              description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 15 s, or has sent no heartbeat for two heartbeat periods."
+              description: "An aggregator sees half of the nodes or fewer (minority), which is a large outage or a network partition, or a pool has reached the maxMarked of its NodeLivenessPolicy (share). While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 15 s, or has sent no heartbeat for two heartbeat periods."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
   - name: "SwimletBrakeOn: tripped for one scrape, and other circuit breakers"
     interval: 30s
@@ -80,7 +80,7 @@ tests:
               cluster: "east"
             exp_annotations:
               summary: "More than 10% of the nodes became unreachable within a minute"
-              description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. It also marks nodes whose kubelets do not answer a heartbeat request. Otherwise, in a single-zone cluster, it waits for their heartbeats to stop."
+              description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. It also marks nodes whose kubelets do not answer a heartbeat request. If a kubelet cannot be asked, it waits for its heartbeats to stop."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
   - name: "SwimletManyNodesFell: a rack failed more than 5 minutes ago"
     interval: 30s
@@ -105,7 +105,7 @@ tests:
               cluster: "east"
             exp_annotations:
               summary: "More than half of the agents shut down within 5 minutes"
-              description: "The DaemonSet was deleted or a rollout is failing. swimlet no longer marks the nodes of these agents based on peer probes alone. Nodes that still have an agent can be marked, and Kubernetes' own detection is unaffected."
+              description: "The DaemonSet was deleted or a rollout is failing. Failures of these nodes take longer to detect, because fewer peers probe them and kubelets without an agent pod cannot be asked for a heartbeat. Marking is not restricted, and Kubernetes' own detection is unaffected."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcoveredbynone"
   - name: "SwimletCoveredByNone: a rolling update of the agents"
     interval: 30s
@@ -1085,6 +1085,37 @@ tests:
       - eval_time: 15m
         alertname: SwimletKubeletsOutOfReach
         exp_alerts: []
+  - name: "SwimletManyCutOffFromApi: a shared cause has lasted for half an hour"
+    interval: 30s
+    input_series:
+      - series: "swimlet_shared_cause_nodes{cluster=\"east\",instance=\"a\"}"
+        values: "12x80"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+        values: "1x240"
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: SwimletManyCutOffFromApi
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "More than 10% of the nodes lack proof of life at once"
+              description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and does not mark the nodes for it. Nodes that answer neither their peers nor a heartbeat request are still marked."
+              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
+  - name: "SwimletManyCutOffFromApi: only a follower counts one"
+    interval: 30s
+    input_series:
+      - series: "swimlet_shared_cause_nodes{cluster=\"east\",instance=\"b\"}"
+        values: "12x80"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+        values: "1x240"
+      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+        values: "0x240"
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: SwimletManyCutOffFromApi
+        exp_alerts: []
   - name: "SwimletManyCutOffFromApi: the load balancer of the API server fails"
     interval: 30s
     input_series:
@@ -1098,8 +1129,8 @@ tests:
               severity: warning
               cluster: "east"
             exp_annotations:
-              summary: "More than 5% of the nodes cannot reach the API server"
-              description: "swimlet treats this as a control plane or load balancer failure and does not mark the nodes for it. Nodes that their peers cannot reach can still be marked."
+              summary: "More than 10% of the nodes lack proof of life at once"
+              description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and does not mark the nodes for it. Nodes that answer neither their peers nor a heartbeat request are still marked."
               runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
   - name: "SwimletManyCutOffFromApi: it happened before the first scrape"
     interval: 30s

@@ -1,7 +1,7 @@
-//! What an agent checks on its own node, without any credential: its kubelet and
-//! its path to the API server.
+//! What an agent checks on its own node: its kubelet and its path to the API server.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use swimlet_mesh::Input as MeshInput;
@@ -14,6 +14,7 @@ use swimlet_transport::check;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::config::AgentConfig;
+use crate::proof::Prover;
 use swimlet_member::config::Seed;
 use swimlet_member::handle::Handle;
 
@@ -22,12 +23,13 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two of these look-ups: while the API server is away, every node looks for it each 2 s.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The three checks of this node.
+/// The checks of this node.
 pub struct SelfChecks {
     healthz: SocketAddr,
     port: SocketAddr,
     node: NodeName,
     api: Option<ApiPath>,
+    proof_token: Option<PathBuf>,
 }
 
 /// The way to the API server.
@@ -52,6 +54,7 @@ impl SelfChecks {
             SocketAddr::new(host, config.kubelet_port.get()),
             config.api_server.clone(),
         )
+        .with_proof_token(config.proof_token.clone())
     }
 
     /// The checks of a node that is given piece by piece.
@@ -61,7 +64,21 @@ impl SelfChecks {
             port,
             node,
             api: api.map(ApiPath::to),
+            proof_token: None,
         }
+    }
+
+    /// Sets the file with the token for the proof check. Without one, that check never passes.
+    #[must_use]
+    pub fn with_proof_token(mut self, file: Option<PathBuf>) -> Self {
+        self.proof_token = file;
+        self
+    }
+
+    /// Returns the proof check, which runs as a task of its own.
+    pub(crate) fn prover(&self) -> Prover {
+        let token = self.proof_token.clone();
+        Prover::new(token.map(|token| check::ProofClient::new(self.port, token)))
     }
 
     /// Checks and reports again and again. Never returns.

@@ -38,6 +38,8 @@ pub struct AgentConfig {
     pub(crate) kubelet_port: NonZeroU16,
     /// Where the kubelet serves `/healthz` in the clear.
     pub(crate) kubelet_healthz: SocketAddr,
+    /// The token that the proof check sends to this node's kubelet.
+    pub(crate) proof_token: Option<PathBuf>,
     /// The API server, for a bare TCP connect.
     pub(crate) api_server: Option<Seed>,
     /// Set if it relays for a network probe.
@@ -51,6 +53,7 @@ impl AgentConfig {
         let certificate = AgentCertificate::parse(layers, &mut errors);
         let kubelet_port = layers.required("kubelet-port", &mut errors);
         let kubelet_healthz = layers.required("kubelet-healthz", &mut errors);
+        let proof_token = layers.optional("proof-token-file", &mut errors);
         let api_server = layers.optional("api-server", &mut errors);
         let pod_network = Ports::if_enabled(layers, &mut errors);
         match (member, certificate, kubelet_port, kubelet_healthz) {
@@ -62,6 +65,7 @@ impl AgentConfig {
                     certificate,
                     kubelet_port,
                     kubelet_healthz,
+                    proof_token,
                     api_server,
                     pod_network,
                 })

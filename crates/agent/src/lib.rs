@@ -1,10 +1,11 @@
-//! `swimlet agent`: a node's member of the mesh. It has no access to the Kubernetes API, and this
+//! `swimlet agent`: a node's member of the mesh. It makes no Kubernetes API request, and this
 //! crate must not depend on a Kubernetes client (docs/adr/0003).
 
 mod checks;
 pub mod config;
 pub mod enrol;
 pub mod network_probe;
+mod proof;
 mod relay;
 
 use anyhow::Context;
@@ -12,7 +13,7 @@ use swimlet_protocol::{MemberKey, Role};
 use swimlet_roles::member::Event;
 use swimlet_telemetry::admin::{self, Metrics, Readiness};
 use swimlet_transport::{Credentials, Transport};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tracing::info;
 
 use crate::config::{AgentCertificate, AgentConfig};
@@ -100,23 +101,29 @@ async fn credentials(config: &AgentConfig) -> (Credentials, Option<Enroller>) {
 pub async fn assemble(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<(Handle, Transport)> {
     let started = start::start(spec.member, tasks).await?;
     let member = started.handle;
+    // Only the latest request matters. The initial value is never read.
+    let (proof_requests, requested) = watch::channel(member.key());
+    let prover = spec.checks.prover().run(member.clone(), requested);
+    tasks.spawn_until_stop("proof check", prover);
     tasks.spawn_until_stop("self checks", spec.checks.run(member.clone()));
     let listen = listen(
         started.events,
         spec.readiness,
         member.key(),
         spec.subscriber,
+        proof_requests,
     );
     tasks.spawn_until_stop("member events", listen);
     Ok((member, started.transport))
 }
 
-/// Sets readiness from mesh events, and passes them to the subscriber.
+/// Sets readiness from mesh events, and passes them to the subscriber and the proof check.
 async fn listen(
     mut events: mpsc::Receiver<Event>,
     readiness: Readiness,
     me: MemberKey,
     subscriber: Subscriber,
+    proof_requests: watch::Sender<MemberKey>,
 ) {
     while let Some(event) = events.recv().await {
         match event {
@@ -125,9 +132,14 @@ async fn listen(
                 subscriber.notify(me, || Activity::Mesh(event));
             }
             Event::Heard(_) => readiness.set("mesh", true),
+            Event::ProofRequested { by } => {
+                proof_requests.send_replace(by);
+            }
             // For aggregators; nobody sends or asks them of an agent.
             Event::Verified { .. }
             | Event::View { .. }
+            | Event::Proof { .. }
+            | Event::ProofsRelayed(_)
             | Event::Observers { .. }
             | Event::Refused { .. }
             | Event::Members(_) => {}

@@ -12,6 +12,7 @@ use swimlet_verdict::{
 };
 
 use super::history::{Entry, History};
+use super::proof_view;
 use super::units::ms;
 use super::view::standing;
 use swimlet_api::v1;
@@ -43,6 +44,7 @@ pub(super) fn report(
         verifiers: held.words.iter().map(|word| verifier(word, now)).collect(),
         heartbeat_ms_ago: held.heartbeat.map(|at| ms(now.since(at))),
         own_word: held.own.map(|own| own_word(own, now)),
+        proof: Some(proof_view::of_node(judge.proof_status(name))),
         marks: marks(&held),
         past,
         standing: Some(standing(judge, held.standing, now)),
@@ -67,6 +69,9 @@ fn because(held: &Explanation) -> String {
         (_, Rule::NoEcho) => "Too few peers can check the node, and its kubelet has not answered \
             a heartbeat request for at least 35 s."
             .to_owned(),
+        (_, Rule::NoPacketAndNoRequest) => "Peers have had no packet from the host for 50 s, and \
+            heartbeat requests fail."
+            .to_owned(),
         (_, Rule::AgentAnswers) => "Its agent responds to its peers.".to_owned(),
         (_, Rule::NoAgentEver) => {
             "No agent has been seen on this node, or its labels say that it runs none.".to_owned()
@@ -74,9 +79,9 @@ fn because(held: &Explanation) -> String {
         (_, Rule::AgentSaysKubeletFails) => {
             "Its agent reports that both kubelet ports are down.".to_owned()
         }
-        (_, Rule::AgentSaysApiFails) => {
-            "Its agent cannot reach the API server, and its heartbeats have stopped.".to_owned()
-        }
+        _ if held.standing.verdict == Verdict::ApiCutOff => "The node has had no proof of life \
+            for 50 s, and its kubelet has not answered a heartbeat request or renewed its Lease."
+            .to_owned(),
         (_, Rule::TakenBack) => {
             "Its kubelet reverted Ready=Unknown, but no peer has reached the node since.".to_owned()
         }
@@ -188,7 +193,7 @@ const fn change_of(verdict: Verdict) -> &'static str {
         Verdict::Alive => {
             "Several hosts cannot reach its agent or its kubelet port, and no heartbeat is seen."
         }
-        Verdict::Withheld => "The circuit breaker, hold or pause ends.",
+        Verdict::Withheld => "The circuit breaker, shared cause, hold or pause ends.",
     }
 }
 
@@ -231,9 +236,9 @@ const fn is_hindrance(rule: Rule) -> bool {
     matches!(
         rule,
         Rule::BrakeMinority
-            | Rule::BrakeShare
+            | Rule::PoolLimit
             | Rule::BrakeGraded
-            | Rule::BrakeCoveredByNone
+            | Rule::SharedCause
             | Rule::Hold
             | Rule::Paused
             | Rule::BeingRemoved
@@ -246,15 +251,14 @@ const fn hindrance(rule: Rule) -> &'static str {
         Rule::BrakeMinority => {
             "the leader sees half of the nodes or fewer (circuit breaker minority)"
         }
-        Rule::BrakeShare => {
-            "more than 55% of the nodes would be marked at once (circuit breaker share)"
-        }
+        Rule::PoolLimit => "its pool has reached the maxMarked of its NodeLivenessPolicy",
         Rule::BrakeGraded => {
             "many nodes became unreachable within a minute, and not every other zone has confirmed \
              this one (circuit breaker graded)"
         }
-        Rule::BrakeCoveredByNone => {
-            "most agents shut down within a few minutes (circuit breaker covered-by-none)"
+        Rule::SharedCause => {
+            "more than a tenth of the nodes lack proof of life at once, which points to a shared \
+             cause"
         }
         Rule::Hold => "the Node has the swimlet.dev/hold annotation",
         Rule::Paused => "all writes are paused (swimlet.dev/pause on the leader election Lease)",
@@ -270,16 +274,20 @@ const fn hindrance(rule: Rule) -> &'static str {
 /// What lets the write go on; `NODE` stands for the node's name.
 const fn way_out(rule: Rule) -> Option<&'static str> {
     Some(match rule {
-        Rule::BrakeMinority | Rule::BrakeShare => {
+        Rule::BrakeMinority => {
             "The circuit breaker resets. A node that runs an agent is exempt after BREAKER_SILENCE."
         }
         Rule::BrakeGraded => {
             "A host in every other reachable zone confirms the failure. An unanswered heartbeat \
              request exempts the node after at least 15 s."
         }
-        Rule::BrakeCoveredByNone => {
-            "The agents return. An unanswered heartbeat request exempts the node after at least \
-             15 s."
+        Rule::PoolLimit => {
+            "A marked node of its pool recovers or is deleted. The node is marked beyond the limit \
+             after BREAKER_SILENCE."
+        }
+        Rule::SharedCause => {
+            "Enough of the other nodes have proof of life again. A node that answers neither its \
+             peers nor a heartbeat request is marked in any case."
         }
         Rule::Hold => {
             "The hold expires, or you remove it with `kubectl annotate node NODE \
@@ -319,16 +327,19 @@ fn found(found: &Found) -> v1::Found {
         rounds: evidence.rounds,
         weakness: evidence.weakness.map(|weakness| {
             match weakness {
-                Weakness::OneZone => "all reports come from one zone",
                 Weakness::OnePath => "only one of the agent and kubelet ports was reachable before",
-                Weakness::ManyAtOnce => "many nodes failed at once in a single-zone cluster",
-                Weakness::NeverHeard => "no peer has reached it since this aggregator started",
+                Weakness::ManyAtOnce => {
+                    "several nodes failed at once, and its kubelet cannot be asked"
+                }
                 Weakness::OthersLive => {
                     "another node that failed at the same time has renewed its Lease since"
                 }
                 Weakness::CameBack => "its kubelet has just reverted Ready=Unknown",
-                Weakness::TakenBackLately => "kubelets reverted Ready=Unknown twice recently",
-                Weakness::FewWitnesses => "only two hosts had a path to it",
+                // The judge no longer produces these.
+                Weakness::OneZone
+                | Weakness::NeverHeard
+                | Weakness::TakenBackLately
+                | Weakness::FewWitnesses => "the evidence is weak",
             }
             .to_owned()
         }),

@@ -170,6 +170,8 @@ async fn status(State(sources): State<Sources>) -> Response {
         nodes: picture.nodes,
         zones: picture.zones,
         brakes: picture.brakes,
+        shared_cause: picture.shared_cause,
+        proof: Some(picture.proof),
         silences: picture.silences,
         regime: regime(&sources.edge.regime().borrow()),
         heartbeat_requests: Some(v1::HeartbeatRequests {

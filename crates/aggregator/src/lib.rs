@@ -16,6 +16,7 @@ mod live;
 mod log;
 mod network;
 mod pod_network;
+mod proof_view;
 mod query;
 mod request_view;
 mod reviews;

@@ -127,6 +127,7 @@ impl State {
         let next = self.revision + 1;
         let head = Head {
             brakes: sample.brakes,
+            shared_cause: sample.shared_cause,
             seen_alive: sample.seen.0,
             seen_of: sample.seen.1,
             ..head

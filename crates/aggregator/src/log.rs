@@ -1,6 +1,6 @@
 //! Log lines for the judge's notices: one message for each kind, with the details as fields.
 
-use swimlet_verdict::{Notice, StepDownReason};
+use swimlet_verdict::{Brake, Notice, StepDownReason};
 use tracing::{info, warn};
 
 /// Logs a notice. The Kubernetes client also records it as an Event.
@@ -28,6 +28,12 @@ pub(super) fn notice(notice: &Notice) {
 
 const fn message(notice: &Notice) -> &'static str {
     match notice {
+        Notice::BrakeOn {
+            brake: Brake::Share,
+        } => "a pool has reached its maxMarked; further marks wait until the kubelet is silent",
+        Notice::BrakeOn {
+            brake: Brake::CoveredByNone,
+        } => "most agents are gone; marking nodes is not restricted",
         Notice::BrakeOn { .. } => "circuit breaker tripped; marking nodes is restricted",
         Notice::BrakeOff { .. } => "circuit breaker reset",
         Notice::Pause { on: true } => "writes are paused by the swimlet.dev/pause annotation",
@@ -41,7 +47,7 @@ const fn message(notice: &Notice) -> &'static str {
         }
         Notice::Withheld { .. } => "marking the node Ready=Unknown is suppressed",
         Notice::CoveredByNone { .. } => {
-            "most agents shut down; their nodes are not marked until they return"
+            "most agents shut down; failures of their nodes take longer to detect"
         }
         Notice::TakenBack { .. } => {
             "kubelet reverted Ready=Unknown but the node is still unreachable from peers"
@@ -50,7 +56,7 @@ const fn message(notice: &Notice) -> &'static str {
             "Node was deleted but its host is still running; restart its kubelet or shut it down"
         }
         Notice::ApiCutOffMany { .. } => {
-            "many nodes cannot reach the API server; treating it as a control plane outage"
+            "many nodes lack proof of life at once; assuming a shared cause and not marking them"
         }
         Notice::UnsafeLeases => {
             "kubelets renew Leases less often than kube-controller-manager expects; healthy nodes \
@@ -83,7 +89,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use swimlet_protocol::NodeName;
-    use swimlet_verdict::{Brake, Rule};
+    use swimlet_verdict::Rule;
 
     use super::*;
 
@@ -91,8 +97,11 @@ mod tests {
     #[test]
     fn each_kind_of_notice_has_its_own_message() {
         let node = || "a".parse::<NodeName>().unwrap();
-        let brake = Brake::Share;
+        let brake = Brake::Minority;
+        let on = |brake| Notice::BrakeOn { brake };
         let notices = [
+            on(Brake::Share),
+            on(Brake::CoveredByNone),
             Notice::BrakeOn { brake },
             Notice::BrakeOff { brake },
             Notice::Pause { on: true },

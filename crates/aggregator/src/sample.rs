@@ -7,13 +7,14 @@ use swimlet_roles::Aggregator;
 use swimlet_verdict::{ReadyStatus, Rule, Verdict};
 
 use super::history::{Episode, History};
-use super::view;
+use super::{proof_view, view};
 
 /// The judge's state at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct Sample {
     pub(super) nodes: BTreeMap<NodeName, Seen>,
     pub(super) brakes: Vec<String>,
+    pub(super) shared_cause: Option<u64>,
     pub(super) seen: (u32, u32),
     pub(super) changes: u64,
     /// `None` if they have not changed.
@@ -57,6 +58,7 @@ impl Sample {
         Self {
             nodes: nodes.collect(),
             brakes: view::brakes_on(&brakes),
+            shared_cause: proof_view::shared_cause(judge),
             seen: (brakes.seen.alive, brakes.seen.of),
             changes: history.changes(),
             episodes: (history.changes() != changes).then(|| history.episodes()),

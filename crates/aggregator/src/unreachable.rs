@@ -10,18 +10,23 @@ const IN_TREE_REASON: &str = "NodeStatusUnknown";
 /// Returns whether the leader's current evidence shows the node as unreachable. Pauses and holds do
 /// not count here: the pod marker obeys them, and reports the pods as pending.
 pub(super) fn is_confirmed(judge: &Judge, node: &NodeRef) -> bool {
+    let restricted = is_tripped(&judge.brakes()) || judge.shared_cause().is_some();
     let explanation = judge.explain(&node.name);
-    explanation.is_some_and(|it| it.seen.node == *node && confirms(&it, &judge.brakes()))
+    explanation.is_some_and(|it| it.seen.node == *node && confirms(&it, restricted))
 }
 
-fn confirms(explanation: &Explanation, brakes: &Brakes) -> bool {
+/// Whether a circuit breaker restricts marking. `covered_by_none` only warns.
+const fn is_tripped(brakes: &Brakes) -> bool {
+    brakes.minority || brakes.share || brakes.graded
+}
+
+fn confirms(explanation: &Explanation, restricted: bool) -> bool {
     let found = explanation.found.as_ref();
     let unreachable = found.is_some_and(|it| it.ripe && it.verdict == Verdict::Unreachable);
     // Stopped heartbeats show that the fault is not in the leader's own view of the network.
     let ready = explanation.seen.ready.as_ref();
     let heartbeats_stopped = ready.is_some_and(|ready| ready.reason == IN_TREE_REASON);
-    let tripped = brakes.minority || brakes.share || brakes.graded || brakes.covered_by_none;
-    unreachable && explanation.may_write && (heartbeats_stopped || !tripped)
+    unreachable && explanation.may_write && (heartbeats_stopped || !restricted)
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use swimlet_verdict::{
     Standing, Verdict,
 };
 
+use super::proof_view;
 use super::request_view::{self, Census};
 use super::units::{NAMED_MAX, ms};
 use swimlet_api::v1;
@@ -27,6 +28,8 @@ pub(crate) struct Picture {
     pub(crate) brakes: Vec<String>,
     pub(crate) silences: v1::SilencesSeen,
     pub(crate) requests: v1::HeartbeatRequests,
+    pub(crate) proof: v1::ProofOfLife,
+    pub(crate) shared_cause: Option<u64>,
     /// The kubelet ports that are checked, for each Node that should run an agent.
     pub(crate) kubelets: Vec<(NodeName, Vec<SocketAddr>)>,
     /// Every Node's name.
@@ -66,6 +69,8 @@ pub(super) fn picture(aggregator: &Aggregator, now: Moment) -> Picture {
         },
         brakes: brakes_on(&brakes),
         silences: silences(judge.silences(), now),
+        proof: proof_view::census(judge),
+        shared_cause: proof_view::shared_cause(judge),
         ..Picture::default()
     };
     // Each node with the verdict Alive, and whether it has an open case.
@@ -210,7 +215,7 @@ fn counted_as(standing: &Standing) -> &'static str {
     }
 }
 
-/// Shows the nodes by verdict, the heartbeat requests and the circuit breakers.
+/// Shows the nodes by verdict, the heartbeat requests, the proof checks and the circuit breakers.
 pub(crate) fn show_gauges(judge: &Judge) {
     let mut by_verdict: BTreeMap<&'static str, u32> = BTreeMap::new();
     let mut requests = Census::default();
@@ -219,6 +224,7 @@ pub(crate) fn show_gauges(judge: &Judge) {
         requests.add(&standing, judge.request_status(&standing.node.name));
     }
     requests.show(&judge.request_stats());
+    proof_view::show(judge);
     let names = Verdict::ALL.map(Verdict::as_str);
     for name in names
         .into_iter()

@@ -51,8 +51,12 @@ pub struct Status {
     pub policies: Vec<Policy>,
     /// Why writes are paused, if they are.
     pub paused: Option<String>,
-    /// Circuit breakers that have tripped. They restrict which nodes are marked.
+    /// Circuit breakers that have tripped. All but `covered-by-none` restrict which nodes are
+    /// marked; `share` is a pool's `maxMarked`.
     pub brakes: Vec<String>,
+    /// How many nodes lack proof of life from a shared cause, and are not marked for it; null
+    /// unless there is one.
+    pub shared_cause: Option<u64>,
     /// The state of its Kubernetes client.
     pub edge: EdgeStatus,
     /// Node counts.
@@ -69,6 +73,8 @@ pub struct Status {
     pub regime: RegimeStatus,
     /// Heartbeat requests; node counts cover unmarked nodes with an agent. Null in older versions.
     pub heartbeat_requests: Option<HeartbeatRequests>,
+    /// The agents' proof checks; null in older versions.
+    pub proof: Option<ProofOfLife>,
     /// When its certificate expires, as Unix time in seconds.
     pub certificate_expires: u64,
     /// Total lifetime of its certificate, in seconds.
@@ -297,6 +303,38 @@ pub struct HeartbeatRequest {
     pub summary: String,
 }
 
+/// Unmarked nodes with an agent, by the state of their proof check. All counts are 0 while Leases
+/// are the proof of life.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ProofOfLife {
+    /// Nodes whose check passes.
+    pub passing: u64,
+    /// Nodes whose check has passed before, and fails now.
+    pub failing: u64,
+    /// Nodes whose check has not passed since their agent started.
+    pub never_passed: u64,
+    /// Nodes whose agent reports no result.
+    pub no_answer: u64,
+    /// Nodes that must keep the default Lease: their check has never passed or has no result, or
+    /// their kubelet cannot be asked for a heartbeat.
+    pub keep_lease: u64,
+    /// The first 20 of these.
+    pub keep_lease_names: Vec<String>,
+}
+
+/// An agent's check of whether its kubelet works and reaches the API server.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ProofCheck {
+    /// not-needed, no-answer, never-passed, passing or failing.
+    pub state: String,
+    /// The state in words.
+    pub summary: String,
+}
+
 /// `/v1/verdicts`: the verdict for every Node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -374,6 +412,8 @@ pub struct NodeReport {
     pub heartbeat_ms_ago: Option<u64>,
     /// The agent's last report about its own node.
     pub own_word: Option<OwnWord>,
+    /// The agent's proof check; null in older versions.
+    pub proof: Option<ProofCheck>,
     /// Lifecycle conditions, holds and labels that matter.
     pub marks: Vec<String>,
     /// Earlier decisions about the node, oldest first.

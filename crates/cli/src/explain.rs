@@ -357,6 +357,9 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
         let text = format!("heartbeat request: {}", requests::of_node(request));
         page.row("Kubelet", &text, Tone::Plain);
     }
+    if let Some(proof) = report.proof.as_ref().filter(|it| it.state != "not-needed") {
+        page.row("Proof check", &proof.summary, Tone::Plain);
+    }
     if let Some(found) = report.found.as_ref().filter(|_| standing.suspected) {
         let text = format!(
             "agent: {}; kubelet port: {}; heartbeats: {}",
@@ -455,6 +458,16 @@ mod tests {
         let report = serde_json::from_value(json!({"standing": standing})).unwrap();
         let page = page_of(report).plain();
         page.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn the_proof_check_is_shown_only_where_it_is_needed() {
+        let is_shown = |state| {
+            let report = json!({"standing": {}, "proof": {"state": state, "summary": "in words"}});
+            let page = page_of(serde_json::from_value(report).unwrap()).plain();
+            page.contains("in words")
+        };
+        assert_eq!(["failing", "not-needed"].map(is_shown), [true, false]);
     }
 
     /// Guards the page for an open case, also with an aggregator that has no heartbeat requests.

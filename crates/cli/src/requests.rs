@@ -1,4 +1,4 @@
-//! Heartbeat requests and suspect nodes in words, for `status`, `explain` and `doctor`.
+//! Heartbeat requests, proof of life and suspect nodes in words, for `status`, `explain` and `doctor`.
 
 use super::text::{age, count};
 use swimlet_api::v1;
@@ -22,6 +22,18 @@ pub(super) fn of_node(request: &v1::HeartbeatRequest) -> String {
 pub(super) fn with_agent(requests: &v1::HeartbeatRequests) -> u64 {
     let unaskable = requests.unsupported.saturating_add(requests.no_pod);
     requests.askable.saturating_add(unaskable)
+}
+
+/// The number of unmarked nodes with an agent whose Leases do not suffice as proof of life.
+pub(super) fn needing_proof(proof: &v1::ProofOfLife) -> u64 {
+    let others = [proof.failing, proof.never_passed, proof.no_answer];
+    others.into_iter().fold(proof.passing, u64::saturating_add)
+}
+
+/// Describes a shared cause that affects `nodes` nodes.
+pub(super) fn shared_cause(nodes: u64) -> String {
+    let nodes = count(nodes, "node");
+    format!("{nodes} lack proof of life at once, so swimlet does not mark them for that")
 }
 
 /// Says how many nodes can be asked.

@@ -21,6 +21,10 @@ const ZONES_MAX: usize = 24;
 /// Nodes that are listed by name; `-o json` has them all.
 const NODES_MAX: usize = 20;
 
+/// The meaning of `covered-by-none`.
+pub(super) const AGENTS_LEFT: &str =
+    "most agents shut down, so failures of their nodes take longer to detect";
+
 /// All that was seen.
 #[derive(Debug, Serialize)]
 struct Glance {
@@ -147,6 +151,11 @@ fn state(best: Option<&v1::Status>, unknown: u64) -> (String, Tone) {
             format!("Paused: {nodes}; swimlet marks no nodes"),
             Tone::Odd,
         )
+    } else if status.shared_cause.is_some() {
+        (
+            format!("Restricted: {nodes}; many nodes lack proof of life from a shared cause"),
+            Tone::Bad,
+        )
     } else if !brakes(status).is_empty() {
         (
             format!("Restricted: {nodes}; a circuit breaker has tripped"),
@@ -165,10 +174,23 @@ fn state(best: Option<&v1::Status>, unknown: u64) -> (String, Tone) {
 fn brakes(status: &v1::Status) -> Vec<&str> {
     let withheld = status.nodes.by_verdict.get(Verdict::Withheld.as_str());
     let withheld = withheld.is_some_and(|count| *count > 0);
-    let brakes = status.brakes.iter().map(String::as_str);
-    brakes
-        .filter(|brake| *brake != "paused" && (*brake != "graded" || withheld))
-        .collect()
+    breakers(status, |brake| brake != "graded" || withheld)
+}
+
+/// Names the `wanted` circuit breakers that restrict marking.
+pub(super) fn breakers(status: &v1::Status, wanted: impl Fn(&str) -> bool) -> Vec<&str> {
+    let labels = status.brakes.iter().filter(|brake| wanted(brake));
+    let named = labels.filter_map(|brake| match brake.as_str() {
+        "paused" | "covered-by-none" => None,
+        "share" => Some("share (a pool's maxMarked)"),
+        other => Some(other),
+    });
+    named.collect()
+}
+
+/// Whether most agents have shut down. It is listed with the circuit breakers, but only warns.
+pub(super) fn agents_left(status: &v1::Status) -> bool {
+    status.brakes.iter().any(|brake| brake == "covered-by-none")
 }
 
 fn leader(page: &mut Page, sight: &Sight) {
@@ -244,6 +266,12 @@ fn judging(page: &mut Page, status: &v1::Status) {
         let text = format!("{}: marking is restricted", brakes.join(", "));
         page.row("Breakers", &text, Tone::Bad);
     }
+    if let Some(nodes) = status.shared_cause {
+        page.row("Shared cause", &requests::shared_cause(nodes), Tone::Bad);
+    }
+    if agents_left(status) {
+        page.row("Warning", AGENTS_LEFT, Tone::Bad);
+    }
     let writes = &status.writes;
     let mut text = format!(
         "{} marked, {} would have been marked, {} failed; {} marked NotReady (since the aggregator \
@@ -260,6 +288,23 @@ fn judging(page: &mut Page, status: &v1::Status) {
     regime(page, &status.regime);
     if let Some(seen) = &status.heartbeat_requests {
         heartbeat_requests(page, seen);
+    }
+    if let Some(seen) = &status.proof {
+        proof(page, seen);
+    }
+}
+
+fn proof(page: &mut Page, seen: &v1::ProofOfLife) {
+    let all = requests::needing_proof(seen);
+    if all > 0 {
+        let nodes = count(all, "node");
+        let text = format!("the check passes on {} of {nodes}", seen.passing);
+        let is_well = seen.passing == all;
+        page.row(
+            "Proof",
+            &text,
+            if is_well { Tone::Plain } else { Tone::Odd },
+        );
     }
 }
 
@@ -439,6 +484,29 @@ pub(super) const GRANT: &str = "To grant access, an admin binds the ClusterRole 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Guards the first line: a shared cause restricts marking, and departed agents do not.
+    #[test]
+    fn a_shared_cause_restricts_and_departed_agents_only_warn() {
+        let words = |shared_cause: Option<u64>| {
+            let status = serde_json::json!({
+                "leads": true, "edge": {"api_answers": true, "nodes_fresh": true},
+                "brakes": ["covered-by-none"], "shared_cause": shared_cause,
+                "proof": {"passing": 2, "failing": 4},
+            });
+            let status = serde_json::from_value(status).unwrap();
+            let page = page_of(status, v1::Verdicts::default()).plain();
+            page.split_whitespace().collect::<Vec<_>>().join(" ")
+        };
+        let warned = words(None);
+        for part in ["State Working", "most agents shut down", "2 of 6 nodes"] {
+            assert!(warned.contains(part), "{warned}");
+        }
+        let restricted = words(Some(4));
+        for part in ["State Restricted", "4 nodes lack proof of life"] {
+            assert!(restricted.contains(part), "{restricted}");
+        }
+    }
 
     /// Guards the counts and the list: a node with an open case is in neither as Alive.
     #[test]

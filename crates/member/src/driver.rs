@@ -401,7 +401,7 @@ impl Driver {
             warn!(
                 member = %self.name(by),
                 suppressed,
-                "rejected a verification request from a member that is not an aggregator"
+                "rejected a verification or proof request from a member that is not an aggregator"
             );
         }
         if let Event::Mesh(event) = &event {

@@ -4,7 +4,8 @@ use swimlet_roles::member::Event;
 use swimlet_telemetry::catalogue;
 use tokio::sync::mpsc;
 
-/// Events waiting for their reader. Frames come at hundreds a second at most.
+/// Events waiting for their reader. Frames come at hundreds a second, and with Leases off, proofs at up
+/// to 2,000: one from each node in 10 s.
 const EVENTS_MAX: usize = 4_096;
 /// The last places are not for accusations: when a third of the cluster fails at once they
 /// come by the thousand, each is said again a second later, and an answer, which saves a
@@ -29,7 +30,10 @@ impl Outbox {
 
     /// Tells the owner. What finds no room is counted, and made up for.
     pub(super) fn tell(&mut self, event: Event) {
-        let repeated = event.is_repeated();
+        // Agents repeat their proofs, which must neither take an answer's place nor make the judge
+        // start over.
+        let is_proof = matches!(event, Event::Proof { .. } | Event::ProofsRelayed(_));
+        let repeated = event.is_repeated() || is_proof;
         let room = !repeated || self.events.capacity() > RESERVED;
         if !room || self.events.try_send(event).is_err() {
             self.lost |= !repeated;
@@ -48,7 +52,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use swimlet_mesh::Event as MeshEvent;
-    use swimlet_protocol::frame::{Claim, Finding};
+    use swimlet_protocol::frame::{Claim, Finding, Proof};
     use swimlet_protocol::{Generation, MemberKey};
 
     use super::*;
@@ -79,6 +83,20 @@ mod tests {
         assert_eq!(events.len(), EVENTS_MAX - RESERVED + 1);
         while let Ok(event) = events.try_recv() {
             outbox.make_up(|| unreachable!("nothing was lost for good: {event:?}"));
+        }
+    }
+
+    /// Guards the largest cluster: a second of proofs fits, and more of them cost only proofs.
+    #[test]
+    fn proofs_of_2000_nodes_fit_and_leave_room_for_answers() {
+        let (mut outbox, mut events) = Outbox::new();
+        let (by, proof) = (MemberKey(1), Proof::default());
+        for (burst, queued) in [(2_000, 2_000), (20_000, EVENTS_MAX - RESERVED)] {
+            (0..burst).for_each(|_| outbox.tell(Event::Proof { by, proof }));
+            assert_eq!(events.len(), queued);
+        }
+        while events.try_recv().is_ok() {
+            outbox.make_up(|| unreachable!("nothing was lost for good"));
         }
     }
 

@@ -315,7 +315,12 @@ impl Mesh {
             Frame::Reports(reports) => self.on_self_reports(now, from, reports.into_vec()),
             Frame::Leave(leave) => self.on_leave(now, from, leave),
             // The verifier and the judge handle these before they reach the mesh.
-            Frame::Verify(_) | Frame::Verified(_) | Frame::View(_) => {
+            Frame::Verify(_)
+            | Frame::Verified(_)
+            | Frame::View(_)
+            | Frame::ProofRequest
+            | Frame::Proof(_)
+            | Frame::Proofs(_) => {
                 self.rt.stats.dropped_unasked += 1;
             }
         }

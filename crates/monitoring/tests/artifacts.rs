@@ -160,6 +160,8 @@ fn the_first_page_explains_every_verdict_and_reason() {
         Rule::BrakeShare,
         Rule::BrakeGraded,
         Rule::BrakeCoveredByNone,
+        Rule::PoolLimit,
+        Rule::SharedCause,
         Rule::Hold,
         Rule::Paused,
         Rule::BeingRemoved,

@@ -37,7 +37,7 @@ use crate::{Condition, Fencing, FencingStatus, LabelSelector, Limit};
 #[serde(rename_all = "camelCase")]
 #[schemars(extend("x-kubernetes-validations" = [{
     "rule": "self.mode == 'Enforce' || !has(self.fencing) || self.fencing.mode == 'Observe'",
-    "message": "fencing.mode Enforce needs mode Enforce, because only marked nodes are fenced",
+    "message": "fencing.mode Enforce needs mode Enforce, because swimlet changes no node that it only observes",
 }]))]
 #[non_exhaustive]
 pub struct NodeLivenessPolicySpec {
@@ -52,8 +52,10 @@ pub struct NodeLivenessPolicySpec {
     /// Cautious (15 s). If unset, the aggregators' profile applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profile: Option<Profile>,
-    /// How many nodes of the pool may be marked at once: a count, or a percentage that rounds up.
-    /// The cluster-wide circuit breakers apply in any case.
+    /// How many nodes of the pool may be marked on their peers' evidence alone: a count, or a
+    /// percentage that rounds up. It delays further marks and does not cap them: a node is marked
+    /// beyond the limit once its kubelet has left a heartbeat request unanswered for 15 s, or has
+    /// missed two Lease renewals.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_marked: Option<Limit>,
     /// Releases the pods and volumes of an unreachable node once its machine is proven to be off.

@@ -51,6 +51,13 @@ pub enum Frame {
     Leave(Leave),
     /// The share of the cluster that the sender sees alive. Only aggregators exchange it.
     View(View),
+    /// An aggregator's request that an agent check whether its kubelet reaches the API server, and
+    /// answer with [`Frame::Proof`].
+    ProofRequest,
+    /// The answer to [`Frame::ProofRequest`]. The agent also sends it when the check fails or recovers.
+    Proof(Proof),
+    /// Agents' answers, which the aggregator that got them relays to the other aggregators.
+    Proofs(Bounded<(MemberKey, Proof), REPORTS_MAX>),
 }
 
 /// The membership updates carried in one frame.
@@ -212,6 +219,16 @@ pub enum Check {
     Failing,
     /// The check has never succeeded, so its failure is not evidence.
     NeverWorked,
+}
+
+/// The state of an agent's proof check: whether its kubelet works and reaches the API server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Proof {
+    /// Milliseconds since the check last passed. `None` if it never has, so that its failure is
+    /// no evidence.
+    pub passed_ms: Option<u32>,
+    /// Milliseconds since the first of the failed checks that followed; `None` while it passes.
+    pub failing_ms: Option<u32>,
 }
 
 /// An aggregator's request for active verification.

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod members;
+mod relay;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,6 +20,7 @@ use swimlet_verdict::{
 use crate::baseline::KubeletPort;
 use crate::member::{self, Event};
 use members::Known;
+use relay::ProofRelay;
 
 /// The delay after [`Aggregator::next_wake`] beyond which the process counts as paused or starved.
 /// A busy machine is a few tenths of a second late; the shortest failure threshold is one second.
@@ -52,6 +54,7 @@ pub struct Aggregator {
     unreachable: BTreeMap<NodeName, (u64, MemberKey)>,
     nodes_changed: bool,
     view_due: Moment,
+    relay: ProofRelay,
     outputs: VecDeque<Output>,
     /// What this process did itself since the last call.
     worked: Duration,
@@ -150,6 +153,7 @@ impl Aggregator {
             unreachable: BTreeMap::new(),
             nodes_changed: false,
             view_due: now,
+            relay: ProofRelay::default(),
             outputs: VecDeque::new(),
             worked: Duration::ZERO,
             stats: Stats::default(),
@@ -171,6 +175,9 @@ impl Aggregator {
         }
         if now >= self.view_due {
             self.show(now);
+        }
+        if let Some(frame) = self.relay.take(now) {
+            self.send_to_others(&frame);
         }
     }
 
@@ -204,8 +211,8 @@ impl Aggregator {
     /// Returns the latest time at which to send [`Input::Wake`].
     #[must_use]
     pub fn next_wake(&self) -> Moment {
-        let wake = self.judge.next_wake();
-        wake.map_or(self.view_due, |wake| wake.min(self.view_due))
+        let wakes = self.judge.next_wake().into_iter().chain(self.relay.due());
+        wakes.fold(self.view_due, Moment::min)
     }
 
     /// Returns whether a call at `now` is so late that the process must have been paused. The
@@ -326,6 +333,10 @@ impl Aggregator {
                     self.ask(round, ask);
                 }
             }
+            Wish::RequestProof(to) => {
+                let frame = Frame::ProofRequest;
+                self.order(member::Input::SendIfLinked { to, frame });
+            }
             Wish::ReadLease(node) => self.put(Output::ReadLease(node)),
             Wish::RequestHeartbeat(request) => self.put(Output::RequestHeartbeat(request)),
             Wish::StepDown { reason } => self.put(Output::StepDown(reason)),
@@ -370,9 +381,13 @@ impl Aggregator {
         }
         self.put(Output::Stand(self.judge.may_stand()));
         let SeenShare { alive, of } = self.judge.seen();
+        self.send_to_others(&Frame::View(View { alive, of }));
+    }
+
+    fn send_to_others(&mut self, frame: &Frame) {
         let others: Vec<_> = self.aggregators().filter(|key| *key != self.me).collect();
         for to in others {
-            let frame = Frame::View(View { alive, of });
+            let frame = frame.clone();
             self.order(member::Input::Send { to, frame });
         }
     }

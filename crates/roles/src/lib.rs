@@ -11,6 +11,7 @@
 //! | [`Member`] | both | the SWIM member, frames awaiting a link, verification and its baseline |
 //! | [`Verifier`] | [`Member`] | checks agents and kubelet ports for aggregators; keeps the baseline |
 //! | [`SelfChecks`] | agents | turns the results of checks on the agent's own node into reports |
+//! | [`ProofCheck`] | agents | checks that the kubelet reaches the API server, while the leader asks for that |
 //! | [`Aggregator`] | aggregators | owns the judge, feeds it and turns its outputs into actions |
 //!
 //! The binary and the simulator connect them in the same way:
@@ -28,6 +29,7 @@ pub mod aggregator;
 pub mod baseline;
 pub mod checks;
 pub mod member;
+pub mod proof;
 mod sweep;
 pub mod verifier;
 
@@ -35,4 +37,5 @@ pub use aggregator::Aggregator;
 pub use baseline::{Baseline, KubeletPort};
 pub use checks::SelfChecks;
 pub use member::Member;
+pub use proof::ProofCheck;
 pub use verifier::Verifier;

@@ -115,6 +115,11 @@ impl Member {
         match input {
             Input::Mesh(input) => self.take(now, input),
             Input::Send { to, frame } => self.send_or_dial(now, to, frame),
+            Input::SendIfLinked { to, frame } => {
+                if self.links.contains_key(&to) {
+                    self.put(Output::Send { to, frame });
+                }
+            }
             Input::Verdict { subject, down } => {
                 if let Some(known) = self.mesh.member(subject) {
                     let generation = known.record.generation;
@@ -245,6 +250,14 @@ impl Member {
             Frame::View(view) => {
                 if by_aggregator() {
                     self.emit(Event::View { by, view });
+                }
+            }
+            Frame::ProofRequest if by_aggregator() => self.emit(Event::ProofRequested { by }),
+            Frame::ProofRequest => self.emit(Event::Refused { by }),
+            Frame::Proof(proof) => self.emit(Event::Proof { by, proof }),
+            Frame::Proofs(proofs) => {
+                if by_aggregator() {
+                    self.emit(Event::ProofsRelayed(proofs.into_vec()));
                 }
             }
             frame => {

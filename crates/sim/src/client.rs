@@ -60,6 +60,7 @@ struct Reported {
     leads: Option<bool>,
     watch: Option<WatchHealth>,
     regime: RegimeSeen,
+    leases_suffice: Option<bool>,
 }
 
 /// What a call in flight is for.
@@ -423,10 +424,19 @@ impl KubeClient {
             }
             regime::Action::Sleep(until) => {
                 self.observer_due = until;
-                let seen = self.observer.report(now).seen();
-                if std::mem::replace(&mut self.reported.regime, seen) != seen {
-                    return vec![Task::Tell(Input::Regime(seen))];
-                }
+                let mut report = self.observer.report(now);
+                // The real client reads it from the controller managers' flags.
+                let grace = env.topology().in_tree_grace.duration();
+                report.rule.grace_s = (!grace.is_zero()).then_some(grace.as_secs_f64());
+                let (seen, suffice) = (report.seen(), report.leases_suffice());
+                let reported = &mut self.reported;
+                let inputs = [
+                    (std::mem::replace(&mut reported.regime, seen) != seen)
+                        .then_some(Input::Regime(seen)),
+                    (reported.leases_suffice.replace(suffice) != Some(suffice))
+                        .then_some(Input::LeasesSuffice(suffice)),
+                ];
+                return inputs.into_iter().flatten().map(Task::Tell).collect();
             }
         }
         Vec::new()

@@ -104,6 +104,8 @@ pub(crate) enum ProcessEvent {
         answer: PortAnswer,
         host: Option<NodeId>,
     },
+    /// A proof check timed out.
+    ProofFailed,
     /// A lying agent sends its next false reports.
     Lie,
 }

@@ -304,6 +304,12 @@ pub enum Fault {
         /// The nodes whose kubelets do not echo.
         target: Target,
     },
+    /// Kubelets answer 401 to the token of the proof check, as after it expired, its signing key was
+    /// rotated or its ServiceAccount was deleted.
+    TokenRejected {
+        /// The nodes whose proof check fails.
+        target: Target,
+    },
 }
 
 impl Fault {
@@ -326,6 +332,7 @@ impl Fault {
             | Self::Remove { target, .. }
             | Self::Liar { target }
             | Self::DeafWatch { target }
+            | Self::TokenRejected { target }
             | Self::Hold { target } => Some(target),
             Self::Cut { from, .. } | Self::Loss { from, .. } => Some(from),
             Self::Roll { .. }

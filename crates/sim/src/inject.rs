@@ -202,6 +202,11 @@ impl Injector {
                     machines.kubelets.set_deaf_watch(now, *node, on);
                 }
             }
+            Fault::TokenRejected { .. } => {
+                for node in nodes {
+                    machines.kubelets.set_token_rejected(*node, on);
+                }
+            }
             Fault::Hold { .. } => {
                 for node in nodes {
                     machines.api.set_hold(machines.env, *node, on);

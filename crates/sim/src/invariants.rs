@@ -1,56 +1,24 @@
 //! What must hold in every run, whatever goes wrong in it.
 //!
-//! Each invariant is a checker over the records and the truth, and each is shown to be
-//! able to fail by a forged run (`invariants/tests.rs`).
+//! Each invariant is a checker over the records and the ground truth. The first three are those of
+//! `swimlet-checker`, which lists their exemptions. The others have none.
 //!
 //! | invariant | says |
 //! | --- | --- |
-//! | [`Name::Answering`] | a node that answered anyone healthy within the persistence time is not written as unreachable |
-//! | [`Name::Innocent`] | a node with which nothing was wrong in the last 10 s is not written |
-//! | [`Name::Patience`] | where the data plane lives we are not faster than in-tree |
-//! | [`Name::Fresh`] | the evidence of every write began after the kubelet's last write |
-//! | [`Name::Once`] | one piece of evidence leads to one write, by one writer |
-//! | [`Name::Obedient`] | a pause and a hold stop writes |
-//! | [`Name::Newest`] | what a member holds of another does not stay older than what it held |
+//! | [`Name::NotLater`] | a node whose kubelet cannot renew a Lease is marked within 85 s |
+//! | [`Name::NotWrong`] | a node whose kubelet could renew a Lease is not marked |
+//! | [`Name::NotHasty`] | a host that still answers is not marked within 50 s of its failure |
+//! | [`Name::Fresh`] | the evidence of every mark began after the kubelet's last status update |
+//! | [`Name::Once`] | one piece of evidence leads to one mark, by one aggregator |
+//! | [`Name::Obedient`] | a pause and a hold stop marks |
+//! | [`Name::Newest`] | a member's entry for another does not stay older than it once was |
 //! | [`Name::Healed`] | every live member of a quiet network is seen by all |
-//! | [`Name::Recovered`] | in a quiet network somebody leads, and holds whoever is well alive |
-//! | [`Name::Bounded`] | nobody knows more members than there are names |
-//! | [`Name::Complete`] | a real crash is written, or a reason is given why not; with an agent pod, within 50 s |
-//! | [`Name::Living`] | a node whose kubelet is healthy and has a live watch is not marked |
-//!
-//! # Exemptions
-//!
-//! `answering` exempts nodes that were degraded or cut off from half of their peers, and allows 2 s
-//! for an answer to reach the leader. Neither it nor `innocent` applies to a kubelet whose watch
-//! has been deaf for more than 45 s while the leader is in a minority partition, because the leader
-//! cannot tell that node from a dead one. `living` needs a running agent pod. It does not apply
-//! within 10 s of an API server fault, `requests_denied`, `weather` or a fault on the leader's
-//! host, or after the leader's rate limit has postponed a request.
-//!
-//! `complete` allows 60 s and two heartbeat periods after the last fault. They are suspended by a
-//! circuit breaker, hold, pause or lack of verifiers. Its 50 s for a node with an agent pod have
-//! these exemptions:
-//!
-//! | Condition | The 50 s |
-//! | --- | --- |
-//! | A new leader is elected | Restart |
-//! | A pause, a frozen aggregator, or a `liar`, who claims to have reached the node | Start when it ends |
-//! | The node is on hold or has no verdict at the leader | Start when it ends |
-//! | The node has no running agent pod, its kubelet is older than 1.34, or its watch is deaf | Start when it ends |
-//! | The node was marked twice before, so flap damping may apply | Do not apply |
-//! | The leader's rate limit has postponed a request | Start again |
-//! | The kubelet's watch was deaf, or its host `sick`, in the 10 s before the power loss | Do not apply |
-//! | `api_down`, `api_slow`, `watch_lag`, `requests_denied` or `deaf_watch` | Start 50 s after it ends |
-//! | A node with an API server crashes | Start 50 s later |
-//! | No aggregator leads, or the leader's host is degraded or cannot reach the API server | Start 50 s after it ends |
-//! | Any node that has power is degraded or has a kubelet that does not work | Start 50 s after it ends |
-//! | No healthy kubelet is left to echo a control request | Start 50 s after it ends |
-//! | Some peers could not reach the node before its crash, and within 120 s the leader reached at most half of the nodes | Grow by 10 s |
-//! | A `cut` rejects packets, so the host seems alive | Grow by 15 s |
+//! | [`Name::Recovered`] | in a quiet network an aggregator leads, and finds healthy nodes alive |
+//! | [`Name::Bounded`] | no member knows more members than there are names |
 
-mod echoes;
 mod mesh;
 mod recovered;
+mod rules;
 mod writes;
 
 #[cfg(test)]
@@ -60,14 +28,14 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::Serialize;
+use swimlet_checker::Tally;
 use swimlet_protocol::{MemberState, Moment};
-use swimlet_verdict::constants::STATUS_REPORT_PERIOD;
 use swimlet_verdict::{Rule, Verdict};
 
 use crate::fault::KubeletState;
 use crate::record::{MemberId, NodeId, Reach, Record, Truth};
-use crate::topology::{Profile, Topology};
-use crate::units::{Ppm, Span};
+use crate::topology::Topology;
+use crate::units::Ppm;
 
 pub(crate) use mesh::live;
 
@@ -75,13 +43,11 @@ pub(crate) use mesh::live;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Name {
-    /// No `NodeUnreachableFromPeers` about a node that answered anyone healthy within the
-    /// persistence time, the last [`ANSWER_ARRIVES_WITHIN`] not counted.
+    /// No longer produced: see [`Name::NotWrong`].
     Answering,
-    /// No write about a node with which nothing was wrong in the last [`INNOCENT_FOR`].
+    /// No longer produced: see [`Name::NotWrong`].
     Innocent,
-    /// No write about a failing kubelet or a lost way to the API server before
-    /// [`PATIENCE`].
+    /// No longer produced: see [`Name::NotHasty`].
     Patience,
     /// Every write's evidence began after the last observed write of the kubelet.
     Fresh,
@@ -98,12 +64,29 @@ pub enum Name {
     Recovered,
     /// Memory is bounded by names.
     Bounded,
-    /// A crashed node is marked in time, within [`MARKED_WITHIN`] if it has an agent pod.
-    /// The module's documentation lists the exemptions.
+    /// No longer produced: see [`Name::NotLater`].
     Complete,
-    /// A node is not marked if its kubelet was healthy and had a live watch for [`INNOCENT_FOR`],
-    /// whatever its peers can reach.
+    /// No longer produced: see [`Name::NotWrong`].
     Living,
+    /// [`swimlet_checker::Rule::NotLater`].
+    NotLater,
+    /// [`swimlet_checker::Rule::NotWrong`].
+    NotWrong,
+    /// [`swimlet_checker::Rule::NotHasty`].
+    NotHasty,
+}
+
+/// What is true of a node now, besides its [`Truth`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NodeFacts {
+    /// Since when it has had a running agent pod.
+    pub pod_since: Option<Moment>,
+    /// When its kubelet last echoed a heartbeat request.
+    pub echoed: Option<Moment>,
+    /// Whether a fault of its own makes it lose packets.
+    pub is_lossy: bool,
+    /// Whether its Ready condition is Unknown.
+    pub is_unknown: bool,
 }
 
 /// What a checker may ask about a run. A [`World`](crate::World) knows it all; tests forge it.
@@ -148,21 +131,28 @@ pub trait Facts {
     fn echoes_since(&self, _node: NodeId) -> Option<Moment> {
         None
     }
-    /// Returns when the kubelet's watch was last deaf, if that lasted for more than 45 s.
+    /// No longer used.
     fn watch_broken_at(&self, _node: NodeId) -> Option<Moment> {
         None
     }
-    /// Returns how often the leader's rate limit has postponed heartbeat requests.
+    /// No longer used.
     fn requests_postponed(&self) -> u64 {
         0
+    }
+    /// Returns what is true of a node now, besides its [`Truth`].
+    fn node(&self, _node: NodeId) -> NodeFacts {
+        NodeFacts::default()
+    }
+    /// Returns the host of the aggregator that leads, unless its process is frozen.
+    fn leader_host(&self) -> Option<NodeId> {
+        None
     }
 }
 
 /// A member with which nothing was wrong for so long is innocent. The anomaly grid's
 /// measure of a false write: about a member not sick then or in the last 10 s.
 pub const INNOCENT_FOR: Duration = Duration::from_secs(10);
-/// In-tree's 50 s of silence, counted from the last heartbeat, which may lie 10 s before
-/// the failure.
+/// No longer used.
 pub const PATIENCE: Duration = Duration::from_secs(40);
 /// Every live member of a network that has been quiet for so long is seen by all. A
 /// member that was held dead is dialled again within 60 s, and anti-entropy meets everyone in
@@ -176,15 +166,11 @@ pub const RECOVERED_WITHIN: Duration = Duration::from_secs(120);
 /// that a clock that lied does not stay for ever; the member's own word ends that with the
 /// next link to it or the next anti-entropy, as in [`HEALED_WITHIN`].
 pub const NEWEST_WITHIN: Duration = Duration::from_secs(120);
-/// An answer is on its way to whoever writes for so long: a round of verification a second,
-/// its time limit, and the write itself. Who came back to life within that time may be
-/// written on what was true before.
+/// No longer used.
 pub const ANSWER_ARRIVES_WITHIN: Duration = Duration::from_secs(2);
-/// A real crash is written within this time of the last disturbance, and two periods of
-/// heartbeats: takeover of the Lease 14 s, a new leader's own interval, 15 s of silence in
-/// `cautious`, rounds; the rest is room.
+/// No longer used.
 pub const WRITTEN_WITHIN: Duration = Duration::from_secs(60);
-/// The time within which a node with an agent pod is marked after it lost power.
+/// No longer used: see [`swimlet_checker::MARKED_WITHIN`].
 pub const MARKED_WITHIN: Duration = Duration::from_secs(50);
 /// The time within which a pause takes effect; it is read at the next renewal of the leader Lease.
 pub const PAUSE_SEEN_WITHIN: Duration = Duration::from_secs(10);
@@ -220,6 +206,11 @@ trait Checker {
     /// Looks around. Called about once a second of the world.
     fn look(&mut self, facts: &dyn Facts, found: &mut Found<'_>) {
         let _ = (facts, found);
+    }
+
+    /// Returns the counts of the three rules, if this checker has them.
+    fn tally(&self) -> Option<&Tally> {
+        None
     }
 }
 
@@ -259,15 +250,10 @@ impl Invariants {
     pub fn all() -> Self {
         Self {
             checkers: vec![
-                Box::new(writes::Answering),
-                Box::new(writes::Innocent),
-                Box::new(writes::Patience),
+                Box::new(rules::Rules::default()),
                 Box::new(writes::Fresh),
                 Box::new(writes::Once::default()),
                 Box::new(writes::Obedient::default()),
-                Box::new(writes::Complete::default()),
-                Box::new(echoes::Prompt::default()),
-                Box::new(echoes::Living::default()),
                 Box::new(mesh::Newest::default()),
                 Box::new(mesh::Healed::default()),
                 Box::new(recovered::Recovered::default()),
@@ -301,6 +287,13 @@ impl Invariants {
         }
     }
 
+    /// Returns how many failures and marks were held to the three rules, and how many were exempt.
+    #[must_use]
+    pub fn tally(&self) -> Tally {
+        let tally = self.checkers.iter().find_map(|checker| checker.tally());
+        tally.cloned().unwrap_or_default()
+    }
+
     /// Returns the violations found so far.
     #[must_use]
     pub fn violations(&self) -> &[Violation] {
@@ -325,6 +318,9 @@ impl Name {
             Self::Bounded => "bounded",
             Self::Complete => "complete",
             Self::Living => "living",
+            Self::NotLater => "not_later",
+            Self::NotWrong => "not_wrong",
+            Self::NotHasty => "not_hasty",
         }
     }
 }
@@ -332,25 +328,6 @@ impl Name {
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
-    }
-}
-
-/// How long a node is silent before it is written.
-pub(crate) const fn persistence(profile: Profile) -> Duration {
-    match profile {
-        Profile::Default => Duration::from_secs(4),
-        Profile::Fast => Duration::from_secs(1),
-        Profile::Cautious => Duration::from_secs(15),
-    }
-}
-
-/// The longest time between two heartbeats of a live kubelet, as a judge takes it: that of its
-/// Lease, and without one the usual period of status reports.
-pub(crate) fn heartbeat_period(topology: &Topology) -> Duration {
-    if topology.lease == Span::ZERO {
-        STATUS_REPORT_PERIOD
-    } else {
-        topology.lease.duration() / 4
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod watch;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use swimlet_protocol::Moment;
@@ -30,6 +31,8 @@ const FIRST_REPORT: Duration = Duration::from_millis(100);
 const FROZEN_RETRY: Duration = Duration::from_millis(500);
 /// How soon a kubelet tries again while its pod's status is out of date.
 const SYNC_RETRY: Duration = Duration::from_secs(1);
+/// The kubelet's `authorization.webhook.cacheUnauthorizedTTL`.
+const DENIAL_CACHED: Duration = Duration::from_secs(30);
 const ECHO_USUAL: Duration = Duration::from_millis(80);
 const ECHO_SLOW: Duration = Duration::from_millis(200);
 const ECHO_CRASH_LOOP: Duration = Duration::from_millis(1_150);
@@ -56,6 +59,9 @@ struct Kubelet {
     node_objects: u32,
     agentless: bool,
     watch: PodWatch,
+    /// When its cached denial of the agent's token expires.
+    denied_until: Cell<Moment>,
+    token_rejected: FaultCount,
 }
 
 // State and faults.
@@ -72,6 +78,8 @@ impl Kubelets {
             node_objects: 1,
             agentless,
             watch: PodWatch::default(),
+            denied_until: Cell::default(),
+            token_rejected: FaultCount::default(),
         });
     }
 
@@ -147,9 +155,29 @@ impl Kubelets {
         env.topology().kubelets_echo.then(|| running.max(live))
     }
 
-    /// When a node's watch was last deaf, if that was for longer than a lost connection explains.
-    pub(crate) fn watch_broken_at(&self, now: Moment, node: NodeId) -> Option<Moment> {
-        self.get(node).watch.broken_at(now)
+    pub(crate) fn set_token_rejected(&mut self, node: NodeId, on: bool) {
+        self.get_mut(node).token_rejected.set(on);
+    }
+
+    /// Whether the kubelet answers 403 to its agent's token. It does while it has a cached denial, or
+    /// can get one from the API server within `timeout`.
+    pub(crate) fn denies(
+        &self,
+        env: &Env,
+        api: &ApiServer,
+        node: NodeId,
+        timeout: Duration,
+    ) -> bool {
+        let (kubelet, now) = (self.get(node), env.now());
+        if !self.works(env, node) || kubelet.token_rejected.is_active() {
+            return false;
+        }
+        let can_ask =
+            api.is_reachable(env, node) && !env.hosts.is_sick(node) && api.latency() < timeout;
+        if kubelet.denied_until.get() <= now && can_ask {
+            kubelet.denied_until.set(now + DENIAL_CACHED);
+        }
+        kubelet.denied_until.get() > now
     }
 }
 
@@ -158,6 +186,7 @@ impl Kubelets {
     pub(crate) fn start(&mut self, env: &mut Env, api: &ApiServer, node: NodeId) {
         let kubelet = self.get_mut(node);
         kubelet.start += 1;
+        kubelet.denied_until.take();
         kubelet.state = KubeletState::Running;
         kubelet.report_due = env.now();
         self.schedule(env, node, KubeletTask::ReportStatus, FIRST_REPORT);

@@ -289,7 +289,7 @@ pub struct Frames {
     pub gossip: u64,
     /// The number of frames that carry failure reports to aggregators.
     pub claims: u64,
-    /// The number of frames that carry self-check reports to aggregators.
+    /// The number of frames that carry self-check reports to aggregators, or ask for them.
     pub reports: u64,
     /// Requests for active verification.
     pub verify: u64,
@@ -331,7 +331,9 @@ impl Frames {
             Frame::ProbeReport(_) => (&mut self.probe_reports, 0),
             Frame::Gossip(news) => (&mut self.gossip, news.len()),
             Frame::Claims(_) => (&mut self.claims, 0),
-            Frame::Reports(_) => (&mut self.reports, 0),
+            Frame::Reports(_) | Frame::ProofRequest | Frame::Proof(_) | Frame::Proofs(_) => {
+                (&mut self.reports, 0)
+            }
             Frame::Verify(_) => (&mut self.verify, 0),
             Frame::Verified(_) => (&mut self.verified, 0),
             Frame::Leave(_) => (&mut self.leaves, 0),

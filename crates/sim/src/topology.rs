@@ -23,8 +23,7 @@ pub struct Topology {
     pub status_report: Span,
     /// In-tree's `--node-monitor-grace-period`; zero: the controller manager writes no Unknown of its own.
     pub in_tree_grace: Span,
-    /// The threshold of the max-unhealthy circuit breaker, 1 to 100 percent; `None` for the judge's
-    /// default.
+    /// No longer used: the cluster has no limit on marked nodes. 1 to 100 percent.
     pub brake_share: Option<u8>,
     /// Whether the cluster starts already formed or cold.
     pub start: Start,
@@ -132,10 +131,34 @@ pub enum Guard {
     Baseline,
     /// The quorum circuit breaker, for a leader that sees half of the nodes or fewer.
     BrakeMinority,
-    /// The max-unhealthy circuit breaker, which limits the share of nodes marked.
+    /// No longer used: the cluster has no limit on marked nodes.
     BrakeShare,
     /// The zone-confirmation circuit breaker: every zone must confirm when many nodes fail at once.
     BrakeGraded,
+    /// Witnesses mark a silent host after the failure threshold.
+    Unreachable,
+    /// A node without proof of life is marked after the grace period.
+    NoProof,
+    /// A silent host without witnesses is marked before the grace period ends.
+    NoWitness,
+    /// A host that is silent for the grace period is marked although requests fail.
+    SilentHost,
+    /// A kubelet that is dead or hung for the grace period is marked although requests fail.
+    DeadPort,
+    /// Nodes that peers cannot check are marked by their heartbeats alone.
+    HeartbeatsExpired,
+    /// Evidence from only one path is weak.
+    OnePath,
+    /// Evidence is weak while other suspects are alive.
+    OthersLive,
+    /// Evidence is weak just after the kubelet reverted a mark.
+    CameBack,
+    /// Evidence is weak if several nodes fail at once and this one cannot be asked.
+    ManyAtOnce,
+    /// Many nodes that lack proof of life together are not marked.
+    SharedCause,
+    /// A hold or a pause stops marks.
+    Operator,
 }
 
 /// The network between hosts.

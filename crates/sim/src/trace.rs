@@ -66,6 +66,9 @@ pub(crate) fn frame_word(frame: &Frame) -> u64 {
         }
         Frame::Leave(leave) => leave.generation.0 ^ of(9, 0, u64::from(leave.incarnation.0)),
         Frame::View(view) => of(10, u64::from(view.alive), u64::from(view.of)),
+        Frame::Proofs(proofs) => of(13, 0, proofs.len() as u64),
+        Frame::ProofRequest => of(11, 0, 0),
+        Frame::Proof(proof) => of(12, 0, u64::from(proof.failing_ms.is_some())),
     }
 }
 
@@ -83,11 +86,14 @@ pub(crate) const fn frame_kind(frame: &Frame) -> usize {
         Frame::Verified(_) => 8,
         Frame::Leave(_) => 9,
         Frame::View(_) => 10,
+        Frame::ProofRequest => 11,
+        Frame::Proof(_) => 12,
+        Frame::Proofs(_) => 13,
     }
 }
 
 /// How many kinds there are.
-pub(crate) const FRAME_KINDS: usize = 11;
+pub(crate) const FRAME_KINDS: usize = 14;
 
 #[cfg(test)]
 mod tests {

@@ -10,22 +10,29 @@
     reason = "a test that cannot go on fails"
 )]
 
-use swimlet_sim::Guard;
 use swimlet_sim::invariants::Name;
 use swimlet_sim::record::{MemberId, What};
 use swimlet_sim::scenario::{Outcome, Scenario, parse, run, run_with};
+use swimlet_sim::{Guard, Span};
 
 /// Seeds that are tried until one shows the difference; with the guard all must hold.
 const SEEDS: [u64; 4] = [1, 2, 3, 4];
 
-fn scenario(name: &str) -> Scenario {
+fn file(name: &str) -> Scenario {
     let path = format!("{}/scenarios/{name}.toml", env!("CARGO_MANIFEST_DIR"));
-    text(&std::fs::read_to_string(path).unwrap())
+    parse(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 
-/// The guards must hold by themselves, so kubelets do not echo: an echo would save the node anyway.
+fn scenario(name: &str) -> Scenario {
+    without_echoes(file(name))
+}
+
 fn text(text: &str) -> Scenario {
-    let mut scenario = parse(text).unwrap();
+    without_echoes(parse(text).unwrap())
+}
+
+/// The mesh's guards must hold by themselves: an echo would save the node anyway.
+fn without_echoes(mut scenario: Scenario) -> Scenario {
     scenario.topology.kubelets_echo = false;
     scenario
 }
@@ -150,87 +157,52 @@ at = "80s"
 what.cut = { from = "all", to = { nodes = [9] }, ports = ["mesh"], both = true }
 "#;
 
+/// Each rule of the judge, and the scenario that fails without it under the given Lease setting.
+const RULES: [(Guard, &str, Option<Span>); 14] = [
+    (Guard::Unreachable, "crash-of-20", None),
+    (Guard::NoProof, "kubelet-loses-api", None),
+    (Guard::NoWitness, "no-witness-left", Some(Span::ZERO)),
+    (Guard::SilentHost, "shutdown-behind-a-webhook", None),
+    (Guard::DeadPort, "hung-host-behind-a-webhook", None),
+    (Guard::HeartbeatsExpired, "agentless-dies-relaxed", None),
+    (Guard::OnePath, "only-path-fails", None),
+    (
+        Guard::OthersLive,
+        "control-plane-node-fails-in-a-partition",
+        None,
+    ),
+    (Guard::CameBack, "away-twice-fast", None),
+    (Guard::ManyAtOnce, "zone-of-old-kubelets-loses-peers", None),
+    (Guard::Operator, "on-hold", None),
+    (Guard::SharedCause, "api-path-lost-by-many", None),
+    (
+        Guard::BrakeMinority,
+        "deaf-watch-beyond-a-partition",
+        Some(Span::ZERO),
+    ),
+    (Guard::BrakeGraded, "router-fails-with-deaf-watches", None),
+];
+
+/// The test `scenarios` shows that each of these holds with all rules on.
 #[test]
-fn the_first_brake_stops_whoever_sees_half() {
-    is_guarded(&text(MINORITY), Guard::BrakeMinority);
-}
-
-/// The leader's side is the small one and has hosts in every zone, and Leases are too slow
-/// to speak up.
-const MINORITY: &str = r#"
-name = "minority"
-shows = "The aggregators are on the small side of a partition."
-lasts = "90s"
-
-[topology]
-nodes = 20
-lease = "480s"
-
-[[fault]]
-name = "cut"
-at = "30s"
-for = "40s"
-what.partition = { target = { nodes = [0, 1, 2, 3, 4, 5, 6, 7, 8] }, ports = ["mesh", "kubelet"] }
-"#;
-
-#[test]
-fn the_second_brake_stops_beyond_its_share() {
-    let mut scenario = text(SHARE);
-    let most = |scenario: &Scenario| {
-        let writes = |outcome: &Outcome| outcome.summary.writes.len();
-        runs(scenario).iter().map(writes).max()
+fn each_rule_has_a_scenario_that_fails_without_it() {
+    let page = format!(
+        "{}/../../docs/concepts/rules.md",
+        env!("CARGO_MANIFEST_DIR")
+    );
+    let page = std::fs::read_to_string(page).unwrap();
+    let is_needless = |(rule, name, lease): &(Guard, &str, Option<Span>)| {
+        assert!(page.contains(&format!("`{name}`")), "the page lacks {name}");
+        let mut scenario = file(name);
+        if let Some(lease) = lease {
+            scenario = scenario.with_lease(*lease);
+        }
+        scenario.topology.without = vec![*rule];
+        (1..=u64::from(scenario.seeds)).all(|seed| run(&scenario, seed).unwrap().holds())
     };
-    assert!(most(&scenario) <= Some(4), "{:?}", most(&scenario));
-    scenario.topology.without = vec![Guard::BrakeShare];
-    assert!(most(&scenario) > Some(4), "{:?}", most(&scenario));
+    let needless: Vec<_> = RULES.into_iter().filter(is_needless).collect();
+    assert_eq!(needless, []);
 }
-
-/// Heartbeats are rare, so the brake is not lifted by their silence within the run.
-const SHARE: &str = r#"
-name = "share"
-shows = "Eight of twenty nodes lose power; the share is set to a fifth."
-lasts = "60s"
-open = true
-
-[topology]
-nodes = 20
-brake_share = 20
-lease = "480s"
-
-[[fault]]
-name = "dead"
-at = "20s"
-what.crash = { target = { nodes = [4, 5, 7, 8, 10, 11, 13, 14] } }
-"#;
-
-#[test]
-fn the_third_brake_asks_a_zone_that_sees_better() {
-    is_guarded(&text(ZONES), Guard::BrakeGraded);
-}
-
-/// The zone that still reaches them cannot tell the leader, and Leases are too slow to speak up.
-const ZONES: &str = r#"
-name = "zones"
-shows = "A router fails: four nodes are reached from one zone alone, which the leader's own does not reach."
-lasts = "40s"
-
-[topology]
-nodes = 30
-aggregators = 1
-lease = "480s"
-
-[[fault]]
-at = "10s"
-what.cut = { from = { zone = 0 }, to = { zone = 2 }, ports = ["mesh", "kubelet"], both = true }
-
-[[fault]]
-at = "10s"
-what.cut = { from = { nodes = [4, 7, 10, 13] }, to = { zone = 0 }, ports = ["mesh", "kubelet"], both = true }
-
-[[fault]]
-at = "10s"
-what.cut = { from = { nodes = [4, 7, 10, 13] }, to = { zone = 1 }, ports = ["mesh", "kubelet"], both = true }
-"#;
 
 /// Without a guard the invariants see it too: they are what exploration judges by.
 #[test]
@@ -239,9 +211,9 @@ fn invariants_see_what_a_missing_guard_lets_through() {
     scenario.open = true;
     scenario.expects.clear();
     scenario.topology.without = vec![Guard::Verification];
-    let innocent = |outcome: &Outcome| {
+    let is_wrong = |outcome: &Outcome| {
         let mut failures = outcome.failures.iter();
-        failures.any(|failure| failure.invariant == Some(Name::Innocent))
+        failures.any(|failure| failure.invariant == Some(Name::NotWrong))
     };
-    assert!(runs(&scenario).iter().any(innocent));
+    assert!(runs(&scenario).iter().any(is_wrong));
 }

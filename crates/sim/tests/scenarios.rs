@@ -22,12 +22,15 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
 
 /// The rows of docs/scenarios.md that a simulator can show.
-const ROWS: [u8; 32] = [
+const ROWS: [u8; 33] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 23, 30, 31, 32, 33,
-    34, 35, 36, 37, 38, 39,
+    34, 35, 36, 37, 38, 39, 40,
 ];
 /// The rows whose scenarios run under each of [`LEASES`].
 const ANY_LEASE: [u8; 2] = [38, 39];
+/// The row whose scenarios run with default Leases too. Kubernetes may then mark a node first, so
+/// only the invariants check those runs.
+const LEASES_OFF: u8 = 40;
 const LEASES: [Span; 3] = [Span::from_secs(40), Span::from_secs(480), Span::ZERO];
 
 fn main() -> ExitCode {
@@ -60,6 +63,12 @@ fn main() -> ExitCode {
                 )
             };
             variants = LEASES.map(with).into();
+        }
+        if scenario.numbers.contains(&LEASES_OFF) {
+            let mut standard = scenario.clone().with_lease(LEASES[0]);
+            standard.open = true;
+            standard.expects.clear();
+            variants.push((format!("{name}::default_leases"), standard));
         }
         for seed in 1..=seeds.unwrap_or(scenario.seeds.into()) {
             for (name, scenario) in &variants {

@@ -142,7 +142,7 @@ catalogue! {
     CERTIFICATE_EXPIRY = All Gauge "swimlet_certificate_expiry_timestamp_seconds" {} "Expiry of this member's certificate, as Unix time in seconds.";
     CERTIFICATE_LIFETIME = All Gauge "swimlet_certificate_lifetime_seconds" {} "Total validity period of this member's certificate, in seconds.";
     REVOKED = All Gauge "swimlet_revoked_nodes" {} "Nodes deleted in the last three days whose certificates this member rejects.";
-    SELF_CHECK = Agents Gauge "swimlet_agent_check_passing" { "check": &["kubelet_healthz", "kubelet_port", "api"] } "1 if the agent's local check passes; 0 if it fails or is not configured.";
+    SELF_CHECK = Agents Gauge "swimlet_agent_check_passing" { "check": &["kubelet_healthz", "kubelet_port", "api", "proof"] } "1 if the agent's local check passes; 0 if it fails or is not configured. `proof` runs only while node Leases are slow or off.";
     QUEUE_DROPS = All Counter "swimlet_queue_dropped_total" { "queue": QUEUES } "Items dropped because an internal queue was full.";
     LEADER = Aggregators Gauge "swimlet_aggregator_leader" {} "1 if this aggregator holds the leader election Lease, otherwise 0.";
     NODES = Aggregators Gauge "swimlet_nodes" { "verdict": STANDINGS } "Nodes by verdict. Use the leader's values; those of other aggregators lag.";
@@ -151,7 +151,8 @@ catalogue! {
     WRITE_TIME = Aggregators Histogram "swimlet_write_seconds" {} "Seconds from a decision until the Node has Ready=Unknown.";
     PODS_MARKED = Aggregators Counter "swimlet_pods_marked_total" {} "Pods on marked nodes that swimlet set to NotReady.";
     PODS_PENDING = Aggregators Gauge "swimlet_pods_pending_nodes" {} "Failed nodes that are Ready=Unknown and still have Ready pods. Standby aggregators report 0.";
-    BRAKE = Aggregators Gauge "swimlet_brake_engaged" { "brake": &["minority", "share", "graded", "covered-by-none"] } "1 while the circuit breaker is tripped and restricts which nodes can be marked.";
+    BRAKE = Aggregators Gauge "swimlet_brake_engaged" { "brake": &["minority", "share", "graded", "covered-by-none"] } "1 while the circuit breaker is tripped and restricts which nodes can be marked. `share`: a pool has reached its `maxMarked`. `covered-by-none` only warns that most agents shut down.";
+    SHARED_CAUSE = Aggregators Gauge "swimlet_shared_cause_nodes" {} "Nodes that lack proof of life from a shared cause, and are not marked for it; 0 without one.";
     NOTICES = Aggregators Counter "swimlet_notices_total" { "kind": NOTICES_OF_THE_JUDGE } "Notable events that the leader logged, by kind.";
     HEALED = Aggregators Counter "swimlet_healed_silences_total" { "profile": &["fast", "default", "cautious"] } "Transient outages of up to 40 s that reached the profile's minimum silence: potential false positives with that profile.";
     UNREPORTED = Aggregators Gauge "swimlet_nodes_unreported" {} "Nodes whose Ready condition is not Unknown and has not been updated for 22.5 minutes.";
@@ -164,6 +165,7 @@ catalogue! {
     REQUESTS_FAILED = Aggregators Counter "swimlet_heartbeat_requests_failed_total" {} "Heartbeat requests that were denied, timed out or did not change the agent pod.";
     REQUESTS_POSTPONED = Aggregators Counter "swimlet_heartbeat_requests_postponed_total" {} "Times that the rate limit postponed heartbeat requests.";
     ECHOES = Aggregators Counter "swimlet_heartbeat_echoes_total" {} "Kubelet answers to heartbeat requests, including requests of another aggregator.";
+    PROOF_NODES = Aggregators Gauge "swimlet_proof_nodes" { "state": &["passing", "failing", "never_passed", "no_answer"] } "Unmarked nodes with an agent, by the state of their proof check. All are 0 while Leases are the proof of life.";
     REQUEST_NODES = Aggregators Gauge "swimlet_heartbeat_request_nodes" { "state": &["askable", "unsupported", "no_pod"] } "Unmarked nodes with an agent, by whether their kubelet can be asked for a heartbeat. `unsupported`: the kubelet is older than 1.34. `no_pod`: no agent pod can carry a request, or requests are off.";
     API_REQUESTS = Aggregators Counter "swimlet_api_requests_total" { "code": API_CODES } "Kubernetes API requests by HTTP status code; `none` means no response.";
     V1_REQUESTS = Aggregators Counter "swimlet_v1_requests_total" { "outcome": &["granted", "no_token", "unknown", "forbidden", "busy", "unreviewed"] } "Requests to /v1, by authentication and authorization outcome.";

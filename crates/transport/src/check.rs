@@ -2,12 +2,15 @@
 //!
 //! They decide whether a silent agent's host is dead, so they distinguish a kernel response
 //! (accepts, refuses), a userland response (TLS and HTTP) and silence. Every read is bounded, and
-//! each check takes at most its timeout.
+//! each check takes at most its timeout. Only [`ProofClient`] sends a credential, and only to its
+//! own host.
 
 #[cfg(target_os = "linux")]
 mod connect;
+mod proof;
 mod reply;
 
+use std::io;
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -22,11 +25,13 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 #[cfg(target_os = "linux")]
 use self::connect::connect;
+pub use self::proof::{ProofClient, ProofError};
 pub use self::reply::Reply;
 use crate::certificate::provider;
 use crate::lock::lock;
@@ -232,19 +237,22 @@ impl ServerCertVerifier for TakesAny {
 /// TLS and one request; `None` if either fails.
 async fn ask_kubelet(stream: TcpStream) -> Option<Arc<Seen>> {
     let seen = Arc::new(Seen::default());
-    let config = ClientConfig::builder_with_provider(provider())
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .ok()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(TakesAny(seen.clone())))
-        .with_no_client_auth();
-    let name = ServerName::try_from(KUBELET_SERVER_NAME).ok()?;
-    let stream = TlsConnector::from(Arc::new(config))
-        .connect(name, stream)
-        .await
-        .ok()?;
+    let stream = handshake(stream, seen.clone()).await.ok()?;
     status(stream, "/healthz").await?;
     Some(seen)
+}
+
+/// Starts TLS with a kubelet. It accepts any certificate (ADR 11), and records it in `seen`.
+async fn handshake(stream: TcpStream, seen: Arc<Seen>) -> io::Result<TlsStream<TcpStream>> {
+    let config = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(io::Error::other)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(TakesAny(seen)))
+        .with_no_client_auth();
+    let name = ServerName::try_from(KUBELET_SERVER_NAME).map_err(io::Error::other)?;
+    let connector = TlsConnector::from(Arc::new(config));
+    connector.connect(name, stream).await
 }
 
 /// The HTTP status that answers `GET path`; `None` if no status line comes.

@@ -16,10 +16,9 @@ pub(crate) struct Api {
     health: ApiHealth,
     /// When this aggregator's last API outage ended.
     recovered: Option<Moment>,
-    /// Whether many nodes report that they cannot reach the API server.
-    fails_for_many: bool,
     floor: Moment,
     regime: RegimeSeen,
+    leases_suffice: bool,
     unsafe_leases_reported: bool,
 }
 
@@ -30,9 +29,9 @@ impl Api {
             stale_since: Some(now),
             health: ApiHealth::Working,
             recovered: None,
-            fails_for_many: false,
             floor: now,
             regime: RegimeSeen::default(),
+            leases_suffice: true,
             unsafe_leases_reported: false,
         }
     }
@@ -63,13 +62,12 @@ impl Api {
         recovers
     }
 
-    /// Records whether many nodes cannot reach the API server, and returns whether that has just
-    /// begun. The control plane is then at fault, so the nodes' timers restart.
-    pub(crate) fn set_fails_for_many(&mut self, now: Moment, many: bool) -> bool {
-        if many {
-            self.floor = now;
-        }
-        !std::mem::replace(&mut self.fails_for_many, many) && many
+    pub(crate) fn set_leases_suffice(&mut self, suffice: bool) {
+        self.leases_suffice = suffice;
+    }
+
+    pub(crate) const fn leases_suffice(&self) -> bool {
+        self.leases_suffice
     }
 
     pub(crate) fn set_regime(&mut self, seen: RegimeSeen) {
@@ -110,8 +108,8 @@ impl Api {
         self.recovered
     }
 
-    /// The last time that the API server failed for this aggregator or for many nodes. Missing
-    /// heartbeats from before it are no evidence.
+    /// The last time that the API server failed for this aggregator. Missing heartbeats from before it
+    /// are no evidence.
     pub(crate) const fn floor(&self) -> Moment {
         self.floor
     }

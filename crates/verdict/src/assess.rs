@@ -1,69 +1,105 @@
-//! From what is known of one node to what the rules say of it, before any brake.
+//! What peers see of one node: the witnesses, and the row of the decision table that they select.
 
-mod echo;
-mod fallback;
+mod kubelet;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swimlet_protocol::{MemberKey, Moment, Zone};
 
+pub(crate) use self::kubelet::{Doubt, Support};
+use crate::breakers::Breakers;
 use crate::constants::{
-    AGENT_MISSING_AFTER, BEGAN_CONFIRMED_BY, CAME_BACK_WITHIN, CO_OBSERVERS_COUNT_ABOVE,
-    IN_TREE_GRACE, LEFT_GRACE, ROUNDS_MIN, UNVERIFIABLE_AFTER, WITNESSES_MIN,
+    AGENT_MISSING_AFTER, BEGAN_CONFIRMED_BY, CO_OBSERVERS_COUNT_ABOVE, ROUNDS_MIN,
+    UNVERIFIABLE_AFTER, WITNESSES_MIN,
 };
 use crate::echo_health::EchoHealth;
-use crate::evidence::{Evidence, Weakness, Witness};
+use crate::evidence::{Evidence, Witness};
 use crate::input::SeenShare;
+use crate::leadership::Leadership;
 use crate::regime::Regime;
+use crate::rules;
 use crate::state::Node;
 use crate::suspicion::{Findings, Round, Suspicion};
-use crate::switches::Switches;
-use crate::table::{self, Agent, Heartbeats, Persistence, Port};
+use crate::switches::{Off, Switches};
+use crate::table::{self, Agent, Port};
 use crate::verdict::{Rule, Verdict};
 use crate::world::{Census, Host, World};
 
-/// What the rules say of a node.
+/// A verdict about a node, with its evidence.
 #[derive(Clone, Debug)]
 pub(crate) struct Assessment {
     pub(crate) verdict: Verdict,
     pub(crate) rule: Rule,
-    /// Whether its conditions hold, so that it can be said.
-    pub(crate) ripe: bool,
-    /// Whether heartbeats must be silent for two periods, and be watched for it.
+    /// Whether the verdict's conditions are met. Only [`crate::rules`] sets it for a mark.
+    pub(crate) is_due: bool,
+    /// Whether the kubelet must be silent too, so that its Lease must be watched.
     pub(crate) needs_silence: bool,
+    /// Whether enough hosts agreed in enough rounds.
+    pub(crate) is_witnessed: bool,
+    /// Whether they missed both the agent and the kubelet port, on paths that had worked.
+    pub(crate) both_paths_failed: bool,
     pub(crate) evidence: Evidence,
 }
 
-/// What an assessment looks at besides the node.
+impl Assessment {
+    /// A verdict that is due, and needs no witness.
+    pub(crate) const fn new(verdict: Verdict, rule: Rule, evidence: Evidence) -> Self {
+        Self {
+            verdict,
+            rule,
+            is_due: true,
+            needs_silence: false,
+            is_witnessed: false,
+            both_paths_failed: false,
+            evidence,
+        }
+    }
+}
+
+/// Everything besides the node that an assessment reads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct View<'a> {
     pub(crate) now: Moment,
-    /// Whether this aggregator is the leader.
-    pub(crate) leader: bool,
+    pub(crate) leadership: &'a Leadership,
     /// When the first list of Nodes finished.
     pub(crate) listed: Option<Moment>,
     pub(crate) switches: Switches,
     pub(crate) world: &'a World,
     pub(crate) census: &'a Census,
     pub(crate) echoes: &'a EchoHealth,
-    /// Whether kubelets have recently reverted several marks.
-    pub(crate) frequent_reverts: bool,
-    /// The API server failed for many until then.
+    pub(crate) breakers: &'a Breakers,
+    /// The end of this aggregator's last API outage.
     pub(crate) api_floor: Moment,
-    /// This process did not run until then: nothing is counted from before.
+    /// The end of this process's last pause. No evidence counts from before it.
     pub(crate) resumed: Moment,
-    /// Who notices dead nodes besides us; `None` while that is not sure.
+    /// The heartbeat regime; `None` while it is unknown.
     pub(crate) regime: Option<Regime>,
+    /// Whether Kubernetes notices within a minute that a kubelet stopped renewing its Lease.
+    pub(crate) leases_suffice: bool,
 }
 
-/// One host's word in one round.
-type Words = BTreeMap<Host, (MemberKey, Findings)>;
+/// Each host's vote in one round.
+type Votes = BTreeMap<Host, (MemberKey, Findings)>;
 
 impl View<'_> {
+    pub(crate) const fn is_off(&self, rule: Off) -> bool {
+        self.switches.is_off(rule)
+    }
+
+    /// Whether only swimlet watches this node's heartbeats, and peers cannot check it.
+    pub(crate) fn is_left_to_heartbeats(&self, verdict: Verdict) -> bool {
+        self.watches_heartbeats() && rules::is_unchecked(verdict)
+    }
+
+    /// Whether the in-tree controller is slow or off.
+    pub(crate) fn watches_heartbeats(&self) -> bool {
+        !self.leases_suffice || matches!(self.regime, Some(Regime::Relaxed | Regime::External))
+    }
+
     /// Whether this aggregator runs verification rounds for the case.
     pub(crate) const fn verifies(&self, case: &Suspicion) -> bool {
-        case.is_verified(self.leader)
+        case.is_verified(self.leadership.is_leader())
     }
 
     /// Whether most of the cluster has answered since `began`, and does now.
@@ -83,94 +119,19 @@ impl View<'_> {
         began.max(self.listed.unwrap_or(self.now))
     }
 
-    /// What the rules say; `None` while a suspicion is too young to say anything.
+    /// What peers see; `None` while a case is too young to say anything. A verdict that would mark
+    /// the node is never due.
     pub(crate) fn assess(&self, node: &Node) -> Option<Assessment> {
         if !node.had_agent(self.now) {
             return Some(self.plain(node, Verdict::Unmonitored, Rule::NoAgentEver));
         }
         match &node.suspicion {
-            None => self.answering(node),
-            Some(case) => {
-                let written = |found: &Assessment| found.ripe && found.verdict.reason().is_some();
-                let found = self.silent(node, case);
-                if found.as_ref().is_some_and(written) {
-                    return found;
-                }
-                self.stopped(node).or(found)
+            Some(case) => self.silent(node, case),
+            None => {
+                let heard = node.agent.heard;
+                heard.map(|_| self.plain(node, Verdict::Alive, Rule::AgentAnswers))
             }
         }
-    }
-
-    /// The agent answers: its own word about its node is left to judge.
-    fn answering(&self, node: &Node) -> Option<Assessment> {
-        node.agent.heard?;
-        let word = &node.word;
-        // Without a word nothing fails.
-        let said = word.at.unwrap_or(Moment::ORIGIN);
-        let silent = node.heartbeats.silent_long(self.now) || self.no_echo_for_long(node);
-        if let Some(since) = word.kubelet_failing(self.now, silent) {
-            let rule = Rule::AgentSaysKubeletFails;
-            return Some(self.own_word(node, Verdict::KubeletDown, rule, since, said));
-        }
-        if let Some(since) = word.api_failing(self.now, silent) {
-            let since = since.max(self.api_floor);
-            let rule = Rule::AgentSaysApiFails;
-            let found = self.own_word(node, Verdict::ApiCutOff, rule, since, said);
-            return Some(self.with_silence(node, found));
-        }
-        let alive = || self.plain(node, Verdict::Alive, Rule::AgentAnswers);
-        Some(self.stopped(node).unwrap_or_else(alive))
-    }
-
-    /// Its agent is heard, its heartbeats are not. Once its kubelet or its way to the API server
-    /// work again, the kubelet has as long for its next heartbeat as after any other; but one whose
-    /// checks fail now and then is not waited for for ever.
-    fn stopped(&self, node: &Node) -> Option<Assessment> {
-        let since = node.stopped_since(self.now)?;
-        // Nothing is asked of the port of a node whose agent answers.
-        let row = table::row(Agent::Answers, Port::NeverReachable, Heartbeats::Silent);
-        let failed = node.word.failed_at.unwrap_or(Moment::ORIGIN);
-        let since = since.max(failed.min(since + IN_TREE_GRACE));
-        let since = since.max(self.api_floor);
-        Some(self.own_word(node, row.verdict, row.rule, since, self.now))
-    }
-
-    /// A verdict on the agent's word: something failed from `since` until it last said so, for
-    /// it may work again by now. A heartbeat contradicts it, and the clock starts anew.
-    fn own_word(
-        &self,
-        node: &Node,
-        verdict: Verdict,
-        rule: Rule,
-        since: Moment,
-        until: Moment,
-    ) -> Assessment {
-        let moved = node.heartbeats.moved().unwrap_or(Moment::ORIGIN);
-        let floor = node.floor.max(self.resumed);
-        let began = since.max(node.first_seen).max(floor).max(moved);
-        let evidence = Evidence {
-            began,
-            stood: until.since(began),
-            agent: Agent::Answers,
-            ..self.nothing(node)
-        };
-        Assessment {
-            verdict,
-            rule,
-            ripe: evidence.stood >= IN_TREE_GRACE * node.damping(self.now),
-            needs_silence: false,
-            evidence,
-        }
-    }
-
-    /// That the agent does not reach the API server says little of the kubelet, which
-    /// may go another way: its heartbeats must be silent for two periods besides,
-    /// unless there is no Lease that could show one.
-    fn with_silence(&self, node: &Node, mut found: Assessment) -> Assessment {
-        found.needs_silence = found.evidence.heartbeats != Heartbeats::None;
-        found.ripe &=
-            !found.needs_silence || node.is_silent_enough(self.now) || self.no_echo_for_long(node);
-        found
     }
 
     fn silent(&self, node: &Node, case: &Suspicion) -> Option<Assessment> {
@@ -193,29 +154,28 @@ impl View<'_> {
         let row = table::row(agent, port, heartbeats);
         let dead_port = matches!(port, Port::Refuses | Port::AcceptsOnly);
         let (rounds, witnesses) = self.full_rounds(node, case, dead_port);
-        let weakness = self.weakness(node, case, row.verdict, rounds, &witnesses);
-        let began_known = began.is_some();
-        let began = began.unwrap_or(case.opened);
+        let failed = |path: fn(&Findings) -> bool| witnesses.values().any(|(_, it)| path(it));
         let evidence = Evidence {
-            began,
-            stood: self.now.since(began),
+            began: began.unwrap_or(case.opened),
+            stood: self.now.since(began.unwrap_or(case.opened)),
             agent,
             port,
             heartbeats,
             witnesses: self.name(&witnesses),
             rounds,
-            weakness,
             ..self.nothing(node)
         };
-        let mut assessment = Assessment {
-            verdict: row.verdict,
-            rule: row.rule,
-            ripe: false,
-            needs_silence: row.needs_silence || weakness.is_some(),
-            evidence,
+        let mut found = Assessment {
+            needs_silence: row.needs_silence,
+            is_witnessed: began.is_some() && rounds >= ROUNDS_MIN,
+            both_paths_failed: !self.switches.verification
+                || (agent != Agent::Left
+                    && failed(|it| it.agent_silent)
+                    && failed(|it| it.port_silent)),
+            ..Assessment::new(row.verdict, row.rule, evidence)
         };
-        self.ripen(node, case, row.persistence, began_known, &mut assessment);
-        Some(assessment)
+        self.apply_thresholds(node, case, &mut found);
+        Some(found)
     }
 
     /// No verifier has answered yet.
@@ -228,71 +188,39 @@ impl View<'_> {
             .then(|| self.plain(node, Verdict::Unverifiable, Rule::TooFewVerifiers))
     }
 
-    /// Whether a row's conditions hold.
-    fn ripen(
-        &self,
-        node: &Node,
-        case: &Suspicion,
-        persistence: Persistence,
-        began_known: bool,
-        found: &mut Assessment,
-    ) {
-        let interval = node.profile.persistence() * node.damping(self.now);
-        let full = found.evidence.rounds >= ROUNDS_MIN;
-        let stood = found.evidence.stood;
-        let silent_long = node.is_silent_enough(self.now);
-        match (persistence, found.verdict) {
-            (Persistence::None, Verdict::AgentMissing) => {
+    /// Decides whether a verdict that marks no node is due.
+    fn apply_thresholds(&self, node: &Node, case: &Suspicion, found: &mut Assessment) {
+        let threshold = node.threshold(self.now);
+        match found.verdict {
+            Verdict::AgentMissing => {
                 let since = case.opened.max(self.resumed);
-                found.ripe = self.now.since(since) >= AGENT_MISSING_AFTER;
+                found.is_due = self.now.since(since) >= AGENT_MISSING_AFTER;
             }
-            (Persistence::None, Verdict::MeshCutOff) => {
-                found.ripe = began_known && full && stood >= interval;
+            Verdict::MeshCutOff => {
+                found.is_due = found.is_witnessed && found.evidence.stood >= threshold;
                 found.needs_silence = true;
             }
-            (Persistence::None, _) => found.ripe = true,
-            (Persistence::Profile, _) => {
-                let no_echo = self.no_echo_confirms(node);
-                let left_long = node.agent.left.is_none_or(|left| {
-                    no_echo || self.now.since(left.max(self.resumed)) >= LEFT_GRACE + interval
-                });
-                if node.cut_off.is_some() {
-                    self.keep_cut_off(node, found);
-                } else if began_known && full && stood >= interval && left_long {
-                    found.ripe = !found.needs_silence || silent_long || no_echo;
-                    if found.needs_silence && no_echo {
-                        found.rule = Rule::NoPacketAndNoEcho;
-                    } else if found.needs_silence {
-                        found.rule = Rule::NoPacketAndHeartbeatsSilent;
-                    }
-                } else if self.now.since(case.fast_since) >= interval + UNVERIFIABLE_AFTER
-                    && !full
-                    && left_long
-                {
-                    found.verdict = Verdict::Unverifiable;
-                    found.rule = Rule::TooFewVerifiers;
-                    found.ripe = true;
-                }
+            Verdict::Unreachable if node.cut_off.is_some() => Self::keep_cut_off(node, found),
+            Verdict::Unreachable
+                if found.evidence.rounds < ROUNDS_MIN
+                    && self.now.since(case.fast_since) >= threshold + UNVERIFIABLE_AFTER =>
+            {
+                found.verdict = Verdict::Unverifiable;
+                found.rule = Rule::TooFewVerifiers;
             }
-            (Persistence::InTreeGrace, _) => {
-                found.ripe = began_known
-                    && full
-                    && (silent_long || self.no_echo_for_long(node))
-                    && stood >= IN_TREE_GRACE * node.damping(self.now);
-            }
+            verdict => found.is_due = verdict.reason().is_none(),
         }
     }
 
-    /// Nothing is written about a cut-off node until a peer reached it, or its
-    /// heartbeats stop for two periods; the caller ends the state then.
-    fn keep_cut_off(&self, node: &Node, found: &mut Assessment) {
+    /// A heartbeat has refuted the witnesses. They count again once a peer has reached the node or
+    /// its kubelet is silent.
+    fn keep_cut_off(node: &Node, found: &mut Assessment) {
         found.verdict = Verdict::MeshCutOff;
         found.rule = if node.cut_off.is_some_and(|state| state.taken_back) {
             Rule::TakenBack
         } else {
             Rule::HeartbeatAfterEvidence
         };
-        found.ripe = true;
         found.needs_silence = true;
     }
 
@@ -354,9 +282,9 @@ impl View<'_> {
 
     /// How many rounds found it silent (or dead but for the kernel) at enough
     /// hosts, and who said so in the latest of them.
-    fn full_rounds(&self, node: &Node, case: &Suspicion, dead_port: bool) -> (u32, Words) {
+    fn full_rounds(&self, node: &Node, case: &Suspicion, dead_port: bool) -> (u32, Votes) {
         if !self.switches.verification {
-            return (ROUNDS_MIN, Words::new());
+            return (ROUNDS_MIN, Votes::new());
         }
         let floor = node.silence_floor();
         // A refusal is a packet, so only a few need to see it.
@@ -368,17 +296,17 @@ impl View<'_> {
             }
         };
         let mut full = case.full_before();
-        let mut latest = Words::new();
+        let mut latest = Votes::new();
         for round in case
             .rounds()
             .filter(|round| dead_port || round.asked >= floor)
         {
-            let words = self.words(node, round, dead_port);
-            if words.len() >= need(round) {
+            let votes = self.votes(node, round, dead_port);
+            if votes.len() >= need(round) {
                 full = full.saturating_add(1);
-                latest = words;
+                latest = votes;
             } else if latest.is_empty() {
-                latest = words;
+                latest = votes;
             }
         }
         if self.census.open > CO_OBSERVERS_COUNT_ABOVE && !dead_port {
@@ -395,7 +323,7 @@ impl View<'_> {
     /// Whether a round found the node silent at enough hosts.
     pub(crate) fn is_full(&self, node: &Node, round: &Round) -> bool {
         round.asked >= node.silence_floor()
-            && self.words(node, round, false).len() >= self.need_in(node, round)
+            && self.votes(node, round, false).len() >= self.need_in(node, round)
     }
 
     /// Whether most of the cluster was there when the latest round was asked that found the node silent
@@ -435,62 +363,21 @@ impl View<'_> {
             .clamp(WITNESSES_MIN, need)
     }
 
-    fn words(&self, node: &Node, round: &Round, dead_port: bool) -> Words {
-        let mut words = Words::new();
+    fn votes(&self, node: &Node, round: &Round, dead_port: bool) -> Votes {
+        let mut votes = Votes::new();
         for (member, findings) in round.answers() {
             let counts = findings.is_silence() || (dead_port && findings.is_dead_port());
             if !counts {
                 continue;
             }
             if let Some(host) = self.counted_host(node, member) {
-                words.entry(host).or_insert((member, *findings));
+                votes.entry(host).or_insert((member, *findings));
             }
         }
-        words
+        votes
     }
 
-    fn weakness(
-        &self,
-        node: &Node,
-        case: &Suspicion,
-        verdict: Verdict,
-        rounds: u32,
-        witnesses: &Words,
-    ) -> Option<Weakness> {
-        if verdict != Verdict::Unreachable || !self.switches.verification {
-            return None;
-        }
-        if node.agent.heard.is_none() {
-            return Some(Weakness::NeverHeard);
-        }
-        let agent_path = witnesses.values().any(|(_, found)| found.agent_silent);
-        let port_path = witnesses.values().any(|(_, found)| found.port_silent);
-        if !(agent_path && port_path) {
-            return Some(Weakness::OnePath);
-        }
-        if self.census.several_zones {
-            if self.zones_of(witnesses).len() < 2 {
-                return Some(Weakness::OneZone);
-            }
-        } else if case.one_of_many {
-            return Some(Weakness::ManyAtOnce);
-        }
-        if self.census.renewed > 0 {
-            return Some(Weakness::OthersLive);
-        }
-        if node
-            .came_back
-            .is_some_and(|at| self.now.since(at) <= CAME_BACK_WITHIN)
-        {
-            return Some(Weakness::CameBack);
-        }
-        if self.frequent_reverts {
-            return Some(Weakness::TakenBackLately);
-        }
-        (rounds > 0 && witnesses.len() < self.need(node)).then_some(Weakness::FewWitnesses)
-    }
-
-    fn zones_of(&self, witnesses: &Words) -> BTreeSet<Zone> {
+    fn zones_of(&self, witnesses: &Votes) -> BTreeSet<Zone> {
         witnesses
             .keys()
             .map(|host| self.world.zone_of(host))
@@ -498,10 +385,8 @@ impl View<'_> {
             .collect()
     }
 
-    /// Brake 3 in a cluster of several zones: whether a host of each of these zones but its
-    /// own found the node silent in one of the kept rounds. A zone of which nobody had a path
-    /// to it, asked in two rounds, has no say. Where no other zone is left to ask, nobody is:
-    /// then it is witnesses of one zone that speak, whose word is weak.
+    /// Whether a host in each of `zones` but the node's own found it silent in a kept round. A zone
+    /// that had no path to it in two rounds has no vote.
     pub(crate) fn zones_confirm(
         &self,
         node: &Node,
@@ -511,7 +396,7 @@ impl View<'_> {
         let floor = node.silence_floor();
         let rounds = || case.rounds().filter(|round| round.asked >= floor);
         let confirmed: BTreeSet<Zone> = rounds()
-            .flat_map(|round| self.zones_of(&self.words(node, round, false)))
+            .flat_map(|round| self.zones_of(&self.votes(node, round, false)))
             .collect();
         zones
             .iter()
@@ -536,7 +421,7 @@ impl View<'_> {
             .reduce(|one, other| one || other)
     }
 
-    fn name(&self, witnesses: &Words) -> Vec<Witness> {
+    fn name(&self, witnesses: &Votes) -> Vec<Witness> {
         let mut named: Vec<Witness> = witnesses
             .iter()
             .map(|(host, (member, _))| Witness {
@@ -554,16 +439,10 @@ impl View<'_> {
     }
 
     fn plain(&self, node: &Node, verdict: Verdict, rule: Rule) -> Assessment {
-        Assessment {
-            verdict,
-            rule,
-            ripe: true,
-            needs_silence: false,
-            evidence: self.nothing(node),
-        }
+        Assessment::new(verdict, rule, self.nothing(node))
     }
 
-    /// Evidence that speaks for nothing, to be filled in.
+    /// Empty evidence, to be filled in.
     pub(crate) fn nothing(&self, node: &Node) -> Evidence {
         Evidence {
             began: self.now,
@@ -586,8 +465,7 @@ impl View<'_> {
     /// missing echo. New evidence may start from there.
     pub(crate) fn moved_then_silent(&self, node: &Node) -> Option<Moment> {
         let moved = node.heartbeats.moved()?;
-        // A kubelet that took our Unknown back did both at once, and may have died right after.
-        let silent = node.heartbeats.silent_long(self.now) || self.no_echo_confirms(node);
-        (moved >= node.floor && silent).then_some(moved)
+        // A revert sets both at once, and the kubelet may have died right after it.
+        (moved >= node.floor && self.kubelet_is_silent(node, Support::Witnesses)).then_some(moved)
     }
 }

@@ -1,33 +1,32 @@
-//! The circuit breakers, and the operator's hold and pause: everything that suppresses a mark.
+//! The state of the circuit breakers, a shared cause and the operator's pause, and their notices.
+//! [`crate::rules`] says what they hold back.
 
 use std::collections::BTreeSet;
 
 use swimlet_protocol::Moment;
 
-use crate::assess::{Assessment, View};
-use crate::constants::GRADED_WITHIN;
+use crate::constants::{GRADED_WITHIN, IN_TREE_GRACE};
 use crate::input::SeenShare;
-use crate::leadership::Leadership;
 use crate::nodes::Nodes;
 use crate::output::{Brake, Brakes, Notice};
-use crate::percent::Percent;
 use crate::policy::Pool;
 use crate::pools::Pools;
 use crate::state::Node;
 use crate::verdict::{Rule, Verdict};
-use crate::verifiers;
 use crate::world::Census;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Breakers {
-    /// The max-unhealthy limit of the whole cluster.
-    max_unhealthy: Percent,
-    /// The counts for the max-unhealthy limit of each pool.
+    /// The counts for each pool's limit.
     pools: Pools,
     /// Whether an operator has paused marking.
     paused: bool,
-    /// Whether most agents have left gracefully, as in an uninstall.
+    /// Whether most agents have left gracefully, as in an uninstall. It is only reported.
     uninstalled: bool,
+    /// The number of nodes that lack proof of life together; `None` while they are few.
+    shared_cause: Option<usize>,
+    /// When there last was a shared cause.
+    shared_cause_seen: Option<Moment>,
     /// When this aggregator last saw a majority again after seeing a minority.
     quorum_regained: Option<Moment>,
     /// The breakers that were last reported as tripped.
@@ -37,12 +36,13 @@ pub(crate) struct Breakers {
 }
 
 impl Breakers {
-    pub(crate) fn new(now: Moment, max_unhealthy: Percent) -> Self {
+    pub(crate) fn new(now: Moment) -> Self {
         Self {
-            max_unhealthy,
             pools: Pools::default(),
             paused: false,
             uninstalled: false,
+            shared_cause: None,
+            shared_cause_seen: None,
             quorum_regained: None,
             tripped: BTreeSet::new(),
             zone_confirmation_since: now,
@@ -87,81 +87,30 @@ impl Breakers {
         self.pools.recount(nodes);
     }
 
-    /// Returns the rule that suppresses the node's mark, if any. A missing echo lifts every breaker.
-    pub(crate) fn suppresses(
-        &self,
-        view: &View<'_>,
-        leadership: &Leadership,
-        node: &Node,
-        found: &Assessment,
-    ) -> Option<Rule> {
-        if node.seen.hold {
-            Some(Rule::Hold)
-        } else if self.paused {
-            Some(Rule::Paused)
-        } else if view.no_echo_lifts_breakers(node) {
-            None
-        } else if found.verdict == Verdict::HeartbeatSilent {
-            self.trips_for_fallback(view, node, found)
-        } else {
-            self.trips(view, leadership, node, found)
-        }
+    /// Whether one more mark would exceed the limit of one of the node's pools.
+    pub(crate) fn pool_is_full(&self, node: &Node) -> bool {
+        self.pools.would_exceed_limit(node)
     }
 
-    /// The quorum and max-unhealthy breakers are lifted for a node whose heartbeats have stopped for
-    /// two periods, because that failure does not depend on this aggregator's view of the mesh.
-    fn trips(
-        &self,
-        view: &View<'_>,
-        leadership: &Leadership,
-        node: &Node,
-        found: &Assessment,
-    ) -> Option<Rule> {
-        let [quorum, max_unhealthy, zone_confirmation] = view.switches.brakes;
-        let lifted = node.heartbeats.silent_long(view.now);
-        let too_many = || {
-            let marked = view.census.unknown + usize::from(!node.bears_ours());
-            self.max_unhealthy
-                .exceeded_by(marked, view.census.monitored)
-                || self.pools.would_exceed_limit(node)
-        };
-        let unconfirmed = || {
-            found.verdict == Verdict::Unreachable
-                && view.census.several_zones
-                && node.suspicion.as_ref().is_some_and(|case| {
-                    let zones = || verifiers::voting_zones(view, node, leadership.lost_hosts());
-                    case.one_of_many && !view.zones_confirm(node, case, &zones())
-                })
-        };
-        if self.uninstalled && node.agent.left.is_some() {
-            Some(Rule::BrakeCoveredByNone)
-        } else if quorum && !lifted && !view.seen_since(found.evidence.began).is_majority() {
-            Some(Rule::BrakeMinority)
-        } else if max_unhealthy && !lifted && too_many() {
-            Some(Rule::BrakeShare)
-        } else if zone_confirmation && unconfirmed() {
-            Some(Rule::BrakeGraded)
-        } else {
-            None
-        }
+    /// Records how many nodes share a cause, and returns the notice if that has just begun.
+    pub(crate) fn set_shared_cause(&mut self, now: Moment, nodes: Option<usize>) -> Option<Notice> {
+        // A count that hovers at the limit is one incident.
+        let is_new = self
+            .shared_cause_seen
+            .is_none_or(|at| now.since(at) > IN_TREE_GRACE);
+        self.shared_cause = nodes;
+        self.shared_cause_seen = nodes.map(|_| now).or(self.shared_cause_seen);
+        nodes
+            .filter(|_| is_new)
+            .map(|nodes| Notice::ApiCutOffMany { nodes })
     }
 
-    /// In the heartbeat fallback, stopped heartbeats lift no breaker because they are the only
-    /// evidence, and the share is counted over all Nodes. A pool's limit does not apply: it must not
-    /// block what Kubernetes alone would mark.
-    fn trips_for_fallback(&self, view: &View<'_>, node: &Node, found: &Assessment) -> Option<Rule> {
-        let [quorum, max_unhealthy, _] = view.switches.brakes;
-        let seen = view.seen_since(found.evidence.began);
-        let nodes = &view.world.nodes;
-        let marked = nodes.values().filter(|node| node.bears_ours()).count();
-        let marked = marked + usize::from(!node.bears_ours());
-        if quorum && seen.of > 0 && !seen.is_majority() {
-            Some(Rule::BrakeMinority)
-        } else if max_unhealthy && self.max_unhealthy.exceeded_by(marked, nodes.len()) {
-            Some(Rule::BrakeShare)
-        } else {
-            None
-        }
+    pub(crate) const fn shared_cause(&self) -> Option<usize> {
+        self.shared_cause
+    }
+
+    pub(crate) const fn shared_cause_seen(&self) -> Option<Moment> {
+        self.shared_cause_seen
     }
 
     /// Returns the notices for the breakers that have tripped or reset since the last call.
@@ -174,7 +123,7 @@ impl Breakers {
     ) -> Vec<Notice> {
         let suppressed_by = |rule: Rule| {
             let mut nodes = nodes.values();
-            nodes.any(|node| node.said.verdict == Verdict::Withheld && node.said.rule == rule)
+            nodes.any(|node| node.last.verdict == Verdict::Withheld && node.last.rule == rule)
         };
         // Right after a start or a pause, no agent has been heard yet.
         let minority = if warmed_up {
@@ -193,7 +142,7 @@ impl Breakers {
         };
         let states = [
             (Brake::Minority, minority),
-            (Brake::Share, suppressed_by(Rule::BrakeShare)),
+            (Brake::Share, suppressed_by(Rule::PoolLimit)),
             (Brake::Graded, zone_confirmation),
             (Brake::CoveredByNone, self.uninstalled),
         ];
@@ -229,18 +178,4 @@ impl Breakers {
             fell: census.fell,
         }
     }
-}
-
-/// The quorum check: whether most of the cluster answers now, and did when the node was last found
-/// silent. Without it, the first moments of a partition look like failures, and the moments in which
-/// it heals look like a majority.
-pub(crate) fn quorum_confirms(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
-    let [quorum, ..] = view.switches.brakes;
-    let confirms =
-        |case| view.majority_confirms(node, case) && view.majority_is_there(found.evidence.began);
-    !(quorum && view.switches.verification)
-        || found.verdict != Verdict::Unreachable
-        || node.heartbeats.silent_long(view.now)
-        || view.no_echo_lifts_breakers(node)
-        || node.suspicion.as_ref().is_some_and(confirms)
 }

@@ -15,8 +15,7 @@ pub struct Config {
     pub profile: Profile,
     /// The key of the aggregator that owns this judge. That aggregator is also a verifier.
     pub me: MemberKey,
-    /// The share of monitored nodes above which the max-unhealthy circuit breaker trips. It is not
-    /// a user setting: the binary always uses [`constants::BRAKE_SHARE_MAX`].
+    /// No longer used: the cluster has no limit on marked nodes besides those of its pools.
     pub brake_share_max: Percent,
 }
 

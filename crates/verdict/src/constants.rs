@@ -46,9 +46,6 @@ pub const FAST_ROUNDS_FOR: Duration = Duration::from_secs(70);
 /// How long an agent may be silent while its kubelet answers before it is reported missing. A
 /// container restart takes seconds, and its first back-off is 10 s.
 pub const AGENT_MISSING_AFTER: Duration = Duration::from_secs(30);
-/// The minimum time after an agent's graceful leave before its node can be judged unreachable,
-/// unless a heartbeat request is unanswered. An agent in a rolling update is back within this time.
-pub const LEFT_GRACE: Duration = Duration::from_secs(30);
 /// How long after the failure threshold a silent node with too few witnesses is reported as
 /// unverifiable: five rounds.
 pub const UNVERIFIABLE_AFTER: Duration = Duration::from_secs(5);
@@ -177,6 +174,9 @@ pub const NO_ECHO_ALONE: Duration = Duration::from_secs(35);
 /// A silence that a deaf watch cannot explain: client-go pings an idle HTTP/2 connection after 30 s
 /// and closes it 15 s later.
 pub const NO_ECHO_LONG: Duration = Duration::from_secs(46);
+/// The same for a suspect while deaf watches are likely. It outlasts [`API_SERVER_LOST_FOR`] unless
+/// the request is much older than the loss, and with [`ASK_AGAIN_AFTER`] stays within 85 s.
+pub const NO_ECHO_DEAF: Duration = Duration::from_secs(70);
 /// How long missing echoes lift no circuit breaker after an API server was lost.
 pub const API_SERVER_LOST_FOR: Duration = Duration::from_secs(50);
 /// The rate limit of all requests together: 50 a second. With their echoes that is a fifth of the
@@ -187,26 +187,35 @@ pub const REQUEST_BURST: u32 = 100;
 /// The minimum number of silent nodes that stand in for a node of their zone that was not asked.
 pub const SAMPLE_MIN: usize = 20;
 
-// ---- an agent's own word -------------------------------------------------------
+// ---- proof of life -------------------------------------------------------------
 
 /// The interval between an agent's self-check reports: 10 s.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// How recently an agent must have been heard to count as alive. It allows for two lost reports.
 pub const HEARD_WITHIN: Duration = Duration::from_secs(25);
-/// If more than this share of the nodes, and more than one node, cannot reach the API server, the
-/// judge attributes the failure to the control plane.
-pub const API_CUT_OFF_SHARE: Percent = Percent::constant(5);
+/// The age from which an agent's proof check is requested again. A request answers one of the
+/// agent's keepalives, which are 5 s apart, so that makes one request in 10 s.
+pub const PROOF_INTERVAL: Duration = Duration::from_secs(9);
+/// How long a passed proof check counts if no failure is reported: it may be 4 s old when it is
+/// sent, and two answers in a row may be lost.
+pub const PROOF_VALID: Duration = Duration::from_secs(35);
+/// How long a running agent may ignore requests for its proof check before its self-checks count again.
+pub const PROOF_FORGOTTEN: Duration = Duration::from_secs(60);
+/// The time after which a lost request for an agent's proof check is repeated.
+pub const PROOF_RETRY: Duration = Duration::from_secs(2);
+/// How long a node must lack proof of life to count towards a shared cause. An echo or a default
+/// Lease ends a doubt sooner.
+pub const SHARED_CAUSE_AFTER: Duration = Duration::from_secs(10);
+/// The number of nodes that fail within a minute from which one that cannot be asked must also miss
+/// two heartbeat periods.
+pub const SEVERAL: usize = 2;
 
 // ---- brakes --------------------------------------------------------------------
 
-/// Beyond this share of the monitored nodes, the max-unhealthy circuit breaker allows marking only
-/// nodes whose heartbeats have also stopped. It is the default of the in-tree controller's
-/// `--unhealthy-zone-threshold`, 55%.
-pub const BRAKE_SHARE_MAX: Percent = Percent::constant(55);
-/// The zone-confirmation circuit breaker trips when more than this share of the monitored nodes
-/// fail.
+/// More than this share of the nodes is many: it trips the zone-confirmation circuit breaker, and
+/// makes a shared cause.
 pub const GRADED_SHARE: Percent = Percent::constant(10);
-/// The minimum number of nodes that must fail to trip the zone-confirmation circuit breaker.
+/// The minimum number of nodes that counts as many.
 pub const GRADED_NODES_MIN: usize = 3;
 /// The window in which the zone-confirmation circuit breaker counts failed nodes.
 pub const GRADED_WITHIN: Duration = Duration::from_secs(60);
@@ -229,8 +238,7 @@ pub const UNDER_WAY_MAX: Duration = Duration::from_millis(500);
 pub const AGENT_MEMORY: Duration = Duration::from_secs(24 * 3600);
 /// If more than this share of the agents leave gracefully, the judge assumes an uninstall.
 pub const ALL_LEFT_SHARE: Percent = Percent::constant(50);
-/// The window in which graceful leaves are counted to detect an uninstall. The nodes of those
-/// agents are then not marked.
+/// The window in which graceful leaves are counted to detect an uninstall.
 pub const ALL_LEFT_WITHIN: Duration = Duration::from_secs(300);
 /// How long a leader must see only a minority of the nodes before it steps down.
 pub const STEP_DOWN_AFTER: Duration = Duration::from_secs(10);
@@ -240,8 +248,9 @@ pub const AGGREGATOR_REMEMBERED: Duration = Duration::from_secs(300);
 /// How long an isolated leader stays out of the election after stepping down. It exceeds a failover
 /// (a 10 s lease and two attempts 2 s apart).
 pub const STAND_ASIDE: Duration = Duration::from_secs(15);
-/// The age beyond which another aggregator's view of the cluster is ignored.
-pub const PEER_VIEW_FRESH: Duration = Duration::from_secs(30);
+/// The age beyond which another aggregator's view of the cluster is ignored. It allows for one
+/// lost view; a dead leader's last one must not keep its successor out of the election for long.
+pub const PEER_VIEW_FRESH: Duration = Duration::from_secs(12);
 
 // ---- memory of episodes --------------------------------------------------------
 
@@ -251,11 +260,6 @@ pub const DAMPING_WINDOW: Duration = Duration::from_secs(30 * 60);
 pub const DAMPING_FROM: u32 = 3;
 /// Largest power of two that damping multiplies by: 32 s in the default profile.
 pub const DAMPING_POWER_MAX: u32 = 3;
-/// How long the judge remembers marks that a kubelet reverted.
-pub const TAKEN_BACK_WINDOW: Duration = Duration::from_secs(600);
-/// The number of reverted marks within that window that makes all evidence weak, because the mesh
-/// evidently disagrees with the API server.
-pub const TAKEN_BACK_MAX: usize = 2;
 /// How long new evidence about a node stays weak after its kubelet reverted a mark. A node that
 /// loses most of its packets alternates between seconds of silence and heartbeats, and with a short
 /// failure threshold each silence would be marked.
@@ -347,3 +351,16 @@ pub const FEW_CASES_MAX: usize = 100;
 pub const TICK_IDLE: Duration = Duration::from_secs(1);
 /// Rounds due within this time go out together, so that cases share datagrams.
 pub const ROUND_SLACK: Duration = Duration::from_millis(150);
+
+// ---- no longer used; kept for programs that name them --------------------------
+
+/// No longer used: the wait after a graceful leave.
+pub const LEFT_GRACE: Duration = Duration::from_secs(30);
+/// No longer used: the share of nodes that made the API server the suspect.
+pub const API_CUT_OFF_SHARE: Percent = Percent::constant(5);
+/// No longer used: the cluster's limit on marked nodes.
+pub const BRAKE_SHARE_MAX: Percent = Percent::constant(55);
+/// No longer used: how long reverted marks weakened all evidence.
+pub const TAKEN_BACK_WINDOW: Duration = Duration::from_secs(600);
+/// No longer used: the number of reverted marks that weakened all evidence.
+pub const TAKEN_BACK_MAX: usize = 2;

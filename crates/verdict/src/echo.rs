@@ -2,6 +2,7 @@
 
 use swimlet_protocol::{Moment, NodeName};
 
+use crate::constants::HEARD_WITHIN;
 use crate::request::{AgentPod, HeartbeatRequest, RequestStatus};
 
 /// One node's agent pod and the latest request made through it.
@@ -12,6 +13,8 @@ pub(crate) struct EchoTrack {
     attempt: Option<Attempt>,
     /// When the watch showed the unanswered request, which an earlier leader may have made.
     pub(crate) open: Option<Moment>,
+    /// Since when every request has failed.
+    denied: Option<Moment>,
     /// The latest echo.
     echo: Option<Echo>,
 }
@@ -50,6 +53,7 @@ impl EchoTrack {
         let raised_from = before.map_or(observed, |old| old.generation);
         if pod.requested > raised_from {
             self.open.get_or_insert(now);
+            self.denied = None;
         }
         let opened = self.open.take_if(|_| observed >= pod.requested)?;
         let ours = |attempt: &Attempt| attempt.generation == pod.requested;
@@ -70,6 +74,16 @@ impl EchoTrack {
         self.pod.as_ref().is_some_and(|pod| pod.observed.is_some())
     }
 
+    /// Whether the kubelet can be asked, and the latest request did not fail.
+    pub(crate) fn works(&self) -> bool {
+        self.is_askable() && (self.open.is_some() || self.denied.is_none())
+    }
+
+    /// Since when requests have brought no echo, whether they were accepted or not.
+    pub(crate) fn tried_since(&self) -> Option<Moment> {
+        self.open.or(self.denied)
+    }
+
     /// When the latest request was sent or seen, whatever came of it.
     pub(crate) fn asked(&self) -> Option<Moment> {
         let echoed = self.echo.map(|echo| echo.asked);
@@ -84,17 +98,25 @@ impl EchoTrack {
     /// Lets a request that failed be repeated at once.
     pub(crate) fn forget_failure(&mut self) {
         self.attempt.take_if(|attempt| attempt.failed);
+        self.denied = None;
     }
 
     pub(crate) fn fail(&mut self) {
         if let Some(attempt) = &mut self.attempt {
             attempt.failed = true;
+            self.denied.get_or_insert(attempt.at);
         }
     }
 
     /// Records a new request to the kubelet of `node`, and returns it.
     pub(crate) fn request(&mut self, now: Moment, node: &NodeName) -> Option<HeartbeatRequest> {
         let pod = self.pod.as_ref()?;
+        if self
+            .attempt
+            .is_none_or(|it| now.since(it.at) > HEARD_WITHIN)
+        {
+            self.denied = None;
+        }
         self.attempt = Some(Attempt {
             at: now,
             generation: pod.generation.saturating_add(1),

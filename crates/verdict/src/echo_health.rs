@@ -28,12 +28,14 @@ pub(crate) struct EchoHealth {
     elected: Moment,
     /// Whether several reachable nodes leave their control requests unanswered.
     blocked: bool,
-    /// When that was last certain. Every silence restarts there.
+    /// When that was last certain. The short waits restart there.
     doubted: Moment,
     /// The latest sign that an API server was lost.
     api_server_lost: Option<Moment>,
     /// When a suspect last echoed while this aggregator saw no majority.
     partitioned: Option<Moment>,
+    /// When a suspect last echoed.
+    suspect_echoed: Option<Moment>,
     samples: BTreeMap<Zone, Sample>,
 }
 
@@ -61,13 +63,30 @@ impl EchoHealth {
         self.confirmed = self.confirmed.max(echo.asked);
     }
 
+    /// Whether any kubelet has just echoed promptly.
+    pub(crate) fn worked_lately(&self, now: Moment) -> bool {
+        now.since(self.confirmed) <= ECHO_GAP_MAX
+    }
+
     pub(crate) fn note_election(&mut self, now: Moment) {
         self.elected = now;
     }
 
-    /// Records that a suspect echoed while this aggregator saw no majority.
-    pub(crate) fn note_partition(&mut self, now: Moment) {
-        self.partitioned = Some(now);
+    /// Records that a node echoed which peers cannot reach.
+    pub(crate) fn note_live_suspect(&mut self, now: Moment, sees_majority: bool) {
+        self.suspect_echoed = Some(now);
+        if !sees_majority {
+            self.partitioned = Some(now);
+        }
+    }
+
+    /// Whether an API server was just lost and some suspects are alive. Others then probably are
+    /// too, and only have a deaf watch.
+    pub(crate) fn deaf_watches_are_likely(&self, now: Moment) -> bool {
+        self.api_server_was_lost(now)
+            && self
+                .suspect_echoed
+                .is_some_and(|at| now.since(at) < API_SERVER_LOST_FOR)
     }
 
     pub(crate) fn is_partitioned(&self, now: Moment) -> bool {
@@ -77,10 +96,6 @@ impl EchoHealth {
 
     pub(crate) fn set_blocked(&mut self, blocked: bool) {
         self.blocked = blocked;
-    }
-
-    pub(crate) const fn is_blocked(&self) -> bool {
-        self.blocked
     }
 
     pub(crate) fn restart_silences(&mut self, now: Moment) {
@@ -111,13 +126,18 @@ impl EchoHealth {
         }
     }
 
-    /// For how long requests are known to have worked since `since`. After a gap the count
-    /// restarts, because the first kubelet to recover says nothing about the others.
-    pub(crate) fn worked_for(&self, since: Moment) -> Duration {
+    /// Like [`Self::worked_for`], for the waits that are too short to outlast a deaf watch. They
+    /// restart while several reachable nodes do not echo.
+    pub(crate) fn trusted_for(&self, since: Moment) -> Duration {
         if self.blocked {
             return Duration::ZERO;
         }
-        let since = since.max(self.doubted);
+        self.worked_for(since.max(self.doubted))
+    }
+
+    /// For how long requests are known to have worked since `since`. After a gap the count
+    /// restarts, because the first kubelet to recover says nothing about the others.
+    pub(crate) fn worked_for(&self, since: Moment) -> Duration {
         let gaps = self.gaps.iter().zip([ECHO_GAP_MAX, ECHO_GAP_ELECTION]);
         let breaks = gaps.filter(|(gap, most)| gap.end.since(gap.start.max(since)) > *most);
         let restart = breaks.map(|(gap, _)| gap.end).max();

@@ -54,26 +54,25 @@ pub struct Witness {
     pub aggregator: bool,
 }
 
-/// The reason that evidence is weak. Weak evidence counts only if heartbeats have also stopped.
+/// The reason that evidence is weak. Weak evidence counts only if the kubelet is silent too.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Weakness {
-    /// All witnesses are in one zone, although the cluster has several.
+    /// All witnesses are in one zone, although the cluster has several. No longer produced.
     OneZone,
-    /// Only the agent's or only the kubelet's path had worked before.
+    /// Only the agent's or only the kubelet's path had worked before, or the agent had left.
     OnePath,
-    /// No member has reached the node since this judge started. It may have been cut off from its
-    /// peers for a long time, and may have reverted an earlier leader's mark.
+    /// No member has reached the node since this judge started. No longer produced.
     NeverHeard,
-    /// Many nodes failed within a minute in a single-zone cluster.
+    /// Several nodes failed within a minute, and this one's kubelet cannot be asked.
     ManyAtOnce,
     /// Another node that failed within the same minute has renewed its Lease since, so some nodes
     /// lost connectivity and not power.
     OthersLive,
     /// The node's kubelet has just reverted a mark.
     CameBack,
-    /// Kubelets have recently reverted two marks.
+    /// Kubelets have recently reverted two marks. No longer produced.
     TakenBackLately,
-    /// Only two hosts are witnesses, because the others had no path to the node.
+    /// Only two hosts are witnesses, because the others had no path to the node. No longer produced.
     FewWitnesses,
 }
 

@@ -234,11 +234,7 @@ impl HeartbeatTrack {
 
     /// Whether they have been silent for two observed periods.
     pub(crate) fn silent_long(&self, now: Moment) -> bool {
-        self.is_long(self.silent_for(now))
-    }
-
-    /// Whether a silence of this length is one of two observed periods.
-    pub(crate) fn is_long(&self, silent: Duration) -> bool {
+        let silent = self.silent_for(now);
         !silent.is_zero() && silent >= self.two_periods()
     }
 
@@ -283,12 +279,16 @@ impl HeartbeatTrack {
         }
     }
 
-    /// Since when the Lease has stood still; `None` without one.
-    pub(crate) fn lease_still_since(&self) -> Option<Moment> {
-        match self.lease {
-            Lease::Seen { .. } => self.lease_still_since,
-            Lease::Unread | Lease::Absent => None,
-        }
+    /// When the Lease's next renewal was due, if it has missed two.
+    pub(crate) fn lease_overdue_since(&self, now: Moment) -> Option<Moment> {
+        let is_stalled = matches!(self.lease, Lease::Seen { .. }) && self.silent_long(now);
+        let still = self.lease_still_since.filter(|_| is_stalled)?;
+        Some(still + self.two_periods() / SILENT_PERIODS)
+    }
+
+    /// Whether the Lease was read within `time`.
+    pub(crate) fn was_read_within(&self, now: Moment, time: Duration) -> bool {
+        self.read.is_some_and(|(_, at)| now.since(at) <= time)
     }
 
     /// Whether heartbeats were looked at well enough for a decision now: by a read that was

@@ -47,6 +47,18 @@ pub enum Input {
         /// The result of a TCP connect to the API server.
         api: Check,
     },
+    /// An agent's answer to [`crate::Output::RequestProof`], or a change of its result.
+    Proof {
+        /// The agent that ran the check.
+        node: MemberKey,
+        /// The time since the check last passed; `None` if it never has.
+        passed: Option<Duration>,
+        /// The time since the first of the failed checks that followed; `None` while it passes.
+        failing: Option<Duration>,
+    },
+    /// Whether Kubernetes notices within a minute that any kubelet stopped renewing its Lease. If
+    /// not, aggregators request the agents' proof checks. Sent on each change; true until then.
+    LeasesSuffice(bool),
     /// A member was heard from directly, by any kind of message.
     Heard {
         /// The member that was heard: an agent or another aggregator.

@@ -7,6 +7,7 @@
 mod explain;
 mod pause;
 mod policy;
+mod proofs;
 mod reports;
 mod settle;
 mod tick;
@@ -18,7 +19,7 @@ use std::time::Duration;
 use swimlet_protocol::{Moment, NodeName};
 
 use crate::api::Api;
-use crate::assess::View;
+use crate::assess::{Support, View};
 use crate::breakers::Breakers;
 use crate::config::Config;
 use crate::constants::UNREPORTED_AFTER;
@@ -35,7 +36,9 @@ use crate::request::{RequestStats, RequestStatus};
 use crate::requester::Requester;
 use crate::reverts::Reverts;
 use crate::rounds::Rounds;
+use crate::rules;
 use crate::scheduler::Scheduler;
+use crate::self_checks::ProofStatus;
 use crate::silences::Silences;
 use crate::standing::{Standing, Stats};
 use crate::state::Node;
@@ -99,7 +102,7 @@ impl Judge {
             rounds: Rounds::default(),
             leases: LeaseReads::default(),
             requester: Requester::default(),
-            breakers: Breakers::new(now, config.brake_share_max),
+            breakers: Breakers::new(now),
             leadership: Leadership::new(config.me),
             takeover: Takeover::default(),
             pauses: Pauses::new(now),
@@ -231,7 +234,10 @@ impl Judge {
     /// Returns the state of a node's latest heartbeat request.
     #[must_use]
     pub fn request_status(&self, node: &NodeName) -> RequestStatus {
-        let status = |node: &Node| node.requests.status(self.view().no_echo_confirms(node));
+        let status = |node: &Node| {
+            let counts = self.view().kubelet_is_silent(node, Support::Witnesses);
+            node.requests.status(counts)
+        };
         self.world
             .nodes
             .get(node)
@@ -242,6 +248,23 @@ impl Judge {
     #[must_use]
     pub fn request_stats(&self) -> RequestStats {
         self.requester.stats(&self.world.nodes)
+    }
+
+    /// Returns the state of a node's proof check.
+    #[must_use]
+    pub fn proof_status(&self, node: &NodeName) -> ProofStatus {
+        match self.world.nodes.get(node) {
+            _ if self.api.leases_suffice() => ProofStatus::NotNeeded,
+            Some(node) => node.proof.status(self.now),
+            None => ProofStatus::NoAnswer,
+        }
+    }
+
+    /// Returns how many nodes lack proof of life together, while they are so many that none of them
+    /// is marked for it.
+    #[must_use]
+    pub const fn shared_cause(&self) -> Option<usize> {
+        self.breakers.shared_cause()
     }
 
     /// Returns statistics of transient outages.
@@ -270,7 +293,16 @@ impl Judge {
                 kubelet_port,
                 api,
             } => self.report(node, age, kubelet_healthz, kubelet_port, api),
-            Input::Heard { node, age } => self.heard(node, age),
+            Input::Proof {
+                node,
+                passed,
+                failing,
+            } => self.proof(node, passed, failing),
+            Input::LeasesSuffice(suffice) => self.leases_suffice(suffice),
+            Input::Heard { node, age } => {
+                self.heard(node, age);
+                self.request_proof(node);
+            }
             Input::Member {
                 key,
                 change,
@@ -308,24 +340,22 @@ impl Judge {
     }
 
     fn stand(&self, node: &Node) -> Standing {
-        let summary = match node.said.verdict {
+        let summary = match node.last.verdict {
             Verdict::Alive if node.suspicion.is_none() => "The agent responds.".to_owned(),
             Verdict::Alive => "Peers reported a failure, which is not confirmed.".to_owned(),
             Verdict::Unmonitored => "No agent has been seen on this node.".to_owned(),
             Verdict::Left => {
                 "The agent left gracefully; swimlet checks the kubelet directly.".to_owned()
             }
-            _ => self
-                .view()
-                .judge(node)
+            _ => rules::judge(&self.view(), node)
                 .map_or_else(String::new, |found| found.evidence.summary()),
         };
         Standing {
             node: node.seen.node.clone(),
             key: node.seen.key,
-            verdict: node.said.verdict,
-            rule: node.said.rule,
-            since: node.said.since,
+            verdict: node.last.verdict,
+            rule: node.last.rule,
+            since: node.last.since,
             suspected: node.suspicion.is_some(),
             accusers: node
                 .suspicion
@@ -344,9 +374,10 @@ impl Judge {
             world: &self.world,
             census: &self.census,
             echoes: &self.echoes,
-            leader: self.leadership.is_leader(),
+            breakers: &self.breakers,
+            leadership: &self.leadership,
             listed: self.api.listed(),
-            frequent_reverts: self.reverts.are_frequent(self.now),
+            leases_suffice: self.api.leases_suffice(),
             api_floor: self.api.floor(),
             resumed: self.pauses.running_since(),
             regime: self.api.regime(),

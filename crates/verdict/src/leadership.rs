@@ -97,9 +97,11 @@ impl Leadership {
         self.lost_hosts.keys()
     }
 
-    /// Whether this aggregator, which sees the share `mine`, may run for leader.
+    /// Whether this aggregator, which sees the share `mine`, may run for leader. A sitting leader
+    /// leaves only by [`Self::check_step_down`], because a peer's larger view may just be older.
     pub(crate) fn may_stand(&self, now: Moment, mine: SeenShare) -> bool {
-        let outdone = !mine.is_majority() && self.better_view(now, mine).is_some();
+        let outdone =
+            !self.is_leader() && !mine.is_majority() && self.better_view(now, mine).is_some();
         let waits = self
             .isolated_at
             .is_some_and(|at| now.since(at) < STAND_ASIDE);
@@ -115,6 +117,7 @@ impl Leadership {
         now: Moment,
         mine: SeenShare,
         warmed_up: bool,
+        others_are_dead: bool,
         world: &World,
     ) -> Option<StepDownReason> {
         if mine.of == 0 || mine.is_majority() {
@@ -132,7 +135,7 @@ impl Leadership {
         }
         let reason = if let Some(other) = self.better_view(now, mine) {
             StepDownReason::AnotherSeesMore { mine, other }
-        } else if self.is_isolated(now, world) && self.isolated_at.is_none() {
+        } else if !others_are_dead && self.isolated_at.is_none() && self.is_isolated(now, world) {
             self.isolated_at = Some(now);
             StepDownReason::Isolated { mine }
         } else {
@@ -142,10 +145,12 @@ impl Leadership {
         Some(reason)
     }
 
-    /// The largest share that another aggregator sees, if it exceeds `mine`.
+    /// The largest share that another aggregator sees, if it exceeds `mine`. A view from before
+    /// the leader lost its majority says nothing about that loss.
     fn better_view(&self, now: Moment, mine: SeenShare) -> Option<SeenShare> {
         self.peer_views
             .values()
+            .filter(|(_, at)| Some(*at) >= self.minority_since)
             .filter(|(seen, at)| now.since(*at) <= PEER_VIEW_FRESH && seen.exceeds(mine))
             .map(|(seen, _)| *seen)
             .reduce(|best, seen| if seen.exceeds(best) { seen } else { best })

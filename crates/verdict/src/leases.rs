@@ -35,7 +35,7 @@ impl LeaseReads {
         interval: Duration,
         outbox: &mut Outbox,
     ) -> bool {
-        if node.bears_ours() || !node.heartbeats.due(now, interval) {
+        if node.is_marked() || !node.heartbeats.due(now, interval) {
             return false;
         }
         if self.in_flight >= LEASE_READS_MAX {

@@ -14,19 +14,15 @@
 //! 3. The answers select one entry of the decision table ([`table::row`]): agent × port ×
 //!    heartbeats. Any answer from the agent closes the case; any packet from the host ends
 //!    the silence.
-//! 4. An entry that marks the node becomes a [`Decision`] once its conditions are met: enough
-//!    witnesses, one per host, each over a path that had worked; two full rounds; the
-//!    failure threshold, measured from the earliest unanswered probe that a second host
-//!    confirms; and no heartbeat since. Weak evidence ([`Weakness`]) also requires that
-//!    heartbeats have stopped for two periods, or that the heartbeat request is unanswered.
-//! 5. Circuit breakers, holds, a pause, a stale watch or Lease read, and a new leader's
-//!    initial wait can still suppress or delay the mark.
+//! 4. `rules.rs` has every rule that marks a node or holds back a mark. Witnesses mark a silent
+//!    host within seconds. Behind that stands one rule for every other failure: a node without
+//!    proof of life ([`Input::Proof`]) is asked for a heartbeat, and marked if it stays silent.
+//! 5. A stale watch or Lease read, and a new leader's initial wait, can still delay the mark.
 //!
-//! # Nodes that the mesh cannot check
+//! # Nodes without an agent
 //!
-//! Nodes that never had an agent are [`Verdict::Unmonitored`]. In the standard regime, and while
-//! the regime is unknown, the in-tree controller watches their heartbeats. In the other regimes
-//! ([`Regime`]) the judge watches them, and also those of nodes that too few verifiers reach:
+//! They are [`Verdict::Unmonitored`]. In the standard regime, and while the regime is unknown, the
+//! in-tree controller watches their heartbeats. In the other regimes ([`Regime`]) the judge does:
 //! [`Verdict::HeartbeatSilent`].
 
 mod api;
@@ -59,7 +55,9 @@ pub mod request;
 mod requester;
 mod reverts;
 mod rounds;
+mod rules;
 mod scheduler;
+mod self_checks;
 pub mod silences;
 pub mod standing;
 mod state;
@@ -85,10 +83,11 @@ pub use output::{Ask, Brake, Brakes, Decision, Notice, Output, StepDownReason};
 pub use policy::{Limit, Policy, Pool};
 pub use regime::{Regime, RegimeSeen};
 pub use request::{AgentPod, HeartbeatRequest, RequestStats, RequestStatus};
+pub use self_checks::ProofStatus;
 pub use silences::Silences;
 pub use standing::{Standing, Stats};
 #[cfg(any(test, feature = "test-hooks"))]
-pub use switches::Switches;
+pub use switches::{Off, Switches};
 pub use verdict::{Rule, Verdict};
 
 #[cfg(test)]

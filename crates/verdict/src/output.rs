@@ -31,6 +31,9 @@ pub enum Output {
     ReadLease(NodeRef),
     /// Patch this agent pod. Report a failure with [`crate::Input::RequestFailed`].
     RequestHeartbeat(HeartbeatRequest),
+    /// Ask this agent for the state of its proof check, if there is a link to it:
+    /// [`crate::Input::Proof`].
+    RequestProof(MemberKey),
     /// Release the leader Lease, and stay out of the election while [`crate::Judge::may_stand`]
     /// returns false.
     StepDown {
@@ -72,6 +75,9 @@ impl Decision {
         let mut text = self.evidence.summary();
         if matches!(self.rule, Rule::NoPacketAndNoEcho | Rule::NoEcho) {
             text.push_str(" The kubelet did not answer a heartbeat request, although others did.");
+        }
+        if self.rule == Rule::NoPacketAndNoRequest {
+            text.push_str(" Heartbeat requests did not work.");
         }
         text
     }
@@ -164,29 +170,29 @@ pub enum Notice {
         /// The name of the deleted Node.
         node: NodeName,
     },
-    /// Many nodes report that they cannot reach the API server, which points to the control plane.
+    /// Many nodes lack proof of life together, which points to a shared cause such as the control
+    /// plane. None of them is marked for it.
     ApiCutOffMany {
-        /// The number of nodes that report the failure.
+        /// The number of those nodes.
         nodes: usize,
     },
     /// Live nodes flap, or will: their Leases are slower than the in-tree controller expects.
     UnsafeLeases,
 }
 
-/// A circuit breaker: it restricts which nodes are marked. Under `Minority` and `Share`, a node
-/// with an agent is still marked once its heartbeats have stopped for two intervals. An unanswered
-/// heartbeat request lifts every circuit breaker.
+/// A circuit breaker: it restricts which nodes are marked. A node with an agent is still marked once
+/// its kubelet is silent: it has missed two heartbeat periods, or leaves a request unanswered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Brake {
     /// The quorum breaker (brake 1): half or fewer of the nodes with an agent are seen alive.
     Minority,
-    /// The max-unhealthy breaker (brake 2): more than [`crate::constants::BRAKE_SHARE_MAX`] of the
-    /// monitored nodes would be marked, or more of a pool than its [`crate::Pool::max_marked`].
+    /// A pool's limit (brake 2): more of it would be marked than its [`crate::Pool::max_marked`].
     Share,
     /// The zone-confirmation breaker (brake 3): many nodes failed within a minute, so every other
     /// zone must confirm.
     Graded,
-    /// Most agents left gracefully within minutes, as in an uninstall.
+    /// Most agents left gracefully within minutes, as in an uninstall. This is only a warning, and
+    /// holds back no mark.
     CoveredByNone,
 }
 
@@ -195,7 +201,7 @@ pub enum Brake {
 pub struct Brakes {
     /// Whether the quorum breaker has tripped.
     pub minority: bool,
-    /// Whether the max-unhealthy breaker has tripped: the next mark would exceed the limit.
+    /// Whether a pool's limit holds back a mark.
     pub share: bool,
     /// Whether the zone-confirmation breaker has tripped.
     pub graded: bool,
@@ -207,8 +213,7 @@ pub struct Brakes {
     pub seen: SeenShare,
     /// The number of nodes that swimlet has marked `Ready=Unknown`.
     pub unknown: usize,
-    /// The number of nodes with an agent: the denominator for the max-unhealthy and
-    /// zone-confirmation breakers.
+    /// The number of nodes with an agent: the denominator for the zone-confirmation breaker.
     pub monitored: usize,
     /// The number of nodes that failed within the last minute.
     pub fell: usize,

@@ -26,9 +26,9 @@ pub struct Pool {
     pub name: Arc<str>,
     /// How many of the pool's nodes may be marked at once.
     ///
-    /// The limit is part of the max-unhealthy circuit breaker ([`crate::Brake::Share`]) and has the
-    /// same exception: a node whose heartbeats have stopped, or whose kubelet does not answer a
-    /// heartbeat request, is marked even above the limit. Kubernetes alone would mark it too.
+    /// It limits the marks that rest on witnesses alone ([`crate::Brake::Share`]). A node whose
+    /// heartbeats have stopped, or whose kubelet does not answer a heartbeat request, is marked even
+    /// above the limit. Kubernetes alone would mark it too.
     pub max_marked: Limit,
     /// The pool's own mode. A node in observe mode does not use up the limit of an enforced pool.
     pub mode: Mode,

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 
-use crate::assess::View;
+use crate::assess::{Support, View};
 use crate::constants::{
-    API_SERVER_LOST_FOR, ASK_AFTER, ASK_AGAIN_AFTER, ASK_GAP_MIN, ASK_UNHEARD_AFTER,
-    CONTROL_INTERVAL, CONTROLS_UNANSWERED_MAX, ECHO_WITHIN, HEARD_WITHIN, NODES_MAX, REQUEST_BURST,
-    REQUEST_INTERVAL,
+    API_SERVER_LOST_FOR, ASK_AGAIN_AFTER, ASK_GAP_MIN, CONTROL_INTERVAL, CONTROLS_UNANSWERED_MAX,
+    ECHO_GAP_MAX, ECHO_WITHIN, HEARD_WITHIN, NODES_MAX, REQUEST_BURST, REQUEST_INTERVAL,
 };
 use crate::echo::Echo;
 use crate::echo_health::EchoHealth;
@@ -17,7 +16,6 @@ use crate::outbox::Outbox;
 use crate::output::Output;
 use crate::request::{AgentPod, RequestStats};
 use crate::state::Node;
-use crate::verdict::Verdict;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Requester {
@@ -35,8 +33,10 @@ pub(crate) struct Requester {
 enum Reason {
     /// It has not been asked since its peers lost it.
     NewSilence,
-    /// Its latest answer is too old.
+    /// Its latest answer is too old, or it lacks proof of life.
     Again,
+    /// Peers do not miss it, and many nodes lack proof of life together.
+    SharedCause,
 }
 
 impl Requester {
@@ -84,11 +84,11 @@ impl Requester {
         }
     }
 
-    /// A reachable node that does not echo may have lost its API server, and so may the suspects.
+    /// If several reachable nodes do not echo, their watches may be deaf, and so may the suspects'.
     pub(crate) fn check_controls(&mut self, now: Moment, nodes: &Nodes, echoes: &mut EchoHealth) {
         self.controls
             .retain(|(_, at)| now.since(*at) < API_SERVER_LOST_FOR);
-        let (mut overdue, mut proven, mut lost) = (0, 0, None);
+        let (mut overdue, mut proven) = (0, 0);
         for (name, at) in &self.controls {
             let Some(node) = nodes.get(name) else {
                 continue;
@@ -98,18 +98,12 @@ impl Requester {
             if unanswered && now > due && is_healthy(node, now) {
                 overdue += 1;
                 // Otherwise it may have died just now, and no peer has missed it yet.
-                if node.proven() > Some(due) {
-                    proven += 1;
-                    lost = Some(*at);
-                }
+                proven += usize::from(node.proven() > Some(due));
             }
         }
         echoes.set_blocked(overdue > CONTROLS_UNANSWERED_MAX);
         if proven > CONTROLS_UNANSWERED_MAX {
             echoes.restart_silences(now);
-        }
-        if let Some(at) = lost {
-            echoes.lose_api_server(at);
         }
     }
 
@@ -118,24 +112,38 @@ impl Requester {
     pub(crate) fn next_control(&self, view: &View<'_>) -> Option<NodeName> {
         let now = view.now;
         let last = self.controls.last().map(|(_, at)| *at);
-        if view.echoes.is_blocked() || last.is_some_and(|at| now.since(at) < CONTROL_INTERVAL) {
+        if last.is_some_and(|at| now.since(at) < CONTROL_INTERVAL) {
             return None;
         }
         let is_measured = |node: &Node| {
-            let waits = node.unanswered_since();
-            waits.is_some_and(|since| now.since(since) >= ASK_GAP_MIN)
+            let open = node.requests.open;
+            open.is_some_and(|since| now.since(since) >= ASK_GAP_MIN)
                 && is_in_doubt(view, node)
-                && !view.no_echo_for_long(node)
+                && !view.kubelet_is_silent(node, Support::Nothing)
         };
         if !view.world.nodes.values().any(is_measured) {
             return None;
         }
         let echoed_recently = now.before(HEARD_WITHIN);
         let candidates = view.world.nodes.values().filter(|node| {
-            let answers = is_healthy(node, now) || node.requests.echoed_since(echoed_recently);
+            let answers = !node.in_doubt || node.requests.echoed_since(echoed_recently);
             answers && may_ask(node) && node.requests.open.is_none()
         });
-        let turn = |node: &&Node| (!is_healthy(node, now), node.requests.asked(), node.seen.key);
+        // After an unanswered one, a kubelet that has echoed keeps the silence from restarting.
+        let latest = self
+            .controls
+            .last()
+            .and_then(|(name, _)| view.world.nodes.get(name));
+        let needs_echo = latest.is_some_and(|node| node.requests.open.is_some());
+        let turn = |node: &&Node| {
+            let is_untried = needs_echo && !node.requests.echoed_since(echoed_recently);
+            (
+                is_untried,
+                !is_healthy(node, now),
+                node.requests.asked(),
+                node.seen.key,
+            )
+        };
         candidates
             .min_by_key(turn)
             .map(|node| node.seen.node.name.clone())
@@ -200,7 +208,10 @@ pub(crate) fn suspects(view: &View<'_>) -> Vec<NodeName> {
     let mut due: Vec<(Reason, Option<Moment>, MemberKey, &Node)> = nodes
         .filter_map(|node| {
             let reason = reason_to_ask(view, node)?;
-            let asked = node.requests.asked().filter(|_| reason == Reason::Again);
+            let asked = node
+                .requests
+                .asked()
+                .filter(|_| reason != Reason::NewSilence);
             Some((reason, asked, node.seen.key, node))
         })
         .collect();
@@ -224,46 +235,33 @@ fn reason_to_ask(view: &View<'_>, node: &Node) -> Option<Reason> {
     }
     let asked = node.requests.asked();
     let waited = |gap| asked.is_none_or(|at| view.now.since(at) >= gap);
-    if waited(ASK_GAP_MIN) && missed_since(view, node) >= asked.or(Some(Moment::ORIGIN)) {
+    let missed = view.missed_since(node);
+    if missed.is_none() {
+        // After an API outage, every node's checks need a moment to pass again.
+        let settled = view.now.since(view.api_floor) >= ECHO_GAP_MAX;
+        let shared = view.breakers.shared_cause();
+        let reason = shared.map_or(Reason::Again, |_| Reason::SharedCause);
+        (settled && waited(ASK_AGAIN_AFTER)).then_some(reason)
+    } else if waited(ASK_GAP_MIN) && missed >= asked {
         Some(Reason::NewSilence)
     } else {
         waited(ASK_AGAIN_AFTER).then_some(Reason::Again)
     }
 }
 
-/// Since when peers have missed the host. A case that the first verifiers close never counts.
-fn missed_since(view: &View<'_>, node: &Node) -> Option<Moment> {
-    let case = node.suspicion.as_ref()?;
-    let lasts = node.is_missed() && view.now.since(case.opened) >= ASK_AFTER;
-    view.silence_began(node, case)
-        .or(lasts.then_some(case.opened))
-}
-
 /// Whether only a heartbeat can show that the kubelet runs, and a mark could follow without one.
 fn is_in_doubt(view: &View<'_>, node: &Node) -> bool {
-    if !may_ask(node) {
-        return false;
-    }
-    let case = node.suspicion.as_ref();
-    let reached = node.agent.heard.max(case.and_then(|case| case.tls));
-    let listening = view.resumed.max(node.first_seen);
-    // The sweep opens a case at `HEARD_WITHIN`; its verifiers come first.
-    let patience = reached.map_or(ASK_UNHEARD_AFTER, |_| HEARD_WITHIN + ECHO_WITHIN);
-    view.now.since(reached.unwrap_or(listening).max(listening)) > patience
-        || node.said.verdict == Verdict::Unverifiable
-        || (node.word.says_failing() && !view.census.api_fails_for_many())
-        || case.is_some_and(|case| case.dead_port_since.is_some())
-        || missed_since(view, node).is_some()
+    (node.in_doubt || view.missed_since(node).is_some()) && may_ask(node)
 }
 
 /// Whether the node can be asked, and an answer would matter. A hold stops requests too.
 fn may_ask(node: &Node) -> bool {
     node.requests.is_askable()
         && node.can_become_unknown()
-        && !(node.seen.hold || node.seen.agentless || node.bears_ours())
+        && !(node.seen.hold || node.seen.agentless || node.is_marked())
 }
 
 /// Whether the node is reachable and its kubelet should echo.
 fn is_healthy(node: &Node, now: Moment) -> bool {
-    node.is_alive(now) && node.is_ready() && !node.word.says_failing()
+    node.is_alive(now) && node.is_ready() && !node.checks.is_failing() && !node.in_doubt
 }

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use swimlet_protocol::{Moment, NodeName};
 
-use crate::constants::{
-    TAKEN_BACK_EXCUSED_WITHIN, TAKEN_BACK_KEPT, TAKEN_BACK_MAX, TAKEN_BACK_WINDOW,
-};
+use crate::constants::{TAKEN_BACK_EXCUSED_WITHIN, TAKEN_BACK_KEPT};
 use crate::output::Notice;
 
 /// The latest [`TAKEN_BACK_KEPT`] reverted marks, oldest first.
@@ -20,8 +18,6 @@ pub(crate) struct Reverts {
 struct Revert {
     at: Moment,
     node: NodeName,
-    /// Whether its notice was due already, whichever aggregator led then.
-    reported: bool,
 }
 
 impl Reverts {
@@ -29,21 +25,11 @@ impl Reverts {
         if self.recent.len() >= TAKEN_BACK_KEPT {
             self.recent.pop_front();
         }
-        self.recent.push_back(Revert {
-            at: now,
-            node,
-            reported: false,
-        });
+        self.recent.push_back(Revert { at: now, node });
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.recent.is_empty()
-    }
-
-    /// Whether so many marks were reverted recently that all evidence counts as weak.
-    pub(crate) fn are_frequent(&self, now: Moment) -> bool {
-        let recent = |revert: &&Revert| now.since(revert.at) <= TAKEN_BACK_WINDOW;
-        self.recent.iter().filter(recent).count() >= TAKEN_BACK_MAX
     }
 
     /// Drops the latest reverts of a node that a peer has reached. After a reboot, the kubelet is
@@ -67,14 +53,8 @@ impl Reverts {
 
     /// Returns one notice for each revert that can no longer be excused.
     pub(crate) fn take_notices(&mut self, now: Moment) -> Vec<Notice> {
-        let mut notices = Vec::new();
-        for revert in &mut self.recent {
-            if !revert.reported && now.since(revert.at) > TAKEN_BACK_EXCUSED_WITHIN {
-                revert.reported = true;
-                let node = revert.node.clone();
-                notices.push(Notice::TakenBack { node });
-            }
-        }
-        notices
+        let is_due = |revert: &mut Revert| now.since(revert.at) > TAKEN_BACK_EXCUSED_WITHIN;
+        let due = std::iter::from_fn(|| self.recent.pop_front_if(is_due));
+        due.map(|it| Notice::TakenBack { node: it.node }).collect()
     }
 }

@@ -377,7 +377,7 @@ fn round_interval(view: &View<'_>, node: &Node, case: &Suspicion) -> Duration {
     let kubelet_answers = case
         .tls
         .is_some_and(|tls| asked_last.is_none_or(|asked| tls >= asked));
-    let settled = node.bears_ours() || node.cut_off.is_some();
+    let settled = node.is_marked() || node.cut_off.is_some();
     let old = now.since(case.fast_since) >= FAST_ROUNDS_FOR;
     let only_left = node.agent.left.is_some() && case.accusers_len() == 0;
     let waits = case.awaits_majority(now);

@@ -3,18 +3,18 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use swimlet_protocol::frame::Check;
 use swimlet_protocol::{MemberKey, Moment};
 
 use crate::config::Profile;
 use crate::constants::{
     AGENT_MEMORY, DAMPING_FROM, DAMPING_POWER_MAX, DAMPING_WINDOW, ECHO_WITHIN, HEARD_WITHIN,
-    LEASE_READ_INTERVAL, UNDER_WAY_MAX,
+    LEASE_READ_INTERVAL, NO_ECHO_LONG, UNDER_WAY_MAX,
 };
 use crate::echo::EchoTrack;
 use crate::heartbeat::HeartbeatTrack;
 use crate::node::{NodeSeen, ReadyStatus};
 use crate::policy::{Policy, Pool};
+use crate::self_checks::{ProofCheck, SelfChecks};
 use crate::suspicion::Suspicion;
 use crate::verdict::{Rule, Verdict};
 
@@ -40,7 +40,10 @@ pub(crate) struct Node {
     pub(crate) suspicion: Option<Suspicion>,
     /// When it was first seen to be silent, confirmed by two hosts (brake 3).
     pub(crate) fell: Option<Moment>,
-    pub(crate) word: OwnWord,
+    pub(crate) checks: SelfChecks,
+    pub(crate) proof: ProofCheck,
+    /// Whether it lacked proof of life at the last tick.
+    pub(crate) in_doubt: bool,
     pub(crate) cut_off: Option<CutOff>,
     /// When its kubelet last took an Unknown of ours back.
     pub(crate) came_back: Option<Moment>,
@@ -50,7 +53,7 @@ pub(crate) struct Node {
     pub(crate) observers: Vec<MemberKey>,
     /// A member joined since we were told of them: it may be one.
     pub(crate) observers_old: bool,
-    pub(crate) said: Said,
+    pub(crate) last: LastVerdict,
 }
 
 /// Past episodes kept for damping: beyond these the multiplier is at its bound.
@@ -69,29 +72,6 @@ pub(crate) struct AgentMemory {
     pub(crate) answered: Option<Moment>,
     /// When it said goodbye, if it is away since.
     pub(crate) left: Option<Moment>,
-}
-
-/// What the agent says of its own node.
-///
-/// A word that we never heard otherwise is worth little: it may be wrong for ever, and an
-/// Unknown that rests on it may have been taken back before this process began. So it is
-/// barred at first as it is after that, and heartbeats must be silent besides. Thus no
-/// aggregator has to tell its successor of it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct OwnWord {
-    /// The moment of the latest report.
-    pub(crate) at: Option<Moment>,
-    /// Since when reports have said that the kubelet fails.
-    pub(crate) kubelet_fails_since: Option<Moment>,
-    /// Since when reports have said that the API server fails.
-    pub(crate) api_fails_since: Option<Moment>,
-    /// The latest report that said that anything fails.
-    pub(crate) failed_at: Option<Moment>,
-    /// What it says of the kubelet was never heard otherwise, or led to an Unknown that the
-    /// kubelet took back, and no report has cleared it since: the kubelet knows better.
-    kubelet_barred: bool,
-    /// The same of what it says of the API server.
-    api_barred: bool,
 }
 
 /// No peer reaches it, its kubelet reaches the API server.
@@ -121,12 +101,12 @@ pub(crate) enum WriteState {
     /// Observe mode: would have been written.
     WouldWrite,
     /// Refused or failed: decided anew from this moment on, on newer evidence.
-    Anew(Moment),
+    RetryAt(Moment),
 }
 
-/// What was said last.
+/// The verdict that was reported last.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Said {
+pub(crate) struct LastVerdict {
     pub(crate) verdict: Verdict,
     pub(crate) rule: Rule,
     pub(crate) since: Moment,
@@ -152,14 +132,16 @@ impl Node {
             floor: now,
             suspicion: None,
             fell: None,
-            word: OwnWord::default(),
+            checks: SelfChecks::default(),
+            proof: ProofCheck::default(),
+            in_doubt: false,
             cut_off: None,
             came_back: None,
             writing: None,
             episodes: VecDeque::new(),
             observers: Vec::new(),
             observers_old: false,
-            said: Said {
+            last: LastVerdict {
                 verdict,
                 rule,
                 since: now,
@@ -229,8 +211,8 @@ impl Node {
             .is_some_and(|heard| now.since(heard) <= HEARD_WITHIN)
     }
 
-    /// Whether it bears our Unknown, or will as far as we know.
-    pub(crate) fn bears_ours(&self) -> bool {
+    /// Whether swimlet has marked it, or is about to.
+    pub(crate) fn is_marked(&self) -> bool {
         let shown = self
             .seen
             .ready
@@ -260,18 +242,22 @@ impl Node {
         ready.is_some_and(|ready| ready.status == ReadyStatus::True)
     }
 
-    /// Whether its heartbeats have been silent for two periods, or no write could follow that would need
-    /// it: of a node that is Unknown no Lease is read.
-    pub(crate) fn is_silent_enough(&self, now: Moment) -> bool {
-        self.heartbeats.silent_long(now) || !self.can_become_unknown()
+    pub(crate) fn is_unknown(&self) -> bool {
+        let ready = self.seen.ready.as_ref();
+        ready.is_some_and(|ready| ready.status == ReadyStatus::Unknown)
     }
 
-    /// Whether it has borne our Unknown for longer than that: no part of what happens now.
-    pub(crate) fn fell_before(&self, now: Moment, within: Duration) -> bool {
-        self.writing.is_some_and(|writing| {
-            let borne = matches!(writing.state, WriteState::Written | WriteState::Shown);
-            borne && now.since(writing.at) > within
-        })
+    pub(crate) fn is_marked_as(&self, verdict: Verdict) -> bool {
+        self.is_marked() && self.writing.is_some_and(|it| it.verdict == verdict)
+    }
+
+    /// Whether it was marked with this verdict and has sent no heartbeat since. The verdict then
+    /// stays, because a marked node's Lease is not read and its silence is not measured.
+    pub(crate) fn keeps_mark(&self, verdict: Verdict) -> bool {
+        let is_unrefuted = |it: Writing| self.heartbeats.moved() <= Some(it.at);
+        self.is_marked_as(verdict)
+            && !self.decision_waits()
+            && self.writing.is_some_and(is_unrefuted)
     }
 
     /// Whether a decision about it waits at the writer, as far as we know.
@@ -296,7 +282,7 @@ impl Node {
     }
 
     /// Whether it fell within that time and its kubelet has renewed its Lease or echoed since.
-    pub(crate) fn fell_and_lives(&self, now: Moment, within: Duration) -> bool {
+    pub(crate) fn is_cut_off_from_peers(&self, now: Moment, within: Duration) -> bool {
         self.suspicion.as_ref().is_some_and(|case| {
             let renewed = self.heartbeats.renewed().is_some_and(|at| at > case.opened);
             (renewed || self.requests.echoed_since(case.opened))
@@ -308,7 +294,7 @@ impl Node {
     /// Whether anything about it must be looked at.
     pub(crate) fn is_open(&self) -> bool {
         self.suspicion.is_some()
-            || self.word.says_failing()
+            || self.checks.is_failing()
             || self
                 .writing
                 .is_some_and(|writing| writing.state != WriteState::Shown)
@@ -317,34 +303,19 @@ impl Node {
     /// Whether a look at it would neither change nor say anything: its agent answers, nobody
     /// says otherwise, its heartbeats come, and all that was said.
     pub(crate) fn is_at_rest(&self, now: Moment) -> bool {
-        self.said.verdict == Verdict::Alive
+        self.last.verdict == Verdict::Alive
             && !self.is_open()
             && self.writing.is_none()
             && self.agent.heard.is_some()
             && self.had_agent(now)
-            && !self.word.is_outdated(now)
             && !self.heartbeats.in_flight()
             && !self.heartbeats.doubtful(now)
     }
 
-    /// Whether its agent says, and said lately, that the API server fails.
-    pub(crate) fn says_api_fails(&self, now: Moment) -> bool {
-        self.word.is_fresh(now) && self.word.api_fails_since.is_some()
-    }
-
-    /// Since when its Lease has stood still while its agent was heard, if somebody still
-    /// heard that after two periods, and did lately.
-    ///
-    /// It may be accused: one member that reaches it ends each silence, and if that one lies
-    /// or is confused, nothing but its heartbeats can say that the node is dead.
-    pub(crate) fn stopped_since(&self, now: Moment) -> Option<Moment> {
-        let heard = self.agent.heard.filter(|_| self.heard_lately(now))?;
-        let still = self.heartbeats.lease_still_since()?;
-        let since = still.max(self.agent.heard_since?);
-        let stopped = self.heartbeats.silent_long(now)
-            && self.heartbeats.is_long(heard.since(since))
-            && self.agent.left.is_none();
-        stopped.then_some(since)
+    /// Moves the start of evidence behind the Node's creation and its kubelet's last heartbeat.
+    pub(crate) fn evidence_floor(&self, since: Moment) -> Moment {
+        let moved = self.heartbeats.moved().unwrap_or(Moment::ORIGIN);
+        since.max(self.first_seen).max(self.floor).max(moved)
     }
 
     /// No evidence of silence is older than this.
@@ -353,9 +324,13 @@ impl Node {
         self.first_seen.max(self.floor).max(packet)
     }
 
-    /// By how much damping stretches persistence for an episode that begins now:
-    /// twofold from the third within the window, doubled with each further one.
-    pub(crate) fn damping(&self, now: Moment) -> u32 {
+    /// The failure threshold. Flap damping doubles it for each episode from the third in its window,
+    /// but never beyond the time in which a node without witnesses is marked.
+    pub(crate) fn threshold(&self, now: Moment) -> Duration {
+        (self.profile.persistence() * self.damping(now)).min(NO_ECHO_LONG)
+    }
+
+    fn damping(&self, now: Moment) -> u32 {
         let recent = self
             .episodes
             .iter()
@@ -399,19 +374,6 @@ impl Node {
     }
 }
 
-impl Default for OwnWord {
-    fn default() -> Self {
-        Self {
-            at: None,
-            kubelet_fails_since: None,
-            api_fails_since: None,
-            failed_at: None,
-            kubelet_barred: true,
-            api_barred: true,
-        }
-    }
-}
-
 impl AgentMemory {
     /// Somebody heard it at `at`.
     pub(crate) fn hear(&mut self, at: Moment) {
@@ -426,77 +388,9 @@ impl AgentMemory {
     }
 }
 
-impl OwnWord {
-    /// Takes a report of the moment `at`.
-    pub(crate) fn take(&mut self, at: Moment, healthz: Check, port: Check, api: Check) {
-        if self.at.is_some_and(|known| known >= at) {
-            return;
-        }
-        self.at = Some(at);
-        // :10248 counts only if it ever worked: a configuration may not have it.
-        let kubelet_fails = port == Check::Failing && healthz != Check::Passing;
-        let keep = |since: Option<Moment>, fails: bool| fails.then(|| since.unwrap_or(at));
-        self.kubelet_fails_since = keep(self.kubelet_fails_since, kubelet_fails);
-        self.api_fails_since = keep(self.api_fails_since, api == Check::Failing);
-        if self.says_failing() {
-            self.failed_at = Some(at);
-        }
-        self.kubelet_barred &= port != Check::Passing;
-        self.api_barred &= api != Check::Passing;
-    }
-
-    /// The kubelet took an Unknown with this verdict back: the word behind it does not
-    /// count again before a report has cleared it once.
-    pub(crate) fn bar(&mut self, verdict: Verdict) {
-        self.kubelet_barred |= verdict == Verdict::KubeletDown;
-        self.api_barred |= verdict == Verdict::ApiCutOff;
-    }
-
-    /// Since when it has said that the kubelet fails, if a verdict may rest on that.
-    /// `silent` says that the node's heartbeats have been silent for two periods.
-    pub(crate) fn kubelet_failing(&self, now: Moment, silent: bool) -> Option<Moment> {
-        let counts = self.is_fresh(now) && (silent || !self.kubelet_barred);
-        self.kubelet_fails_since.filter(|_| counts)
-    }
-
-    /// The same of the API server.
-    pub(crate) fn api_failing(&self, now: Moment, silent: bool) -> Option<Moment> {
-        let counts = self.is_fresh(now) && (silent || !self.api_barred);
-        self.api_fails_since.filter(|_| counts)
-    }
-
-    /// Whether it says that anything fails.
-    pub(crate) fn says_failing(&self) -> bool {
-        self.kubelet_fails_since.is_some() || self.api_fails_since.is_some()
-    }
-
-    /// Whether the word is recent enough to rest a verdict on.
-    fn is_fresh(&self, now: Moment) -> bool {
-        self.at.is_some_and(|at| now.since(at) <= HEARD_WITHIN)
-    }
-
-    /// Whether nobody renewed it for so long that it is to be forgotten.
-    fn is_outdated(&self, now: Moment) -> bool {
-        let dead = |at: Moment| now.since(at) > HEARD_WITHIN + Duration::from_secs(5);
-        self.at.is_some_and(dead)
-    }
-
-    /// A word that nobody renewed is forgotten; what bars it, and when it last complained, is not.
-    pub(crate) fn expire(&mut self, now: Moment) {
-        if self.is_outdated(now) {
-            *self = Self {
-                kubelet_barred: self.kubelet_barred,
-                api_barred: self.api_barred,
-                failed_at: self.failed_at,
-                ..Self::default()
-            };
-        }
-    }
-}
-
 impl WriteState {
     /// Whether no other decision may be taken meanwhile.
     pub(crate) const fn blocks(self) -> bool {
-        !matches!(self, Self::Anew(_))
+        !matches!(self, Self::RetryAt(_))
     }
 }

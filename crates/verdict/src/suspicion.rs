@@ -43,6 +43,8 @@ pub(crate) struct Suspicion {
     /// It was one of many that fell at once (brake 3), and stays one until the case closes:
     /// a zone that does not confirm within a minute confirms no more by the minute's end.
     pub(crate) one_of_many: bool,
+    /// Whether any other node failed within a minute of it.
+    pub(crate) one_of_several: bool,
     /// Whether another aggregator has run on the node during this case.
     pub(crate) hosts_aggregator: bool,
 }
@@ -103,6 +105,7 @@ impl Suspicion {
             tls: None,
             awaited_majority: None,
             one_of_many: false,
+            one_of_several: false,
             hosts_aggregator: false,
         }
     }

@@ -65,8 +65,9 @@ impl Takeover {
                     && view.majority_is_there(found.evidence.began)
             })
         };
-        let silent =
-            |name: &&NodeName| !view.leader && view.world.nodes.get(name).is_some_and(is_silent);
+        let silent = |name: &&NodeName| {
+            !view.leadership.is_leader() && view.world.nodes.get(name).is_some_and(is_silent)
+        };
         self.suspects.iter().filter(silent).cloned().collect()
     }
 

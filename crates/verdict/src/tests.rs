@@ -12,6 +12,7 @@ mod mass;
 mod members;
 mod pause;
 mod policy;
+mod proof;
 mod requests;
 mod switches;
 mod told;

@@ -43,9 +43,9 @@ pub enum Rule {
     AgentSaysKubeletFails,
     /// The kubelet's port refuses or accepts only, and its heartbeats are silent.
     PortDeadAndHeartbeatsSilent,
-    /// The agent's check of the API server fails.
+    /// The agent's check of the API server or its proof check fails, and the kubelet is silent.
     AgentSaysApiFails,
-    /// The agent answers, but the node's heartbeats have stopped.
+    /// The host answers, but there is no proof of life, and the kubelet is silent.
     HeartbeatsSilent,
     /// No heartbeat came for the in-tree default grace period and two observed periods, and the
     /// regime leaves detection to swimlet.
@@ -64,11 +64,11 @@ pub enum Rule {
     NoAgentEver,
     /// The quorum breaker: half or fewer of the nodes are seen alive.
     BrakeMinority,
-    /// The max-unhealthy breaker: too many nodes would be marked.
+    /// Too many nodes would be marked. No longer produced.
     BrakeShare,
     /// The zone-confirmation breaker: many nodes failed at once, and a zone has not confirmed it.
     BrakeGraded,
-    /// Most agents left gracefully within minutes, as in an uninstall.
+    /// Most agents left gracefully within minutes, as in an uninstall. No longer produced.
     BrakeCoveredByNone,
     /// The `swimlet.dev/hold` annotation.
     Hold,
@@ -85,6 +85,12 @@ pub enum Rule {
     /// Too few peers can check the node, and its kubelet has long failed to echo a heartbeat
     /// request.
     NoEcho,
+    /// No packet came from the host for the grace period, and heartbeat requests did not work.
+    NoPacketAndNoRequest,
+    /// Many nodes lack proof of life together.
+    SharedCause,
+    /// The node's pool has reached its limit of marked nodes.
+    PoolLimit,
 }
 
 impl Verdict {
@@ -188,6 +194,9 @@ impl Rule {
             Self::Overtaken => "Overtaken",
             Self::NoPacketAndNoEcho => "NoPacketAndNoEcho",
             Self::NoEcho => "NoEcho",
+            Self::NoPacketAndNoRequest => "NoPacketAndNoRequest",
+            Self::SharedCause => "SharedCause",
+            Self::PoolLimit => "PoolLimit",
         }
     }
 }

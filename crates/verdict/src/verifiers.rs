@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swimlet_protocol::{MemberKey, NodeName, Zone};
+use swimlet_protocol::{MemberKey, Zone};
 
 use crate::assess::View;
 use crate::constants::{OBSERVERS_ASKED_MAX, OBSERVERS_INSIDE};
+use crate::rules;
 use crate::state::Node;
 use crate::world::{Host, World};
 
@@ -48,11 +49,7 @@ pub(crate) fn choose(world: &World, node: &Node, turn: usize) -> Vec<MemberKey> 
 /// The zones that must confirm a node's failure during a mass failure: those with a possible
 /// verifier, and those with a silent observer or aggregator that may be alive. Such a member may be
 /// cut off from the leader only, and still reach the node.
-pub(crate) fn voting_zones<'a>(
-    view: &View<'_>,
-    node: &Node,
-    lost_hosts: impl Iterator<Item = &'a NodeName>,
-) -> BTreeSet<Zone> {
+pub(crate) fn voting_zones(view: &View<'_>, node: &Node) -> BTreeSet<Zone> {
     let world = view.world;
     let mut zones: BTreeSet<Zone> = candidates(world, node)
         .into_iter()
@@ -62,7 +59,10 @@ pub(crate) fn voting_zones<'a>(
         .collect();
     let members = observers(node).chain(world.aggregators.keys().copied());
     let hosts = members.filter_map(|member| world.node_under(member));
-    let lost = lost_hosts.filter_map(|host| world.nodes.get(host));
+    let lost = view
+        .leadership
+        .lost_hosts()
+        .filter_map(|host| world.nodes.get(host));
     for host in hosts.chain(lost.filter(|host| host.is_missed())) {
         let zone = &host.seen.zone;
         // The assessment is expensive, so it comes last.
@@ -113,10 +113,10 @@ fn aggregators<'a>(world: &'a World, node: &Node) -> impl Iterator<Item = Member
 /// Whether the rules, without the circuit breakers, leave it open that a silent node is alive.
 fn may_be_alive(view: &View<'_>, node: &Node) -> bool {
     let is_dead = || {
-        let found = view.judge(node);
-        found.is_some_and(|found| found.ripe && found.verdict.reason().is_some())
+        let found = rules::judge(view, node);
+        found.is_some_and(|found| found.is_due && found.verdict.reason().is_some())
     };
-    node.agent.left.is_none() && !node.bears_ours() && !is_dead()
+    node.agent.left.is_none() && !node.is_marked() && !is_dead()
 }
 
 /// Takes one verifier from each zone, then a second from each, up to `max`.

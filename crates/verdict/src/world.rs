@@ -7,9 +7,8 @@ use std::sync::OnceLock;
 use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 
 use crate::constants::{
-    ALL_LEFT_SHARE, ALL_LEFT_WITHIN, API_CUT_OFF_SHARE, GRADED_NODES_MIN, GRADED_SHARE,
-    GRADED_WITHIN, ROLL_CALL_ERRORS, ROLL_CALL_FRESH, ROLL_CALL_NODES, WITNESSES_MIN,
-    WITNESSES_WANTED,
+    ALL_LEFT_SHARE, ALL_LEFT_WITHIN, GRADED_NODES_MIN, GRADED_SHARE, GRADED_WITHIN,
+    ROLL_CALL_ERRORS, ROLL_CALL_FRESH, ROLL_CALL_NODES, WITNESSES_MIN, WITNESSES_WANTED,
 };
 use crate::input::SeenShare;
 use crate::nodes::Nodes;
@@ -60,7 +59,6 @@ pub(crate) struct Census {
     pub(crate) renewed: usize,
     pub(crate) left: usize,
     pub(crate) left_lately: usize,
-    pub(crate) says_api_fails: usize,
     pub(crate) open: usize,
     /// Hosts from which a word against others counts; of many only as many as are ever
     /// needed, and one more, which may be the subject's.
@@ -216,19 +214,15 @@ impl World {
                 continue;
             }
             census.monitored += 1;
-            census.unknown += usize::from(node.bears_ours());
+            census.unknown += usize::from(node.is_marked());
             if !census.several_zones && node.seen.zone != Zone::default() {
                 census.several_zones = *zone.get_or_insert(&node.seen.zone) != &node.seen.zone;
             }
             let within = |at: Option<Moment>, window| at.is_some_and(|at| now.since(at) <= window);
             census.fell += usize::from(within(node.fell, GRADED_WITHIN));
             census.falling += usize::from(node.is_falling(now, GRADED_WITHIN));
-            census.renewed += usize::from(node.fell_and_lives(now, GRADED_WITHIN));
+            census.renewed += usize::from(node.is_cut_off_from_peers(now, GRADED_WITHIN));
             census.left_lately += usize::from(within(node.agent.left, ALL_LEFT_WITHIN));
-            census.says_api_fails += usize::from(
-                (node.says_api_fails(now) || node.stopped_since(now).is_some())
-                    && !node.fell_before(now, GRADED_WITHIN),
-            );
             let alive = node.is_alive(now);
             // Whoever was rolled just now may be on either side of a partition.
             if node.agent.left.is_none() || within(node.agent.left, ALL_LEFT_WITHIN) {
@@ -325,7 +319,7 @@ impl Census {
     }
 
     fn is_many(&self, nodes: usize) -> bool {
-        nodes >= GRADED_NODES_MIN && GRADED_SHARE.exceeded_by(nodes, self.monitored)
+        is_many(nodes, self.monitored)
     }
 
     /// Whether the agents were taken away, rather than rolled. Once they were, only
@@ -335,10 +329,9 @@ impl Census {
         let all = self.left > 0 && self.seen.of == 0;
         all || most(self.left_lately) || (before && most(self.left))
     }
+}
 
-    /// Whether so many nodes say that the API server fails that it must be so.
-    pub(crate) fn api_fails_for_many(&self) -> bool {
-        self.says_api_fails > 1
-            && API_CUT_OFF_SHARE.exceeded_by(self.says_api_fails, self.monitored)
-    }
+/// Whether `nodes` are more than a tenth of `all`, and at least three.
+pub(crate) fn is_many(nodes: usize, all: usize) -> bool {
+    nodes >= GRADED_NODES_MIN && GRADED_SHARE.exceeded_by(nodes, all)
 }

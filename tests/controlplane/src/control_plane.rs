@@ -103,6 +103,11 @@ impl ControlPlane {
         self.workdir.path()
     }
 
+    /// Keeps the logs when the cluster is dropped, as a panic does.
+    pub fn keep_logs(&self) {
+        self.workdir.keep();
+    }
+
     /// The first API server's process, as last started.
     ///
     /// # Errors

@@ -202,6 +202,16 @@ impl Host {
         machine.map_or(Ok(()), Machine::power_off)
     }
 
+    /// Stops every process until [`Host::thaw`]. The kernel still accepts connections.
+    pub fn freeze(&self) {
+        self.signal_all(Signal::STOP);
+    }
+
+    /// Lets the processes of a frozen host continue.
+    pub fn thaw(&self) {
+        self.signal_all(Signal::CONT);
+    }
+
     /// Suspends the machine as a hypervisor does: no packet passes and no
     /// process runs until [`Host::resume`].
     ///
@@ -209,7 +219,7 @@ impl Host {
     /// As for [`Host::link_down`].
     pub fn suspend(&self) -> Result<()> {
         self.link_down()?;
-        self.signal_all(Signal::STOP);
+        self.freeze();
         Ok(())
     }
 
@@ -218,7 +228,7 @@ impl Host {
     /// # Errors
     /// As for [`Host::link_down`].
     pub fn resume(&self) -> Result<()> {
-        self.signal_all(Signal::CONT);
+        self.thaw();
         self.link_up()
     }
 

@@ -94,11 +94,18 @@ fn loopback_healthz(node: &Node) -> String {
 /// Whether a packet of `host` reaches `target` and an answer comes back within
 /// a second: nothing listens there, so the answer is an RST.
 fn reaches(host: &Host, target: &Host) -> bool {
+    user_reaches(0, host, target)
+}
+
+/// The same for a process of the user `uid`.
+fn user_reaches(uid: u32, host: &Host, target: &Host) -> bool {
     let script = format!(
         "timeout 1 bash -c 'exec 3<>/dev/tcp/{}/9' 2>&1 | grep -q refused",
         target.address()
     );
-    host.run(Command::new("bash").args(["-c", &script])).is_ok()
+    let mut command = Command::new("setpriv");
+    command.args([&format!("--reuid={uid}"), "bash", "-c", &script]);
+    host.run(&command).is_ok()
 }
 
 /// Whether UDP of the test reaches `target`: nothing listens there, so the
@@ -272,6 +279,12 @@ async fn a_dead_host_is_silent_and_a_living_one_refuses() {
     a.restart_kubelet().unwrap();
     port_comes_to(a.address(), kubelet, Port::Accepts).await;
 
+    b.freeze();
+    port_comes_to(b.address(), kubelet, Port::Accepts).await;
+    assert!(timeout(SILENCE, anonymous_healthz(b)).await.is_err());
+    b.thaw();
+    assert_eq!(anonymous_healthz(b).await, 401);
+
     b.suspend().unwrap();
     assert_eq!(port(b.address(), kubelet).await, Port::Silent);
     assert!(b.kubelet().is_running());
@@ -335,6 +348,15 @@ async fn faults_of_the_network_come_and_go() {
     assert!(!reaches(a, b));
     comes_to_reach(switch, b).await;
     b.heal().unwrap();
+    comes_to_reach(a, b).await;
+
+    a.cut_root_from((b.address(), 9).into()).unwrap();
+    assert!(!reaches(a, b));
+    let other_user = async || Ok(user_reaches(65_532, a, b).then_some(()));
+    eventually(DEADLINE, "another user to pass", other_user)
+        .await
+        .unwrap();
+    a.heal().unwrap();
     comes_to_reach(a, b).await;
 
     for direction in [Direction::In, Direction::Out] {

@@ -10,11 +10,13 @@ use std::io::BufRead;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use swimlet_e2e::{Mode, Release, Setup, World, programs};
+use clap::Parser;
+use swimlet_e2e::{Mode, Release, Setup, World, chaos, programs};
 use swimlet_rig::User;
 
 const USAGE: &str = "usage: cluster COMMAND
   playground enforce|observe   start a cluster with swimlet, and read faults from the input
+  chaos [--help] [OPTIONS]     inject random faults into a cluster, and check the history
   prepare                      build Kubernetes, Helm, CoreDNS, the CSI driver and swimlet's image
   former                       build the last release, or SWIMLET_FORMER_COMMIT, and print the binary's path
   clean                        remove what killed tests left on the machine";
@@ -31,6 +33,7 @@ async fn main() -> Result<ExitCode> {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["playground", "enforce"] => playground(Mode::Enforce).await?,
         ["playground", "observe"] => playground(Mode::Observe).await?,
+        ["chaos", ..] => return inject_faults(&arguments).await,
         ["prepare"] => {
             swimlet_rig::controlplane_binary()?;
             swimlet_rig::coredns_binary()?;
@@ -46,6 +49,20 @@ async fn main() -> Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+async fn inject_faults(arguments: &[String]) -> Result<ExitCode> {
+    let options = match chaos::Options::try_parse_from(arguments) {
+        Ok(options) => options,
+        Err(message) => {
+            message.print()?;
+            return Ok(ExitCode::from(if message.use_stderr() { 64 } else { 0 }));
+        }
+    };
+    println!("Starting five nodes and installing swimlet: {options:?}");
+    let report = chaos::run(options).await;
+    println!("\n{report}");
+    Ok(ExitCode::from(u8::from(!report.passed())))
 }
 
 async fn playground(mode: Mode) -> Result<()> {

@@ -7,6 +7,7 @@
     reason = "these are test fixtures: one that cannot go on fails the test"
 )]
 
+pub mod chaos;
 pub mod fencing;
 mod ledger;
 mod person;

@@ -61,6 +61,7 @@ fn a_minimal_agent_gets_the_documented_defaults() {
     assert_eq!(config.member.admin_bind.port(), 10_272);
     assert_eq!(config.kubelet_port.get(), 10_250);
     assert_eq!(config.member.state_dir, None);
+    assert_eq!(config.proof_token, None);
 }
 
 #[test]

@@ -54,7 +54,7 @@ fn an_unknown_condition_alone_confirms_nothing() {
 #[test]
 fn only_the_verdict_unreachable_confirms() {
     for verdict in Verdict::ALL {
-        let confirmed = confirms(&explained(IN_TREE_REASON, verdict), &Brakes::default());
+        let confirmed = confirms(&explained(IN_TREE_REASON, verdict), false);
         assert_eq!(confirmed, verdict == Verdict::Unreachable, "{verdict}");
     }
 }
@@ -69,7 +69,7 @@ fn incomplete_evidence_or_a_judge_that_may_not_write_confirms_nothing() {
     for change in changes {
         let mut explanation = explained(IN_TREE_REASON, Verdict::Unreachable);
         change(&mut explanation);
-        assert!(!confirms(&explanation, &Brakes::default()));
+        assert!(!confirms(&explanation, false));
     }
 }
 
@@ -78,17 +78,16 @@ fn incomplete_evidence_or_a_judge_that_may_not_write_confirms_nothing() {
 fn a_circuit_breaker_applies_unless_kubernetes_saw_the_heartbeats_stop() {
     let in_tree = explained(IN_TREE_REASON, Verdict::Unreachable);
     let other = explained("SetByAnotherTool", Verdict::Unreachable);
-    assert!(confirms(&other, &Brakes::default()));
-    let trips: [fn(&mut Brakes); 4] = [
+    assert!(confirms(&other, false));
+    let trips: [fn(&mut Brakes); 3] = [
         |it| it.minority = true,
         |it| it.share = true,
         |it| it.graded = true,
-        |it| it.covered_by_none = true,
     ];
     for trip in trips {
         let mut brakes = Brakes::default();
         trip(&mut brakes);
-        assert!(confirms(&in_tree, &brakes), "{brakes:?}");
-        assert!(!confirms(&other, &brakes), "{brakes:?}");
+        assert!(confirms(&in_tree, is_tripped(&brakes)), "{brakes:?}");
+        assert!(!confirms(&other, is_tripped(&brakes)), "{brakes:?}");
     }
 }

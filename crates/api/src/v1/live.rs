@@ -48,6 +48,8 @@ pub struct Head {
     pub paused: Option<String>,
     /// Circuit breakers that have tripped.
     pub brakes: Vec<String>,
+    /// How many nodes lack proof of life from a shared cause; null unless there is one.
+    pub shared_cause: Option<u64>,
     /// The state of its Kubernetes client.
     pub edge: EdgeStatus,
     /// Nodes seen alive, out of `seen_of`.

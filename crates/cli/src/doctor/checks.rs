@@ -7,6 +7,7 @@ mod network;
 mod pod_network;
 mod pods;
 mod policies;
+mod proof;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -74,6 +75,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     let calm = checks.iter().all(|check| check.health == Health::Fine);
     // Enforce mode works without heartbeat requests, so this check does not delay it.
     checks.push(leases::heartbeat_requests(status));
+    checks.extend(proof::checks(status));
     checks.extend(pod_network::checks(facts));
     checks.push(mode(status, calm));
     checks

@@ -11,6 +11,7 @@ use swimlet_api::v1;
 mod fencing;
 mod network;
 mod pod_network;
+mod proof;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 

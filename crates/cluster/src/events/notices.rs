@@ -124,9 +124,9 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
         Notice::Pause { on } => (About::Cluster, pause(*on)),
         Notice::CoveredByNone { left } => {
             let text = format!(
-                "{left} agents shut down within a few minutes. swimlet will not mark their nodes \
-                 until the agents return. Unless you are uninstalling swimlet, restore the agent \
-                 DaemonSet."
+                "{left} agents shut down within a few minutes. Failures of their nodes take longer \
+                 to detect until the agents return. Unless you are uninstalling swimlet, restore \
+                 the agent DaemonSet."
             );
             (
                 About::Cluster,
@@ -135,9 +135,9 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
         }
         Notice::ApiCutOffMany { nodes } => {
             let text = format!(
-                "{nodes} nodes cannot reach the API server. swimlet treats this as a control plane \
-                 outage and does not mark nodes for that reason. Check the API server and its \
-                 load balancer."
+                "{nodes} nodes lack proof of life at once. swimlet assumes a shared cause and does \
+                 not mark nodes for that reason. Check the API server, its load balancer, and \
+                 whether heartbeat requests work."
             );
             (
                 About::Cluster,
@@ -185,9 +185,13 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
 fn withheld(rule: Rule) -> Note {
     let why = match rule {
         Rule::BrakeMinority => "the leader sees half of the nodes or fewer",
-        Rule::BrakeShare => "more than 55% of the nodes would be marked",
+        Rule::PoolLimit => {
+            "its pool has reached maxMarked, and its kubelet is not yet known to be silent"
+        }
         Rule::BrakeGraded => "many nodes failed at once, and not every zone has confirmed this one",
-        Rule::BrakeCoveredByNone => "most agents, including this node's, have shut down",
+        Rule::SharedCause => {
+            "many nodes lack proof of life at once, which points to a shared cause"
+        }
         Rule::Hold => "it has the swimlet.dev/hold annotation",
         Rule::Paused => "writes are paused by the swimlet.dev/pause annotation",
         Rule::BeingRemoved => "it is being removed",
@@ -224,28 +228,27 @@ fn node_deleted(node: &NodeName) -> Note {
 fn brake_on(brake: Brake) -> Note {
     let text = match brake {
         Brake::Minority => {
-            "The leader sees half or fewer of the nodes that run an agent, so it may itself be \
-             partitioned. It marks only nodes that run an agent and whose heartbeats have also \
-             stopped."
+            "Circuit breaker minority tripped. The leader sees half or fewer of the nodes that run \
+             an agent, so it may itself be partitioned. It marks only nodes that run an agent and \
+             whose heartbeats have also stopped."
         }
         Brake::Share => {
-            "Marking another node would exceed the fixed limit of 55% of the monitored nodes. \
-             Beyond it, swimlet marks only nodes that run an agent and whose heartbeats have also \
-             stopped."
+            "A pool has reached the maxMarked of its NodeLivenessPolicy (circuit breaker share). \
+             Beyond that limit, swimlet marks only nodes whose kubelet has left a heartbeat \
+             request unanswered for 15 s, or whose heartbeats have also stopped."
         }
         Brake::Graded => {
-            "Many nodes became unreachable within a minute, which may be a network partition. \
-             swimlet sets a node to Ready=Unknown only after every other reachable zone confirms \
-             the failure or, in a single-zone cluster, after its kubelet's heartbeats have also \
-             stopped."
+            "Circuit breaker graded tripped. Many nodes became unreachable within a minute, which \
+             may be a network partition. swimlet sets a node to Ready=Unknown only after every \
+             other reachable zone confirms the failure, or after its kubelet is shown to be silent."
         }
         Brake::CoveredByNone => {
-            "Most agents shut down within a few minutes. swimlet does not mark the nodes whose \
-             agent has left."
+            "Most agents shut down within a few minutes (covered-by-none). This is a warning, and \
+             does not restrict marking."
         }
     };
-    let text = format!("Circuit breaker {} tripped. {text}", brake.as_str());
-    warning("BrakeOn", "WithholdWrites", text).told_apart_by(brake.as_str(), BRAKE_TOLD_MAX)
+    warning("BrakeOn", "WithholdWrites", text.to_owned())
+        .told_apart_by(brake.as_str(), BRAKE_TOLD_MAX)
 }
 
 /// Who sets the switch at night wants to see that it was heard.
@@ -262,10 +265,14 @@ fn pause(on: bool) -> Note {
 }
 
 fn brake_off(brake: Brake) -> Note {
-    let text = format!(
-        "Circuit breaker {} has reset and no longer suppresses marking.",
-        brake.as_str()
-    );
+    let text = match brake {
+        Brake::Share => "No pool is limited by its maxMarked any more (share).".to_owned(),
+        Brake::CoveredByNone => "The warning covered-by-none has ended.".to_owned(),
+        Brake::Minority | Brake::Graded => format!(
+            "Circuit breaker {} has reset and no longer suppresses marking.",
+            brake.as_str()
+        ),
+    };
     normal("BrakeOff", "ResumeWrites", text).told_apart_by(brake.as_str(), BRAKE_TOLD_MAX)
 }
 

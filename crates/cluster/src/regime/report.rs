@@ -174,6 +174,21 @@ impl RegimeReport {
         self.is_external() || (relaxed && self.kubelets_with_leases_off() > 0)
     }
 
+    /// Whether Kubernetes notices within a minute that any kubelet stopped renewing its Lease. It
+    /// is assumed until a long grace period or a slow Lease is seen.
+    #[must_use]
+    pub fn leases_suffice(&self) -> bool {
+        let is_slow = |share: &LeaseShare| {
+            let seconds = share.lease_duration_s;
+            seconds.is_none_or(|seconds| seconds > LEASE_DURATION_DEFAULT.as_secs())
+        };
+        match self.rule.grace_s {
+            _ if self.is_external() => false,
+            Some(grace) => grace <= GRACE_DEFAULT_MOST.as_secs_f64(),
+            None => !self.leases.iter().any(is_slow),
+        }
+    }
+
     /// Returns the part of the report that the judge needs.
     #[must_use]
     pub fn seen(&self) -> RegimeSeen {

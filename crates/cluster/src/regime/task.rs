@@ -39,6 +39,12 @@ struct RegimeTask {
     report: watch::Sender<Arc<RegimeReport>>,
 }
 
+/// What the judge was last sent; at first, what it assumes.
+struct Sent {
+    regime: RegimeSeen,
+    leases_suffice: bool,
+}
+
 /// Subscribes an observer to the Node store. Returns its report, and the task that samples Leases
 /// for it.
 pub(crate) fn task(
@@ -73,7 +79,10 @@ impl RegimeTask {
         let leases: Api<Lease> =
             Api::namespaced(self.context.clients.main.clone(), NODE_LEASE_NAMESPACE);
         let mut controller_due = Moment::ORIGIN;
-        let mut told = RegimeSeen::default();
+        let mut told = Sent {
+            regime: RegimeSeen::default(),
+            leases_suffice: true,
+        };
         loop {
             let now = self.clock.now();
             if now >= controller_due {
@@ -102,10 +111,10 @@ impl RegimeTask {
     }
 
     /// Shows the report, and tells the judge what changed for it.
-    async fn tell(&self, told: &mut RegimeSeen) -> Result<(), Closed> {
+    async fn tell(&self, told: &mut Sent) -> Result<(), Closed> {
         let report = lock(&self.observer).report(self.clock.now());
         let seen = report.seen();
-        if seen != *told {
+        if seen != told.regime {
             tracing::info!(
                 regime = seen
                     .regime
@@ -114,8 +123,18 @@ impl RegimeTask {
                 "{}",
                 report.because,
             );
-            *told = seen;
+            told.regime = seen;
             self.context.send(Input::Regime(seen)).await?;
+        }
+        let suffice = report.leases_suffice();
+        if suffice != told.leases_suffice {
+            if suffice {
+                tracing::info!("node Leases suffice as proof of life; proof checks stop");
+            } else {
+                tracing::info!("node Leases are too slow as proof of life; proof checks start");
+            }
+            told.leases_suffice = suffice;
+            self.context.send(Input::LeasesSuffice(suffice)).await?;
         }
         self.report.send_if_modified(|shown| {
             let new = **shown != report;

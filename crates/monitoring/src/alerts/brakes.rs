@@ -9,7 +9,7 @@ pub(super) const BRAKE_ON: Alert = Alert {
     holds: "1m",
     expr: &[r#"max by (cluster, brake) (swimlet_brake_engaged{brake=~"minority|share"}) == 1"#],
     summary: "Circuit breaker {{ $labels.brake }} has tripped: swimlet marks only nodes whose heartbeats have also stopped",
-    description: "An aggregator sees half of the nodes or fewer (minority), or more than 55% would be marked (share). This is a large outage or a network partition. While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 15 s, or has sent no heartbeat for two heartbeat periods.",
+    description: "An aggregator sees half of the nodes or fewer (minority), which is a large outage or a network partition, or a pool has reached the maxMarked of its NodeLivenessPolicy (share). While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 15 s, or has sent no heartbeat for two heartbeat periods.",
     cases: &[
         Case {
             about: "one aggregator sees a minority",
@@ -54,7 +54,7 @@ pub(super) const MANY_FELL: Alert = Alert {
     // It is on while many fell within the last minute: a scrape may miss it later.
     expr: &[r#"max by (cluster) (max_over_time(swimlet_brake_engaged{brake="graded"}[5m])) == 1"#],
     summary: "More than 10% of the nodes became unreachable within a minute",
-    description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. It also marks nodes whose kubelets do not answer a heartbeat request. Otherwise, in a single-zone cluster, it waits for their heartbeats to stop.",
+    description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. It also marks nodes whose kubelets do not answer a heartbeat request. If a kubelet cannot be asked, it waits for its heartbeats to stop.",
     cases: &[
         Case {
             about: "a rack failed a few minutes ago",
@@ -86,7 +86,7 @@ pub(super) const COVERED_BY_NONE: Alert = Alert {
     holds: "",
     expr: &[r#"max by (cluster) (swimlet_brake_engaged{brake="covered-by-none"}) == 1"#],
     summary: "More than half of the agents shut down within 5 minutes",
-    description: "The DaemonSet was deleted or a rollout is failing. swimlet no longer marks the nodes of these agents based on peer probes alone. Nodes that still have an agent can be marked, and Kubernetes' own detection is unaffected.",
+    description: "The DaemonSet was deleted or a rollout is failing. Failures of these nodes take longer to detect, because fewer peers probe them and kubelets without an agent pod cannot be asked for a heartbeat. Marking is not restricted, and Kubernetes' own detection is unaffected.",
     cases: &[
         Case {
             about: "the agents were deleted",

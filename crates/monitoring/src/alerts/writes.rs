@@ -241,16 +241,51 @@ pub(super) const WRITES_WITHHELD: Alert = Alert {
     ],
 };
 
+const SHARED_CAUSE_SUMMARY: &str = "More than 10% of the nodes lack proof of life at once";
+
 pub(super) const MANY_CUT_OFF_FROM_API: Alert = Alert {
     name: "SwimletManyCutOffFromApi",
     severity: Severity::Warning,
     holds: "",
+    // The counter also shows a shared cause that ended between two scrapes.
     expr: &[
-        r#"sum by (cluster) (increase(swimlet_notices_total{kind="api_cut_off_many"}[15m])) > 0"#,
+        "max by (cluster) (",
+        "  swimlet_shared_cause_nodes",
+        "  and on (cluster, instance) swimlet_aggregator_leader == 1",
+        ") > 0",
+        r#"or sum by (cluster) (increase(swimlet_notices_total{kind="api_cut_off_many"}[15m])) > 0"#,
     ],
-    summary: "More than 5% of the nodes cannot reach the API server",
-    description: "swimlet treats this as a control plane or load balancer failure and does not mark the nodes for it. Nodes that their peers cannot reach can still be marked.",
+    summary: SHARED_CAUSE_SUMMARY,
+    description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and does not mark the nodes for it. Nodes that answer neither their peers nor a heartbeat request are still marked.",
     cases: &[
+        Case {
+            about: "a shared cause has lasted for half an hour",
+            series: &[
+                (
+                    r#"swimlet_shared_cause_nodes{cluster="east",instance="a"}"#,
+                    "12x80",
+                ),
+                LEADER,
+            ],
+            at: "30m",
+            fires: Some(Firing {
+                labels: EAST,
+                summary: SHARED_CAUSE_SUMMARY,
+            }),
+        },
+        Case {
+            about: "only a follower counts one",
+            series: &[
+                (
+                    r#"swimlet_shared_cause_nodes{cluster="east",instance="b"}"#,
+                    "12x80",
+                ),
+                LEADER,
+                FOLLOWER,
+            ],
+            at: "30m",
+            fires: None,
+        },
         Case {
             about: "the load balancer of the API server fails",
             series: &[(
@@ -260,7 +295,7 @@ pub(super) const MANY_CUT_OFF_FROM_API: Alert = Alert {
             at: "5m",
             fires: Some(Firing {
                 labels: EAST,
-                summary: "More than 5% of the nodes cannot reach the API server",
+                summary: SHARED_CAUSE_SUMMARY,
             }),
         },
         Case {

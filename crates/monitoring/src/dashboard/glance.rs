@@ -131,7 +131,7 @@ pub(super) const GLANCE: Row = Row {
         },
         Panel {
             title: "Circuit breakers",
-            about: "1 while tripped. minority: half of the nodes or fewer are seen alive. share: more than 55% would be marked. graded: more than 10% failed within a minute. covered-by-none: most agents shut down.",
+            about: "1 while tripped. minority: half of the nodes or fewer are seen alive. share: a pool has reached its maxMarked. graded: more than 10% failed within a minute. covered-by-none: most agents shut down, which is only a warning.",
             kind: Kind::Lines,
             unit: Unit::YesNo,
             width: 6,

@@ -188,11 +188,23 @@ pub(super) const API: Row = Row {
             )],
         },
         Panel {
+            title: "Proof of life",
+            about: "Nodes by the state of their agent's proof check, which runs only while node Leases are slow or off. A node whose check does not pass is asked for a heartbeat every 10 s.",
+            kind: Kind::Stacked,
+            unit: Unit::Count,
+            width: 12,
+            empty: "no leader",
+            queries: &[by(
+                r#"sum by (state) (swimlet_proof_nodes{cluster=~"$cluster"} and on (cluster, instance) swimlet_aggregator_leader{cluster=~"$cluster"} == 1)"#,
+                "{{state}}",
+            )],
+        },
+        Panel {
             title: "Node Lease renewals",
             about: "Estimated node Lease renewals, and renewals saved by longer Leases. Their sum is the rate with Kubernetes' defaults.",
             kind: Kind::Stacked,
             unit: Unit::PerSecond,
-            width: 24,
+            width: 12,
             empty: "not scraped",
             queries: &[
                 by(

@@ -160,6 +160,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "ServiceAccount token (audience swimlet-enrolment) that the agent uses to request its certificate",
     },
     Setting {
+        key: "proof-token-file",
+        role: For::Agent,
+        value: "FILE",
+        default: None,
+        help: "ServiceAccount token (the API server's audience, no permissions) that the agent sends to its own kubelet while node Leases are slow or off; without it, the leader requests a heartbeat every 10 s instead",
+    },
+    Setting {
         key: "kubelet-port",
         role: For::Agent,
         value: "PORT",

@@ -15,7 +15,7 @@ use super::*;
 use crate::bounded::Bounded;
 use crate::frame::{
     Ack, AgentAnswer, Answer, Check, Claim, Finding, Leave, News, PortAnswer, Probe, ProbeOutcome,
-    ProbeReport, ProbeRequest, SelfReport, Update, Verified, Verify, VerifySubject, View,
+    ProbeReport, ProbeRequest, Proof, SelfReport, Update, Verified, Verify, VerifySubject, View,
 };
 use crate::identity::Role;
 use crate::member::{Generation, Incarnation, MemberRecord, MemberState};
@@ -153,6 +153,15 @@ fn words() -> Vec<(&'static str, Frame)> {
         ("reports", Frame::Reports(list(reports))),
         ("leave", Frame::Leave(leave)),
         ("view", Frame::View(view)),
+        ("proofs", Frame::Proofs(list([(SUBJECT, Proof::default())]))),
+        ("proof-request", Frame::ProofRequest),
+        (
+            "proof",
+            Frame::Proof(Proof {
+                passed_ms: Some(9_000),
+                failing_ms: Some(5_000),
+            }),
+        ),
     ]
 }
 

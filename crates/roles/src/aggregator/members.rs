@@ -41,7 +41,16 @@ impl Aggregator {
             }
             Event::Mesh(event) => self.on_mesh(now, event),
             Event::Members(members) => self.rebuild(now, &members),
-            Event::Refused { .. } => {}
+            Event::Proof { by, proof } => {
+                self.relay.push(now, by, proof);
+                self.feed(now, wire::proof(by, proof));
+            }
+            Event::ProofsRelayed(proofs) => {
+                for (agent, proof) in proofs {
+                    self.feed(now, wire::proof(agent, proof));
+                }
+            }
+            Event::Refused { .. } | Event::ProofRequested { .. } => {}
         }
     }
 

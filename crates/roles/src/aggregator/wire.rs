@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swimlet_protocol::MemberKey;
-use swimlet_protocol::frame::{Answer, Claim, Finding as Found, SelfReport, Verified};
+use swimlet_protocol::frame::{Answer, Claim, Finding as Found, Proof, SelfReport, Verified};
 use swimlet_verdict::{AnswerSeen, Finding, Input};
 
 pub(super) fn claimed(claim: &Claim) -> Input {
@@ -50,4 +50,13 @@ pub(super) fn verified(verifier: MemberKey, answers: Verified) -> Input {
 
 fn millis(ms: u32) -> Duration {
     Duration::from_millis(ms.into())
+}
+
+pub(super) fn proof(node: MemberKey, proof: Proof) -> Input {
+    let age = |ms: u32| Duration::from_millis(ms.into());
+    Input::Proof {
+        node,
+        passed: proof.passed_ms.map(age),
+        failing: proof.failing_ms.map(age),
+    }
 }

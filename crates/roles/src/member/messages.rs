@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swimlet_mesh::{Event as MeshEvent, Input as MeshInput};
-use swimlet_protocol::frame::{Finding, PortAnswer, Verified, Verify, View};
+use swimlet_protocol::frame::{Finding, PortAnswer, Proof, Verified, Verify, View};
 use swimlet_protocol::stream::{SyncPart, SyncRequest};
 use swimlet_protocol::{Frame, Identity, MemberKey, MemberRecord, MemberState, NodeName};
 
@@ -20,6 +20,13 @@ pub enum Input {
     Mesh(MeshInput),
     /// Send a frame, over a new link if there is none.
     Send {
+        /// The member to send the frame to.
+        to: MemberKey,
+        /// The frame to send.
+        frame: Frame,
+    },
+    /// Send a frame that is not worth a dial, and drop it if there is no link.
+    SendIfLinked {
         /// The member to send the frame to.
         to: MemberKey,
         /// The frame to send.
@@ -138,6 +145,20 @@ pub enum Event {
         /// The share of the cluster that it sees alive.
         view: View,
     },
+    /// An aggregator wants this agent's proof check. Pass it to [`crate::ProofCheck`].
+    ProofRequested {
+        /// The aggregator that asked.
+        by: MemberKey,
+    },
+    /// An agent reported the state of its proof check.
+    Proof {
+        /// The agent.
+        by: MemberKey,
+        /// The state of its check.
+        proof: Proof,
+    },
+    /// Another aggregator relayed these agents' proof checks.
+    ProofsRelayed(Vec<(MemberKey, Proof)>),
     /// The answer to [`Input::Observers`].
     Observers {
         /// The member whose observers were requested.

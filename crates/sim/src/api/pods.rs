@@ -21,6 +21,8 @@ struct Pod {
     deleted: bool,
     /// When the kubelet started it.
     started: Moment,
+    /// When the kubelet last echoed a request.
+    echoed: Option<Moment>,
 }
 
 impl Pod {
@@ -64,6 +66,10 @@ impl AgentPods {
         pod.is_running().then_some(pod.started)
     }
 
+    pub(crate) fn echoed(&self, node: NodeId) -> Option<Moment> {
+        self.pod(node).echoed
+    }
+
     /// The pod's number and generation, if the kubelet has yet to report that generation.
     pub(crate) fn unobserved(&self, node: NodeId) -> Option<(u32, u64)> {
         let pod = self.pod(node);
@@ -88,6 +94,8 @@ impl AgentPods {
         }
         if pod.observed == 0 {
             pod.started = now;
+        } else {
+            pod.echoed = Some(now);
         }
         Some(std::mem::replace(&mut pod.observed, generation))
     }

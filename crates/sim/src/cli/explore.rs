@@ -50,7 +50,11 @@ pub(super) fn explore(args: &args::Explore) -> Result<Verdict, CliError> {
         args.seed,
         path.display()
     ))?;
-    Ok(if tally.violations.is_empty() {
+    let mostly_held = tally.rules.mostly_held();
+    if !mostly_held {
+        say("more than a quarter of a rule's cases were exempt, so this run shows too little")?;
+    }
+    Ok(if tally.violations.is_empty() && mostly_held {
         Verdict::Holds
     } else {
         Verdict::Fails
@@ -64,6 +68,7 @@ struct Tally {
     simulated: Duration,
     faults: usize,
     writes: usize,
+    rules: swimlet_checker::Tally,
     violations: Vec<Value>,
 }
 
@@ -73,19 +78,21 @@ impl Tally {
         self.simulated += scenario.lasts.duration();
         self.faults += scenario.faults.len();
         self.writes += outcome.summary.writes.len();
+        self.rules.add(&outcome.summary.rules);
     }
 
     fn summary(&self, started: Instant) -> String {
         format!(
             "{} schedules with {} faults and {} writes, {:.1} simulated hours, in {} s ({:.0} s of \
-             CPU time): {} violated an invariant",
+             CPU time): {} violated an invariant\n{}",
             self.schedules,
             self.faults,
             self.writes,
             self.simulated.as_secs_f64() / 3_600.0,
             now().duration_since(started).as_secs(),
             swimlet_report::cpu_s(),
-            self.violations.len()
+            self.violations.len(),
+            self.rules
         )
     }
 
@@ -98,6 +105,7 @@ impl Tally {
             "simulated_hours": self.simulated.as_secs_f64() / 3_600.0,
             "wall_s": now().duration_since(started).as_secs(),
             "cpu_s": swimlet_report::cpu_s(),
+            "rules": self.rules,
             "violations": self.violations,
         })
     }

@@ -97,6 +97,7 @@ fn told(outcome: &Outcome) -> String {
         summary.false_downs,
         summary.leaders
     ));
+    text.push_str(&format!("\n  {}", summary.rules));
     if !summary.notices.is_empty() {
         text.push_str(&format!("\n  notices: {:?}", summary.notices));
     }

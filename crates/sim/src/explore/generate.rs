@@ -4,7 +4,6 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 
 use crate::fault::{Block, Fault, KubeletState, Part, Port, Return, Target};
-use crate::invariants::{WRITTEN_WITHIN, heartbeat_period};
 use crate::scenario::{Event, Scenario};
 use crate::topology::{Latency, Network, Profile, Start, Topology};
 use crate::units::{Ppm, Span};
@@ -20,7 +19,7 @@ const NODES_LARGE: u32 = 200;
 const FAULTS_MAX: u64 = 8;
 const FAULTS_LONG_MAX: u64 = 20;
 /// After the last fault begins there is time to see what comes of it.
-const TAIL_S: u64 = 60;
+const TAIL_S: u64 = 100;
 /// Half of the schedules end with so much quiet that everything must have healed.
 const QUIET_S: u64 = 150;
 /// Faults that come together do so within this time.
@@ -76,24 +75,13 @@ impl Plan {
         } else {
             (dice.between(60, 240), FAULTS_MAX)
         };
-        let rest = if heals { quiet(dice, topology) } else { TAIL_S };
+        let rest = if heals { QUIET_S } else { TAIL_S };
         Self {
             heals,
             latest,
             lasts: latest + rest,
             faults: dice.between(1, faults_max),
         }
-    }
-}
-
-/// How much quiet there is at the end. What waits for heartbeats to stay silent takes two
-/// of their periods, which is longer than most runs where they are slow.
-fn quiet(dice: &mut Dice, topology: &Topology) -> u64 {
-    let periods = heartbeat_period(topology).as_secs() * 2;
-    if dice.one_in(3) {
-        QUIET_S.max(WRITTEN_WITHIN.as_secs() + periods + 30)
-    } else {
-        QUIET_S
     }
 }
 
@@ -237,7 +225,6 @@ fn topology(dice: &mut Dice) -> Topology {
         lease: Span::from_secs(lease),
         status_report: Span::from_secs(dice.pick(&[300, 300, 300, 10])),
         in_tree_grace: Span::from_secs(in_tree_grace(dice, lease)),
-        brake_share: dice.pick(&[None, None, None, Some(20), Some(100)]),
         start: if dice.one_in(4) {
             Start::Cold
         } else {
@@ -259,7 +246,7 @@ fn topology(dice: &mut Dice) -> Topology {
 /// now and then forgotten there, or none.
 fn in_tree_grace(dice: &mut Dice, lease: u64) -> u64 {
     if lease == 40 {
-        dice.pick(&[0, 50])
+        dice.pick(&[50, 50, 600])
     } else {
         dice.pick(&[0, 0, 600, 600, 50])
     }
@@ -454,7 +441,10 @@ fn of_the_network(dice: &mut Dice, topology: &Topology) -> Fault {
 }
 
 fn of_the_cluster(dice: &mut Dice, topology: &Topology) -> Fault {
-    match dice.up_to(9) {
+    match dice.up_to(10) {
+        10 => Fault::TokenRejected {
+            target: target(dice, topology),
+        },
         8 => Fault::RequestsDenied,
         9 => Fault::DeafWatch {
             target: target(dice, topology),

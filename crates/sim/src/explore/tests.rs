@@ -20,7 +20,7 @@ fn what_is_generated_can_be_written_and_read() {
         kinds.extend(scenario.faults.iter().filter_map(kind));
     }
     // Every kind of fault is drawn: a new one must not be forgotten here.
-    assert_eq!(kinds.len(), 25, "{kinds:?}");
+    assert_eq!(kinds.len(), 26, "{kinds:?}");
 }
 
 /// Guards that only what a violation needs is left.
@@ -29,12 +29,12 @@ fn what_does_not_matter_is_shrunk_away() {
     let needs = |scenario: &Scenario| {
         let crash = |event: &crate::scenario::Event| matches!(event.what, Fault::Crash { .. });
         let crashes = scenario.faults.iter().any(crash);
-        (crashes && scenario.topology.nodes >= 3).then_some(Name::Complete)
+        (crashes && scenario.topology.nodes >= 3).then_some(Name::NotLater)
     };
     let seed = (0..)
         .find(|seed| needs(&generate(*seed)).is_some())
         .unwrap();
-    let shrunk = shrink(&generate(seed), Name::Complete, 1_000, needs);
+    let shrunk = shrink(&generate(seed), Name::NotLater, 1_000, needs);
     assert_eq!(shrunk.scenario.faults.len(), 1, "{shrunk:?}");
     assert!(shrunk.scenario.topology.nodes <= 6, "{shrunk:?}");
     assert!(parse(&shrunk.scenario.to_toml().unwrap()).is_ok());

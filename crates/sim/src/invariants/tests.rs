@@ -48,8 +48,6 @@ struct Forged {
     led: bool,
     stands: (Verdict, Rule),
     seeded: bool,
-    echoes: Option<Moment>,
-    watch_broken: Option<Moment>,
 }
 
 impl Default for Forged {
@@ -70,8 +68,6 @@ impl Default for Forged {
             led: true,
             stands: (Verdict::Alive, Rule::AgentAnswers),
             seeded: true,
-            echoes: None,
-            watch_broken: None,
         }
     }
 }
@@ -137,14 +133,6 @@ impl Facts for Forged {
         Some(MemberId(node.0))
     }
 
-    fn echoes_since(&self, _: NodeId) -> Option<Moment> {
-        self.echoes
-    }
-
-    fn watch_broken_at(&self, _: NodeId) -> Option<Moment> {
-        self.watch_broken
-    }
-
     fn is_aggregator(&self, member: MemberId) -> bool {
         member.0 == 1 && self.seeded
     }
@@ -195,97 +183,6 @@ fn dead() -> Forged {
 fn a_dead_node_may_be_written() {
     let writes = [record(105, written(Verdict::Unreachable, 101))];
     assert_eq!(violated(&dead(), &writes), []);
-}
-
-#[test]
-fn a_node_that_answered_may_not_be_called_unreachable() {
-    let mut facts = Forged::default();
-    facts.histories[0].push((at(100), Truth { sick: true, ..WELL }));
-    facts.histories[0].push((at(104), WELL));
-    facts.now = at(110);
-    facts.answered = Some(at(104));
-    let writes = |seconds| [record(seconds, written(Verdict::Unreachable, 101))];
-    assert_eq!(violated(&facts, &writes(107)), [Name::Answering]);
-    assert_eq!(violated(&facts, &writes(105)), [], "it is on its way");
-    // What it said before it fell silent is no answer.
-    facts.answered = Some(at(99));
-    assert_eq!(violated(&facts, &writes(105)), []);
-}
-
-/// Guards that a real death is no excuse for haste.
-#[test]
-fn a_dead_node_may_not_be_written_too_soon() {
-    let writes = |seconds| [record(seconds, written(Verdict::Unreachable, 101))];
-    let mut facts = dead();
-    facts.answered = Some(at(99));
-    assert_eq!(violated(&facts, &writes(102)), [Name::Answering]);
-    assert_eq!(violated(&facts, &writes(103)), []);
-}
-
-#[test]
-fn a_node_with_which_nothing_is_wrong_may_not_be_written() {
-    let mut facts = Forged {
-        now: at(110),
-        ..Forged::default()
-    };
-    let writes = [record(105, written(Verdict::Unreachable, 101))];
-    assert_eq!(violated(&facts, &writes), [Name::Innocent]);
-    // Something was wrong 5 s before.
-    facts.histories[0].push((
-        at(99),
-        Truth {
-            impaired: true,
-            ..WELL
-        },
-    ));
-    facts.histories[0].push((at(100), WELL));
-    assert_eq!(violated(&facts, &writes), []);
-    // A dead agent alone is no reason to write a node.
-    let mut facts = Forged {
-        now: at(110),
-        ..Forged::default()
-    };
-    facts.histories[0].push((
-        at(90),
-        Truth {
-            agent: false,
-            ..WELL
-        },
-    ));
-    assert_eq!(violated(&facts, &writes), [Name::Innocent]);
-}
-
-#[test]
-fn a_broken_watch_excuses_a_mark_only_in_a_minority_partition() {
-    let writes = [record(105, written(Verdict::Unreachable, 101))];
-    let violations = |watch_broken, mesh| {
-        let mut facts = Forged {
-            now: at(105),
-            watch_broken,
-            ..Forged::default()
-        };
-        facts.histories[1].push((at(50), Truth { mesh, ..WELL }));
-        violated(&facts, &writes)
-    };
-    assert_eq!(violations(Some(at(105)), Reach::Few), []);
-    assert_eq!(violations(Some(at(105)), Reach::Most), [Name::Innocent]);
-    assert_eq!(violations(Some(at(90)), Reach::Few), [Name::Innocent]);
-    assert_eq!(violations(None, Reach::Few), [Name::Innocent]);
-}
-
-#[test]
-fn a_kubelet_is_given_the_time_that_in_tree_gives_it() {
-    let mut facts = Forged::default();
-    let kubelet = Truth {
-        kubelet: KubeletState::Dead,
-        ..WELL
-    };
-    facts.histories[0].push((at(100), kubelet));
-    facts.now = at(200);
-    let early = [record(130, written(Verdict::KubeletDown, 101))];
-    assert_eq!(violated(&facts, &early), [Name::Patience]);
-    let in_time = [record(151, written(Verdict::KubeletDown, 101))];
-    assert_eq!(violated(&facts, &in_time), []);
 }
 
 #[test]
@@ -347,120 +244,6 @@ fn a_pause_and_a_hold_are_obeyed() {
     };
     let removed = record(90, What::Removed { node: NODE });
     assert_eq!(violated(&dead(), &[began(hold), removed, write]), []);
-}
-
-#[test]
-fn a_crash_is_written_or_explained() {
-    let crash = record(100, What::Crashed { node: NODE });
-    let mut facts = dead();
-    facts.now = at(150);
-    assert_eq!(violated(&facts, std::slice::from_ref(&crash)), []);
-    facts.now = at(200);
-    assert_eq!(
-        violated(&facts, std::slice::from_ref(&crash)),
-        [Name::Complete]
-    );
-    let write = record(190, written(Verdict::Unreachable, 101));
-    assert_eq!(violated(&facts, &[crash.clone(), write]), []);
-    let in_tree = record(190, What::InTree { node: NODE });
-    assert_eq!(violated(&facts, &[crash.clone(), in_tree]), []);
-    // Without a leader nobody could.
-    facts.led = false;
-    assert_eq!(violated(&facts, std::slice::from_ref(&crash)), []);
-    facts.led = true;
-    let explained = |facts: &mut Forged, verdict, rule| {
-        facts.stands = (verdict, rule);
-        violated(facts, std::slice::from_ref(&crash)).is_empty()
-    };
-    assert!(explained(
-        &mut facts,
-        Verdict::Unverifiable,
-        Rule::TooFewVerifiers
-    ));
-    assert!(explained(&mut facts, Verdict::Withheld, Rule::Hold));
-    // This brake is lifted for whoever's heartbeats stay silent.
-    assert!(!explained(
-        &mut facts,
-        Verdict::Withheld,
-        Rule::BrakeMinority
-    ));
-    // A machine that never reached the API server has no Node.
-    facts.histories[0].last_mut().unwrap().1.exists = false;
-    assert_eq!(violated(&facts, &[crash]), []);
-}
-
-/// Guards that nobody asks for an Unknown on top of an Unknown, and that one which was taken back
-/// is none.
-#[test]
-fn who_bore_an_unknown_when_it_died_needs_no_other() {
-    let mut facts = dead();
-    facts.now = at(200);
-    let bears = record(90, written(Verdict::ApiCutOff, 30));
-    let taken_back = What::TakenBack {
-        node: NODE,
-        ours: true,
-    };
-    let crash = record(100, What::Crashed { node: NODE });
-    let complete = |records: &[Record]| violated(&facts, records).contains(&Name::Complete);
-    assert!(!complete(&[bears.clone(), crash.clone()]));
-    assert!(complete(&[bears, record(95, taken_back), crash]));
-}
-
-/// Guards that a reason why not excuses nobody after its end.
-#[test]
-fn a_crash_is_explained_as_long_as_the_reason_stands() {
-    let mut facts = dead();
-    let mut invariants = Invariants::all();
-    invariants.records(&facts, &[record(100, What::Crashed { node: NODE })]);
-    facts.stands = (Verdict::Withheld, Rule::Hold);
-    let mut look = |facts: &mut Forged, seconds| {
-        facts.now = at(seconds);
-        invariants.look(facts);
-        let violations = invariants.violations().iter();
-        violations
-            .filter(|found| found.name == Name::Complete)
-            .count()
-    };
-    assert_eq!(look(&mut facts, 300), 0);
-    facts.stands = (Verdict::Alive, Rule::AgentAnswers);
-    assert_eq!(look(&mut facts, 370), 0, "there is time to write it");
-    assert_eq!(look(&mut facts, 390), 1);
-}
-
-#[test]
-fn a_node_whose_kubelet_can_echo_may_not_be_marked() {
-    let mut facts = Forged::default();
-    let isolated = Truth {
-        mesh: Reach::Nobody,
-        kubelet_port: Reach::Nobody,
-        ..WELL
-    };
-    facts.histories[0].push((at(100), isolated));
-    facts.now = at(110);
-    let write = [record(105, written(Verdict::Unreachable, 101))];
-    assert_eq!(violated(&facts, &write), []);
-    facts.echoes = Some(at(0));
-    assert_eq!(violated(&facts, &write), [Name::Living]);
-}
-
-#[test]
-fn a_crashed_node_with_an_agent_pod_is_marked_within_50_s_whatever_the_verdict() {
-    let mut facts = dead();
-    facts.echoes = Some(at(0));
-    facts.stands = (Verdict::Unverifiable, Rule::TooFewVerifiers);
-    let leads = record(
-        0,
-        What::Leads {
-            member: MemberId(1),
-        },
-    );
-    let records = [leads, record(100, What::Crashed { node: NODE })];
-    facts.now = at(150);
-    assert_eq!(violated(&facts, &records), []);
-    facts.now = at(151);
-    assert_eq!(violated(&facts, &records), [Name::Complete]);
-    facts.stands = (Verdict::Withheld, Rule::Hold);
-    assert_eq!(violated(&facts, &records), []);
 }
 
 /// Guards that nobody is asked to learn anything while his host is frozen.

@@ -16,7 +16,6 @@ const RECONNECT_SPREAD: Duration = Duration::from_secs(15);
 #[derive(Default)]
 pub(super) struct PodWatch {
     faults: FaultCount,
-    outage_from: Moment,
     outage_until: Moment,
 }
 
@@ -29,26 +28,14 @@ impl PodWatch {
         self.is_live(now).then_some(self.outage_until)
     }
 
-    /// The last moment of the latest outage, if it was longer than a lost connection explains.
-    pub(super) fn broken_at(&self, now: Moment) -> Option<Moment> {
-        let until = self.live_since(now).unwrap_or(now);
-        (until.since(self.outage_from) > RECONNECT_MIN + RECONNECT_SPREAD).then_some(until)
-    }
-
     /// Counts a `deaf_watch` fault that begins or ends.
     pub(super) fn set_deaf(&mut self, now: Moment, on: bool) {
-        self.interrupt(now, now);
+        self.outage_until = self.outage_until.max(now);
         self.faults.set(on);
     }
 
     pub(super) fn lose_server(&mut self, now: Moment, net: &mut Net) {
-        self.interrupt(now, now + RECONNECT_MIN + net.random(RECONNECT_SPREAD));
-    }
-
-    fn interrupt(&mut self, now: Moment, until: Moment) {
-        if self.is_live(now) {
-            self.outage_from = now;
-        }
+        let until = now + RECONNECT_MIN + net.random(RECONNECT_SPREAD);
         self.outage_until = self.outage_until.max(until);
     }
 }

@@ -1,6 +1,7 @@
 //! Translates a topology into the settings of the production roles.
 
 use swimlet_protocol::MemberKey;
+use swimlet_verdict::Off;
 
 use crate::topology::{Guard, Profile, Topology};
 
@@ -11,24 +12,45 @@ pub(super) fn judge(topology: &Topology, me: MemberKey) -> swimlet_verdict::Conf
         Profile::Fast => swimlet_verdict::Profile::Fast,
         Profile::Cautious => swimlet_verdict::Profile::Cautious,
     };
-    if let Some(Ok(share)) = topology.brake_share.map(swimlet_verdict::Percent::new) {
-        config.brake_share_max = share;
-    }
     config
 }
 
 pub(super) fn judge_switches(topology: &Topology) -> swimlet_verdict::Switches {
     let on = |guard: Guard| !topology.without.contains(&guard);
-    swimlet_verdict::Switches {
+    let switches = swimlet_verdict::Switches {
         verification: on(Guard::Verification),
         baseline: on(Guard::Baseline),
-        brakes: [
-            on(Guard::BrakeMinority),
-            on(Guard::BrakeShare),
-            on(Guard::BrakeGraded),
-        ],
         distinct_accusers: on(Guard::DistinctAccusers),
-    }
+        ..swimlet_verdict::Switches::default()
+    };
+    let rules = topology.without.iter().copied().filter_map(rule);
+    rules.fold(switches, swimlet_verdict::Switches::without)
+}
+
+/// The rule of the judge that a guard stands for, if any.
+const fn rule(guard: Guard) -> Option<Off> {
+    Some(match guard {
+        Guard::BrakeMinority => Off::Quorum,
+        Guard::BrakeGraded => Off::ZoneConfirmation,
+        Guard::Unreachable => Off::Unreachable,
+        Guard::NoProof => Off::NoProof,
+        Guard::NoWitness => Off::NoWitness,
+        Guard::SilentHost => Off::SilentHost,
+        Guard::DeadPort => Off::DeadPort,
+        Guard::HeartbeatsExpired => Off::HeartbeatsExpired,
+        Guard::OnePath => Off::OnePath,
+        Guard::OthersLive => Off::OthersLive,
+        Guard::CameBack => Off::CameBack,
+        Guard::ManyAtOnce => Off::ManyAtOnce,
+        Guard::Operator => Off::Operator,
+        Guard::SharedCause => Off::SharedCause,
+        Guard::LocalHealth
+        | Guard::IndirectProbes
+        | Guard::DistinctAccusers
+        | Guard::Verification
+        | Guard::Baseline
+        | Guard::BrakeShare => return None,
+    })
 }
 
 pub(super) fn mesh_switches(topology: &Topology) -> swimlet_mesh::Switches {

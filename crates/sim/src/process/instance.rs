@@ -7,7 +7,7 @@ use swimlet_mesh::{Commons, Event as MeshEvent, Input as MeshInput, Mesh, Roster
 use swimlet_protocol::frame::{Finding, PortAnswer};
 use swimlet_protocol::{Frame, MemberKey, MemberRecord, MemberState, Moment, NodeName, Role};
 use swimlet_roles::member::{Event as MemberEvent, Input, Output};
-use swimlet_roles::{Aggregator, Member, SelfChecks, aggregator, checks};
+use swimlet_roles::{Aggregator, Member, ProofCheck, SelfChecks, aggregator, checks, proof};
 use swimlet_verdict::Judge;
 
 use super::{config, liar};
@@ -46,6 +46,7 @@ pub(crate) struct Instance {
     aggregator: Option<Box<(Aggregator, KubeClient)>>,
     /// Only an agent has these.
     checks: Option<SelfChecks>,
+    proof: ProofCheck,
     lies: bool,
 }
 
@@ -90,6 +91,7 @@ impl Instance {
             },
             aggregator,
             checks: (role == Role::Agent).then(|| SelfChecks::new(now, key)),
+            proof: ProofCheck::default(),
             lies: false,
         }
     }
@@ -152,7 +154,8 @@ impl Instance {
         if let Some(due) = self.checks.as_ref().and_then(SelfChecks::next_wake) {
             wake = wake.min(due);
         }
-        self.clock.global(wake)
+        self.clock
+            .global(self.proof.next_wake().map_or(wake, |due| wake.min(due)))
     }
 }
 
@@ -194,6 +197,10 @@ impl Instance {
                     CheckPurpose::SelfCheck => self.finish_self_check(io, answer),
                 }
             }
+            ProcessEvent::ProofFailed => {
+                self.feed_proof(io.env, proof::Input::Checked { passed: false });
+                self.drain(io);
+            }
             ProcessEvent::Lie if self.lies => self.accuse_everyone(io),
             ProcessEvent::Lie => {}
         }
@@ -214,6 +221,7 @@ impl Instance {
         {
             checks.handle(now, checks::Input::Wake);
         }
+        self.proof.handle(now, proof::Input::Wake);
         self.drain(io);
     }
 
@@ -243,6 +251,10 @@ impl Instance {
         if let Some(checks) = &mut self.checks {
             checks.handle(self.clock.local(env.now()), input);
         }
+    }
+
+    fn feed_proof(&mut self, env: &Env, input: proof::Input) {
+        self.proof.handle(self.clock.local(env.now()), input);
     }
 
     fn run_endpoint(&mut self, io: &mut Io<'_>, mut upcall: Option<Upcall>) {
@@ -284,6 +296,8 @@ impl Instance {
                 self.aggregator_output(io, output);
             } else if let Some(output) = self.checks.as_mut().and_then(SelfChecks::poll) {
                 self.checks_output(io, output);
+            } else if let Some(output) = self.proof.poll() {
+                self.proof_output(io, output);
             } else {
                 return;
             }
@@ -319,6 +333,9 @@ impl Instance {
                 node,
                 limit,
             } => self.check_port(io, CheckPurpose::Verifier(token), port, node, limit),
+            Output::Event(MemberEvent::ProofRequested { by }) => {
+                self.feed_proof(io.env, proof::Input::Requested { by });
+            }
             Output::Event(event) => {
                 if let MemberEvent::Mesh(event) = &event {
                     record(io.env, self.me, event);
@@ -361,6 +378,21 @@ impl Instance {
                 let healthz = io.kubelets.healthz(io.env, host);
                 let api = api.then(|| self.connects_to_api(io));
                 self.feed_checks(io.env, checks::Input::Glanced { healthz, api });
+            }
+        }
+    }
+
+    /// A failed check takes its whole timeout, which is the worst case.
+    fn proof_output(&mut self, io: &mut Io<'_>, output: proof::Output) {
+        let host = io.env.members.host(self.me);
+        match output {
+            proof::Output::Member(input) => self.feed(io, input),
+            proof::Output::Check if io.kubelets.denies(io.env, io.api, host, proof::TIMEOUT) => {
+                self.feed_proof(io.env, proof::Input::Checked { passed: true });
+            }
+            proof::Output::Check => {
+                io.env
+                    .set_timer(self.me, proof::TIMEOUT, ProcessEvent::ProofFailed);
             }
         }
     }

@@ -205,11 +205,11 @@ pub enum VerdictName {
 pub enum NoticeKind {
     /// The quorum circuit breaker tripped.
     BrakeMinority,
-    /// The max-unhealthy circuit breaker tripped.
+    /// A pool's limit held back a mark.
     BrakeShare,
     /// The zone-confirmation circuit breaker tripped.
     BrakeGraded,
-    /// The circuit breaker for a mass graceful leave of agents tripped.
+    /// Most agents left gracefully.
     BrakeCoveredByNone,
     /// [`Notice::AgentMissing`]
     AgentMissing,
@@ -270,10 +270,7 @@ impl NoticeKind {
             (Self::WithheldByPause, Notice::Withheld { rule, .. }) => matches!(rule, Rule::Paused),
             (Self::WithheldByBrake, Notice::Withheld { rule, .. }) => matches!(
                 rule,
-                Rule::BrakeMinority
-                    | Rule::BrakeShare
-                    | Rule::BrakeGraded
-                    | Rule::BrakeCoveredByNone
+                Rule::BrakeMinority | Rule::PoolLimit | Rule::SharedCause | Rule::BrakeGraded
             ),
             (Self::AgentMissing, Notice::AgentMissing { .. })
             | (Self::MeshCutOff, Notice::MeshCutOff { .. })

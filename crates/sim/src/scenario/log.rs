@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swimlet_checker::Tally;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_verdict::{Notice, Verdict};
 
@@ -61,7 +62,7 @@ impl Log {
         nodes
     }
 
-    pub(super) fn summary(&self, world: &World) -> Summary {
+    pub(super) fn summary(&self, world: &World, rules: Tally) -> Summary {
         let mut notices = BTreeMap::new();
         for (_, notice) in &self.notices {
             *notices.entry(kind(notice)).or_default() += 1;
@@ -79,6 +80,7 @@ impl Log {
             false_downs: self.false_downs,
             leaders: self.leaders,
             notices,
+            rules,
             counters: world.counters(),
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
+use swimlet_checker::Tally;
 
 use crate::invariants::Name;
 use crate::record::{Counters, MemberId, NodeId};
@@ -51,6 +52,8 @@ pub struct Summary {
     pub leaders: u32,
     /// The number of notices emitted, by kind.
     pub notices: BTreeMap<String, u32>,
+    /// How many failures and marks were held to each of the three rules, and how many were exempt.
+    pub rules: Tally,
     /// The engine's counters.
     pub counters: Counters,
 }

@@ -290,7 +290,7 @@ impl<'a> Run<'a> {
             seed: self.world.seed(),
             trace_hash: format!("{:016x}", self.world.trace_hash()),
             failures,
-            summary: self.log.summary(&self.world),
+            summary: self.log.summary(&self.world, self.invariants.tally()),
         }
     }
 }

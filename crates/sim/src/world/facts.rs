@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use swimlet_protocol::{MemberState, Moment};
-use swimlet_verdict::{Rule, Verdict};
+use swimlet_verdict::{ReadyStatus, Rule, Verdict};
 
 use super::World;
-use crate::invariants::Facts;
+use crate::invariants::{Facts, NodeFacts};
 use crate::record::{MemberId, NodeId, Truth};
 use crate::topology::Topology;
 use crate::units::Ppm;
@@ -82,12 +82,20 @@ impl Facts for World {
         self.kubelets.echoes_since(&self.env, &self.api, node)
     }
 
-    fn watch_broken_at(&self, node: NodeId) -> Option<Moment> {
-        self.kubelets.watch_broken_at(self.now(), node)
+    fn node(&self, node: NodeId) -> NodeFacts {
+        NodeFacts {
+            pod_since: self.api.pods().running_since(node),
+            echoed: self.api.pods().echoed(node),
+            is_lossy: self.env.net.is_lossy(node),
+            is_unknown: self
+                .ready(node)
+                .is_some_and(|it| it.status == ReadyStatus::Unknown),
+        }
     }
 
-    fn requests_postponed(&self) -> u64 {
-        let judge = self.leader().and_then(|leader| self.judge(leader));
-        judge.map_or(0, |judge| judge.request_stats().postponed)
+    fn leader_host(&self) -> Option<NodeId> {
+        let leader = self.leader()?;
+        let is_frozen = self.processes.get(leader)?.is_frozen();
+        self.runs_on(leader).filter(|_| !is_frozen)
     }
 }

@@ -72,6 +72,7 @@ pub(crate) async fn pass(mesh: Mesh, prometheus: Prometheus) {
     };
     night.a_pool_joins_that_is_set_up_wrongly().await;
     night.kubernetes_stops_watching_heartbeats().await;
+    night.kubelets_lose_their_load_balancer().await;
     night.single_nodes_fail().await;
     night.most_nodes_die().await;
     night.a_roll_out_goes_wrong().await;
@@ -142,6 +143,22 @@ impl Night {
         self.is_quiet().await;
     }
 
+    /// Their heartbeats stop while their hosts answer.
+    async fn kubelets_lose_their_load_balancer(&mut self) {
+        let cut_off = [3, 4, 5];
+        self.mesh.balancer().away().await.unwrap();
+        for index in cut_off {
+            self.mesh.stop_kubelet(index).await;
+        }
+        self.fire(&["SwimletManyCutOffFromApi"]).await;
+
+        self.mesh.balancer().back().await.unwrap();
+        for index in cut_off {
+            self.mesh.revive(index).await;
+        }
+        self.is_quiet().await;
+    }
+
     async fn single_nodes_fail(&mut self) {
         let [
             restarted,
@@ -176,7 +193,6 @@ impl Night {
         let ours = self.mesh.sign_by(theirs);
         self.mesh.roll_agent(foreign);
         self.mesh.sign_by(ours);
-        self.mesh.balancer().away().await.unwrap();
         self.restart_until_it_fires(restarted).await;
         self.fire(&[
             "SwimletUnknownTakenBack",
@@ -186,7 +202,6 @@ impl Night {
             "SwimletAgentLeft",
             "SwimletMembersMissing",
             "SwimletMembersStarved",
-            "SwimletManyCutOffFromApi",
             "SwimletViewsDiffer",
             "SwimletVersionSkew",
             "SwimletCertificateExpiresSoon",
@@ -201,7 +216,6 @@ impl Night {
         self.mesh.certify("node", expiring, MONTH);
         self.mesh.roll_agent(newer);
         self.mesh.roll_agent(foreign);
-        self.mesh.balancer().back().await.unwrap();
         self.is_quiet().await;
     }
 

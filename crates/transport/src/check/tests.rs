@@ -9,20 +9,20 @@ use tokio_rustls::TlsAcceptor;
 use super::*;
 
 /// Generous where an answer comes; short where silence is the point.
-const LONG: Duration = Duration::from_secs(30);
-const SHORT: Duration = Duration::from_millis(300);
+pub(super) const LONG: Duration = Duration::from_secs(30);
+pub(super) const SHORT: Duration = Duration::from_millis(300);
 
 fn node() -> NodeName {
     "node-1".parse().unwrap()
 }
 
-async fn listen() -> (TcpListener, SocketAddr) {
+pub(super) async fn listen() -> (TcpListener, SocketAddr) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     (listener, address)
 }
 
-fn certificate(
+pub(super) fn certificate(
     common_name: &str,
     names: &[&str],
 ) -> (CertificateDer<'static>, PrivateKeyDer<'static>) {
@@ -211,7 +211,7 @@ async fn healthz_is_200_and_nothing_else() {
 /// Guards that what this host lacks is never held against another one.
 #[test]
 fn a_connection_that_was_never_tried_says_nothing() {
-    let answer = |errno| reply::of_failure(&std::io::Error::from_raw_os_error(errno));
+    let answer = |errno| reply::of_failure(&io::Error::from_raw_os_error(errno));
     // Linux: EPERM, ENFILE, EMFILE, EADDRNOTAVAIL, ENETUNREACH, ENOBUFS.
     for ours in [1, 23, 24, 99, 101, 105] {
         assert_eq!(answer(ours), PortAnswer::Untried, "{ours}");

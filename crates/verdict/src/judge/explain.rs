@@ -3,9 +3,9 @@
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
 use super::Judge;
-use crate::breakers::quorum_confirms;
 use crate::evidence::Witness;
 use crate::explain::{Accusation, Explanation, Found, OwnWord, Word};
+use crate::rules;
 use crate::state::Node;
 use crate::suspicion::{Findings, Round};
 use crate::verdict::Rule;
@@ -17,20 +17,20 @@ impl Judge {
     pub fn explain(&self, name: &NodeName) -> Option<Explanation> {
         let node = self.world.nodes.get(name)?;
         let view = self.view();
-        let assessed = view.assess(node);
+        let assessed = rules::judge(&view, node);
         let withheld = assessed
             .as_ref()
             .filter(|found| found.verdict.reason().is_some())
-            .filter(|_| node.can_become_unknown() && !node.bears_ours())
+            .filter(|_| node.can_become_unknown() && !node.is_marked())
             .and_then(|found| {
-                let waits = found.ripe && !quorum_confirms(&view, node, found);
+                let waits = found.is_due && rules::awaits_quorum(&view, node, found);
                 let braked = waits.then_some(Rule::BrakeMinority);
-                self.suppressed_by(node, found).or(braked)
+                rules::hold(&view, node, found).or(braked)
             });
         let found = assessed.map(|found| Found {
             verdict: found.verdict,
             rule: found.rule,
-            ripe: found.ripe,
+            ripe: found.is_due,
             needs_silence: found.needs_silence,
             evidence: found.evidence,
         });
@@ -40,14 +40,14 @@ impl Judge {
             found,
             withheld,
             may_write: self.may_write(node),
-            persistence: node.profile.persistence() * node.damping(self.now),
+            persistence: node.threshold(self.now),
             accusers: self.accusations(node),
             words: self.words(node),
             heartbeat: node.heartbeats.moved(),
-            own: node.word.at.map(|at| OwnWord {
+            own: node.checks.at.map(|at| OwnWord {
                 at,
-                kubelet_fails_since: node.word.kubelet_fails_since,
-                api_fails_since: node.word.api_fails_since,
+                kubelet_fails_since: node.checks.kubelet_fails_since,
+                api_fails_since: node.checks.api_fails_since,
             }),
             episodes: node.episodes.iter().copied().collect(),
         })

@@ -52,7 +52,7 @@ impl Judge {
             && writing.state == WriteState::WouldWrite
             && mode_changed
         {
-            writing.state = WriteState::Anew(self.now);
+            writing.state = WriteState::RetryAt(self.now);
             self.collect_again(&node.name);
         }
         self.withdraw(&node.name, Rule::Overtaken, None);

@@ -119,11 +119,8 @@ impl Judge {
         if let Some(node) = self.world.by_key_mut(agent)
             && at >= node.first_seen
         {
-            let failed = node.word.says_failing();
-            node.word.take(at, kubelet_healthz, kubelet_port, api);
-            if node.word.says_failing() && !failed && node.suspicion.is_none() {
-                node.heartbeats.begin();
-            }
+            node.checks.take(at, kubelet_healthz, kubelet_port, api);
+            node.proof.expire(at);
         }
         self.heard(agent, age);
     }

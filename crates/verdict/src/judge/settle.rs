@@ -5,14 +5,15 @@ use std::time::Duration;
 use swimlet_protocol::{Moment, NodeName};
 
 use super::Judge;
-use crate::assess::Assessment;
-use crate::breakers::quorum_confirms;
+use crate::assess::{Assessment, Support};
 use crate::constants::{
-    DECIDE_ANEW_AFTER, LEASE_FRESH, LEASE_READ_INTERVAL, LEASE_READS_MAX, WRITE_OUTCOME_WITHIN,
+    DECIDE_ANEW_AFTER, ECHO_WITHIN, HEARTBEAT_LOOK, LEASE_FRESH, LEASE_READ_INTERVAL,
+    LEASE_READS_MAX, LEASE_WATCHED_CAUTIOUS, WRITE_OUTCOME_WITHIN,
 };
 use crate::evidence::Evidence;
 use crate::output::{Decision, Notice, Output};
-use crate::state::{CutOff, Node, Said, WriteState, Writing};
+use crate::rules;
+use crate::state::{CutOff, LastVerdict, Node, WriteState, Writing};
 use crate::table::{Agent, Port};
 use crate::takeover::explains_disruption;
 use crate::verdict::{Rule, Verdict};
@@ -41,24 +42,24 @@ impl Judge {
         let Some(node) = self.world.nodes.get(name) else {
             return;
         };
-        let found = self.view().judge(node);
+        let found = rules::judge(&self.view(), node);
         self.reconsider(name, found.as_ref());
         let Some(found) = found else {
             self.read_lease(name, Duration::MAX);
             return;
         };
         self.watch_lease(name, &found);
-        if !found.ripe {
+        if !found.is_due {
             return;
         }
         let Some(node) = self.world.nodes.get(name) else {
             return;
         };
-        if found.verdict == Verdict::Unverifiable && node.bears_ours() {
+        if found.verdict == Verdict::Unverifiable && node.is_marked() {
             // A marked node is verified slowly, so too few witnesses after a pause or a failover
             // mean nothing. A new leader reports the verdict that its predecessor wrote.
             if let Some(writing) = node.writing
-                && node.said.verdict.reason().is_none()
+                && node.last.verdict.reason().is_none()
             {
                 self.note(name, writing.verdict, found.rule);
             }
@@ -96,8 +97,16 @@ impl Judge {
         let measures_silence = found.needs_silence || found.evidence.agent == Agent::Answers;
         let needed = needs_lease(node, found, self.now);
         let lease_watched = node.profile.lease_watched();
-        if awaits_echo_alone(node) || (needed && measures_silence) {
+        // An echo usually ends a doubt before the Lease is worth a read.
+        let doubt = self.view().doubt(node);
+        let lacks_proof = found.verdict != Verdict::Unreachable
+            && node.can_become_unknown()
+            && doubt.is_some_and(|it| self.now.since(it.since) >= ECHO_WITHIN);
+        let renews_often = node.heartbeats.renews_within(LEASE_WATCHED_CAUTIOUS);
+        if (needed && measures_silence) || (lacks_proof && renews_often) {
             self.read_lease(name, LEASE_READ_INTERVAL);
+        } else if lacks_proof {
+            self.read_lease(name, HEARTBEAT_LOOK);
         }
         if needed && !measures_silence {
             // One renewal weakens the evidence against all nodes that failed together. With more
@@ -121,7 +130,7 @@ impl Judge {
             return;
         };
         self.leases.expire(now, node);
-        node.word.expire(now);
+        node.checks.expire(now);
         let Some(writing) = node.writing else {
             return;
         };
@@ -132,7 +141,7 @@ impl Judge {
             WriteState::Pending => {
                 node.writing = Some(Writing {
                     at: now,
-                    state: WriteState::Anew(now + DECIDE_ANEW_AFTER),
+                    state: WriteState::RetryAt(now + DECIDE_ANEW_AFTER),
                     ..writing
                 });
                 self.stats.outcomes_lost += 1;
@@ -140,7 +149,7 @@ impl Judge {
             }
             // The watch never showed the mark, so the condition that it shows counts.
             WriteState::Written => node.writing = None,
-            WriteState::Shown | WriteState::WouldWrite | WriteState::Anew(_) => {}
+            WriteState::Shown | WriteState::WouldWrite | WriteState::RetryAt(_) => {}
         }
     }
 
@@ -156,10 +165,10 @@ impl Judge {
         if !self.may_write(node) {
             return Gate::Wait;
         }
-        if let Some(rule) = self.suppressed_by(node, found) {
+        if let Some(rule) = rules::hold(&self.view(), node, found) {
             return Gate::Suppress(rule);
         }
-        if !quorum_confirms(&self.view(), node, found) {
+        if rules::awaits_quorum(&self.view(), node, found) {
             return Gate::AwaitMajority;
         }
         if self.awaits_echo(node, found) {
@@ -189,24 +198,21 @@ impl Judge {
             && waited(self.pauses.resumed())
             && (waited(self.leadership.elected().max(self.api.recovered()))
                 || explains_disruption(self.now, node))
-            && (waited(self.breakers.quorum_regained()) || self.view().no_echo_lifts_breakers(node))
+            && (waited(self.breakers.quorum_regained())
+                || self
+                    .view()
+                    .kubelet_is_silent(node, Support::DistrustedWitnesses))
     }
 
     /// After a refused write, only evidence that is newer than the refusal counts.
     fn may_decide_again(&self, node: &Node, writing: Writing, found: &Assessment) -> bool {
         match writing.state {
-            WriteState::Anew(from) => {
+            WriteState::RetryAt(from) => {
                 let heard_since = node.agent.heard.is_some_and(|at| at > writing.at);
                 self.now >= from && (found.evidence.agent != Agent::Answers || heard_since)
             }
             _ => !writing.state.blocks(),
         }
-    }
-
-    /// Returns the rule that suppresses the node's mark, if any.
-    pub(super) fn suppressed_by(&self, node: &Node, found: &Assessment) -> Option<Rule> {
-        self.breakers
-            .suppresses(&self.view(), &self.leadership, node, found)
     }
 
     /// Emits a decision to mark the node.
@@ -248,7 +254,10 @@ impl Judge {
         if let Some(node) = self.world.nodes.get_mut(name) {
             // In observe mode nothing but the end of the evidence ends an episode.
             let ends = |writing: &mut Writing| {
-                matches!(writing.state, WriteState::WouldWrite | WriteState::Anew(_))
+                matches!(
+                    writing.state,
+                    WriteState::WouldWrite | WriteState::RetryAt(_)
+                )
             };
             node.writing.take_if(ends);
             if found.verdict == Verdict::MeshCutOff && node.cut_off.is_none() {
@@ -263,13 +272,13 @@ impl Judge {
         let Some(node) = self.world.nodes.get(name) else {
             return;
         };
-        let said = node.said;
-        let same = said.verdict == verdict && (verdict != Verdict::Withheld || said.rule == rule);
+        let last = node.last;
+        let same = last.verdict == verdict && (verdict != Verdict::Withheld || last.rule == rule);
         if same {
             return;
         }
         // Every node starts as unmonitored, so its first answer is not reported.
-        let comes_up = said.verdict == Verdict::Unmonitored && verdict == Verdict::Alive;
+        let comes_up = last.verdict == Verdict::Unmonitored && verdict == Verdict::Alive;
         if self.leadership.is_leader() && !comes_up {
             let decision = Decision {
                 node: node.seen.node.clone(),
@@ -292,12 +301,12 @@ impl Judge {
     pub(super) fn note(&mut self, name: &NodeName, verdict: Verdict, rule: Rule) {
         let now = self.now;
         if let Some(node) = self.world.nodes.get_mut(name) {
-            let since = if node.said.verdict == verdict {
-                node.said.since
+            let since = if node.last.verdict == verdict {
+                node.last.since
             } else {
                 now
             };
-            node.said = Said {
+            node.last = LastVerdict {
                 verdict,
                 rule,
                 since,
@@ -339,15 +348,6 @@ fn reads_lease(leader: bool, node: &Node) -> bool {
             .is_some_and(|case| case.is_verified(leader))
 }
 
-/// Whether a missing echo may become the only evidence, so that a Lease renewal must not be missed.
-fn awaits_echo_alone(node: &Node) -> bool {
-    let unverified = matches!(
-        node.said.verdict,
-        Verdict::Unmonitored | Verdict::Unverifiable
-    );
-    unverified && node.can_become_unknown() && node.unanswered_since().is_some()
-}
-
 /// Whether the node's heartbeats matter to its case. They do not if its kubelet answers, or if its
 /// agent only left gracefully.
 fn needs_lease(node: &Node, found: &Assessment, now: Moment) -> bool {
@@ -359,10 +359,7 @@ fn needs_lease(node: &Node, found: &Assessment, now: Moment) -> bool {
             found.evidence.port != Port::AnswersTls
                 && (case.accusers_len() > 0 || case.dead_port_since.is_some())
         }
-        None => {
-            let stopped = node.stopped_since(now).is_some();
-            stopped || node.word.says_failing() || node.heartbeats.doubtful(now)
-        }
+        None => node.checks.is_failing() || node.heartbeats.doubtful(now),
     }
 }
 

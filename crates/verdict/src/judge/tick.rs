@@ -7,8 +7,8 @@ use swimlet_protocol::{Moment, NodeName, Zone};
 use super::Judge;
 use crate::assess::View;
 use crate::constants::{
-    AGENT_MEMORY, DIRECT_CHECK_INTERVAL, FAST_ROUNDS_FOR, FEW_CASES_MAX, GRADED_WITHIN,
-    HEARD_WITHIN, TICK_IDLE, TICK_OPEN,
+    AGENT_MEMORY, DIRECT_CHECK_INTERVAL, ECHO_WITHIN, FAST_ROUNDS_FOR, FEW_CASES_MAX,
+    GRADED_WITHIN, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
 };
 use crate::output::{Notice, Output};
 use crate::requester;
@@ -25,6 +25,7 @@ impl Judge {
         }
         self.confirm_silences();
         self.count();
+        self.find_doubts();
         self.verify();
         self.request_heartbeats();
         let due = self.nodes_to_settle(sweeps);
@@ -60,16 +61,32 @@ impl Judge {
 
     /// Opens a case for each agent that has not been heard recently. It may have failed while no
     /// aggregator ran, or together with all its observers. Its silence counts from now.
+    ///
+    /// A node whose agent never joined has a case only while its kubelet does not echo, to see whether
+    /// its host answers.
     fn suspect_unheard(&mut self) {
         let now = self.now;
         let listens_since = self.pauses.running_since();
+        let is_overdue = |node: &Node| {
+            node.requests
+                .open
+                .is_some_and(|at| now.since(at) > ECHO_WITHIN)
+        };
+        for node in self.world.nodes.values_mut() {
+            if node.suspicion.is_some() && !node.had_agent(now) && !is_overdue(node) {
+                node.suspicion = None;
+                node.fell = None;
+            }
+        }
         let is_unheard = |node: &Node| {
             let heard = node.agent.heard.unwrap_or(listens_since);
             let heard = heard.max(listens_since).max(node.first_seen);
-            node.suspicion.is_none()
-                && node.agent.left.is_none()
-                && node.had_agent(now)
-                && now.since(heard) > HEARD_WITHIN
+            let is_late = if node.had_agent(now) {
+                now.since(heard) > HEARD_WITHIN
+            } else {
+                is_overdue(node)
+            };
+            node.suspicion.is_none() && node.agent.left.is_none() && is_late
         };
         let nodes = self.world.nodes.iter().filter(|(_, node)| is_unheard(node));
         let unheard: Vec<NodeName> = nodes.map(|(name, _)| name.clone()).collect();
@@ -126,28 +143,22 @@ impl Judge {
         self.census = self.world.census(now, self.census.roll());
         self.breakers
             .update(now, before, &self.census, &self.world.nodes);
-        if self
-            .api
-            .set_fails_for_many(now, self.census.api_fails_for_many())
-        {
-            let nodes = self.census.says_api_fails;
-            self.announce([Notice::ApiCutOffMany { nodes }]);
+        if self.census.falling >= SEVERAL {
+            self.flag_joint_failures();
         }
-        if self.census.is_graded() {
-            self.flag_mass_failure();
-            if self.leadership.is_leader() && self.census.several_zones {
-                self.suspect_failing_zones();
-            }
+        if self.census.is_graded() && self.leadership.is_leader() && self.census.several_zones {
+            self.suspect_failing_zones();
         }
     }
 
-    /// Flags each case that is part of the current mass failure.
-    fn flag_mass_failure(&mut self) {
-        let now = self.now;
+    /// Flags the cases of the nodes that fail together.
+    fn flag_joint_failures(&mut self) {
+        let (now, are_many) = (self.now, self.census.is_graded());
         for node in self.world.nodes.values_mut() {
             let failing = node.is_falling(now, GRADED_WITHIN);
             if let Some(case) = &mut node.suspicion {
-                case.one_of_many |= failing;
+                case.one_of_several |= failing;
+                case.one_of_many |= failing && are_many;
             }
         }
     }
@@ -167,7 +178,7 @@ impl Judge {
             zone.nodes += 1;
             if let Some(case) = &node.suspicion
                 && node.is_falling(now, GRADED_WITHIN)
-                && !node.bears_ours()
+                && !node.is_marked()
             {
                 zone.failing += 1;
                 zone.since = zone.since.min(case.opened);
@@ -242,9 +253,10 @@ impl Judge {
         let is_due = |node: &&Node| {
             (sweeps && !node.is_at_rest(now))
                 || node.is_open()
-                || node.stopped_since(now).is_some()
-                || view.may_expire(node)
-                || !matches!(node.said.verdict, Verdict::Alive | Verdict::Unmonitored)
+                || node.in_doubt
+                // The Lease read that a decision needs is fresh for only a second.
+                || (view.watches_heartbeats() && node.heartbeats.silent_long(now))
+                || !matches!(node.last.verdict, Verdict::Alive | Verdict::Unmonitored)
         };
         let nodes = self.world.nodes.values().filter(is_due);
         let mut due: Vec<NodeName> = nodes.map(|node| node.seen.node.name.clone()).collect();
@@ -267,9 +279,11 @@ impl Judge {
         {
             self.outbox.notice(Notice::UnsafeLeases);
         }
-        if let Some(reason) = self
-            .leadership
-            .check_step_down(now, seen, warmed_up, &self.world)
+        // If requests work and no suspect echoes, no larger side exists that another could lead.
+        let others_are_dead = self.echoes.worked_lately(now) && !self.echoes.is_partitioned(now);
+        if let Some(reason) =
+            self.leadership
+                .check_step_down(now, seen, warmed_up, others_are_dead, &self.world)
         {
             self.outbox.push(Output::StepDown { reason });
         }
@@ -308,5 +322,5 @@ fn next_deadline(view: &View<'_>) -> Moment {
 fn is_urgent(node: &Node, now: Moment) -> bool {
     let case = node.suspicion.as_ref();
     let fast = case.is_some_and(|case| now.since(case.fast_since) < FAST_ROUNDS_FOR);
-    fast && !node.bears_ours() && node.agent.left.is_none()
+    fast && !node.is_marked() && node.agent.left.is_none()
 }

@@ -122,7 +122,6 @@ impl Judge {
                 node.writing = None;
                 node.floor = now;
                 node.came_back = Some(now);
-                node.word.bar(writing.verdict);
                 if let Some(case) = &mut node.suspicion {
                     case.restart_rounds(now);
                 }
@@ -136,10 +135,9 @@ impl Judge {
             WriteState::WouldWrite => {
                 node.writing = None;
                 node.floor = now;
-                node.word.bar(writing.verdict);
             }
             // The writer's fresh read, or its precondition, voids the one on its way.
-            WriteState::Pending | WriteState::Anew(_) => {}
+            WriteState::Pending | WriteState::RetryAt(_) => {}
         }
     }
 
@@ -205,8 +203,9 @@ impl Judge {
             return;
         };
         if let Some(echo) = self.requester.see_pod(self.now, node, pod) {
-            if node.is_missed() && !self.census.seen.is_majority() {
-                self.echoes.note_partition(self.now);
+            if node.is_missed() || node.fell.is_some() {
+                let sees_majority = self.census.seen.is_majority();
+                self.echoes.note_live_suspect(self.now, sees_majority);
             }
             self.echoes.confirm(echo);
             self.scheduler.tick_soon(self.now);
@@ -273,7 +272,7 @@ impl Judge {
             self.settle_waiting();
             for node in self.world.nodes.values_mut() {
                 let ends = |writing: &mut Writing| {
-                    matches!(writing.state, WriteState::Pending | WriteState::Anew(_))
+                    matches!(writing.state, WriteState::Pending | WriteState::RetryAt(_))
                 };
                 node.writing.take_if(ends);
             }
@@ -300,7 +299,7 @@ impl Judge {
         // A withdrawn decision may have been written before the writer saw the withdrawal.
         let awaited = |state: WriteState| match state {
             WriteState::Pending => true,
-            WriteState::Anew(_) => outcome == WriteOutcome::Written,
+            WriteState::RetryAt(_) => outcome == WriteOutcome::Written,
             WriteState::Written | WriteState::Shown | WriteState::WouldWrite => false,
         };
         let Some(writing) = known
@@ -317,10 +316,10 @@ impl Judge {
             WriteOutcome::Superseded
             | WriteOutcome::Conflict
             | WriteOutcome::Failed
-            | WriteOutcome::Gone => WriteState::Anew(now + DECIDE_ANEW_AFTER),
+            | WriteOutcome::Gone => WriteState::RetryAt(now + DECIDE_ANEW_AFTER),
         };
         writing.at = now;
-        let anew = matches!(writing.state, WriteState::Anew(_));
+        let anew = matches!(writing.state, WriteState::RetryAt(_));
         if would {
             known.note_episode(now);
             self.stats.episodes += 1;

@@ -10,6 +10,7 @@ use crate::assess::Assessment;
 use crate::constants::DECIDE_ANEW_AFTER;
 use crate::evidence::Evidence;
 use crate::output::{Decision, Output};
+use crate::rules;
 use crate::state::{Node, WriteState, Writing};
 use crate::verdict::{Rule, Verdict};
 
@@ -47,7 +48,7 @@ impl Judge {
         };
         if let Some(found) = found
             && self.leadership.is_leader()
-            && found.ripe
+            && found.is_due
             && found.verdict.reason().is_none()
         {
             // The leader publishes the new verdict next, which replaces the queued decision.
@@ -65,15 +66,14 @@ impl Judge {
 
     /// Returns the rule that forbids a queued decision, if any.
     fn against(&self, node: &Node, writing: Writing, found: Option<&Assessment>) -> Option<Rule> {
-        let stands =
-            found.filter(|found| found.ripe && found.verdict.reason() == writing.verdict.reason());
+        let stands = found
+            .filter(|found| found.is_due && found.verdict.reason() == writing.verdict.reason());
         let Some(found) = stands else {
             return Some(Rule::Overtaken);
         };
         let overtaken =
             !node.can_become_unknown() || !self.may_write(node) || self.awaits_echo(node, found);
-        self.suppressed_by(node, found)
-            .or_else(|| overtaken.then_some(Rule::Overtaken))
+        rules::hold(&self.view(), node, found).or_else(|| overtaken.then_some(Rule::Overtaken))
     }
 
     /// Withdraws the node's queued decision. If the outbox is full, the next tick tries again.
@@ -115,7 +115,7 @@ impl Judge {
 fn withdrawn(writing: Writing, now: Moment) -> Writing {
     Writing {
         at: now,
-        state: WriteState::Anew(now + DECIDE_ANEW_AFTER),
+        state: WriteState::RetryAt(now + DECIDE_ANEW_AFTER),
         ..writing
     }
 }

@@ -147,7 +147,7 @@ fn one_crash_of_three_needs_the_aggregators_hosts_too() {
 /// node's own heartbeats have been silent for two periods.
 #[test]
 fn one_crash_of_two_is_written_once_its_heartbeats_are_silent() {
-    let mut cluster = FakeCluster::of(2, &["a"], Profile::Default);
+    let mut cluster = FakeCluster::unaskable(2, &["a"], Profile::Default);
     let took = crash(&mut cluster, "n1");
     assert!((20_000..=28_000).contains(&took), "{took} ms");
     assert!(
@@ -162,6 +162,7 @@ fn one_crash_of_two_is_written_once_its_heartbeats_are_silent() {
 #[test]
 fn agent_and_aggregator_of_one_host_are_one_witness() {
     let mut cluster = FakeCluster::empty(Profile::Default);
+    cluster.remove_pods();
     cluster.add("n0", "a");
     cluster.add("n1", "a");
     cluster.aggregators.clear();
@@ -224,7 +225,7 @@ fn a_node_that_keeps_dying_is_damped() {
 /// once, however fast the profile; and if it is dead at last, that is written too.
 #[test]
 fn a_node_that_flickers_is_written_once() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Fast);
     cluster.kill("n3");
     cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
     cluster.host("n3").power = true;
@@ -237,10 +238,10 @@ fn a_node_that_flickers_is_written_once() {
 }
 
 /// Scenario 33's other half: a death after a goodbye is found by direct checks, on
-/// weak evidence, never within the grace.
+/// weak evidence.
 #[test]
 fn a_death_after_a_goodbye_is_found_by_direct_checks() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
     cluster.leave("n2");
     cluster.run(secs(20));
     assert_eq!(cluster.verdict("n2"), Verdict::Left);

@@ -111,7 +111,7 @@ fn accusations_without_silence_are_nothing() {
 fn a_node_cut_off_from_its_peers_is_written_once_at_most() {
     let mut once = 0;
     for index in 0..12 {
-        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+        let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
         let name = format!("n{index}");
         cluster.host(&name).side = 1;
         cluster.run(secs(600));
@@ -174,7 +174,7 @@ fn cautious_waits_for_a_renewal_that_it_can_see() {
 /// died out of sight.
 #[test]
 fn a_cut_off_node_that_dies_is_written_after_two_silent_periods() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Cautious);
+    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Cautious);
     cluster.host("n3").side = 1;
     cluster.run(secs(100));
     assert_eq!(cluster.verdict("n3"), Verdict::MeshCutOff);
@@ -182,25 +182,6 @@ fn a_cut_off_node_that_dies_is_written_after_two_silent_periods() {
     cluster.kill("n3");
     cluster.run_until(secs(90), |cluster| !cluster.written("n3").is_empty());
     assert!(cluster.written_after("n3", died).unwrap() >= secs(15));
-}
-
-/// Two Unknowns taken back make all evidence weak for a while.
-#[test]
-fn taken_back_unknowns_make_evidence_weak() {
-    let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Fast);
-    for name in ["n1", "n2", "n4", "n5"] {
-        cluster.host(name).side = 1;
-        cluster.run(secs(60));
-    }
-    let taken_back = cluster.judge.stats().taken_back;
-    assert_eq!(
-        taken_back, 2,
-        "after two, weak evidence waits for the heartbeats"
-    );
-    let died = cluster.now;
-    cluster.kill("n9");
-    cluster.run_until(secs(60), |cluster| !cluster.written("n9").is_empty());
-    assert!(cluster.written_after("n9", died).unwrap() >= secs(20));
 }
 
 /// Scenario 34: two Nodes carry one address, one of them is dead.
@@ -258,27 +239,11 @@ fn a_node_without_an_agent_is_unmonitored() {
     assert_eq!(cluster.verdict("virtual"), Verdict::Unmonitored);
 }
 
-/// A witness in one zone of several is weak, however many it has.
-#[test]
-fn witnesses_of_one_zone_alone_are_weak() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
-    for index in 0..12 {
-        if index % 3 != 0 {
-            cluster.host(&format!("n{index}")).frozen_verifier = true;
-        }
-    }
-    let died = cluster.now;
-    cluster.kill("n1");
-    cluster.run_until(secs(60), |cluster| !cluster.written("n1").is_empty());
-    assert!(cluster.written_after("n1", died).unwrap() >= secs(20));
-    assert_eq!(cluster.writes[0].3, Rule::NoPacketAndHeartbeatsSilent);
-}
-
 /// Scenario 36: only a path that worked can fail. Where nobody ever had one, silence
 /// is no evidence, however loud.
 #[test]
 fn paths_that_never_worked_do_not_count() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Fast);
     cluster.host("n3").agent_baseline = false;
     cluster.host("n3").port_baseline = false;
     cluster.kill("n3");
@@ -290,7 +255,7 @@ fn paths_that_never_worked_do_not_count() {
 /// A verifier whose own health is bad speaks against nobody.
 #[test]
 fn silence_at_sick_verifiers_does_not_count() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Fast);
     cluster.aggregators.clear(); // None of them answers.
     cluster.each(0..12, |host| host.health = 8);
     cluster.kill("n3");

@@ -9,9 +9,9 @@ use swimlet_protocol::frame::{AgentAnswer, Check, PortAnswer};
 use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
 
 use crate::{
-    AnswerSeen, Ask, Brakes, Config, Decision, Finding, Input, Judge, LeaseRead, MemberChange,
-    Mode, NodeRef, NodeSeen, Notice, Output, Policy, Profile, ReadyCondition, ReadyStatus, Rule,
-    Switches, Verdict, WatchHealth, WriteOutcome,
+    AgentPod, AnswerSeen, Ask, Brakes, Config, Decision, Finding, HeartbeatRequest, Input, Judge,
+    LeaseRead, MemberChange, Mode, NodeRef, NodeSeen, Notice, Output, Policy, Profile,
+    ReadyCondition, ReadyStatus, Rule, Switches, Verdict, WatchHealth, WriteOutcome,
 };
 
 /// Steps of virtual time.
@@ -91,6 +91,10 @@ pub(super) struct FakeHost {
     pub(super) hold: bool,
     pub(super) deleting: bool,
     pub(super) ready: Option<ReadyCondition>,
+    /// Its agent pod; `None` for a node that cannot be asked for a heartbeat.
+    pub(super) pod: Option<AgentPod>,
+    /// Its kubelet does not see changes of its pods.
+    pub(super) deaf_watch: bool,
     missed_since: Option<Moment>,
     next_claim: Moment,
     unknown_since: Option<Moment>,
@@ -107,7 +111,9 @@ pub(super) struct FakeCluster {
     pub(super) decisions: Vec<(Moment, Decision)>,
     pub(super) notices: Vec<(Moment, Notice)>,
     pub(super) outputs: Vec<Output>,
-    pub(super) requests: Vec<crate::HeartbeatRequest>,
+    pub(super) requests: Vec<HeartbeatRequest>,
+    /// Whether new nodes get an agent pod.
+    pub(super) has_pods: bool,
     /// What was written to which node, and when.
     pub(super) writes: Vec<(Moment, String, Verdict, Rule)>,
     pub(super) enforce: bool,
@@ -172,20 +178,46 @@ impl FakeCluster {
         cluster
     }
 
-    /// Twelve nodes in three zones, with another share for brake 2.
-    pub(super) fn with_share(percent: u8) -> Self {
-        let mut cluster = Self::empty(Profile::Fast);
-        let config = Config {
-            profile: Profile::Fast,
-            brake_share_max: crate::Percent::new(percent).unwrap(),
-            ..Config::new(key(Role::Aggregator, "agg-0"))
-        };
-        cluster.judge = Judge::new(cluster.now, config);
-        for index in 0..12 {
-            cluster.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
-        }
-        cluster.settle();
+    /// Like [`Self::of`], but no node can be asked for a heartbeat, as with kubelets before 1.34.
+    pub(super) fn unaskable(count: usize, zones: &[&'static str], profile: Profile) -> Self {
+        let mut cluster = Self::of(count, zones, profile);
+        cluster.remove_pods();
         cluster
+    }
+
+    pub(super) fn remove_pods(&mut self) {
+        self.has_pods = false;
+        for name in self.hosts.keys().cloned().collect::<Vec<_>>() {
+            self.host(&name).pod = None;
+            self.show_pod(&name);
+        }
+    }
+
+    /// The pod watch shows a node's agent pod as it is.
+    pub(super) fn show_pod(&mut self, name: &str) {
+        let host = &self.hosts[name];
+        let pod = host.pod.clone().filter(|_| host.agent != AgentRuns::Never);
+        let node = node_name(name);
+        self.feed(Input::AgentPod { node, pod });
+    }
+
+    /// The API server raises the pod's generation.
+    fn request(&mut self, request: HeartbeatRequest) {
+        let (node, works) = (request.node.clone(), self.api_works);
+        let pod = self
+            .hosts
+            .get_mut(node.as_str())
+            .and_then(|host| host.pod.as_mut());
+        match pod.filter(|pod| works && pod.generation == request.generation) {
+            Some(pod) => {
+                pod.generation += 1;
+                pod.requested = pod.generation;
+                let pod = Some(pod.clone());
+                self.later(millis(10), Input::AgentPod { node, pod });
+            }
+            None => self.later(millis(10), Input::RequestFailed(node)),
+        }
+        self.requests.push(request);
     }
 
     /// Like [`Self::of`] in `fast`, with parts of the judge switched off.
@@ -221,6 +253,7 @@ impl FakeCluster {
             notices: Vec::new(),
             outputs: Vec::new(),
             requests: Vec::new(),
+            has_pods: true,
             writes: Vec::new(),
             enforce: true,
             api_works: true,
@@ -291,6 +324,13 @@ impl FakeCluster {
                     transition: Some(1),
                     ours: false,
                 }),
+                pod: self.has_pods.then(|| AgentPod {
+                    uid: format!("pod-{index}").into(),
+                    generation: 1,
+                    requested: 0,
+                    observed: Some(1),
+                }),
+                deaf_watch: false,
                 missed_since: None,
                 next_claim: self.now,
                 unknown_since: None,
@@ -330,6 +370,7 @@ impl FakeCluster {
         let names: Vec<String> = self.hosts.keys().cloned().collect();
         for name in names {
             self.show(&name);
+            self.show_pod(&name);
             if self.hosts[&name].answers_mesh() && self.hosts[&name].side == 0 {
                 self.feed(Input::Heard {
                     node: key(Role::Agent, &name),
@@ -537,10 +578,13 @@ impl FakeCluster {
                     self.verify(round, &ask);
                 }
             }
-            Output::RequestHeartbeat(request) => self.requests.push(request),
+            Output::RequestHeartbeat(request) => self.request(request),
             Output::ReadLease(node) => self.read_lease(node),
             Output::Notice(notice) => self.notices.push((self.now, notice)),
-            other @ (Output::StepDown { .. } | Output::SilentHosts(_)) => self.outputs.push(other),
+            other
+            @ (Output::StepDown { .. } | Output::SilentHosts(_) | Output::RequestProof(_)) => {
+                self.outputs.push(other)
+            }
         }
     }
 
@@ -765,6 +809,12 @@ impl FakeCluster {
         let host = self.host(name);
         if renews {
             host.lease = host.lease.map(|lease| lease + 1);
+        }
+        if let Some(pod) = host.pod.as_mut().filter(|_| !host.deaf_watch)
+            && pod.observed.replace(pod.generation) != Some(pod.generation)
+        {
+            let (node, pod) = (node_name(name), Some(pod.clone()));
+            self.later(millis(40), Input::AgentPod { node, pod });
         }
         if reports || (looks && bears_unknown) {
             self.kubelet_writes(name, ReadyStatus::True);

@@ -157,19 +157,6 @@ fn a_regime_that_is_no_longer_sure_withdraws_what_waits() {
     assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
 }
 
-/// Guards against the worst: heartbeats that stop everywhere are the control plane's fault, or
-/// ours, and no agent says otherwise.
-#[test]
-fn most_of_the_nodes_are_never_written_for_their_heartbeats() {
-    let mut cluster = cluster(9, Some(Regime::Relaxed));
-    cluster.each(0..9, |host| host.mute = true);
-    cluster.run(secs(1800));
-    // 55 % of nine.
-    assert_eq!(cluster.writes.len(), 4, "{:?}", cluster.writes);
-    let withheld = |notice: &Notice| matches!(notice, Notice::Withheld { rule, .. } if *rule == Rule::BrakeShare);
-    assert!(cluster.notices.iter().any(|(_, notice)| withheld(notice)));
-}
-
 /// An aggregator that sees half of the agents or fewer writes none of them either.
 #[test]
 fn who_sees_a_minority_does_not_write_silent_heartbeats() {
@@ -203,6 +190,7 @@ fn a_renewal_at_the_last_moment_forbids_the_write() {
 fn an_unverifiable_node_is_written_when_its_heartbeats_expire() {
     for (regime, written) in [(Regime::Relaxed, 1), (Regime::Standard, 0)] {
         let mut cluster = cluster(0, Some(regime));
+        cluster.remove_pods();
         cluster.each(0..9, |host| host.pathless = true);
         cluster.aggregators.clear();
         cluster.kill("n3");

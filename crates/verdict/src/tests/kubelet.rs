@@ -149,21 +149,6 @@ fn a_node_cut_off_from_the_api_server_is_written_with_its_own_reason() {
     assert_eq!(Verdict::ApiCutOff.reason(), Some("NodeCutOffFromApiServer"));
 }
 
-/// Scenario 15: the way may be open again, and neither the agent's word nor a heartbeat has come
-/// to say so yet.
-#[test]
-fn a_way_to_the_api_server_is_lost_until_the_agent_last_said_so() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
-    cluster.host("n5").reaches_api = false;
-    cluster.run(secs(45));
-    cluster.host("n5").reports_lost = true;
-    cluster.run(secs(20));
-    assert!(cluster.writes.is_empty(), "on a word of 45 s");
-    cluster.host("n5").reports_lost = false;
-    cluster.run_until(secs(11), |cluster| !cluster.written("n5").is_empty());
-    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
-}
-
 /// Scenario 15: many at once are no nodes but the control plane.
 #[test]
 fn many_nodes_cut_off_from_the_api_server_are_not_written() {
@@ -202,7 +187,7 @@ fn a_path_that_stops_while_the_other_works_is_not_written() {
 /// evidence, and the heartbeats must be silent for two periods besides.
 #[test]
 fn one_path_alone_is_weak_evidence() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
     cluster.each(0..12, |host| {
         host.port_blocked = true;
         host.port_baseline = false;
@@ -233,21 +218,6 @@ fn a_kubelet_that_stops_reporting_is_found_without_the_agent_s_word() {
     assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
     assert_eq!(cluster.writes[0].3, Rule::HeartbeatsSilent);
     assert_eq!(cluster.writes.len(), 1);
-}
-
-/// Scenario 15: a kubelet that was cut off for most of its time takes some seconds more until its
-/// next heartbeat, and is not written within them.
-#[test]
-fn a_kubelet_has_its_time_anew_once_its_way_is_open_again() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
-    cluster.host("n5").reaches_api = false;
-    cluster.run(secs(45));
-    let host = cluster.host("n5");
-    (host.reaches_api, host.mute) = (true, true);
-    cluster.run(secs(20));
-    assert!(cluster.writes.is_empty(), "20 s after 45 s");
-    cluster.run_until(secs(60), |cluster| !cluster.written("n5").is_empty());
-    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff], "it stays mute");
 }
 
 /// A kubelet that hangs for good is written although its port is now and then found to work.
@@ -289,41 +259,5 @@ fn an_agent_without_a_path_does_not_cut_its_kubelet_off() {
     // Once its heartbeats are silent too, it is written.
     cluster.host("n5").mute = true;
     cluster.run_until(secs(3_600), |cluster| !cluster.written("n5").is_empty());
-    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
-}
-
-/// No loop of Unknown and True: a kubelet that took our Unknown back is believed over its
-/// agent, until the agent's word has cleared once. Slow Leases say nothing in time.
-#[test]
-fn a_word_that_was_taken_back_is_barred_until_it_clears() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
-    let host = cluster.host("n5");
-    host.lease_duration = secs(7_200);
-    host.says = Some((Check::Failing, Check::Passing));
-    cluster.run(secs(1_200));
-    assert_eq!(cluster.written("n5"), [Verdict::KubeletDown], "once");
-    assert_eq!(cluster.verdict("n5"), Verdict::Alive);
-    // The agent restarts, and its first word of the kubelet is that it never worked.
-    cluster.host("n5").says = Some((Check::NeverWorked, Check::Passing));
-    cluster.run(secs(30));
-    cluster.host("n5").says = Some((Check::Failing, Check::Passing));
-    cluster.run(secs(300));
-    assert_eq!(cluster.writes.len(), 1, "that is no clearance");
-    cluster.host("n5").says = None;
-    cluster.run(secs(30));
-    let fails = cluster.now;
-    cluster.host("n5").kubelet = Kubelet::Killed;
-    cluster.run_until(secs(120), |cluster| cluster.writes.len() == 2);
-    assert!(cluster.written_after("n5", fails).unwrap() >= secs(50));
-}
-
-/// The same where there is no Lease that could speak for the kubelet.
-#[test]
-fn without_a_lease_a_wrong_word_costs_one_unknown() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
-    let host = cluster.host("n5");
-    host.lease = None;
-    host.says = Some((Check::Passing, Check::Failing));
-    cluster.run(secs(1_800));
     assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
 }

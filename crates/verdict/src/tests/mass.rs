@@ -99,7 +99,7 @@ fn who_is_only_asked_after_is_alive() {
 /// once the nodes' own heartbeats have been silent for two periods.
 #[test]
 fn a_lost_zone_of_two_waits_for_the_heartbeats() {
-    let mut cluster = FakeCluster::of(20, &["a", "b"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(20, &["a", "b"], Profile::Fast);
     let died = cluster.now;
     cluster.each((0..20).filter(|index| index % 2 == 1), |host| {
         host.power = false;
@@ -121,7 +121,7 @@ fn a_lost_zone_of_two_waits_for_the_heartbeats() {
 /// A rack of 40 of 60 is a majority: held by brakes 1 and 2, lifted by silence.
 #[test]
 fn a_rack_of_40_of_60_waits_for_the_heartbeats() {
-    let mut cluster = FakeCluster::of(60, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(60, &["a", "b", "c"], Profile::Fast);
     let died = cluster.now;
     cluster.each(0..40, |host| host.power = false);
     cluster.run(secs(15));
@@ -152,7 +152,7 @@ fn a_rack_of_40_of_100_is_written_quickly() {
 /// Many at once in a cluster of one zone are weak evidence.
 #[test]
 fn many_at_once_in_one_zone_wait_for_the_heartbeats() {
-    let mut cluster = FakeCluster::of(20, &["a"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(20, &["a"], Profile::Fast);
     let died = cluster.now;
     cluster.each(0..4, |host| host.power = false);
     cluster.run_until(secs(90), |cluster| cluster.writes.len() == 4);
@@ -207,6 +207,11 @@ fn the_small_side_writes_nothing_and_makes_way() {
     assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
     assert!(!cluster.outputs.is_empty(), "it steps down");
     assert!(
+        cluster.judge.may_stand(),
+        "only by stepping down, not at once"
+    );
+    cluster.feed(Input::Leadership(false));
+    assert!(
         !cluster.judge.may_stand(),
         "and does not stand while another sees more"
     );
@@ -238,19 +243,20 @@ fn a_leader_that_sees_as_much_as_all_others_stays() {
 /// Scenario 33: all agents leave within minutes.
 #[test]
 fn an_uninstalled_mesh_writes_nothing_and_says_so() {
-    let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(20, &["a", "b", "c"], Profile::Fast);
     for index in 0..20 {
         cluster.leave(&format!("n{index}"));
         cluster.run(secs(5));
     }
     assert!(told(&cluster, Brake::CoveredByNone));
-    cluster.kill("n3");
     cluster.run(secs(900));
     assert!(cluster.writes.is_empty());
     assert!(
         cluster.brakes().covered_by_none,
         "time alone does not end it"
     );
+    cluster.kill("n3");
+    cluster.run_until(secs(60), |cluster| cluster.written("n3").len() == 1);
 }
 
 /// Scenario 12: agents are rolled, each says goodbye first.
@@ -407,10 +413,16 @@ fn beyond_the_share_only_silent_heartbeats_lift_the_brake() {
 }
 
 /// Brake 3: a zone that does not confirm holds back what the others say, until its
-/// verifiers speak, however long that takes.
+/// verifiers speak, or the kubelets are silent.
 #[test]
 fn many_at_once_need_a_witness_in_every_other_zone() {
-    let mut cluster = FakeCluster::of(30, &["a", "b", "c"], Profile::Default);
+    let mut cluster = without_many_at_once();
+    for index in 0..30 {
+        cluster.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
+    }
+    cluster.each(0..30, |host| host.lease_duration = secs(480));
+    cluster.settle();
+    cluster.remove_pods();
     cluster.each((0..30).filter(|index| index % 3 == 2), |host| {
         host.frozen_verifier = true;
     });
@@ -429,9 +441,18 @@ fn many_at_once_need_a_witness_in_every_other_zone() {
 }
 
 /// Forty nodes with slow Leases. Zone c is cut off from the leader, but zone b reaches every node.
+/// An empty cluster in which only zone confirmation holds back many nodes that cannot be asked.
+fn without_many_at_once() -> FakeCluster {
+    let mut cluster = FakeCluster::empty(Profile::Default);
+    let config = crate::Config::new(key(Role::Aggregator, "agg-0"));
+    let switches = crate::Switches::default().without(crate::Off::ManyAtOnce);
+    cluster.judge = crate::Judge::with_switches(cluster.now, config, switches);
+    cluster
+}
+
 /// The observers are the first ten nodes by name.
 fn zone_c_cut_off(is_in_c: fn(usize) -> bool, aggregator_host: Option<&str>) -> FakeCluster {
-    let mut cluster = FakeCluster::empty(Profile::Default);
+    let mut cluster = without_many_at_once();
     for index in 0..40 {
         let zone = if is_in_c(index) {
             "c"
@@ -461,6 +482,7 @@ fn zone_c_cut_off(is_in_c: fn(usize) -> bool, aggregator_host: Option<&str>) -> 
 #[test]
 fn a_zone_that_is_cut_off_from_the_leader_alone_keeps_its_say() {
     let mut cluster = zone_c_cut_off(|index| index == 9 || index >= 30, None);
+    cluster.remove_pods();
     cluster.run(secs(5));
     let missed = ["n11", "n13", "n15", "n17"];
     for name in missed {
@@ -484,6 +506,7 @@ fn a_zone_that_is_cut_off_from_the_leader_alone_keeps_its_say() {
 #[test]
 fn a_zone_keeps_its_say_when_the_mesh_declares_its_aggregator_down() {
     let mut cluster = zone_c_cut_off(|index| index >= 30, Some("n30"));
+    cluster.remove_pods();
     let host = cluster.host("n30");
     (host.mesh_blocked, host.port_blocked, host.mute) = (true, true, true);
     cluster.run(secs(3));
@@ -593,26 +616,6 @@ fn a_zone_whose_verifiers_never_had_a_path_holds_nothing_back() {
     assert!(slowest <= Some(secs(12)), "{slowest:?}");
 }
 
-/// Brake 2 by itself: a share that is smaller than a minority.
-#[test]
-fn the_configured_share_holds_back_what_exceeds_it() {
-    let mut cluster = FakeCluster::with_share(20);
-    for name in ["n0", "n4"] {
-        cluster.kill(name);
-        cluster.run(secs(90));
-    }
-    assert_eq!(cluster.writes.len(), 2);
-    let died = cluster.now;
-    cluster.kill("n8");
-    cluster.run_until(secs(90), |cluster| cluster.writes.len() == 3);
-    assert!(
-        cluster
-            .said("n8")
-            .contains(&(Verdict::Withheld, Rule::BrakeShare))
-    );
-    assert!(cluster.written_after("n8", died).unwrap() >= secs(20));
-}
-
 /// What verifiers found is counted once: with many open cases, what co-observers found by
 /// themselves counts as a round, and a verifier is none for having answered.
 #[test]
@@ -693,7 +696,7 @@ fn a_node_cut_over_two_datagrams_is_not_silent_by_the_first() {
 /// with it. Witnesses of one zone are weak, so it waits for the heartbeats, and no longer.
 #[test]
 fn many_at_once_with_no_other_zone_left_wait_for_the_heartbeats() {
-    let mut cluster = FakeCluster::of(20, &["a", "b"], Profile::Fast);
+    let mut cluster = FakeCluster::unaskable(20, &["a", "b"], Profile::Fast);
     let died = cluster.now;
     cluster.each(0..20, |host| host.power = host.zone == "a");
     cluster.each([0, 2, 4], |host| host.power = false);

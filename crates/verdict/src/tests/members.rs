@@ -108,6 +108,7 @@ fn an_aggregator_that_comes_back_is_a_verifier_and_a_peer_again() {
             )
         });
         assert!(stepped_down, "{change:?}: {:?}", cluster.outputs);
+        cluster.feed(Input::Leadership(false));
         assert!(!cluster.judge.may_stand());
     }
 }
@@ -142,6 +143,7 @@ fn the_view_of_an_aggregator_that_went_away_is_forgotten() {
         aggregator: key(Role::Aggregator, "agg-1"),
         seen: SeenShare { alive: 11, of: 12 },
     });
+    cluster.feed(Input::Leadership(false));
     assert!(!cluster.judge.may_stand());
     cluster.feed(aggregator(MemberChange::Gone, "agg-1", None));
     cluster.feed(aggregator(MemberChange::Joined, "agg-1", Some("cp-1")));

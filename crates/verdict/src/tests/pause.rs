@@ -77,7 +77,7 @@ fn what_ripened_during_a_pause_is_not_decided() {
 #[test]
 fn evidence_from_before_a_pause_alone_decides_nothing() {
     for learns in WAYS {
-        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+        let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
         cluster.host("n3").mute = true;
         cluster.host("n3").side = 1;
         cluster.run(secs(3));
@@ -208,7 +208,7 @@ fn a_look_is_put_off_once_only() {
 #[test]
 fn the_silence_of_heartbeats_does_not_count_a_pause() {
     for learns in WAYS {
-        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+        let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
         // Nobody ever reached its port: weak evidence.
         cluster.host("n3").port_baseline = false;
         cluster.kill("n3");
@@ -245,7 +245,7 @@ fn the_grace_of_a_failing_kubelet_does_not_count_a_pause() {
 #[test]
 fn a_heartbeat_before_a_pause_goes_on_contradicting() {
     for learns in WAYS {
-        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+        let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
         cluster.host("n3").mute = true;
         cluster.host("n3").side = 1;
         cluster.run(millis(2_500));

@@ -161,7 +161,7 @@ fn a_node_that_recovers_frees_its_place_in_the_limit() {
     cluster.run(secs(10));
     cluster.kill("n1");
     cluster.run(secs(10));
-    assert_eq!(cluster.said("n1"), [(Verdict::Withheld, Rule::BrakeShare)]);
+    assert_eq!(cluster.said("n1"), [(Verdict::Withheld, Rule::PoolLimit)]);
     cluster.host("n0").power = true;
     cluster.kubelet_writes("n0", crate::ReadyStatus::True);
     cluster.run(secs(3));
@@ -171,10 +171,11 @@ fn a_node_that_recovers_frees_its_place_in_the_limit() {
 #[test]
 fn without_leases_a_dead_node_above_the_limit_is_still_marked() {
     let mut cluster = with_limit(Limit::Count(0));
+    cluster.remove_pods();
     cluster.each(0..40, |host| host.lease = None);
     cluster.kill("n1");
     cluster.run(secs(60));
-    assert_eq!(cluster.said("n1"), [(Verdict::Withheld, Rule::BrakeShare)]);
+    assert_eq!(cluster.said("n1"), [(Verdict::Withheld, Rule::PoolLimit)]);
     cluster.run_until(secs(900), |cluster| !cluster.writes.is_empty());
     assert_eq!(cluster.written("n1"), [Verdict::Unreachable]);
 }

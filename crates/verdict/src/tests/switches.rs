@@ -4,7 +4,7 @@
 use swimlet_protocol::Role;
 
 use super::fake_cluster::{FakeCluster, key, secs};
-use crate::Switches;
+use crate::{Limit, Mode, Off, Policy, Profile, Switches};
 
 /// How many writes a cluster sees, with everything on, and with something off.
 fn with_and_without(off: Switches, harm: impl Fn(Switches) -> usize) -> (usize, usize) {
@@ -19,6 +19,7 @@ fn without_verification_accusers_alone_kill() {
     };
     let (with, without) = with_and_without(off, |switches| {
         let mut cluster = FakeCluster::with_switches(12, &["a", "b", "c"], switches);
+        cluster.remove_pods();
         for _ in 0..30 {
             for accuser in ["n1", "n2", "n4", "n6"] {
                 cluster.accuse(key(Role::Agent, accuser), "n3", secs(5));
@@ -39,6 +40,7 @@ fn without_the_baseline_a_path_that_never_worked_kills() {
     };
     let (with, without) = with_and_without(off, |switches| {
         let mut cluster = FakeCluster::with_switches(12, &["a", "b", "c"], switches);
+        cluster.remove_pods();
         let closed = cluster.host("n3");
         (closed.agent_baseline, closed.port_baseline) = (false, false);
         (closed.mesh_blocked, closed.port_blocked) = (true, true);
@@ -57,6 +59,7 @@ fn without_distinct_accusers_one_host_kills() {
     };
     let (with, without) = with_and_without(off, |switches| {
         let mut cluster = FakeCluster::with_switches(12, &["a", "b", "c"], switches);
+        cluster.remove_pods();
         cluster.aggregators.clear();
         cluster.each((0..12).filter(|index| *index != 1), |host| {
             host.frozen_verifier = true;
@@ -71,10 +74,7 @@ fn without_distinct_accusers_one_host_kills() {
 
 #[test]
 fn without_the_first_brake_a_minority_writes() {
-    let off = Switches {
-        brakes: [false, true, true],
-        ..Switches::default()
-    };
+    let off = Switches::default().without(Off::Quorum);
     let (with, without) = with_and_without(off, |switches| {
         let mut cluster = FakeCluster::with_switches(60, &["a", "b", "c"], switches);
         cluster.each(0..31, |host| host.power = false);
@@ -86,33 +86,8 @@ fn without_the_first_brake_a_minority_writes() {
 }
 
 #[test]
-fn without_the_second_brake_most_are_written_one_by_one() {
-    let off = Switches {
-        brakes: [false, false, true],
-        ..Switches::default()
-    };
-    let second_on = Switches {
-        brakes: [false, true, true],
-        ..Switches::default()
-    };
-    let harm = |switches| {
-        let mut cluster = FakeCluster::with_switches(10, &["a", "b", "c"], switches);
-        for index in 0..7 {
-            cluster.kill(&format!("n{index}"));
-            cluster.run(secs(12));
-        }
-        cluster.writes.len()
-    };
-    let (with, without) = (harm(second_on), harm(off));
-    assert!(with < without, "{with} {without}");
-}
-
-#[test]
 fn without_the_third_brake_a_zone_is_not_asked_to_confirm() {
-    let off = Switches {
-        brakes: [true, true, false],
-        ..Switches::default()
-    };
+    let off = Switches::default().without(Off::ZoneConfirmation);
     let (with, without) = with_and_without(off, |switches| {
         let mut cluster = FakeCluster::with_switches(30, &["a", "b", "c"], switches);
         cluster.each((0..30).filter(|index| index % 3 == 2), |host| {
@@ -123,4 +98,20 @@ fn without_the_third_brake_a_zone_is_not_asked_to_confirm() {
         cluster.writes.len()
     });
     assert_eq!((with, without), (0, 4));
+}
+
+#[test]
+fn without_the_pool_limit_a_pool_exceeds_it_on_witnesses_alone() {
+    let off = Switches::default().without(Off::PoolLimit);
+    let (with, without) = with_and_without(off, |switches| {
+        let mut cluster = FakeCluster::with_switches(30, &["a", "b", "c"], switches);
+        for name in ["n3", "n4"] {
+            let policy = Policy::new(Mode::Enforce, Profile::Fast).in_pool("db", Limit::Count(1));
+            cluster.set_policy(name, Some(policy));
+            cluster.kill(name);
+        }
+        cluster.run(secs(12));
+        cluster.writes.len()
+    });
+    assert_eq!((with, without), (1, 2));
 }

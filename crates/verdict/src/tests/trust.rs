@@ -53,9 +53,10 @@ fn a_node_reached_from_one_zone_discredits_nobody() {
 /// to many before is history: they must miss it again.
 #[test]
 fn an_answer_ends_the_silence_of_all_who_missed_it_before() {
-    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+    let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
     let host = cluster.host("n3");
     (host.side, host.mute, host.hold) = (1, true, true);
+    host.lease_duration = secs(480);
     cluster.show("n3");
     cluster.run(secs(60));
     cluster.claims = false;

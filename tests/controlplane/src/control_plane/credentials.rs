@@ -100,6 +100,23 @@ impl ControlPlane {
         Ok(status.token)
     }
 
+    /// Restarts the first API server with a new signing key, so that it rejects all earlier
+    /// ServiceAccount tokens. The controller manager restarts too, to get new ones.
+    ///
+    /// # Errors
+    /// As for [`ControlPlane::restart_api_server`] and [`ControlPlane::restart_controller_manager`].
+    pub async fn replace_service_account_key(&self) -> Result<()> {
+        self.write_service_account_key()?;
+        self.restart_api_server().await?;
+        self.restart_controller_manager().await.map(drop)
+    }
+
+    fn write_service_account_key(&self) -> Result<()> {
+        let (private, public) = pki::service_account_keys()?;
+        self.workdir.file("service-accounts.key", &private)?;
+        self.workdir.file("service-accounts.pub", &public).map(drop)
+    }
+
     pub(super) async fn client_for_admin(&self) -> Result<Client> {
         // Boxed: a ServiceAccount's kubeconfig needs the admin's client.
         Box::pin(self.client(&User::Admin)).await
@@ -108,9 +125,7 @@ impl ControlPlane {
     pub(super) fn write_files(&self) -> Result<()> {
         let files = &self.workdir;
         files.file("ca.crt", &self.authority.certificate())?;
-        let (private, public) = pki::service_account_keys()?;
-        files.file("service-accounts.key", &private)?;
-        files.file("service-accounts.pub", &public)?;
+        self.write_service_account_key()?;
         let token = &self.admin_token;
         files.file(
             "tokens.csv",

@@ -1,7 +1,7 @@
 //! Firewall rules on a host, as faults.
 
 use std::fmt::Write as _;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use anyhow::{Context, Result};
 
@@ -75,6 +75,17 @@ impl Host {
             })
             .collect();
         self.add_rules(&rules)
+    }
+
+    /// Drops what root's processes, such as the kubelet, send to an IPv4 `server` over TCP. Pods that
+    /// run as another user still reach it.
+    ///
+    /// # Errors
+    /// As for [`Host::block_udp`].
+    pub fn cut_root_from(&self, server: SocketAddr) -> Result<()> {
+        let (address, port) = (server.ip(), server.port());
+        let rule = format!("meta skuid 0 ip daddr {address} tcp dport {port} drop");
+        self.add_rules(&[(Direction::Out, rule)])
     }
 
     /// Drops everything that goes `direction`, but not what is local.

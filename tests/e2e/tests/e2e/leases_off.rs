@@ -1,5 +1,5 @@
-//! Clusters whose kubelets renew no Lease. Only heartbeat requests can show that a node is alive,
-//! and the controller manager waits too long to mark a node during a test.
+//! Clusters whose kubelets renew no Lease. Only proof checks and heartbeat requests can show that a
+//! node is alive, and the controller manager waits too long to mark a node during a test.
 
 use std::time::Duration;
 
@@ -11,8 +11,15 @@ const LEASE_DURATION: Duration = Duration::from_hours(24);
 const GRACE_PERIOD: Duration = Duration::from_mins(10);
 
 pub(crate) async fn cluster() -> World {
-    let setup = Setup::new(6, 0).leases(LEASE_DURATION, GRACE_PERIOD);
-    World::start(setup, Mode::Enforce).await
+    cluster_of(6).await
+}
+
+/// Returns once every node's proof check passes.
+pub(crate) async fn cluster_of(nodes: usize) -> World {
+    let setup = Setup::new(nodes, 0).leases(LEASE_DURATION, GRACE_PERIOD);
+    let world = World::start(setup, Mode::Enforce).await;
+    crate::proof::all_pass(&world).await;
+    world
 }
 
 /// Healthy nodes get no heartbeat requests.

@@ -23,6 +23,7 @@ mod partitions;
 mod pending;
 mod pod_network;
 mod policies;
+mod proof;
 mod quiet;
 mod regimes;
 mod revoked;
@@ -110,10 +111,19 @@ const STAGES: &[Stage] = stages! {
         "leases_off_a_node_that_loses_its_peers_is_not_marked": leases_off::node_loses_its_peers,
         "leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
         "leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
+        "leases_off_a_kubelet_that_loses_the_api_server_is_marked": proof::kubelet_loses_the_api_server,
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
     }
     leases_off::cluster() => {
         "soak_without_leases_no_node_is_marked": leases_off::soak,
+    }
+    proof::cluster() => {
+        "full_proof_a_thrashing_host_is_marked": proof::host_thrashes,
+        "full_proof_a_saturated_priority_level_marks_nothing": proof::priority_level_is_saturated,
+    }
+    proof::cluster() => {
+        "full_proof_a_deleted_service_account_marks_nothing": proof::service_account_is_deleted,
+        "full_proof_a_replaced_signing_key_marks_nothing": proof::signing_key_is_replaced,
     }
     chart::under_baseline_pod_security() => {
         "chart_aggregators_stay_on_control_plane_nodes_across_an_upgrade": chart::aggregators_stay,

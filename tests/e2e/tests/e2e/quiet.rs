@@ -28,7 +28,7 @@ pub(crate) async fn steady_state(world: World) -> World {
         rate <= 0.6,
         "{recent} writes in {WATCHED:?}: {rate} a second"
     );
-    // Agents have no credentials, so what they might send would be anonymous.
+    // Agents send their token only to the kubelet, so a request of theirs would be anonymous.
     let audit = world.control_plane.audit().unwrap();
     for event in &audit {
         let by_swimlet = event.user_agent.starts_with("swimlet/");

@@ -27,7 +27,7 @@ pub(crate) async fn relaxed(world: World) -> World {
     let alone = alone[0].clone();
     wait_metric(&world, "swimlet_regime{regime=\"relaxed\"}").await;
     let [victim, without_kubelet, last] = [0, 1, 2].map(|from_last| world.victim(from_last));
-    // By itself: when more than one in twenty says so, it is the control plane.
+    // By itself: several at once would be a shared cause.
     cut_off_from_the_api_server(&world, &last).await;
 
     let ledger = Ledger::open(&world);

@@ -79,6 +79,7 @@ function tell(report, name) {
     ["Kubelet port", found?.port],
     ["Heartbeats", found && `${found.heartbeats}${found.heartbeats_silent_ms > 0 ? `; none seen for ${span(found.heartbeats_silent_ms)}` : ""}`],
     ["Heartbeat request", standing?.heartbeat_request && request(standing.heartbeat_request)],
+    ["Proof check", report.proof?.state !== "not-needed" && report.proof?.summary],
     ["Confirmed by", found && `${count(found.witnesses, "host")} (${found.need} required) in ${count(found.rounds, "verification round")}`],
     ["Weak evidence", found?.weakness],
     ["Flags", report.marks.join(", ")],

@@ -52,9 +52,8 @@ export function tick() {
 
 const BRAKES = new Map([
   ["minority", "the leader sees half of the nodes or fewer and may itself be partitioned, so it marks only nodes whose heartbeats have also stopped"],
-  ["share", "more than 55% of the nodes would be marked, so swimlet marks only nodes whose heartbeats have also stopped"],
+  ["share", "a pool has reached its maxMarked, so swimlet marks more of its nodes only once their kubelets are silent too"],
   ["graded", "many nodes became unreachable within a minute, so every other reachable zone must confirm each failure"],
-  ["covered-by-none", "most agents shut down within a few minutes, so swimlet does not mark their nodes"],
 ]);
 
 const DOCTOR = "Run kubectl swimlet doctor to diagnose the problem.";
@@ -90,11 +89,17 @@ function judged({ head, counts, nodes: all }) {
   if (head.paused !== null) {
     return told("odd", "Paused", "An operator has paused all writes", `Reason: ${head.paused || "none given"}`, nodes(counts));
   }
+  if (head.shared_cause) {
+    return told("bad", "Restricted", `${count(head.shared_cause, "node")} lack proof of life at once`, "swimlet assumes a shared cause, and does not mark them for that.", nodes(counts), DOCTOR);
+  }
   // The graded brake stays on for a minute after many fell, also when all of them were written.
-  const brakes = head.brakes.filter((brake) => brake !== "paused" && (brake !== "graded" || counts.held > 0));
+  const brakes = head.brakes.filter((brake) => brake !== "paused" && brake !== "covered-by-none" && (brake !== "graded" || counts.held > 0));
   if (brakes.length > 0) {
     const reasons = brakes.map((brake) => `Circuit breaker ${brake}: ${BRAKES.get(brake) ?? "see the runbook"}.`);
     return told("bad", "Restricted", `A circuit breaker has tripped: ${nodes(counts)}`, ...reasons);
+  }
+  if (head.brakes.includes("covered-by-none")) {
+    return told("bad", "Warning", "Most agents shut down within a few minutes", "Failures of their nodes take longer to detect.", nodes(counts), DOCTOR);
   }
   const doubted = [...all.values()].filter((node) => node.rule === "TakenBack");
   if (doubted.length > 0) {

@@ -2,7 +2,7 @@
 
 use swimlet_cluster::Hold;
 
-use super::super::super::status::saved;
+use super::super::super::status::{AGENTS_LEFT, agents_left, breakers, saved};
 use super::super::super::text::{age, as_u64, count};
 use super::super::Check;
 use super::super::facts::Facts;
@@ -27,18 +27,23 @@ pub(super) fn brakes(facts: &Facts, status: &v1::Status) -> Check {
     if let Some(reason) = paused.or(status.paused.as_ref()) {
         return Check::odd(name, format!("all writes are paused: {reason}")).next(unpause);
     }
-    if !status.brakes.is_empty() {
+    let tripped = breakers(status, |_| true);
+    if !tripped.is_empty() {
         let nodes = &status.nodes;
         let reason = format!(
             "restricted by circuit breaker {}: {} of {} nodes are alive, {} failed in the last \
              minute, {} are marked Ready=Unknown by swimlet",
-            status.brakes.join(" and "),
+            tripped.join(" and "),
             nodes.seen_alive,
             nodes.seen_of,
             nodes.fell,
             nodes.unknown
         );
         return Check::odd(name, reason).next("swimlet status   # shows the affected zones");
+    }
+    if agents_left(status) {
+        let daemonset = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
+        return Check::odd(name, format!("not restricted, but {AGENTS_LEFT}")).next(daemonset);
     }
     Check::fine(name, "not paused, and no circuit breaker has tripped")
 }

@@ -68,19 +68,14 @@ fn notices_are_told_apart_by_what_they_are_about() {
     assert_eq!(keys.len(), every_notice().len());
 }
 
-/// Guards the two facts an operator needs from this Event: the real limit, and that nodes are
+/// Guards the two facts an operator needs from this Event: which limit applies, and that nodes are
 /// still marked beyond it.
 #[test]
-fn the_share_event_states_the_fixed_limit_and_its_exception() {
-    let limit = format!("{}%", swimlet_verdict::constants::BRAKE_SHARE_MAX.as_u8());
+fn the_share_event_names_the_pools_limit_and_its_exception() {
     let tripped = brake_on(Brake::Share).note;
-    assert!(
-        tripped.contains(&format!("fixed limit of {limit}")),
-        "{tripped}"
-    );
-    assert!(
-        tripped.contains("heartbeats have also stopped"),
-        "{tripped}"
-    );
-    assert!(withheld(Rule::BrakeShare).note.contains(&limit));
+    for words in ["maxMarked", "heartbeats have also stopped"] {
+        assert!(tripped.contains(words), "{tripped}");
+    }
+    assert!(withheld(Rule::PoolLimit).note.contains("maxMarked"));
+    assert!(withheld(Rule::SharedCause).note.contains("shared cause"));
 }

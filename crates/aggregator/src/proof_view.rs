@@ -1,0 +1,126 @@
+//! Proof of life as `/v1` and the metrics show it.
+
+use swimlet_protocol::NodeName;
+use swimlet_telemetry::catalogue;
+use swimlet_verdict::{Judge, ProofStatus, RequestStatus, Standing, Verdict};
+
+use super::units::NAMED_MAX;
+use swimlet_api::v1;
+
+/// Counts the unmarked nodes with an agent by the state of their proof check.
+pub(super) fn census(judge: &Judge) -> v1::ProofOfLife {
+    let mut counts = v1::ProofOfLife::default();
+    for Standing { node, verdict, .. } in judge.standings() {
+        let name = &node.name;
+        let (proof, request) = (judge.proof_status(name), judge.request_status(name));
+        add(&mut counts, name, verdict, proof, request);
+    }
+    counts
+}
+
+fn add(
+    counts: &mut v1::ProofOfLife,
+    name: &NodeName,
+    verdict: Verdict,
+    proof: ProofStatus,
+    request: RequestStatus,
+) {
+    // An agent pod that never joined the mesh still counts: its kubelet is asked for heartbeats.
+    let has_no_agent = verdict == Verdict::Unmonitored && request == RequestStatus::NoPod;
+    if has_no_agent || verdict.reason().is_some() {
+        return;
+    }
+    let (count, check_works) = match proof {
+        ProofStatus::NotNeeded => return,
+        ProofStatus::NoAnswer => (&mut counts.no_answer, false),
+        ProofStatus::NeverPassed => (&mut counts.never_passed, false),
+        ProofStatus::Passing => (&mut counts.passing, true),
+        ProofStatus::Failing => (&mut counts.failing, true),
+    };
+    *count += 1;
+    if !check_works || matches!(request, RequestStatus::NoPod | RequestStatus::Unsupported) {
+        counts.keep_lease += 1;
+        if counts.keep_lease_names.len() < NAMED_MAX {
+            counts.keep_lease_names.push(name.to_string());
+        }
+    }
+}
+
+/// Returns how many nodes a shared cause affects, while it lasts.
+pub(super) fn shared_cause(judge: &Judge) -> Option<u64> {
+    let nodes = judge.shared_cause()?;
+    Some(u64::try_from(nodes).unwrap_or(u64::MAX))
+}
+
+/// Updates the metrics.
+pub(super) fn show(judge: &Judge) {
+    let gauge = |nodes: u64| f64::from(u32::try_from(nodes).unwrap_or(u32::MAX));
+    let counts = census(judge);
+    for (state, nodes) in [
+        ("passing", counts.passing),
+        ("failing", counts.failing),
+        ("never_passed", counts.never_passed),
+        ("no_answer", counts.no_answer),
+    ] {
+        metrics::gauge!(catalogue::PROOF_NODES, "state" => state).set(gauge(nodes));
+    }
+    metrics::gauge!(catalogue::SHARED_CAUSE).set(gauge(shared_cause(judge).unwrap_or(0)));
+}
+
+/// Describes one node's proof check.
+pub(super) fn of_node(proof: ProofStatus) -> v1::ProofCheck {
+    let (state, summary) = match proof {
+        ProofStatus::NotNeeded => ("not-needed", "not needed: Leases are the proof of life"),
+        ProofStatus::NoAnswer => (
+            "no-answer",
+            "no result: the agent is missing or too old, or has not been asked yet",
+        ),
+        ProofStatus::NeverPassed => ("never-passed", "has never passed; the agent's log says why"),
+        ProofStatus::Passing => ("passing", "passes: the kubelet reaches the API server"),
+        ProofStatus::Failing => (
+            "failing",
+            "fails: the kubelet hangs, has lost the API server, or rejects the token",
+        ),
+    };
+    v1::ProofCheck {
+        state: state.to_owned(),
+        summary: summary.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Guards `doctor`, which must name every node that swimlet cannot watch without its Lease, and
+    /// no node that has merely failed.
+    #[test]
+    fn a_node_keeps_its_lease_if_its_check_cannot_work_or_its_kubelet_cannot_be_asked() {
+        use ProofStatus::{Failing, NeverPassed, NoAnswer, NotNeeded, Passing};
+        use RequestStatus::{NoPod, NotRequested, Unsupported};
+        let mut counts = v1::ProofOfLife::default();
+        for (name, verdict, proof, request) in [
+            ("well", Verdict::Alive, Passing, NotRequested),
+            ("failing", Verdict::Alive, Failing, NotRequested),
+            ("leased", Verdict::Alive, NotNeeded, Unsupported),
+            ("marked", Verdict::Unreachable, NoAnswer, NoPod),
+            ("agentless", Verdict::Unmonitored, NoAnswer, NoPod),
+            ("no-webhook", Verdict::Alive, NeverPassed, NotRequested),
+            ("not-joined", Verdict::Unmonitored, NoAnswer, NotRequested),
+            ("old-kubelet", Verdict::Alive, Passing, Unsupported),
+            ("no-pod", Verdict::Alive, Passing, NoPod),
+        ] {
+            add(&mut counts, &name.parse().unwrap(), verdict, proof, request);
+        }
+        let names = ["no-webhook", "not-joined", "old-kubelet", "no-pod"];
+        let expected = v1::ProofOfLife {
+            passing: 3,
+            failing: 1,
+            never_passed: 1,
+            no_answer: 1,
+            keep_lease: 4,
+            keep_lease_names: names.map(str::to_owned).into(),
+        };
+        assert_eq!(counts, expected);
+    }
+}

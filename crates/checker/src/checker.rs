@@ -1,0 +1,236 @@
+//! The three rules.
+
+use std::time::Duration;
+
+use crate::report::{Exemption, Failure, Rule, Tally, Violation};
+use crate::truth::{Cluster, Held, Node};
+use crate::{GRACE, MARKED_WITHIN, RENEWAL};
+
+/// Checks one history. Times count from any fixed moment, and must not go backwards.
+#[derive(Clone, Debug, Default)]
+pub struct Checker {
+    /// The time of the latest observation.
+    now: Duration,
+    nodes: Vec<History>,
+    api_server_lost: Option<Duration>,
+    failures: Vec<Failure>,
+    tally: Tally,
+}
+
+/// What the rules need of one node's past.
+#[derive(Clone, Debug, Default)]
+struct History {
+    /// Since when the kubelet has been able to renew without a break.
+    able_since: Option<Duration>,
+    /// The end of the last stretch in which it was able for a whole [`RENEWAL`].
+    last_renewal: Option<Duration>,
+    /// Since when the host has answered without a break.
+    answers_since: Option<Duration>,
+    /// When its kubelet last worked while the node lacked its peers and could not echo.
+    looked_dead: Option<Duration>,
+    /// Whether it is open if the kubelet could renew in the latest interval.
+    is_intermittent: bool,
+    /// When it last echoed while its host answered no peer.
+    echoed_as_suspect: Option<Duration>,
+    outage: Option<Outage>,
+}
+
+/// A stretch in which a kubelet cannot renew.
+#[derive(Clone, Copy, Debug)]
+struct Outage {
+    began: Duration,
+    /// The latest exemption, and when it last applied. The deadline counts from then.
+    stopped: Option<(Exemption, Duration)>,
+    /// Whether the outage is in the tally.
+    counted: bool,
+    /// Whether it was marked or reported as a violation.
+    closed: bool,
+}
+
+impl Checker {
+    /// Takes in the truth since the previous observation, and returns the failures that are overdue.
+    pub fn observe(&mut self, now: Duration, cluster: &Cluster) -> Vec<Violation> {
+        let before = std::mem::replace(&mut self.now, now);
+        self.nodes
+            .resize_with(cluster.nodes.len(), History::default);
+        if cluster.api_server_lost {
+            self.api_server_lost = Some(before);
+        }
+        let shared_cause = has_shared_cause(cluster);
+        let mut violations = Vec::new();
+        for (index, node) in cluster.nodes.iter().enumerate() {
+            self.nodes[index].record(before, now, node);
+            let exemption = clock_stops(cluster, node, shared_cause);
+            violations.extend(self.not_later(index, node, exemption));
+        }
+        violations
+    }
+
+    /// Checks a mark that swimlet made at the time of the latest observation.
+    pub fn mark(&mut self, node: usize) -> Vec<Violation> {
+        let Some(history) = self.nodes.get(node).cloned() else {
+            return Vec::new();
+        };
+        let wrong = self.not_wrong(node, &history);
+        let hasty = self.not_hasty(node, &history);
+        wrong.into_iter().chain(hasty).collect()
+    }
+
+    /// Returns how many failures and marks were held to each rule, and how many were exempt.
+    #[must_use]
+    pub const fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    /// Returns the failures that ended in an Unknown, in that order.
+    #[must_use]
+    pub fn failures(&self) -> &[Failure] {
+        &self.failures
+    }
+
+    fn not_later(
+        &mut self,
+        index: usize,
+        node: &Node,
+        exemption: Option<Exemption>,
+    ) -> Option<Violation> {
+        let now = self.now;
+        let outage = self.nodes[index].outage.as_mut().filter(|it| !it.closed)?;
+        let lasted = now.saturating_sub(outage.began);
+        outage.stopped = exemption.map(|why| (why, now)).or(outage.stopped);
+        let since = outage.stopped.map_or(outage.began, |(_, at)| at);
+        let overdue = !node.is_unknown && now.saturating_sub(since) > MARKED_WITHIN;
+        let late = lasted > MARKED_WITHIN;
+        if (node.is_unknown || late) && !std::mem::replace(&mut outage.counted, true) {
+            let excuse = outage.stopped.filter(|_| late).map(|(why, _)| why);
+            self.tally.not_later.record(excuse);
+        }
+        outage.closed = node.is_unknown || overdue;
+        if node.is_unknown {
+            self.failures.push(Failure {
+                node: index,
+                began: outage.began,
+                took: lasted,
+            });
+        }
+        overdue.then(|| Violation {
+            rule: Rule::NotLater,
+            text: format!(
+                "the kubelet of node {index} has been unable to renew a Lease for {lasted:?}, and \
+                 the node is not marked"
+            ),
+        })
+    }
+
+    fn not_wrong(&mut self, node: usize, history: &History) -> Option<Violation> {
+        let is_live = history.last_renewal == Some(self.now);
+        let exempt = (is_live || history.is_intermittent)
+            && self.is_within(history.looked_dead, RENEWAL)
+            && !self.others_echo(node);
+        self.tally
+            .not_wrong
+            .record(exempt.then_some(Exemption::NoPeersAndNoEcho));
+        (is_live && !exempt).then(|| Violation {
+            rule: Rule::NotWrong,
+            text: format!("node {node} was marked, although its kubelet could renew a Lease"),
+        })
+    }
+
+    fn not_hasty(&mut self, node: usize, history: &History) -> Option<Violation> {
+        let answered_for = self.now.saturating_sub(history.answers_since?);
+        let failed_for = self.now.saturating_sub(history.last_renewal?);
+        if answered_for < RENEWAL || failed_for.is_zero() {
+            return None;
+        }
+        let early = failed_for < GRACE;
+        // It would have been marked at this moment even if its kubelet had not failed.
+        let exempt = early && self.is_within(history.looked_dead, GRACE);
+        self.tally
+            .not_hasty
+            .record(exempt.then_some(Exemption::NoPeersAndNoEcho));
+        (early && !exempt).then(|| Violation {
+            rule: Rule::NotHasty,
+            text: format!(
+                "node {node} still answers its peers, and was marked {failed_for:?} after its \
+                 kubelet could last renew a Lease"
+            ),
+        })
+    }
+
+    /// Whether an API server was just lost and another suspect has echoed since. That shows a
+    /// partition, in which a missing echo is probably a deaf watch.
+    fn others_echo(&self, node: usize) -> bool {
+        let others = self.nodes.iter().enumerate().filter(|(it, _)| *it != node);
+        let mut echoes = others.filter_map(|(_, history)| history.echoed_as_suspect);
+        self.is_within(self.api_server_lost, GRACE)
+            && echoes.any(|at| Some(at) >= self.api_server_lost)
+    }
+
+    fn is_within(&self, at: Option<Duration>, window: Duration) -> bool {
+        at.is_some_and(|at| self.now.saturating_sub(at) < window)
+    }
+}
+
+impl History {
+    fn record(&mut self, before: Duration, now: Duration, node: &Node) {
+        let since =
+            |known: Option<Duration>, held| (held == Held::Always).then(|| known.unwrap_or(before));
+        self.able_since = since(self.able_since, node.can_renew);
+        self.answers_since = since(self.answers_since, node.answers);
+        if self
+            .able_since
+            .is_some_and(|since| now.saturating_sub(since) >= RENEWAL)
+        {
+            self.last_renewal = Some(now);
+        }
+        self.is_intermittent = node.can_renew == Held::Sometimes;
+        // An open kubelet port still vouches for a node that cannot be asked.
+        let lacks_peers = !node.has_peers && (node.answers != Held::Always || node.can_be_asked);
+        if lacks_peers && !node.can_echo && node.can_renew != Held::Never {
+            self.looked_dead = Some(now);
+        }
+        if node.echoed && node.answers == Held::Never {
+            self.echoed_as_suspect = Some(before);
+        }
+        if node.can_renew != Held::Never || !node.exists || !node.has_agent_pod {
+            self.outage = None;
+        } else if !node.is_unknown {
+            self.outage.get_or_insert(Outage {
+                began: before,
+                stopped: None,
+                counted: false,
+                closed: false,
+            });
+        }
+    }
+}
+
+/// The reason that a failure need not be marked now, if there is one.
+fn clock_stops(cluster: &Cluster, node: &Node, shared_cause: bool) -> Option<Exemption> {
+    let exemptions = [
+        (cluster.paused || node.on_hold, Exemption::Paused),
+        (!cluster.can_write, Exemption::NoWriter),
+        (
+            shared_cause && node.may_share_a_cause(),
+            Exemption::SharedCause,
+        ),
+        (node.must_keep_lease, Exemption::KeepsLease),
+        (
+            !node.can_be_asked && !node.fails_visibly,
+            Exemption::CannotBeAsked,
+        ),
+    ];
+    let mut exemptions = exemptions.into_iter();
+    exemptions.find_map(|(applies, why)| applies.then_some(why))
+}
+
+fn has_shared_cause(cluster: &Cluster) -> bool {
+    let nodes = || {
+        cluster
+            .nodes
+            .iter()
+            .filter(|it| it.exists && it.has_agent_pod)
+    };
+    let affected = nodes().filter(|it| it.may_share_a_cause()).count();
+    affected >= 3 && affected * 10 > nodes().count()
+}

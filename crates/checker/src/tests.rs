@@ -1,0 +1,175 @@
+//! Forged histories: each rule fails where it should, and each exemption is as narrow as it says.
+
+use std::time::Duration;
+
+use crate::{Checker, Cluster, Exemption, Held, Node, Rule};
+
+const CRASHED: Node = Node {
+    can_renew: Held::Never,
+    answers: Held::Never,
+    has_peers: false,
+    ..Node::HEALTHY
+};
+const KUBELET_DEAD: Node = Node {
+    can_renew: Held::Never,
+    ..Node::HEALTHY
+};
+const CUT_OFF: Node = Node {
+    answers: Held::Never,
+    has_peers: false,
+    ..Node::HEALTHY
+};
+
+struct Run {
+    checker: Checker,
+    cluster: Cluster,
+    now: u64,
+}
+
+impl Run {
+    /// Twenty nodes that have been healthy for a minute.
+    fn new() -> Self {
+        let mut run = Self {
+            checker: Checker::default(),
+            cluster: Cluster {
+                paused: false,
+                can_write: true,
+                api_server_lost: false,
+                nodes: vec![Node::HEALTHY; 20],
+            },
+            now: 0,
+        };
+        assert_eq!(run.pass(60), []);
+        run
+    }
+
+    fn with(node: Node) -> Self {
+        let mut run = Self::new();
+        run.cluster.nodes[0] = node;
+        run
+    }
+
+    fn pass(&mut self, seconds: u64) -> Vec<Rule> {
+        let mut violations = Vec::new();
+        for _ in 0..seconds {
+            self.now += 1;
+            let now = Duration::from_secs(self.now);
+            violations.extend(self.checker.observe(now, &self.cluster));
+        }
+        violations.into_iter().map(|it| it.rule).collect()
+    }
+
+    fn mark_after(&mut self, seconds: u64) -> Vec<Rule> {
+        assert_eq!(self.pass(seconds), []);
+        self.checker.mark(0).into_iter().map(|it| it.rule).collect()
+    }
+}
+
+#[test]
+fn a_failure_is_overdue_after_85_s_and_reported_once() {
+    for failed in [CRASHED, KUBELET_DEAD] {
+        let mut run = Run::with(failed);
+        assert_eq!(run.pass(85), []);
+        assert_eq!(run.pass(200), [Rule::NotLater]);
+        assert_eq!(run.checker.tally().not_later.held, 1);
+    }
+}
+
+#[test]
+fn an_unknown_ends_the_deadline_and_gives_the_detection_time() {
+    let mut run = Run::with(CRASHED);
+    assert_eq!(run.mark_after(5), []);
+    run.cluster.nodes[0].is_unknown = true;
+    assert_eq!(run.pass(200), []);
+    assert_eq!(run.checker.failures()[0].took, Duration::from_secs(6));
+    assert_eq!(run.checker.tally().not_later.held, 1);
+}
+
+#[test]
+fn each_exemption_is_counted_and_ends_with_its_cause() {
+    type Cause = fn(&mut Cluster);
+    let causes: [(Exemption, Cause); 6] = [
+        (Exemption::Paused, |it| it.paused = true),
+        (Exemption::Paused, |it| it.nodes[0].on_hold = true),
+        (Exemption::NoWriter, |it| it.can_write = false),
+        (Exemption::SharedCause, |it| {
+            it.nodes[..3].fill(KUBELET_DEAD)
+        }),
+        (Exemption::KeepsLease, |it| {
+            it.nodes[0].must_keep_lease = true
+        }),
+        (Exemption::CannotBeAsked, |it| {
+            it.nodes[0].can_be_asked = false
+        }),
+    ];
+    for (exemption, cause) in causes {
+        let mut run = Run::with(KUBELET_DEAD);
+        let plain = run.cluster.clone();
+        cause(&mut run.cluster);
+        assert_eq!(run.pass(200), [], "{exemption}");
+        assert!(run.checker.tally().not_later.exempt[&exemption] >= 1);
+        assert!(!run.checker.tally().mostly_held());
+        run.cluster = plain;
+        assert_eq!(run.pass(86), [Rule::NotLater], "{exemption}");
+    }
+}
+
+#[test]
+fn a_shared_cause_needs_three_nodes_and_spares_no_silent_node_that_can_be_asked() {
+    let mut run = Run::new();
+    run.cluster.nodes[..2].fill(KUBELET_DEAD);
+    assert_eq!(run.pass(86), [Rule::NotLater; 2]);
+
+    let mut run = Run::with(CRASHED);
+    run.cluster.nodes[1..9].fill(KUBELET_DEAD);
+    assert_eq!(run.pass(86), [Rule::NotLater]);
+}
+
+#[test]
+fn a_visible_failure_needs_no_request() {
+    let mut run = Run::with(Node {
+        can_be_asked: false,
+        fails_visibly: true,
+        ..CRASHED
+    });
+    assert_eq!(run.pass(86), [Rule::NotLater]);
+}
+
+#[test]
+fn a_live_node_may_be_marked_only_without_peers_and_without_an_echo() {
+    let deaf = |node| Node {
+        can_echo: false,
+        ..node
+    };
+    for live in [Node::HEALTHY, CUT_OFF, deaf(Node::HEALTHY)] {
+        assert_eq!(Run::with(live).mark_after(60), [Rule::NotWrong]);
+    }
+    let mut run = Run::with(deaf(CUT_OFF));
+    assert_eq!(run.mark_after(6), []);
+    assert_eq!(run.checker.tally().not_wrong.exempt_total(), 1);
+}
+
+#[test]
+fn a_deaf_node_is_safe_for_50_s_after_an_api_server_was_lost_if_another_suspect_echoes() {
+    let mut run = Run::with(Node {
+        can_echo: false,
+        ..CUT_OFF
+    });
+    run.cluster.api_server_lost = true;
+    run.pass(1);
+    run.cluster.api_server_lost = false;
+    assert_eq!(run.mark_after(5), []);
+    run.cluster.nodes[1] = Node {
+        echoed: true,
+        ..CUT_OFF
+    };
+    assert_eq!(run.mark_after(43), [Rule::NotWrong]);
+    assert_eq!(run.mark_after(1), []);
+}
+
+#[test]
+fn only_a_host_that_answers_has_the_grace_period() {
+    assert_eq!(Run::with(KUBELET_DEAD).mark_after(49), [Rule::NotHasty]);
+    assert_eq!(Run::with(KUBELET_DEAD).mark_after(50), []);
+    assert_eq!(Run::with(CRASHED).mark_after(5), []);
+}

@@ -1,0 +1,301 @@
+//! The three rules of `swimlet-checker`, and the translation of a world into its ground truth.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swimlet_checker::{self as checker, Cluster, GRACE, Held, RENEWAL, Rule, Tally};
+use swimlet_protocol::Moment;
+
+use super::{Checker, Facts, Found, Name, NodeFacts, does_kubelet_work, is_well};
+use crate::fault::{Block, Fault, KubeletState};
+use crate::record::{FaultId, NodeId, Reach, Record, Truth, What};
+use crate::topology::Topology;
+use crate::truth::{held_throughout, last_held};
+use crate::units::{Ppm, Span};
+
+/// With this much delay of the API server or its watches, an echo takes seconds.
+const SLOW: Span = Span::from_secs(1);
+/// With this much packet loss, retransmissions can delay an echo by seconds.
+const LOSSY: Ppm = Ppm::percent(5);
+/// Within this time a new agent has joined and was asked for its proof check.
+const JOINS: Duration = Duration::from_secs(30);
+/// A leader that stepped down by itself has no excuse for this long without a successor.
+const ELECTION: Duration = Duration::from_secs(30);
+
+/// Checks [`Name::NotLater`], [`Name::NotWrong`] and [`Name::NotHasty`].
+#[derive(Default)]
+pub(super) struct Rules {
+    checker: checker::Checker,
+    observed: Moment,
+    faults: BTreeMap<FaultId, Active>,
+    api_server_lost: bool,
+    stepped_down: Option<Moment>,
+    /// For each node, whether its peers had reached it for a while when its kubelet last worked.
+    was_reached: Vec<bool>,
+}
+
+/// A fault that was in effect since the last observation.
+struct Active {
+    fault: Fault,
+    nodes: Vec<NodeId>,
+    /// When its effect ends; `None` while that is open.
+    until: Option<Moment>,
+}
+
+/// The interval since the last observation, and what holds for all nodes in it.
+struct Interval<'a> {
+    facts: &'a dyn Facts,
+    from: Moment,
+    /// The truth of the leader's host.
+    leader: Option<Truth>,
+    requests_work: bool,
+    api_is_down: bool,
+    /// Whether a firewall may answer in a host's place.
+    rejects: bool,
+}
+
+impl Checker for Rules {
+    fn record(&mut self, facts: &dyn Facts, record: &Record, found: &mut Found<'_>) {
+        match &record.what {
+            What::FaultBegan { id, fault, nodes } => {
+                let (fault, nodes, until) = (fault.clone(), nodes.clone(), None);
+                self.faults.insert(
+                    *id,
+                    Active {
+                        fault,
+                        nodes,
+                        until,
+                    },
+                );
+            }
+            What::FaultEnded { id } => {
+                if let Some(active) = self.faults.get_mut(id) {
+                    let lingers = match active.fault {
+                        Fault::ApiSlow { by } | Fault::WatchLag { by } => by.duration(),
+                        _ => Duration::ZERO,
+                    };
+                    active.until = Some(record.at + lingers);
+                }
+            }
+            What::Crashed { node } => {
+                self.api_server_lost |= node.0 < u32::from(facts.topology().api_servers);
+            }
+            What::StepsDown { .. } => self.stepped_down = Some(record.at),
+            What::Written { node, .. } => {
+                self.look(facts, found);
+                report(self.checker.mark(node.0 as usize), found);
+            }
+            _ => {}
+        }
+    }
+
+    fn look(&mut self, facts: &dyn Facts, found: &mut Found<'_>) {
+        let now = facts.now();
+        let cluster = self.cluster(facts);
+        report(
+            self.checker.observe(now.since(Moment::ORIGIN), &cluster),
+            found,
+        );
+        self.observed = now;
+        self.faults
+            .retain(|_, active| active.until.is_none_or(|until| until > now));
+    }
+
+    fn tally(&self) -> Option<&Tally> {
+        Some(self.checker.tally())
+    }
+}
+
+fn report(violations: Vec<checker::Violation>, found: &mut Found<'_>) {
+    for violation in violations {
+        let name = match violation.rule {
+            Rule::NotLater => Name::NotLater,
+            Rule::NotWrong => Name::NotWrong,
+            Rule::NotHasty => Name::NotHasty,
+        };
+        found.add(name, violation.text);
+    }
+}
+
+impl Rules {
+    fn any(&self, counts: impl Fn(&Fault) -> bool) -> bool {
+        self.faults.values().any(|active| counts(&active.fault))
+    }
+
+    fn hits(&self, node: NodeId, counts: impl Fn(&Fault) -> bool) -> bool {
+        let hits = |active: &Active| counts(&active.fault) && active.nodes.contains(&node);
+        self.faults.values().any(hits)
+    }
+
+    fn cluster(&mut self, facts: &dyn Facts) -> Cluster {
+        let leader = facts.leader_host();
+        let interval = Interval {
+            facts,
+            from: self.observed,
+            leader: leader.and_then(|host| facts.truth(host)),
+            requests_work: !self.any(|fault| match *fault {
+                Fault::ApiSlow { by } | Fault::WatchLag { by } => by >= SLOW,
+                Fault::Weather { loss, .. } => loss >= LOSSY,
+                _ => matches!(fault, Fault::RequestsDenied),
+            }),
+            api_is_down: self.any(|it| *it == Fault::ApiDown),
+            rejects: self.any(|it| {
+                matches!(
+                    it,
+                    Fault::Cut {
+                        block: Block::Reject,
+                        ..
+                    }
+                )
+            }),
+        };
+        let leader_works = leader.map(|host| interval.always(host, |it| is_well(it) && it.api));
+        let is_electing = self
+            .stepped_down
+            .is_some_and(|at| facts.now().since(at) < ELECTION);
+        let can_write = leader_works.unwrap_or(is_electing)
+            && !self.any(|it| matches!(it, Fault::ApiSlow { by } if *by > SLOW));
+        let ids = (0..facts.nodes()).map(NodeId);
+        let mut nodes: Vec<_> = ids
+            .map(|node| self.node(&interval, node, can_write))
+            .collect();
+        self.compare(&interval, &mut nodes);
+        Cluster {
+            paused: self.any(|it| *it == Fault::Pause),
+            can_write,
+            api_server_lost: std::mem::take(&mut self.api_server_lost),
+            nodes,
+        }
+    }
+
+    /// The truth of one node, except for what [`Self::compare`] adds.
+    fn node(&self, interval: &Interval<'_>, node: NodeId, can_write: bool) -> checker::Node {
+        let (facts, from) = (interval.facts, interval.from);
+        let state = facts.node(node);
+        let has_agent_pod = state.pod_since.is_some_and(|since| since <= from);
+        let is_askable = has_agent_pod && facts.topology().kubelets_echo && interval.requests_work;
+        let watches = facts.echoes_since(node).is_some_and(|since| since <= from);
+        let bad_token = self.hits(node, |it| matches!(it, Fault::TokenRejected { .. }));
+        let lacks_check = bad_token || interval.agent_is_new(node);
+        checker::Node {
+            exists: facts.truth(node).is_some_and(|truth| truth.exists),
+            has_agent_pod,
+            can_renew: interval.can_renew(node, state),
+            answers: interval.answers(node, state),
+            // A rejected token cuts the agent off from the proof, as a firewall would.
+            has_peers: !bad_token
+                && interval.always(node, |it| is_well(it) && interval.agent_answers(it)),
+            can_echo: is_askable && watches && can_write && !state.is_lossy,
+            can_be_asked: is_askable,
+            fails_visibly: false,
+            on_hold: self.hits(node, |it| matches!(it, Fault::Hold { .. })),
+            must_keep_lease: has_slow_leases(facts.topology())
+                && (lacks_check || !facts.topology().kubelets_echo),
+            is_unknown: state.is_unknown,
+            echoed: state.echoed > Some(from),
+        }
+    }
+
+    /// Adds what depends on the other nodes: control requests, witnesses and a majority.
+    fn compare(&mut self, interval: &Interval<'_>, nodes: &mut [checker::Node]) {
+        let facts = interval.facts;
+        let count =
+            |counts: fn(&checker::Node) -> bool| nodes.iter().filter(|it| counts(it)).count();
+        let controls = count(|it| it.can_echo && it.can_renew == Held::Always && !it.on_hold);
+        let peers = count(|it| it.has_peers);
+        let has_witnesses = peers >= 3 && peers * 2 > count(|it| it.exists);
+        self.was_reached.resize(nodes.len(), false);
+        for ((id, node), was_reached) in (0..).map(NodeId).zip(nodes).zip(&mut self.was_reached) {
+            let is_control = node.can_echo && node.can_renew == Held::Always && !node.on_hold;
+            node.can_be_asked &= controls > usize::from(is_control);
+            if node.can_renew == Held::Always {
+                let (history, now) = (facts.history(id), facts.now());
+                *was_reached = held_throughout(history, now.before(RENEWAL), now, |it| {
+                    is_well(it) && interval.agent_answers(it) && interval.reaches(it, port)
+                });
+                continue;
+            }
+            let hangs = |it: &Truth| it.kubelet == KubeletState::Hung || it.kubelet_frozen;
+            let agent_sees_it = node.has_peers
+                && interval.always(id, |it| it.kubelet == KubeletState::Dead || hangs(it));
+            let peers_see_it = node.answers == Held::Never
+                || interval.always(id, |it| {
+                    is_well(it) && hangs(it) && interval.reaches(it, port)
+                });
+            node.fails_visibly = *was_reached
+                && !interval.rejects
+                && (agent_sees_it || (has_witnesses && peers_see_it));
+        }
+    }
+}
+
+/// Whether Kubernetes alone would take longer than by default.
+fn has_slow_leases(topology: &Topology) -> bool {
+    topology.lease != Topology::default().lease || topology.in_tree_grace.duration() > GRACE
+}
+
+const fn mesh(truth: &Truth) -> Reach {
+    truth.mesh
+}
+
+const fn port(truth: &Truth) -> Reach {
+    truth.kubelet_port
+}
+
+const fn runs(truth: &Truth) -> bool {
+    truth.power && !truth.frozen && !truth.sick
+}
+
+impl Interval<'_> {
+    fn always(&self, node: NodeId, holds: impl Fn(&Truth) -> bool) -> bool {
+        held_throughout(self.facts.history(node), self.from, self.facts.now(), holds)
+    }
+
+    /// Whether a node is on the leader's side: it reaches every host, or both reach most.
+    fn reaches(&self, truth: &Truth, path: fn(&Truth) -> Reach) -> bool {
+        let leader = self.leader.as_ref().map_or(Reach::All, path);
+        path(truth) == Reach::All || path(truth).min(leader) >= Reach::Most
+    }
+
+    fn agent_answers(&self, truth: &Truth) -> bool {
+        truth.agent && !truth.agent_frozen && self.reaches(truth, mesh)
+    }
+
+    /// Whether an agent runs whose proof check has had no chance to pass since it started.
+    fn agent_is_new(&self, node: NodeId) -> bool {
+        let history = self.facts.history(node);
+        let stopped = history.iter().rposition(|(_, truth)| !truth.agent);
+        let since_start = &history[stopped.map_or(0, |index| index + 1)..];
+        let passes = |it: &Truth| is_well(it) && does_kubelet_work(it) && it.mesh > Reach::Nobody;
+        !since_start.is_empty() && last_held(since_start, self.facts.now(), JOINS, passes).is_none()
+    }
+
+    fn can_renew(&self, node: NodeId, state: NodeFacts) -> Held {
+        // An outage of the API server is no failure of each node.
+        let can = |truth: &Truth| {
+            let api = truth.api || self.api_is_down;
+            truth.exists && runs(truth) && does_kubelet_work(&Truth { api, ..*truth })
+        };
+        if self.always(node, |truth| !can(truth)) {
+            Held::Never
+        } else if self.always(node, can) && !state.is_lossy {
+            Held::Always
+        } else {
+            Held::Sometimes
+        }
+    }
+
+    fn answers(&self, node: NodeId, state: NodeFacts) -> Held {
+        let answers = |it: &Truth| runs(it) && (self.reaches(it, port) || self.agent_answers(it));
+        let is_silent = |it: &Truth| {
+            !runs(it) || (port(it) == Reach::Nobody && (!it.agent || mesh(it) == Reach::Nobody))
+        };
+        if self.always(node, answers) && !state.is_lossy {
+            Held::Always
+        } else if self.always(node, is_silent) && !self.rejects {
+            Held::Never
+        } else {
+            Held::Sometimes
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! The two questions about a kubelet: is there recent proof of its life, and is it silent?
+
+use std::time::Duration;
+
+use swimlet_protocol::Moment;
+
+use super::View;
+use crate::constants::{
+    API_SERVER_LOST_FOR, ASK_AFTER, ASK_AGAIN_AFTER, ASK_UNHEARD_AFTER, ECHO_FLOOR, ECHO_WITHIN,
+    HEARD_WITHIN, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE, NO_ECHO_BREAKER, NO_ECHO_DEAF,
+    NO_ECHO_LONG, NO_ECHO_WEAK, PROOF_VALID,
+};
+use crate::state::Node;
+
+/// What else speaks for a failure. The more does, the less silence is needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Support {
+    /// Witnesses find the host silent.
+    Witnesses,
+    /// The same, but a circuit breaker distrusts them.
+    DistrustedWitnesses,
+    /// The host has sent no packet, but too few peers can check it.
+    NoPacket,
+    /// Nothing but the lack of proof.
+    Nothing,
+}
+
+/// A node's lack of proof that its kubelet works and reaches the API server.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Doubt {
+    /// When the last proof expired, or something failed after it.
+    pub(crate) since: Moment,
+    /// When a check of the kubelet or its API server first failed after the last proof.
+    pub(crate) failed: Option<Moment>,
+}
+
+impl View<'_> {
+    /// Returns the node's lack of proof of life; `None` if it has proof, or has no agent.
+    pub(crate) fn doubt(&self, node: &Node) -> Option<Doubt> {
+        if node.seen.agentless || !(node.had_agent(self.now) || node.requests.is_askable()) {
+            return None;
+        }
+        let listening = self.resumed.max(node.first_seen);
+        let (heartbeat, report) = (node.heartbeats.moved(), self.reported_alive(node));
+        let case = node.suspicion.as_ref();
+        let failures = [
+            node.proof
+                .failing_since
+                .filter(|_| node.proof.passed.is_some()),
+            node.checks.kubelet_fails_since,
+            node.checks.api_fails_since,
+            node.heartbeats.lease_overdue_since(self.now),
+            case.and_then(|case| case.dead_port_since),
+        ];
+        // A missing agent cannot report, so its last report is not waited out.
+        let agent_gone = case.filter(|case| {
+            let lasts = self.now.since(case.opened) >= ASK_AFTER;
+            lasts && (case.host_answered() || node.agent.left.is_some())
+        });
+        let absences = [agent_gone.map(|case| case.opened), self.missed_since(node)];
+        let sign_after = |proof| first_after(failures.into_iter().chain(absences), proof);
+        let patience = match report.max(node.agent.heard) {
+            _ if node.proof.passed.is_some() => PROOF_VALID,
+            Some(_) => HEARD_WITHIN + ECHO_WITHIN,
+            None => ASK_UNHEARD_AFTER,
+        };
+        let expires = report.unwrap_or(listening).max(listening) + patience;
+        let report_ends = sign_after(report).map_or(expires, |sign| sign.min(expires));
+        let proof_ends = heartbeat.map_or(report_ends, |at| report_ends.max(at + ASK_AGAIN_AFTER));
+        let last = heartbeat.max(report);
+        let since = sign_after(last).map_or(proof_ends, |sign| sign.min(proof_ends));
+        (since <= self.now).then(|| Doubt {
+            since: since.max(listening),
+            failed: first_after(failures, last),
+        })
+    }
+
+    /// When the mesh last showed that the kubelet works. The proof check is the best source. Where
+    /// it does not run, a passing self-check has to do, unless the Lease has stalled.
+    fn reported_alive(&self, node: &Node) -> Option<Moment> {
+        if node.proof.passed.is_some() {
+            return node.proof.passed;
+        }
+        // An open port says nothing about the API server, so it counts only for want of better.
+        let can_do_better = !self.leases_suffice && node.requests.is_askable();
+        let case = node.suspicion.as_ref().filter(|_| !can_do_better);
+        // Self-check reports get lost, and where Leases suffice that is not worth a request.
+        let heard = node
+            .agent
+            .heard
+            .filter(|_| self.leases_suffice && !node.checks.is_failing());
+        let passed = node
+            .checks
+            .passed
+            .max(heard)
+            .max(case.and_then(|case| case.tls));
+        passed.filter(|_| node.heartbeats.lease_overdue_since(self.now).is_none())
+    }
+
+    /// Since when peers have missed the host. A case that the first verifiers close never counts.
+    pub(crate) fn missed_since(&self, node: &Node) -> Option<Moment> {
+        let case = node.suspicion.as_ref()?;
+        let lasts = node.is_missed() && self.now.since(case.opened) >= ASK_AFTER;
+        self.silence_began(node, case)
+            .or(lasts.then_some(case.opened))
+    }
+
+    /// Whether the host has sent a packet lately, and since the doubt began.
+    pub(crate) fn host_answers(&self, node: &Node, doubt: Doubt) -> bool {
+        let after = (doubt.since + ECHO_WITHIN).max(self.now.before(HEARD_WITHIN));
+        node.packet > Some(after)
+    }
+
+    /// Whether a request to the node would be accepted, and requests are known to work.
+    pub(crate) fn can_ask(&self, node: &Node) -> bool {
+        node.requests.works() && self.echoes.worked_lately(self.now)
+    }
+
+    /// Whether the kubelet is silent: it has missed two heartbeat periods, or has left a request
+    /// unanswered, while other kubelets answered theirs, for as long as `support` needs.
+    pub(crate) fn kubelet_is_silent(&self, node: &Node, support: Support) -> bool {
+        if node.heartbeats.silent_long(self.now) {
+            return true;
+        }
+        let is_missed = node.is_missed() || node.fell.is_some();
+        if is_missed && self.echoes.deaf_watches_are_likely(self.now) {
+            return self.unanswered_without_proof(node) >= NO_ECHO_DEAF;
+        }
+        // After either of these, control requests would not reveal a single deaf watch.
+        let lost = self.echoes.api_server_was_lost(self.now);
+        let trusted = !lost && !self.echoes.is_partitioned(self.now);
+        let unanswered = |since| self.echoes.trusted_for(self.floored(since));
+        let since = node.unanswered_since();
+        let soon = match support {
+            Support::Witnesses => {
+                let since = since.or_else(|| self.echoes.sample_unanswered(node));
+                since.map(unanswered) >= Some(NO_ECHO_WEAK) && !self.awaits_renewal(node)
+            }
+            Support::DistrustedWitnesses => {
+                trusted && since.map(unanswered) >= Some(NO_ECHO_BREAKER)
+            }
+            Support::NoPacket => {
+                let sees_most = self.census.seen.alive as usize * 2 > self.world.nodes.len();
+                let was_seen = sees_most || node.agent.heard.is_some();
+                trusted && was_seen && since.map(unanswered) >= Some(NO_ECHO_ALONE)
+            }
+            Support::Nothing => false,
+        };
+        let long = if is_missed && lost {
+            API_SERVER_LOST_FOR
+        } else {
+            NO_ECHO_LONG
+        };
+        soon || self.unanswered_without_proof(node) >= long
+    }
+
+    /// For how long a request has been unanswered since the node's last proof of life.
+    fn unanswered_without_proof(&self, node: &Node) -> Duration {
+        let open = node.requests.open;
+        let since = open.and_then(|open| Some(open.max(self.doubt(node)?.since)));
+        since.map_or(Duration::ZERO, |it| {
+            self.echoes.worked_for(self.floored(it))
+        })
+    }
+
+    /// No silence counts from before a pause of this process or an API outage.
+    pub(crate) fn floored(&self, since: Moment) -> Moment {
+        since.max(self.resumed).max(self.api_floor)
+    }
+
+    /// Whether the kubelet may have a deaf watch, and would soon show itself by renewing its Lease.
+    fn awaits_renewal(&self, node: &Node) -> bool {
+        let made = node.requests.open;
+        let renewed = made.is_some() && node.heartbeats.renewed() > made;
+        (renewed || (self.echoes.api_server_was_lost(self.now) && !node.control_plane))
+            && node.heartbeats.renews_within(LEASE_WATCHED_CAUTIOUS)
+            && node.heartbeats.silent_for(self.now) < LEASE_WATCHED_CAUTIOUS
+    }
+
+    /// Whether the kubelet has not yet had its chance to refute a silence that began at `began`.
+    pub(crate) fn awaits_echo(&self, node: &Node, began: Moment) -> bool {
+        let track = &node.requests;
+        let attempt = track.attempt_after(began);
+        let failed = attempt.is_some_and(|(_, failed)| failed);
+        if !track.is_askable() || failed || self.kubelet_is_silent(node, Support::Nothing) {
+            return false;
+        }
+        let sampled = || self.echoes.sample_attempted(node);
+        // The echo reaches the watch as late as the request did.
+        let asked = attempt.map(|(at, _)| at).max(track.open);
+        let asked = asked.or_else(sampled);
+        asked.is_none_or(|at| self.now.since(at) < ECHO_FLOOR)
+    }
+}
+
+/// The earliest of the signs of failure that came after `proof`.
+fn first_after(
+    signs: impl IntoIterator<Item = Option<Moment>>,
+    proof: Option<Moment>,
+) -> Option<Moment> {
+    signs.into_iter().filter(|at| *at > proof).flatten().min()
+}

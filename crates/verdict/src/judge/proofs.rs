@@ -1,0 +1,78 @@
+//! Proof of life across the cluster: requesting the agents' checks, and finding the nodes without.
+
+use std::time::Duration;
+
+use swimlet_protocol::MemberKey;
+
+use super::Judge;
+use crate::constants::HEARTBEAT_LOOK;
+use crate::output::Output;
+use crate::rules;
+use crate::self_checks::ProofCheck;
+use crate::world::is_many;
+
+impl Judge {
+    pub(super) fn leases_suffice(&mut self, suffice: bool) {
+        self.api.set_leases_suffice(suffice);
+        if suffice {
+            // Results that are no longer requested would soon look overdue.
+            for node in self.world.nodes.values_mut() {
+                node.proof = ProofCheck::default();
+            }
+        }
+    }
+
+    pub(super) fn proof(
+        &mut self,
+        agent: MemberKey,
+        passed: Option<Duration>,
+        failing: Option<Duration>,
+    ) {
+        let wanted = !self.api.leases_suffice();
+        if let Some(node) = self.world.by_key_mut(agent).filter(|_| wanted) {
+            node.proof.take(self.now, passed, failing);
+        }
+    }
+
+    /// Asks an agent that was just heard, and so has a link to this aggregator, if that is due.
+    pub(super) fn request_proof(&mut self, agent: MemberKey) {
+        if !self.api.leases_suffice()
+            && let Some(node) = self.world.by_key_mut(agent)
+            && node.proof.take_request(self.now)
+        {
+            self.outbox.push(Output::RequestProof(agent));
+        }
+    }
+
+    /// Flags the nodes that lack proof of life, and finds out whether they share a cause.
+    pub(super) fn find_doubts(&mut self) {
+        let (now, view) = (self.now, self.view());
+        let (mut with_agent, mut sharing) = (0, 0);
+        let mut changed = Vec::new();
+        for node in self.world.nodes.values() {
+            let doubt = view.doubt(node);
+            with_agent += usize::from(node.had_agent(now) || node.requests.is_askable());
+            sharing +=
+                usize::from(doubt.is_some_and(|it| rules::may_share_a_cause(&view, node, it)));
+            if doubt.is_some() != node.in_doubt {
+                changed.push(node.seen.node.name.clone());
+            }
+        }
+        for name in &changed {
+            let Some(node) = self.world.nodes.get_mut(name) else {
+                continue;
+            };
+            node.in_doubt = !node.in_doubt;
+            // A change since an old read of the Lease may be older than the doubt.
+            let is_read = node.heartbeats.was_read_within(now, HEARTBEAT_LOOK);
+            if node.in_doubt && node.suspicion.is_none() && !is_read {
+                node.heartbeats.begin();
+            }
+        }
+        // Only the leader asks, and only with a working API server, so others cannot tell.
+        let can_tell = self.leadership.is_leader() && self.api.works();
+        let sharing = (can_tell && is_many(sharing, with_agent)).then_some(sharing);
+        let notice = self.breakers.set_shared_cause(now, sharing);
+        self.announce(notice);
+    }
+}

@@ -1,0 +1,355 @@
+//! Every rule that marks a node or holds back a mark. docs/concepts/rules.md lists them with the
+//! scenario that fails without each.
+//!
+//! [`judge`] says whether a node is to be marked, and [`hold`] whether that must wait. What peers
+//! see comes from [`View::assess`], and what the kubelet does from [`View::doubt`] and
+//! [`View::kubelet_is_silent`].
+
+use swimlet_protocol::Moment;
+
+use crate::assess::{Assessment, Doubt, Support, View};
+use crate::constants::{
+    CAME_BACK_WITHIN, IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE, NO_ECHO_LONG,
+    SHARED_CAUSE_AFTER, UNVERIFIABLE_AFTER,
+};
+use crate::evidence::{Evidence, Weakness};
+use crate::state::Node;
+use crate::switches::Off;
+use crate::table::{Agent, Port};
+use crate::verdict::{Rule, Verdict};
+use crate::verifiers;
+
+/// Returns the first mark whose conditions are met. Otherwise it returns the mark that is being
+/// waited for, or what peers see. `None` while a case is too young to say anything.
+pub(crate) fn judge(view: &View<'_>, node: &Node) -> Option<Assessment> {
+    let mut peers = view.assess(node);
+    if let Some(found) = peers
+        .as_mut()
+        .filter(|it| it.verdict == Verdict::Unreachable)
+    {
+        unreachable(view, node, found);
+        if found.is_due {
+            return peers;
+        }
+    }
+    let peers = peers.as_ref();
+    let no_proof = no_proof_of_life(view, node, peers);
+    if no_proof.as_ref().is_some_and(|found| found.is_due) {
+        return no_proof;
+    }
+    dead_kubelet_port(view, node, peers)
+        .or_else(|| heartbeats_expired(view, node, peers?))
+        .or(no_proof.filter(|_| node.suspicion.is_none()))
+        .or_else(|| peers.cloned())
+}
+
+// ---- rules that mark -----------------------------------------------------------
+
+/// **Unreachable:** witnesses find the host silent for the failure threshold. Weak evidence also
+/// needs a silent kubelet.
+///
+/// **Silent host:** if requests do not work, the grace period of silence to peers stands in for it.
+fn unreachable(view: &View<'_>, node: &Node, found: &mut Assessment) {
+    found.evidence.weakness = weakness(view, node, found);
+    found.needs_silence = found.evidence.weakness.is_some();
+    let stood = found.evidence.stood;
+    if !found.is_witnessed || stood < node.threshold(view.now) || view.is_off(Off::Unreachable) {
+        return;
+    }
+    let rule = if !found.needs_silence {
+        Some(Rule::NoPacketFromHost)
+    } else if node.is_unknown() || view.kubelet_is_silent(node, Support::Witnesses) {
+        Some(match node.requests.open {
+            Some(_) => Rule::NoPacketAndNoEcho,
+            None if view.echoes.sample_unanswered(node).is_some() => Rule::NoPacketAndNoEcho,
+            None => Rule::NoPacketAndHeartbeatsSilent,
+        })
+    } else {
+        let applies = requests_are_futile(view, node)
+            && stood >= IN_TREE_GRACE
+            && !view.echoes.deaf_watches_are_likely(view.now)
+            && !view.is_off(Off::SilentHost);
+        applies.then_some(Rule::NoPacketAndNoRequest)
+    };
+    found.is_due = rule.is_some();
+    found.rule = rule.unwrap_or(found.rule);
+}
+
+/// Whether the kubelet was asked for as long as it could have been deaf, without an echo. The
+/// requests may have failed, or no control request may have been echoed either.
+fn requests_are_futile(view: &View<'_>, node: &Node) -> bool {
+    let since = node
+        .requests
+        .tried_since()
+        .filter(|_| node.requests.is_askable());
+    since.is_some_and(|it| view.now.since(node.evidence_floor(view.floored(it))) >= NO_ECHO_LONG)
+}
+
+/// Why the witnesses may be wrong about a live node, if there is a reason.
+fn weakness(view: &View<'_>, node: &Node, found: &Assessment) -> Option<Weakness> {
+    let came_back = |at| view.now.since(at) <= CAME_BACK_WITHIN;
+    let weaknesses = [
+        (Off::OnePath, Weakness::OnePath, !found.both_paths_failed),
+        (
+            Off::OthersLive,
+            Weakness::OthersLive,
+            view.census.renewed > 0 || view.echoes.deaf_watches_are_likely(view.now),
+        ),
+        (
+            Off::CameBack,
+            Weakness::CameBack,
+            node.came_back.is_some_and(came_back),
+        ),
+        (
+            Off::ManyAtOnce,
+            Weakness::ManyAtOnce,
+            node.suspicion
+                .as_ref()
+                .is_some_and(|case| case.one_of_several)
+                && !view.can_ask(node),
+        ),
+    ];
+    let mut weaknesses = weaknesses.into_iter();
+    weaknesses.find_map(|(rule, weakness, is)| (is && !view.is_off(rule)).then_some(weakness))
+}
+
+/// **No proof of life:** nothing has shown for the grace period that the kubelet works and reaches
+/// the API server, and it is silent. This is the rule behind all others: it needs no witness.
+///
+/// **No witness:** a host that sends no packet, and that too few peers can check, does not get the
+/// whole grace period.
+fn no_proof_of_life(
+    view: &View<'_>,
+    node: &Node,
+    peers: Option<&Assessment>,
+) -> Option<Assessment> {
+    let doubt = view.doubt(node).filter(|_| !view.is_off(Off::NoProof))?;
+    let host_answers = view.host_answers(node, doubt);
+    let (verdict, rule) = diagnose(node, peers, host_answers);
+    let began = node.evidence_floor(view.floored(failing_since(node, doubt)));
+    let stood = view.now.since(began);
+    let is_due = if node.keeps_mark(verdict) {
+        true
+    } else if host_answers {
+        // A kubelet that is not Ready may have stopped syncing pods, so its missing echo says little.
+        let tells = node.is_ready() || doubt.failed.is_some();
+        stood >= IN_TREE_GRACE
+            && (node.is_unknown() || (tells && view.kubelet_is_silent(node, Support::Nothing)))
+    } else {
+        let is_unchecked = peers.is_some_and(|it| is_unchecked(it.verdict));
+        let (support, least) = if is_unchecked && node.is_ready() && !view.is_off(Off::NoWitness) {
+            (Support::NoPacket, NO_ECHO_ALONE)
+        } else {
+            (Support::Nothing, IN_TREE_GRACE)
+        };
+        // Witnesses name the failure better, so they get a moment if they were just asked.
+        let case = node.suspicion.as_ref().filter(|_| !is_unchecked);
+        case.is_none_or(|case| view.now.since(case.fast_since) >= UNVERIFIABLE_AFTER)
+            && node.requests.open.is_some()
+            && stood >= least
+            && node.heartbeats.silent_for(view.now) >= LEASE_WATCHED_CAUTIOUS
+            && view.kubelet_is_silent(node, support)
+    };
+    let is_news = !(verdict == Verdict::HeartbeatSilent && node.is_marked_as(Verdict::Unreachable));
+    (is_news && (is_due || doubt.failed.is_some()))
+        .then(|| view.mark(node, peers, (verdict, rule), began, is_due))
+}
+
+/// The time from which the kubelet is known not to have worked: its first failed check, or else the
+/// request or the renewal that it missed.
+fn failing_since(node: &Node, doubt: Doubt) -> Moment {
+    let asked = node.requests.open.map(|at| at.max(doubt.since));
+    let earliest = doubt.failed.into_iter().chain(asked).min();
+    earliest.unwrap_or(doubt.since)
+}
+
+/// Names the failure of a node without proof of life.
+fn diagnose(node: &Node, peers: Option<&Assessment>, host_answers: bool) -> (Verdict, Rule) {
+    if !host_answers {
+        (Verdict::HeartbeatSilent, Rule::NoEcho)
+    } else if node.checks.kubelet_fails_since.is_some() {
+        (Verdict::KubeletDown, Rule::AgentSaysKubeletFails)
+    } else if peers.is_some_and(|it| it.verdict == Verdict::KubeletDown) {
+        (Verdict::KubeletDown, Rule::PortDeadAndHeartbeatsSilent)
+    } else if node
+        .checks
+        .api_fails_since
+        .or(node.proof.failing_since)
+        .is_some()
+    {
+        (Verdict::ApiCutOff, Rule::AgentSaysApiFails)
+    } else {
+        (Verdict::ApiCutOff, Rule::HeartbeatsSilent)
+    }
+}
+
+/// **Dead kubelet port:** for the grace period and without a heartbeat, the node's own agent finds
+/// the kubelet dead, or witnesses find it hung. It needs no working request. A refused connection does not
+/// count, because a firewall refuses too.
+fn dead_kubelet_port(
+    view: &View<'_>,
+    node: &Node,
+    peers: Option<&Assessment>,
+) -> Option<Assessment> {
+    let hung = peers.filter(|it| it.evidence.port == Port::AcceptsOnly && it.is_witnessed);
+    let is_askable = node.requests.is_askable();
+    let (rule, since, until) = match (node.checks.kubelet_fails_since, node.checks.at, hung) {
+        (Some(since), Some(at), _) => (Rule::AgentSaysKubeletFails, since, at),
+        (_, _, Some(hung)) if is_askable => (
+            Rule::PortDeadAndHeartbeatsSilent,
+            hung.evidence.began,
+            view.now,
+        ),
+        _ => return None,
+    };
+    let began = node.evidence_floor(view.floored(since));
+    let applies = until.since(began) >= IN_TREE_GRACE
+        && (!is_askable || requests_are_futile(view, node))
+        && view
+            .doubt(node)
+            .is_some_and(|it| view.host_answers(node, it))
+        && !view.is_off(Off::DeadPort);
+    applies.then(|| view.mark(node, peers, (Verdict::KubeletDown, rule), began, true))
+}
+
+/// **Heartbeats expired:** where the in-tree controller is slow or off, swimlet does its job for the
+/// nodes that peers cannot check, such as those without an agent (ADR 18).
+fn heartbeats_expired(view: &View<'_>, node: &Node, peers: &Assessment) -> Option<Assessment> {
+    let silent = node.heartbeats.silent_for(view.now);
+    let began = view.floored(view.now.before(silent));
+    let least = IN_TREE_GRACE.max(node.heartbeats.two_observed_periods());
+    let expired = view.is_left_to_heartbeats(peers.verdict)
+        && (view.now.since(began) >= least || node.keeps_mark(Verdict::HeartbeatSilent));
+    // As after a restart of the whole cluster: such a node is down, not unmonitored.
+    let never_returned =
+        peers.verdict == Verdict::Unmonitored && node.requests.is_askable() && node.is_unknown();
+    let mark = (Verdict::HeartbeatSilent, Rule::HeartbeatExpired);
+    ((expired || never_returned) && !view.is_off(Off::HeartbeatsExpired))
+        .then(|| view.mark(node, Some(peers), mark, began, true))
+}
+
+/// Whether peers cannot tell if a node with this verdict is alive.
+pub(crate) const fn is_unchecked(verdict: Verdict) -> bool {
+    matches!(
+        verdict,
+        Verdict::Unmonitored | Verdict::Unverifiable | Verdict::MeshCutOff
+    )
+}
+
+// ---- rules that hold back a mark -----------------------------------------------
+
+/// Returns the rule that holds back the node's mark, if any.
+pub(crate) fn hold(view: &View<'_>, node: &Node, found: &Assessment) -> Option<Rule> {
+    if let Some(rule) = operator(view, node) {
+        Some(rule)
+    } else if shared_cause(view, found) {
+        Some(Rule::SharedCause)
+    } else if needs_no_witness(view, node, found) {
+        None
+    } else if sees_a_minority(view, found) {
+        Some(Rule::BrakeMinority)
+    } else if pool_is_full(view, node, found) {
+        Some(Rule::PoolLimit)
+    } else {
+        zones_disagree(view, node, found).then_some(Rule::BrakeGraded)
+    }
+}
+
+/// **Operator:** a hold on the node, or a pause.
+fn operator(view: &View<'_>, node: &Node) -> Option<Rule> {
+    let hold = node.seen.hold.then_some(Rule::Hold);
+    let rule = hold.or(view.breakers.is_paused().then_some(Rule::Paused));
+    rule.filter(|_| !view.is_off(Off::Operator))
+}
+
+/// **Shared cause:** many nodes lack proof of life together, so the fault is probably not theirs.
+/// Nodes that are silent to peers and to requests are still marked.
+fn shared_cause(view: &View<'_>, found: &Assessment) -> bool {
+    let is_affected = matches!(found.verdict, Verdict::KubeletDown | Verdict::ApiCutOff)
+        || found.rule == Rule::NoPacketAndNoRequest;
+    let lately = |at| view.now.since(at) < IN_TREE_GRACE;
+    is_affected
+        && view.breakers.shared_cause_seen().is_some_and(lately)
+        && !view.is_off(Off::SharedCause)
+}
+
+/// Whether the node counts towards a shared cause: it lacks proof of life although its host answers,
+/// or it is silent, cannot be asked and has no Lease that would tell.
+pub(crate) fn may_share_a_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
+    view.now.since(view.floored(doubt.since)) >= SHARED_CAUSE_AFTER
+        && node.can_become_unknown()
+        && !node.is_marked()
+        && (view.host_answers(node, doubt) || !(view.leases_suffice || view.can_ask(node)))
+}
+
+/// A silent kubelet lifts the circuit breakers, because its silence does not depend on this
+/// aggregator's view of the mesh. Heartbeats that are the only evidence lift nothing.
+fn needs_no_witness(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
+    found.rule != Rule::HeartbeatExpired
+        && view.kubelet_is_silent(node, Support::DistrustedWitnesses)
+}
+
+/// **Quorum:** a leader that sees half of the nodes or fewer may be the one that is cut off.
+fn sees_a_minority(view: &View<'_>, found: &Assessment) -> bool {
+    let seen = view.seen_since(found.evidence.began);
+    let has_agents = seen.of > 0 || found.rule != Rule::HeartbeatExpired;
+    has_agents && !seen.is_majority() && !view.is_off(Off::Quorum)
+}
+
+/// The other half of the quorum rule: most of the cluster must answer now, and must have answered
+/// when the node was last found silent. The first moments of a partition look like failures, and
+/// those in which it heals look like a majority.
+pub(crate) fn awaits_quorum(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
+    let confirms =
+        |case| view.majority_confirms(node, case) && view.majority_is_there(found.evidence.began);
+    found.verdict == Verdict::Unreachable
+        && view.switches.verification
+        && !view.is_off(Off::Quorum)
+        && !node.suspicion.as_ref().is_some_and(confirms)
+        && !needs_no_witness(view, node, found)
+}
+
+/// **Pool limit:** a pool's `maxMarked`. It must not block what Kubernetes alone would mark.
+fn pool_is_full(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
+    found.verdict != Verdict::HeartbeatSilent
+        && view.breakers.pool_is_full(node)
+        && !view.is_off(Off::PoolLimit)
+}
+
+/// **Zone confirmation:** when many nodes fail at once, a witness in every other zone must agree.
+fn zones_disagree(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
+    let case = node.suspicion.as_ref().filter(|case| case.one_of_many);
+    found.verdict == Verdict::Unreachable
+        && view.census.several_zones
+        && !view.is_off(Off::ZoneConfirmation)
+        && case.is_some_and(|case| {
+            !view.zones_confirm(node, case, &verifiers::voting_zones(view, node))
+        })
+}
+
+impl View<'_> {
+    /// Builds the assessment of a mark that does not rest on witnesses.
+    fn mark(
+        &self,
+        node: &Node,
+        peers: Option<&Assessment>,
+        (verdict, rule): (Verdict, Rule),
+        began: Moment,
+        is_due: bool,
+    ) -> Assessment {
+        let mut evidence = Evidence {
+            began,
+            stood: self.now.since(began),
+            heartbeats: node.heartbeats.column(began),
+            ..peers.map_or_else(|| self.nothing(node), |it| it.evidence.clone())
+        };
+        if verdict == Verdict::HeartbeatSilent {
+            evidence.agent = Agent::Silent;
+        }
+        Assessment {
+            is_due,
+            needs_silence: rule != Rule::AgentSaysKubeletFails,
+            ..Assessment::new(verdict, rule, evidence)
+        }
+    }
+}

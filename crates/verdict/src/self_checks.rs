@@ -1,0 +1,132 @@
+//! What an agent reports about its own node: its self-checks and its proof check.
+
+use std::time::Duration;
+
+use swimlet_protocol::Moment;
+use swimlet_protocol::frame::Check;
+
+use crate::constants::{HEARD_WITHIN, PROOF_FORGOTTEN, PROOF_INTERVAL, PROOF_RETRY};
+
+/// The state of a node's proof check: whether its kubelet works and reaches the API server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProofStatus {
+    /// Leases do this job, so the check is not requested.
+    NotNeeded,
+    /// The agent has not answered: it is missing, too old for the check, or has just started.
+    NoAnswer,
+    /// The check has never passed, so it cannot work on this node.
+    NeverPassed,
+    /// The latest check passed.
+    Passing,
+    /// The check has passed before and now fails.
+    Failing,
+}
+
+/// An agent's checks of the kubelet's ports and of its own path to the API server.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SelfChecks {
+    /// The time of the latest report.
+    pub(crate) at: Option<Moment>,
+    /// The time of the latest report in which nothing failed.
+    pub(crate) passed: Option<Moment>,
+    /// Since when reports have said that the kubelet fails.
+    pub(crate) kubelet_fails_since: Option<Moment>,
+    /// Since when reports have said that the API server is unreachable.
+    pub(crate) api_fails_since: Option<Moment>,
+}
+
+/// An agent's proof check, as it was last reported.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ProofCheck {
+    /// When it last passed. It is kept across restarts of the agent.
+    pub(crate) passed: Option<Moment>,
+    pub(crate) failing_since: Option<Moment>,
+    answered: Option<Moment>,
+    requested: Option<Moment>,
+}
+
+impl SelfChecks {
+    /// Takes in a report that was made at `at`.
+    pub(crate) fn take(&mut self, at: Moment, healthz: Check, port: Check, api: Check) {
+        if self.at.is_some_and(|known| known >= at) {
+            return;
+        }
+        self.at = Some(at);
+        // Port 10248 can be turned off, so the serving port must fail too.
+        let kubelet_fails = port == Check::Failing && healthz != Check::Passing;
+        let keep = |since: Option<Moment>, fails: bool| fails.then(|| since.unwrap_or(at));
+        self.kubelet_fails_since = keep(self.kubelet_fails_since, kubelet_fails);
+        self.api_fails_since = keep(self.api_fails_since, api == Check::Failing);
+        if !self.is_failing() {
+            self.passed = Some(at);
+        }
+    }
+
+    pub(crate) const fn is_failing(&self) -> bool {
+        self.kubelet_fails_since.is_some() || self.api_fails_since.is_some()
+    }
+
+    /// Forgets failures that the agent no longer reports, because they may have ended.
+    pub(crate) fn expire(&mut self, now: Moment) {
+        let outdated = |at: Moment| now.since(at) > HEARD_WITHIN + Duration::from_secs(5);
+        if self.at.is_some_and(outdated) {
+            *self = Self {
+                passed: self.passed,
+                ..Self::default()
+            };
+        }
+    }
+}
+
+impl ProofCheck {
+    /// Takes in an answer. Its ages count from `now`.
+    pub(crate) fn take(
+        &mut self,
+        now: Moment,
+        passed: Option<Duration>,
+        failing: Option<Duration>,
+    ) {
+        self.answered = Some(now);
+        self.passed = self.passed.max(passed.map(|age| now.before(age)));
+        // A restarted agent knows only its own failures.
+        let earlier = self
+            .failing_since
+            .filter(|since| Some(*since) > self.passed);
+        self.failing_since = failing.map(|age| earlier.unwrap_or(now.before(age)));
+    }
+
+    /// Forgets the check of an agent that reports and no longer answers requests, as after a rollback.
+    pub(crate) fn expire(&mut self, reported: Moment) {
+        if self
+            .answered
+            .is_some_and(|at| reported.since(at) > PROOF_FORGOTTEN)
+        {
+            *self = Self::default();
+        }
+    }
+
+    /// Returns whether to send a request now. A lost one is repeated early, unless the agent has
+    /// stopped answering, as one of the previous release never does.
+    pub(crate) fn take_request(&mut self, now: Moment) -> bool {
+        let within = |at: Option<Moment>, age| at.is_some_and(|at| now.since(at) < age);
+        let retries = within(self.answered, HEARD_WITHIN);
+        let gap = if retries { PROOF_RETRY } else { PROOF_INTERVAL };
+        let is_due = !within(self.answered, PROOF_INTERVAL) && !within(self.requested, gap);
+        if is_due {
+            self.requested = Some(now);
+        }
+        is_due
+    }
+
+    pub(crate) fn status(&self, now: Moment) -> ProofStatus {
+        if self.answered.is_none_or(|at| now.since(at) > HEARD_WITHIN) {
+            ProofStatus::NoAnswer
+        } else if self.passed.is_none() {
+            ProofStatus::NeverPassed
+        } else if self.failing_since.is_some() {
+            ProofStatus::Failing
+        } else {
+            ProofStatus::Passing
+        }
+    }
+}

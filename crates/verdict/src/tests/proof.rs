@@ -1,0 +1,154 @@
+//! Proof of life: a failed check only causes a request, and the silence after it marks the node.
+
+use std::time::Duration;
+
+use swimlet_protocol::Role;
+use swimlet_protocol::frame::Check;
+
+use super::fake_cluster::{AgentRuns, FakeCluster, key, node_name, secs};
+use crate::{Input, Notice, Output, Profile, ProofStatus, Rule, Verdict};
+
+/// Twenty nodes without Leases whose proof checks pass.
+fn leases_off() -> FakeCluster {
+    let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
+    cluster.each(0..20, |host| host.lease = None);
+    cluster.feed(Input::LeasesSuffice(false));
+    run(&mut cluster, 20, &[]);
+    cluster
+}
+
+/// Runs for some seconds, in which the checks of the `failing` nodes fail.
+fn run(cluster: &mut FakeCluster, seconds: u64, failing: &[&str]) {
+    for second in 0..seconds {
+        for name in cluster.hosts.keys().cloned().collect::<Vec<_>>() {
+            let failing = failing.contains(&name.as_str()).then_some(secs(second));
+            if cluster.hosts[&name].answers_mesh() {
+                cluster.feed(Input::Proof {
+                    node: key(Role::Agent, &name),
+                    passed: Some(failing.map_or(Duration::ZERO, |age| age + secs(1))),
+                    failing,
+                });
+            }
+        }
+        cluster.run(secs(1));
+    }
+}
+
+#[test]
+fn agents_are_asked_for_proof_only_where_leases_do_not_suffice() {
+    let mut cluster = FakeCluster::of(3, &["a"], Profile::Default);
+    let (node, age) = (key(Role::Agent, "n1"), Duration::ZERO);
+    let status = |cluster: &FakeCluster| cluster.judge.proof_status(&node_name("n1"));
+    cluster.feed(Input::Heard { node, age });
+    assert_eq!(
+        (cluster.outputs.len(), status(&cluster)),
+        (0, ProofStatus::NotNeeded)
+    );
+    cluster.feed(Input::LeasesSuffice(false));
+    cluster.feed(Input::Heard { node, age });
+    cluster.feed(Input::Heard { node, age });
+    assert_eq!(cluster.outputs, [Output::RequestProof(node)]);
+    assert_eq!(status(&cluster), ProofStatus::NoAnswer);
+}
+
+#[test]
+fn a_kubelet_that_alone_loses_the_api_server_is_marked_50_s_after_its_first_failed_check() {
+    let mut cluster = leases_off();
+    cluster.host("n5").mute = true;
+    run(&mut cluster, 30, &[]);
+    assert_eq!(cluster.requests, [], "a cached denial is still proof");
+    let failed = cluster.now;
+    run(&mut cluster, 60, &["n5"]);
+    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
+    let took = cluster.written_after("n5", failed).unwrap();
+    assert!((secs(50)..secs(53)).contains(&took), "{took:?}");
+}
+
+#[test]
+fn a_check_that_fails_on_a_live_node_marks_nothing() {
+    for askable in [true, false] {
+        let mut cluster = leases_off();
+        if !askable {
+            cluster.remove_pods();
+        }
+        cluster.host("n6").says = Some((Check::Passing, Check::Failing));
+        run(&mut cluster, 300, &["n5", "n6"]);
+        assert_eq!(cluster.writes, []);
+        assert_eq!(cluster.requests.is_empty(), !askable);
+    }
+}
+
+#[test]
+fn an_agent_that_wrongly_finds_its_kubelet_dead_is_refuted_by_the_echo() {
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
+    let host = cluster.host("n5");
+    host.lease_duration = secs(7_200);
+    host.says = Some((Check::Failing, Check::Passing));
+    cluster.run(secs(300));
+    assert_eq!(cluster.writes, []);
+}
+
+#[test]
+fn a_missing_agent_does_not_hide_a_lost_api_server() {
+    let mut cluster = leases_off();
+    cluster.host("n5").agent = AgentRuns::Killed;
+    run(&mut cluster, 100, &[]);
+    assert_eq!(cluster.writes, []);
+    let failed = cluster.now;
+    cluster.host("n5").reaches_api = false;
+    run(&mut cluster, 85, &[]);
+    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
+    assert!(cluster.written_after("n5", failed).unwrap() >= secs(50));
+}
+
+#[test]
+fn a_shared_cause_is_reported_and_holds_back_all_but_a_crash() {
+    let mut cluster = leases_off();
+    cluster.each(5..8, |host| host.mute = true);
+    cluster.kill("n9");
+    run(&mut cluster, 200, &["n5", "n6", "n7"]);
+    assert_eq!(cluster.writes.len(), 1);
+    assert_eq!(cluster.written("n9"), [Verdict::Unreachable]);
+    assert_eq!(cluster.judge.shared_cause(), Some(3));
+    assert_eq!(cluster.said("n5"), [(Verdict::Withheld, Rule::SharedCause)]);
+    let notices = cluster.notices.iter();
+    let reported = notices.filter(|(_, it)| *it == Notice::ApiCutOffMany { nodes: 3 });
+    assert_eq!(reported.count(), 1);
+}
+
+#[test]
+fn an_agent_that_was_rolled_back_is_not_asked_for_ever() {
+    let mut cluster = leases_off();
+    cluster.run(secs(80));
+    assert!(!cluster.requests.is_empty());
+    cluster.requests.clear();
+    cluster.run(secs(60));
+    assert_eq!((cluster.requests.len(), cluster.writes.len()), (0, 0));
+}
+
+#[test]
+fn a_kubelet_gets_time_to_echo_after_a_pause() {
+    let mut cluster = leases_off();
+    cluster.feed(Input::LeasesSuffice(true));
+    cluster.feed(Input::Paused(true));
+    let host = cluster.host("n5");
+    (host.says, host.deaf_watch) = (Some((Check::Failing, Check::Passing)), true);
+    let host = cluster.host("n6");
+    (host.side, host.port_baseline, host.deaf_watch) = (1, false, true);
+    cluster.each(0..20, |host| host.reports_status = false);
+    cluster.run(secs(120));
+    cluster.feed(Input::Paused(false));
+    cluster.run(secs(3));
+    assert_eq!(cluster.writes, []);
+}
+
+#[test]
+fn a_silent_node_that_was_not_ready_is_marked_without_witnesses() {
+    let mut cluster = leases_off();
+    cluster.kubelet_writes("n5", crate::ReadyStatus::False);
+    cluster.each(0..20, |host| host.pathless = true);
+    cluster.aggregators.clear();
+    cluster.kill("n5");
+    run(&mut cluster, 85, &[]);
+    assert_eq!(cluster.written("n5"), [Verdict::HeartbeatSilent]);
+}

@@ -1,0 +1,194 @@
+//! Derives the checker's ground truth from a history, and runs the checker on it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swimlet_checker::{Checker, Cluster, Held, Node, Tally, Violation};
+use swimlet_protocol::Role;
+
+use super::NODES;
+use super::fault::{Kind, Loss};
+use super::history::{AgentPod, Entry, Event, KUBERNETES_REASON, Phase};
+
+#[cfg(test)]
+mod tests;
+
+/// The longest time between two observations.
+const TICK: Duration = Duration::from_secs(1);
+/// TCP's back-off can stall a watch for as long again as its packets were dropped. client-go's
+/// health check replaces the connection after this time at most.
+const LONGEST_DEAF_WATCH: Duration = Duration::from_secs(45);
+/// With client-go's usual timing, a takeover needs up to 24 s. If an aggregator could write for longer
+/// and none is elected, that is swimlet's fault and no exemption.
+const LONGEST_ELECTION: Duration = Duration::from_secs(25);
+
+/// Checks the history up to `end`. Returns the violations with their times, and the tally.
+pub(super) fn check(history: &[Entry], end: Duration) -> (Vec<(Duration, Violation)>, Tally) {
+    let mut replay = Replay::default();
+    for Entry { at, event } in history {
+        replay.advance(*at);
+        if let Some(node) = replay.truth.apply(event) {
+            replay.observe(*at);
+            let violations = replay.checker.mark(node).into_iter();
+            replay.violations.extend(violations.map(|it| (*at, it)));
+        }
+    }
+    replay.advance(end);
+    (replay.violations, replay.checker.tally().clone())
+}
+
+/// Observes at every event, so that the truth is constant between two observations.
+#[derive(Default)]
+struct Replay {
+    truth: Truth,
+    checker: Checker,
+    violations: Vec<(Duration, Violation)>,
+}
+
+impl Replay {
+    fn advance(&mut self, to: Duration) {
+        while self.truth.now < to {
+            self.observe(to.min(self.truth.now + TICK));
+        }
+    }
+
+    fn observe(&mut self, now: Duration) {
+        let cluster = self.truth.until(now);
+        let violations = self.checker.observe(now, &cluster).into_iter();
+        self.violations.extend(violations.map(|it| (now, it)));
+    }
+}
+
+/// The state of the cluster after some events.
+#[derive(Default)]
+struct Truth {
+    now: Duration,
+    /// The phase and the start of each fault that is not over.
+    faults: BTreeMap<(Kind, Option<usize>), (Phase, Duration)>,
+    nodes: [NodeState; NODES],
+    /// The node of the Lease's holder, unless that process has ended.
+    leader: Option<usize>,
+    /// For how long an aggregator could have written while none that could was elected.
+    election: Duration,
+}
+
+#[derive(Default)]
+struct NodeState {
+    /// The reason of its `Ready=Unknown`.
+    unknown: Option<String>,
+    agent_pod: AgentPod,
+    agent_runs: bool,
+    aggregator_runs: bool,
+    deaf_until: Duration,
+}
+
+impl Truth {
+    /// Applies an event at the current time. Returns the node if the event is a mark by swimlet.
+    fn apply(&mut self, event: &Event) -> Option<usize> {
+        match *event {
+            Event::Fault(kind, node, phase) => self.enter(kind, node, phase),
+            Event::Unknown(node, ref reason) => {
+                let is_mark = |it: &Option<String>| it.iter().any(|it| it != KUBERNETES_REASON);
+                let before = std::mem::replace(&mut self.nodes[node].unknown, reason.clone());
+                return (is_mark(reason) && !is_mark(&before)).then_some(node);
+            }
+            Event::AgentPod(node, pod) => self.nodes[node].agent_pod = pod,
+            Event::Process(node, Role::Agent, pid) => self.nodes[node].agent_runs = pid.is_some(),
+            Event::Process(node, Role::Aggregator, pid) => {
+                let ran = std::mem::replace(&mut self.nodes[node].aggregator_runs, pid.is_some());
+                self.leader.take_if(|leader| ran && *leader == node);
+            }
+            Event::Leader(ref holder) => self.leader = holder.as_ref().map(|(node, _)| *node),
+        }
+        None
+    }
+
+    fn enter(&mut self, kind: Kind, node: Option<usize>, phase: Phase) {
+        let known = self.faults.remove(&(kind, node));
+        let began = known.map_or(self.now, |(_, began)| began);
+        if phase != Phase::Over {
+            self.faults.insert((kind, node), (phase, began));
+        } else if let Some(node) = node.filter(|_| kind.stalls_watches()) {
+            self.nodes[node].deaf_until = self.now + (self.now - began).min(LONGEST_DEAF_WATCH);
+        }
+    }
+
+    /// Returns what is true from the current time until `now`, and moves on to `now`.
+    fn until(&mut self, now: Duration) -> Cluster {
+        let leader_can_write = self.leader.is_some_and(|node| self.could_write(node));
+        let is_electing = !leader_can_write && (0..NODES).any(|node| self.could_write(node));
+        self.election = if is_electing {
+            self.election + (now - self.now)
+        } else {
+            Duration::ZERO
+        };
+        let cluster = Cluster {
+            paused: false,
+            can_write: leader_can_write || self.election > LONGEST_ELECTION,
+            // The only API server keeps running, and keeps its watches while etcd stalls.
+            api_server_lost: false,
+            nodes: (0..NODES).map(|node| self.node(node)).collect(),
+        };
+        self.now = now;
+        cluster
+    }
+
+    fn node(&self, node: usize) -> Node {
+        let state = &self.nodes[node];
+        let has_agent_pod = state.agent_pod != AgentPod::NotRunning;
+        let answers_control_requests = |other: usize| {
+            other != node && self.can_echo(other) && self.is_spared(other, Loss::Renewal)
+        };
+        let is_visible = |(kind, phase): (Kind, Phase)| {
+            let loses_only_api = kind.causes(Loss::Echo) && !kind.causes(Loss::Answers);
+            phase == Phase::Active && kind.is_node_failure() && !loses_only_api
+        };
+        Node {
+            has_agent_pod,
+            can_renew: self.spared(node, Loss::Renewal),
+            answers: self.spared(node, Loss::Answers),
+            has_peers: state.agent_runs && self.is_spared(node, Loss::Peers),
+            can_echo: self.can_echo(node),
+            can_be_asked: has_agent_pod && (0..NODES).any(answers_control_requests),
+            fails_visibly: self.faults_of(node).any(is_visible),
+            is_unknown: state.unknown.is_some(),
+            // No Node is deleted or held, every kubelet can be checked, and the checker needs echoes
+            // only after the loss of an API server.
+            ..Node::HEALTHY
+        }
+    }
+
+    fn can_echo(&self, node: usize) -> bool {
+        let state = &self.nodes[node];
+        state.agent_pod == AgentPod::Running
+            && self.is_spared(node, Loss::Echo)
+            && self.now >= state.deaf_until
+    }
+
+    fn could_write(&self, node: usize) -> bool {
+        self.nodes[node].aggregator_runs && self.is_spared(node, Loss::Writes)
+    }
+
+    fn is_spared(&self, node: usize, loss: Loss) -> bool {
+        self.spared(node, loss) == Held::Always
+    }
+
+    /// Whether the node is free of `loss`.
+    fn spared(&self, node: usize, loss: Loss) -> Held {
+        let causes = || self.faults_of(node).filter(|(kind, _)| kind.causes(loss));
+        if causes().any(|(_, phase)| phase == Phase::Active) {
+            Held::Never
+        } else if causes().next().is_some() {
+            Held::Sometimes
+        } else {
+            Held::Always
+        }
+    }
+
+    /// The faults of the node and of the whole cluster.
+    fn faults_of(&self, node: usize) -> impl Iterator<Item = (Kind, Phase)> {
+        let faults = self.faults.iter();
+        let faults = faults.filter(move |((_, target), _)| target.is_none_or(|it| it == node));
+        faults.map(|((kind, _), (phase, _))| (*kind, *phase))
+    }
+}

@@ -1,0 +1,271 @@
+//! Proof of life with node Leases off: failures that no peer sees are marked, and faults of the proof
+//! check itself mark nothing. The controller manager waits too long to mark a node during a test.
+
+use std::convert::Infallible;
+use std::process::Stdio;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::NodeCondition;
+use kube::ResourceExt;
+use serde_json::json;
+use swimlet_e2e::{Ledger, NAMESPACE, SOON, World};
+use swimlet_protocol::Role;
+use swimlet_rig::{Component, Node, Signal, User, eventually, http_get, metric};
+use tokio::time::{Instant, sleep};
+
+use crate::leases_off;
+
+/// Longer than a kubelet caches a token (2 min), and much shorter than the grace period.
+const DEADLINE: Duration = Duration::from_mins(4);
+/// Longer than a node may lack proof of life before it is marked (50 s).
+const WITHOUT_PROOF: Duration = Duration::from_secs(70);
+const AGENTS: &str = "--selector=app.kubernetes.io/component=agent";
+const DENY: &str = "deny-heartbeat-requests";
+
+/// The smallest cluster that has a node without an aggregator, and room for a shared cause.
+pub(crate) async fn cluster() -> World {
+    leases_off::cluster_of(4).await
+}
+
+/// Waits until the leader counts all nodes' proof checks as passing.
+pub(crate) async fn all_pass(world: &World) {
+    all_are(world, "passing").await;
+}
+
+async fn all_are(world: &World, state: &str) {
+    let series = format!("swimlet_proof_nodes{{state=\"{state}\"}}");
+    eventually(DEADLINE, &series, async || {
+        let nodes = leaders_metric(world, &series).await? as usize;
+        anyhow::ensure!(nodes == world.nodes.len(), "only {nodes} nodes");
+        Ok(Some(()))
+    })
+    .await
+    .unwrap();
+}
+
+async fn leaders_metric(world: &World, series: &str) -> anyhow::Result<f64> {
+    let leader = world.leader().await.address();
+    metric(
+        &http_get((leader, 10_273).into(), "/metrics").await?,
+        series,
+    )
+}
+
+/// The kubelet loses its load balancer, while the agent still reaches the API server and its peers.
+pub(crate) async fn kubelet_loses_the_api_server(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.victim(2);
+    let began = Instant::now();
+    node.cut_root_from(world.control_plane.address()).unwrap();
+    let ready = marked(&world, &node, began, "its kubelet lost the API server").await;
+    assert_eq!(ready.reason.as_deref(), Some("NodeCutOffFromApiServer"));
+    let metrics = http_get((node.address(), 10_272).into(), "/metrics").await;
+    let metrics = metrics.unwrap();
+    let passing = ["api", "kubelet_healthz", "proof"].map(|check| {
+        let series = format!("swimlet_agent_check_passing{{check=\"{check}\"}}");
+        metric(&metrics, &series).unwrap() > 0.0
+    });
+    assert_eq!(passing, [true, true, false], "only the proof check fails");
+    node.heal().unwrap();
+    world.settled().await;
+    all_pass(&world).await;
+    ledger.check(&world, &[(node.name(), 1)]);
+    world
+}
+
+/// The kubelet hangs, and the agent runs for 1 s in 20, which is enough to refute each suspicion.
+pub(crate) async fn host_thrashes(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.victim(0);
+    let began = Instant::now();
+    node.kubelet().freeze().unwrap();
+    let thrash = async {
+        loop {
+            world.signal(Role::Agent, &node, Signal::STOP);
+            sleep(Duration::from_secs(19)).await;
+            world.signal(Role::Agent, &node, Signal::CONT);
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    during(thrash, marked(&world, &node, began, "it began to thrash")).await;
+    world.signal(Role::Agent, &node, Signal::CONT);
+    node.kubelet().thaw().unwrap();
+    world.settled().await;
+    all_pass(&world).await;
+    ledger.check(&world, &[(node.name(), 1)]);
+    world
+}
+
+/// Waits for swimlet to mark a host that still answers, which it must not do sooner than
+/// Kubernetes would.
+async fn marked(world: &World, node: &Node, began: Instant, after: &str) -> NodeCondition {
+    let before = world.writes_to(node.name());
+    let ready = eventually(2 * SOON, "the node to be marked", async || {
+        let ready = world.ready(node.name()).await?;
+        Ok((ready.status == "Unknown").then_some(ready))
+    });
+    let (ready, took) = (ready.await.unwrap(), began.elapsed());
+    eprintln!("Leases off: a node was marked {took:.1?} after {after}; the target is 85 s");
+    assert!(took >= Duration::from_secs(50), "{ready:?} after {took:?}");
+    assert_eq!(world.writes_to(node.name()), before + 1);
+    ready
+}
+
+/// Reviews and echoes share the priority level `system`, so they fail together.
+pub(crate) async fn priority_level_is_saturated(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    deny_requests(&world).await;
+    // With no shares, the level runs one request at a time and rejects the others.
+    limit_system_level(&world, Some(0)).await;
+    during(occupy_system_level(&world), marks_nothing(&world, &ledger)).await;
+    limit_system_level(&world, None).await;
+    all_pass(&world).await;
+    ledger.holds(&world, Duration::from_secs(20), &[]).await;
+    world
+}
+
+/// The API server rejects the tokens of a deleted ServiceAccount.
+pub(crate) async fn service_account_is_deleted(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    deny_requests(&world).await;
+    kubectl(&world, &["delete", "serviceaccount", "swimlet-agent"]).await;
+    marks_nothing(&world, &ledger).await;
+    kubectl(&world, &["create", "serviceaccount", "swimlet-agent"]).await;
+    kubectl(&world, &["delete", "pods", AGENTS]).await;
+    world.settled().await;
+    all_pass(&world).await;
+    ledger.check(&world, &[]);
+    world
+}
+
+/// The agents keep tokens that the API server can no longer verify. The kubelet answers 401, as it
+/// does to an expired token, which no pod can get in less than 10 minutes. The cluster stays broken.
+pub(crate) async fn signing_key_is_replaced(mut world: World) -> World {
+    let ledger = Ledger::open(&world);
+    deny_requests(&world).await;
+    let control_plane = &world.control_plane;
+    control_plane.replace_service_account_key().await.unwrap();
+    world.reconnect().await;
+    // Aggregators with the old tokens could mark nothing, whatever they decided.
+    let aggregators = "--selector=app.kubernetes.io/component=aggregator";
+    kubectl(&world, &["cordon", world.victim(0).name()]).await;
+    kubectl(&world, &["delete", "pods", aggregators, "--wait=false"]).await;
+    marks_nothing(&world, &ledger).await;
+    world
+}
+
+/// Waits until the leader has no proof from any node. No node may be marked then: first while
+/// heartbeat requests are denied, and then while they are allowed.
+async fn marks_nothing(world: &World, ledger: &Ledger) {
+    let requests = |allowed: bool| {
+        let requests = world.heartbeat_requests().into_iter();
+        requests.filter(|it| (it.code == 200) == allowed).count()
+    };
+    let (allowed, denied) = (requests(true), requests(false));
+    all_are(world, "failing").await;
+    ledger.holds(world, WITHOUT_PROOF, &[]).await;
+    assert!(requests(false) > denied, "no request was denied");
+    eventually(SOON, "the leader to report a shared cause", async || {
+        let affected = leaders_metric(world, "swimlet_shared_cause_nodes").await?;
+        Ok((affected >= 3.0).then_some(()))
+    })
+    .await
+    .unwrap();
+    let kinds = "validatingadmissionpolicybinding,validatingadmissionpolicy";
+    kubectl(world, &["delete", kinds, DENY]).await;
+    ledger.holds(world, WITHOUT_PROOF, &[]).await;
+    assert!(requests(true) > allowed, "no request was allowed");
+}
+
+/// Installs an admission policy that denies heartbeat requests, and waits until it is in force.
+async fn deny_requests(world: &World) {
+    let aggregator = User::service_account(NAMESPACE, "swimlet-aggregator").username();
+    let object = |kind, spec| {
+        json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind,
+               "metadata": {"name": DENY}, "spec": spec})
+    };
+    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"],
+                      "resources": ["pods"]});
+    let policy = json!({
+        "matchConstraints": {"resourceRules": [rule]},
+        "validations": [{"expression": format!("request.userInfo.username != '{aggregator}'")}],
+    });
+    let binding = json!({"policyName": DENY, "validationActions": ["Deny"]});
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": [
+        object("ValidatingAdmissionPolicy", policy),
+        object("ValidatingAdmissionPolicyBinding", binding),
+    ]});
+    let file = world.control_plane.folder().join("deny.json");
+    std::fs::write(&file, list.to_string()).unwrap();
+    // Client-side validation downloads the whole OpenAPI schema, which is slow on a busy machine.
+    let file = file.to_str().unwrap();
+    kubectl(world, &["create", "--validate=false", "-f", file]).await;
+
+    let pod = world.pod(Role::Agent, &world.victim(0)).await.unwrap();
+    let (pod, user) = (
+        format!("pod/{}", pod.name_any()),
+        format!("--as={aggregator}"),
+    );
+    let patch = r#"[{"op":"replace","path":"/spec/tolerations/1/tolerationSeconds","value":7}]"#;
+    let dry_run = ["patch", &pod, &user, "--dry-run=server", "--type=json"];
+    let dry_run = [&dry_run[..], &["-n", NAMESPACE, "-p", patch]].concat();
+    eventually(SOON, "heartbeat requests to be denied", async || {
+        let result = world.control_plane.kubectl(&dry_run).await;
+        match result {
+            Err(error) if error.to_string().contains(DENY) => Ok(Some(())),
+            other => other.map(|_| None),
+        }
+    })
+    .await
+    .unwrap();
+}
+
+/// Sets the shares of the kubelets' priority level, or restores its defaults.
+async fn limit_system_level(world: &World, shares: Option<u32>) {
+    const LEVEL: &str = "prioritylevelconfiguration/system";
+    let limited = json!({
+        "nominalConcurrencyShares": shares.unwrap_or(30),
+        "borrowingLimitPercent": shares.map(|_| 0),
+        "limitResponse": {"type": shares.map_or("Queue", |_| "Reject"), "queuing": shares.map_or(
+            json!({"queues": 64, "handSize": 6, "queueLengthLimit": 50}), |_| json!(null))},
+    });
+    let autoupdate = shares.is_none().to_string();
+    let patch = json!({
+        "metadata": {"annotations": {"apf.kubernetes.io/autoupdate-spec": autoupdate}},
+        "spec": {"limited": limited},
+    });
+    let patch = patch.to_string();
+    kubectl(world, &["patch", LEVEL, "--type=merge", "-p", &patch]).await;
+}
+
+/// Keeps a request of a node open at all times, by never sending its body.
+async fn occupy_system_level(world: &World) -> Infallible {
+    /// Shorter than the API server's request timeout.
+    const EACH: Duration = Duration::from_secs(55);
+    const REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+    let user = User::node("slow-client");
+    let kubeconfig = world.control_plane.kubeconfig(&user).await.unwrap();
+    loop {
+        let mut command = tokio::process::Command::from(Component::Kubectl.command().unwrap());
+        command.arg("--kubeconfig").arg(&kubeconfig);
+        command.args(["create", "--raw", REVIEWS, "-f", "-"]);
+        let command = command.stdin(Stdio::piped()).kill_on_drop(true);
+        let mut request = command.spawn().unwrap();
+        // Waiting for a process closes its standard input, unless that was taken.
+        let _body = request.stdin.take();
+        let _ = tokio::time::timeout(EACH, request.wait()).await;
+    }
+}
+
+/// Runs `test` while `fault` goes on.
+async fn during<T>(fault: impl Future<Output = Infallible>, test: impl Future<Output = T>) -> T {
+    tokio::select! {
+        never = fault => match never {},
+        result = test => result,
+    }
+}
+
+async fn kubectl(world: &World, arguments: &[&str]) {
+    let arguments = [&["-n", NAMESPACE], arguments].concat();
+    world.control_plane.kubectl(&arguments).await.unwrap();
+}
