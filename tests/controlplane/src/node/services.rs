@@ -111,6 +111,9 @@ pub(super) fn kubelet(host: &Host, spec: &NodeSpec, access: &Access) -> Result<C
 }
 
 pub(super) fn proxy(access: &Access) -> Result<Command> {
+    // It exits when its Node's addresses change, as they do if the kubelet registers more than 30 s
+    // after its start. A real one is then restarted as a pod.
+    const RESTART: &str = r#"while :; do "$@"; sleep 1; done"#;
     let mut command = Component::Proxy.command()?;
     command
         .arg(flag("kubeconfig", &access.proxy))
@@ -118,7 +121,9 @@ pub(super) fn proxy(access: &Access) -> Result<Command> {
         .arg("--proxy-mode=iptables")
         // The size of the conntrack table is a setting of the whole machine.
         .args(["--conntrack-max-per-core=0", "--oom-score-adj=0"]);
-    Ok(command)
+    let mut outer = Command::new("sh");
+    append(outer.args(["-c", RESTART, "sh"]), &command);
+    Ok(outer)
 }
 
 /// `command`, delayed until containerd listens, or for a minute at most.
