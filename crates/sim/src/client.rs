@@ -428,7 +428,7 @@ impl KubeClient {
                 // The real client reads it from the controller managers' flags.
                 let grace = env.topology().in_tree_grace.duration();
                 report.rule.grace_s = (!grace.is_zero()).then_some(grace.as_secs_f64());
-                let (seen, suffice) = (report.seen(), report.leases_suffice());
+                let (seen, suffice) = (report.seen(), self.observer.leases_suffice(now, &report));
                 let reported = &mut self.reported;
                 let inputs = [
                     (std::mem::replace(&mut reported.regime, seen) != seen)

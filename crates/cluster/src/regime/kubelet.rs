@@ -51,7 +51,7 @@ pub(super) struct Kubelet {
     eager: u8,
     lease: Option<Lease>,
     /// The last look found no Lease in use.
-    absent: bool,
+    pub(super) absent: bool,
     pub(super) looked: Option<Moment>,
     /// When it is to be looked at for the second time.
     pub(super) again: Option<Moment>,

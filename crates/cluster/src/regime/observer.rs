@@ -10,9 +10,10 @@ use swimlet_verdict::{NodeRef, NodeSeen};
 
 use super::controller::Controller;
 use super::kubelet::{Kubelet, Look, News};
+use super::report::RegimeReport;
 use super::{
-    FLAPS_KEPT, FLAPS_WITHIN, LOOK_AGAIN, LOOK_AGAIN_FLAPPED, LOOK_INTERVAL, LOOKS_BURST,
-    SECOND_LOOKS_MAX, SETTLE, TICK,
+    ABSENT_AGAIN, FLAPS_KEPT, FLAPS_WITHIN, LOOK_AGAIN, LOOK_AGAIN_FLAPPED, LOOK_INTERVAL,
+    LOOKS_BURST, SECOND_LOOKS_MAX, SETTLE, TICK,
 };
 use crate::limits::NODES_MAX;
 
@@ -159,6 +160,20 @@ impl Observer {
             self.grace_seen = grace;
             self.pause_passed = Duration::ZERO;
         }
+    }
+
+    /// [`RegimeReport::leases_suffice`], except that after a start one read without a Lease counts
+    /// at once. Waiting for the second read would leave a minute without proof checks. Later, such
+    /// a read is usually of a node that has just joined.
+    #[must_use]
+    pub fn leases_suffice(&self, now: Moment, report: &RegimeReport) -> bool {
+        let is_starting = self
+            .since
+            .is_some_and(|at| now.since(at) < 2 * ABSENT_AGAIN);
+        let may_be_off = is_starting
+            && report.rule.grace_s.is_none()
+            && self.kubelets.values().any(|it| it.absent);
+        report.leases_suffice() && !may_be_off
     }
 
     /// The in-tree controller let such a pause of heartbeats pass. If it was longer than what it

@@ -112,7 +112,8 @@ impl RegimeTask {
 
     /// Shows the report, and tells the judge what changed for it.
     async fn tell(&self, told: &mut Sent) -> Result<(), Closed> {
-        let report = lock(&self.observer).report(self.clock.now());
+        let now = self.clock.now();
+        let report = lock(&self.observer).report(now);
         let seen = report.seen();
         if seen != told.regime {
             tracing::info!(
@@ -126,7 +127,7 @@ impl RegimeTask {
             told.regime = seen;
             self.context.send(Input::Regime(seen)).await?;
         }
-        let suffice = report.leases_suffice();
+        let suffice = lock(&self.observer).leases_suffice(now, &report);
         if suffice != told.leases_suffice {
             if suffice {
                 tracing::info!("node Leases suffice as proof of life; proof checks stop");

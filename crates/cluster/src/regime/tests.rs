@@ -194,6 +194,30 @@ fn a_cluster_with_the_defaults_is_standard() {
     );
 }
 
+/// Guards a kubelet that fails in the first minute after the aggregators restart.
+#[test]
+fn proof_checks_start_with_the_first_read_that_finds_no_lease() {
+    let suffice = |town: &Town| town.observer.leases_suffice(town.now, &town.report());
+    let mut off = Town::of([None; 30], 600);
+    off.run(3);
+    for _ in 0..300 {
+        assert!(!suffice(&off), "at {:?}", off.now);
+        off.step();
+    }
+    let mut standard = Town::of([Some(40); 3], 50);
+    for _ in 0..300 {
+        assert!(suffice(&standard));
+        standard.step();
+    }
+    let mut joined = Town::of([None; 4], 50).kubelets.remove(3);
+    joined.reported = standard.now;
+    standard.observer.see(standard.now, &joined.seen(), false);
+    standard.kubelets.push(joined);
+    standard.run(30);
+    assert!(standard.observer.kubelets.values().any(|it| it.absent));
+    assert!(suffice(&standard), "a new node starts no checks");
+}
+
 /// Guards the gauge of avoided renewals against rounding errors.
 #[test]
 fn default_leases_save_exactly_nothing() {
