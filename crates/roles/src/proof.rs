@@ -14,6 +14,11 @@ use crate::member;
 /// The time between two checks. The kubelet caches a denial for 30 s, so the API server sees every
 /// eighth check, and a lost API server shows within 32 s.
 pub const INTERVAL: Duration = Duration::from_secs(4);
+/// The time between two checks once they have failed for [`BACK_OFF_AFTER`]. A kubelet does not
+/// cache a rejected token, so each such check costs the API server a TokenReview.
+const BACK_OFF_INTERVAL: Duration = Duration::from_secs(16);
+/// Longer than the leader needs to mark the node.
+const BACK_OFF_AFTER: Duration = Duration::from_secs(120);
 /// The timeout of one check.
 pub const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the checks go on after the last request. It outlasts a restart of the aggregators.
@@ -109,7 +114,11 @@ impl ProofCheck {
         } else {
             self.failing_since.get_or_insert(self.started);
         }
-        self.due = Some(now.max(self.started + INTERVAL));
+        let interval = match self.failing_since {
+            Some(since) if now.since(since) >= BACK_OFF_AFTER => BACK_OFF_INTERVAL,
+            _ => INTERVAL,
+        };
+        self.due = Some(now.max(self.started + interval));
         // Every failure is reported, because a datagram may be lost.
         if self.passes.replace(passed) != Some(passed) || (!passed && self.passed.is_some()) {
             self.report(now);
@@ -180,6 +189,22 @@ mod tests {
             (Some(10_000), Some(6_000))
         );
         assert_eq!(run(&mut check, true).unwrap().failing_ms, None);
+    }
+
+    /// Guards the API server against the TokenReviews of thousands of agents with rejected tokens.
+    #[test]
+    fn a_check_that_keeps_failing_backs_off_until_it_passes() {
+        let mut check = requested();
+        let mut gap = |passed| {
+            let due = check.next_wake().unwrap();
+            check.handle(due, Input::Requested { by: LEADER });
+            check.poll();
+            run(&mut check, passed);
+            check.next_wake().unwrap().since(due).as_secs()
+        };
+        let gaps: Vec<_> = (0..32).map(|_| gap(false)).collect();
+        assert_eq!(gaps, [vec![4; 30], vec![16; 2]].concat());
+        assert_eq!([gap(true), gap(false)], [4, 4]);
     }
 
     #[test]
