@@ -55,8 +55,9 @@ api-report:
     tests/run --prepare
     cargo test --workspace --bench api_report
 
-# What 5,000 idle nodes cost the API server and etcd with Leases off, from per-request costs; two minutes.
+# What 5,000 idle nodes cost the API server and etcd with Leases off, from per-request costs; five minutes.
 proof-report:
+    tests/run --prepare
     cargo test --workspace --bench proof_report
 
 # What the status page costs a browser, how soon it shows a verdict, and pictures of it; three minutes.

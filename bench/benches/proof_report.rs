@@ -1,8 +1,11 @@
 //! What 5,000 idle nodes cost the API server and etcd with node Leases off, beside default Leases.
 //!
-//! It measures the CPU time and the etcd writes of each kind of request on a real API server, in
+//! It measures the CPU time and the etcd writes of each kind of request on a real control plane, in
 //! alternating batches, and multiplies them by the rates at which 5,000 nodes send them.
-//! `just proof-report` runs it for about two minutes and writes `target/reports/proof.json`.
+//! `just proof-report` runs it for about five minutes and writes `target/reports/proof.json`.
+//!
+//! The targets apply to three API servers and etcd members, as a cluster of that size has. A single
+//! one is measured too: it replicates no write, so the Leases that it saves are cheaper.
 
 #![allow(
     clippy::expect_used,
@@ -26,7 +29,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use swimlet_fixtures::control_plane::{agent_pod, control_plane_with};
 use swimlet_fixtures::edge::until;
-use swimlet_rig::{ControlPlane, Options, User};
+use swimlet_rig::{ControlPlane, NetworkMode, NodeSpec, Options, User};
 use tokio::time::{Instant, sleep};
 
 const NODES: f64 = 5_000.0;
@@ -67,14 +70,24 @@ struct Bench {
 
 fn main() {
     let runtime = tokio::runtime::Runtime::new().expect("a tokio runtime");
-    let figures = runtime.block_on(measure());
+    let servers = |index| NodeSpec::new(&format!("server-{index}"));
+    let replicated = Options {
+        network: NetworkMode::Namespaces,
+        control_plane_nodes: (1..=3).map(servers).collect(),
+        controllers: vec!["serviceaccount-controller".to_owned()],
+        ..Options::machine()
+    };
+    let figures = json!({
+        "three_servers": runtime.block_on(measure(replicated)),
+        "one_server": runtime.block_on(measure(Options::machine())),
+    });
     let path = swimlet_report::write("proof", "just proof-report", &figures);
     println!("{figures:#}\n{}", path.expect("a report").display());
-    assert_eq!(figures["meets_targets"], true);
+    assert_eq!(figures["three_servers"]["meets_targets"], true);
 }
 
-async fn measure() -> Value {
-    let bench = Bench::start().await;
+async fn measure(options: Options) -> Value {
+    let bench = Bench::start(options).await;
     let mut lease = bench.watched_lease().await;
     let [mut idle, mut renewals, mut issued, mut tokens, mut access] = [Usage::default(); 5];
     for _ in 0..ROUNDS {
@@ -123,11 +136,11 @@ impl Usage {
 }
 
 impl Bench {
-    /// Starts an API server with swimlet's manifests, a Node and its agent pod.
-    async fn start() -> Self {
+    /// Starts a control plane with swimlet's manifests, a Node and its agent pod.
+    async fn start(options: Options) -> Self {
         let options = Options {
             audit_bodies: false,
-            ..Options::machine()
+            ..options
         };
         let cluster = control_plane_with(options).await;
         let admin = cluster.client(&User::Admin).await.unwrap();
@@ -188,10 +201,10 @@ impl Bench {
     }
 
     fn cpu_s(&self) -> f64 {
-        let processes = [self.cluster.api_server(), self.cluster.etcd()];
-        let stats = processes.map(|it| format!("/proc/{}/stat", it.unwrap().pid()));
+        let processes = self.cluster.server_processes().unwrap().into_iter();
+        let stats = processes.map(|it| format!("/proc/{}/stat", it.pid()));
         let stats = stats.map(|path| std::fs::read_to_string(path).unwrap());
-        stats.iter().map(|it| swimlet_report::cpu_of_s(it, 2)).sum()
+        stats.map(|it| swimlet_report::cpu_of_s(&it, 2)).sum()
     }
 
     /// Returns etcd's revision, which each write raises by one.
