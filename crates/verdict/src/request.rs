@@ -7,15 +7,15 @@ use std::sync::Arc;
 
 use swimlet_protocol::{Moment, NodeName};
 
-/// A running agent pod that carries the heartbeat toleration and is not being deleted.
+/// A running agent pod that carries the heartbeat toleration, until its kubelet sees its deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentPod {
     /// The pod's UID.
     pub uid: Arc<str>,
     /// `metadata.generation`.
     pub generation: u64,
-    /// The toleration's `tolerationSeconds`: the generation that the latest request raised the pod
-    /// to, or 0 before the first request.
+    /// The generation that the latest request raised the pod to, or 0 before the first request. A
+    /// deletion counts as a request.
     pub requested: u64,
     /// The top-level `status.observedGeneration`; `None` if the kubelet does not report it, as
     /// before Kubernetes 1.34.

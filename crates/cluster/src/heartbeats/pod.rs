@@ -78,25 +78,33 @@ impl PodView {
     }
 
     /// Returns the pod's node and its state, or `None` if the pod cannot carry a request.
+    ///
+    /// A deletion raises the generation too, and is the pod's last request: the kubelet echoes it
+    /// before it stops the containers, and may echo nothing while it does.
     pub(super) fn target(&self) -> Option<(NodeName, Target)> {
         let Self {
             metadata,
             spec,
             status,
         } = self;
-        if status.phase != "Running" || metadata.deletion_timestamp.is_some() {
+        let is_deleted = metadata.deletion_timestamp.is_some();
+        let is_stopping = is_deleted && status.observed_generation >= metadata.generation;
+        if status.phase != "Running" || is_stopping {
             return None;
         }
         let mut tolerations = spec.tolerations.iter().enumerate();
         let (index, toleration) = tolerations.find(|(_, it)| it.key == HEARTBEAT_TOLERATION)?;
         let unsigned = |number: i64| u64::try_from(number).unwrap_or_default();
+        let deletion = is_deleted.then_some(metadata.generation);
         let target = Target {
             name: metadata.name.clone(),
             toleration: index,
             pod: AgentPod {
                 uid: metadata.uid.as_str().into(),
                 generation: unsigned(metadata.generation),
-                requested: toleration.toleration_seconds.map_or(0, unsigned),
+                requested: deletion
+                    .or(toleration.toleration_seconds)
+                    .map_or(0, unsigned),
                 observed: Some(unsigned(status.observed_generation)).filter(|it| *it > 0),
             },
             created: metadata.creation_timestamp.clone(),
@@ -180,16 +188,30 @@ mod tests {
         let (_, target) = pod("p", "", |_| {}).target().unwrap();
         assert_eq!((target.toleration, target.pod.requested), (1, 3));
         assert_eq!(target.pod.observed, Some(2));
-        let changes: [fn(&mut Value); 5] = [
+        let changes: [fn(&mut Value); 4] = [
             |pod| pod["status"]["phase"] = json!("Failed"),
             |pod| pod["status"]["phase"] = json!("Pending"),
-            |pod| pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z"),
             |pod| pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]),
             |pod| pod["spec"]["nodeName"] = json!(""),
         ];
         for change in changes {
             assert!(pod("p", "", change).target().is_none());
         }
+    }
+
+    /// Guards a node whose kubelet fails before a roll-out deletes its agent pod.
+    #[test]
+    fn a_deletion_is_an_open_request_until_the_kubelet_has_seen_it() {
+        let deleted = |observed: i64| {
+            pod("p", "", |pod| {
+                pod["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+                pod["metadata"]["generation"] = json!(4);
+                pod["status"]["observedGeneration"] = json!(observed);
+            })
+        };
+        let (_, target) = deleted(3).target().unwrap();
+        assert_eq!((target.pod.requested, target.pod.observed), (4, Some(3)));
+        assert!(deleted(4).target().is_none());
     }
 
     #[test]

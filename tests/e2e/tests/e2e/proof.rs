@@ -96,6 +96,28 @@ pub(crate) async fn host_thrashes(world: World) -> World {
     world
 }
 
+/// A roll-out deletes the agent pod of a kubelet that has lost the API server, so the pod stays
+/// Terminating. Only a request can find this failure.
+pub(crate) async fn roll_out_meets_a_failed_kubelet(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.victim(0);
+    let pod = world.pod(Role::Agent, &node).await.unwrap().name_any();
+    let began = Instant::now();
+    node.cut_root_from(world.control_plane.address()).unwrap();
+    kubectl(&world, &["delete", "pod", &pod, "--wait=false"]).await;
+    marked(&world, &node, began, "its agent pod was deleted unseen").await;
+    node.heal().unwrap();
+    eventually(2 * SOON, "a new agent pod", async || {
+        Ok((world.pod(Role::Agent, &node).await?.name_any() != pod).then_some(()))
+    })
+    .await
+    .unwrap();
+    world.settled().await;
+    all_pass(&world).await;
+    ledger.check(&world, &[(node.name(), 1)]);
+    world
+}
+
 /// Waits for swimlet to mark a host that still answers, which it must not do sooner than
 /// Kubernetes would.
 async fn marked(world: &World, node: &Node, began: Instant, after: &str) -> NodeCondition {
