@@ -155,6 +155,7 @@ async fn serve(
         match head.split(" HTTP").next().unwrap() {
             // Like some real BMCs, it repeats the request in its error.
             _ if !head.contains(LOGIN) => (401, json!(head)),
+            "GET /forbidden" => (403, Value::Null),
             _ if location.is_some() => (308, Value::Null),
             _ if it.resources.contains_key(path) => (200, it.resources[path].clone()),
             "GET /redfish/v1/" => (200, json!({"Systems": {"@odata.id": "/systems"}})),
@@ -356,6 +357,14 @@ async fn a_system_is_not_off_while_its_own_chassis_has_power() {
     let mut accepting = bmc.usual_device();
     accepting.ignore_chassis();
     assert_eq!(accepting.read().await, Ok(State::Off));
+}
+
+/// Guards against a pause of logins, which would also stop the power command.
+#[tokio::test]
+async fn a_chassis_that_the_account_may_not_read_is_no_proof_and_no_rejected_login() {
+    let bmc = Bmc::start("127.0.0.1").await;
+    bmc.set(|it| it.system["Links"] = json!({"Chassis": [reference("/forbidden")]}));
+    assert_eq!(failure(&bmc.usual_device()).await, "ChassisForbidden");
 }
 
 #[tokio::test]

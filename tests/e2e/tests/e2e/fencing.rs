@@ -19,7 +19,18 @@ const FENCERS: &str = "app.kubernetes.io/component=fencer";
 
 /// A cluster with the fencer, and the StatefulSet `db` on one of two workers.
 pub(crate) async fn cluster() -> World {
-    let world = World::start(Setup::new(5, 1), Mode::Enforce).await;
+    cluster_with(Setup::new(5, 1)).await
+}
+
+/// The same with another grace period, which decides whether swimlet or Kubernetes marks a frozen
+/// node first.
+pub(crate) async fn cluster_with_grace_period(seconds: u64) -> World {
+    let [lease, grace_period] = [40, seconds].map(Duration::from_secs);
+    cluster_with(Setup::new(5, 1).leases(lease, grace_period)).await
+}
+
+async fn cluster_with(setup: Setup) -> World {
+    let world = World::start(setup, Mode::Enforce).await;
     world.control_plane.install_csi_driver().await.unwrap();
     Workload::create(&world, Kind::StatefulSet, "db", &WORKERS).await;
     world.install_fencer().await;
@@ -317,7 +328,7 @@ pub(crate) async fn agents_from_the_image(world: World) -> World {
 }
 
 /// The kubelet hangs, so the node is Unknown for another reason long before it is unreachable.
-pub(crate) async fn frozen_then_off(world: World) -> World {
+pub(crate) async fn frozen_then_off(world: World, marked_as: &str) -> World {
     let bmcs = world.start_bmcs("bmc-frozen").await;
     bmcs.serve(world.workers(), async {
         let policy = policy(bmcs.redfish_method(0), "Enforce", "Never");
@@ -328,8 +339,7 @@ pub(crate) async fn frozen_then_off(world: World) -> World {
             Ok(Some(world.ready(node.name()).await?).filter(|it| it.status == "Unknown"))
         });
         let reason = ready.await.unwrap().reason.unwrap();
-        eprintln!("the frozen node is marked {reason}");
-        assert_ne!(reason, "NodeUnreachableFromPeers");
+        assert_eq!(reason, marked_as);
         nothing_is_released(&world, &node, &pod).await;
 
         bmcs.switch(&node, false);

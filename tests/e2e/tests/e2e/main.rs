@@ -36,7 +36,7 @@ use swimlet_e2e::{Mode, Setup, World};
 use stage::{Scenario, Stage};
 
 macro_rules! stages {
-    ($($start:expr => { $($name:literal: $run:path,)+ })+) => {
+    ($($start:expr => { $($name:literal: $run:expr,)+ })+) => {
         &[$(Stage {
             start: || Box::pin($start),
             scenarios: &[$(Scenario { name: $name, run: |world| Box::pin($run(world)) },)+],
@@ -79,8 +79,11 @@ const STAGES: &[Stage] = stages! {
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
         "fencing_without_a_bmc_needs_an_operator": fencing::operator,
     }
-    fencing::cluster() => {
-        "full_fencing_a_frozen_node_is_released_once_it_is_switched_off": fencing::frozen_then_off,
+    fencing::cluster_with_grace_period(600) => {
+        "full_fencing_a_frozen_node_that_swimlet_marked_is_released_once_it_is_off": |world| fencing::frozen_then_off(world, "KubeletUnresponsive"),
+    }
+    fencing::cluster_with_grace_period(40) => {
+        "full_fencing_a_frozen_node_that_kubernetes_marked_is_released_once_it_is_off": |world| fencing::frozen_then_off(world, "NodeStatusUnknown"),
     }
     fencing::cluster_with_agents_image() => {
         "full_fencing_by_ipmi_snmp_and_rest_agents_from_the_image": fencing::agents_from_the_image,
@@ -119,6 +122,7 @@ const STAGES: &[Stage] = stages! {
     }
     proof::cluster() => {
         "full_proof_a_thrashing_host_is_marked": proof::host_thrashes,
+        "full_proof_a_failed_kubelet_is_marked_during_a_roll_out": proof::roll_out_meets_a_failed_kubelet,
         "full_proof_a_saturated_priority_level_marks_nothing": proof::priority_level_is_saturated,
     }
     proof::cluster() => {
