@@ -48,14 +48,14 @@ macro_rules! stages {
 /// the scenarios of a stage spread their failures over its workers.
 const STAGES: &[Stage] = stages! {
     outages::cluster() => {
-        "scenario_23_a_node_dies_while_the_api_server_is_away": outages::api_server_away,
+        "full_scenario_23_a_node_dies_while_the_api_server_is_away": outages::api_server_away,
         "etcd_stands_still_and_nothing_is_written": outages::etcd_frozen,
         "a_new_controller_manager_is_neither_fought_nor_doubled": outages::controller_manager_restarted,
         "scenario_21_the_leader_is_frozen_before_its_write": outages::leader_frozen,
         "scenario_19_a_zone_loses_power": machines::zone_lost,
-        "scenario_34_the_address_of_a_dead_node_is_reused": machines::address_reused,
+        "full_scenario_34_the_address_of_a_dead_node_is_reused": machines::address_reused,
         "a_leader_without_the_api_server_makes_way": outages::leader_without_api_server,
-        "scenario_32_machines_are_suspended": machines::suspended,
+        "full_scenario_32_machines_are_suspended": machines::suspended,
         "scenario_30_a_node_is_scaled_down": machines::scaled_down,
     }
     enforcing(6, 1) => {
@@ -66,18 +66,18 @@ const STAGES: &[Stage] = stages! {
         "kubectl_swimlet_tells_why_a_node_was_written": ask::a_person_asks,
         "scenario_13_an_agent_restarts_or_dies_alone": quiet::agent_restart,
         "scenario_31_agent_and_kubelet_restart_together": quiet::both_restart,
-        "scenario_21_the_leader_is_killed_and_a_death_is_still_written_once": deaths::leader_killed,
+        "full_scenario_21_the_leader_is_killed_and_a_death_is_still_written_once": deaths::leader_killed,
         "the_leaders_node_fails": deaths::leaders_node_fails,
         "a_node_dies_while_all_aggregators_restart": deaths::aggregators_restarted,
     }
     fencing::cluster() => {
         "fencing_a_crashed_node_is_released_and_returns": fencing::crash,
         "fencing_a_running_node_is_released_only_once_it_is_off": fencing::cut_off,
-        "fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads,
+        "full_fencing_moves_a_volume_a_deployment_and_a_job": fencing::workloads,
         "fencing_by_a_fence_agent": fencing::fence_agent,
-        "fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
+        "full_fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
-        "fencing_without_a_bmc_needs_an_operator": fencing::operator,
+        "full_fencing_without_a_bmc_needs_an_operator": fencing::operator,
     }
     fencing::cluster_with_grace_period(600) => {
         "full_fencing_a_frozen_node_that_swimlet_marked_is_released_once_it_is_off": |world| fencing::frozen_then_off(world, "KubeletUnresponsive"),
@@ -93,18 +93,18 @@ const STAGES: &[Stage] = stages! {
         "pod_network_without_forwarding_sets_the_condition": pod_network::forwarding_off,
         "pod_network_with_a_missing_route_names_the_pair": pod_network::missing_route,
         "pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
-        "pod_network_has_no_finding_for_a_roll_out_or_a_dead_host": pod_network::no_finding,
+        "full_pod_network_has_no_finding_for_a_roll_out_or_a_dead_host": pod_network::no_finding,
     }
     pod_network::cluster() => {
         "soak_of_network_probes_has_no_finding": pod_network::soak,
     }
     regimes::with_slow_leases() => {
-        "the_relaxed_regime_in_proportion": regimes::relaxed,
+        "full_the_relaxed_regime_in_proportion": regimes::relaxed,
     }
     enforcing(9, 0) => {
         "scenario_20_a_firewall_takes_most_agents_out_of_the_mesh": partitions::firewall,
-        "scenarios_7_and_36_one_port_of_a_living_node_is_closed": partitions::one_port_each,
-        "scenario_33_all_agents_leave": partitions::uninstalled,
+        "full_scenarios_7_and_36_one_port_of_a_living_node_is_closed": partitions::one_port_each,
+        "full_scenario_33_all_agents_leave": partitions::uninstalled,
         "scenarios_17_and_18_the_small_side_of_a_split_writes_nothing": partitions::split,
         "scenario_37_cut_off_from_peers_but_not_from_the_api_server": faults::cut_off_from_peers,
         "an_agent_whose_node_was_deleted_is_cut_off_until_it_is_made_again": revoked::node_deleted_and_made_again,
