@@ -20,6 +20,9 @@ clusterId: cluster.local
 mode: observe
 # How long a node must be unreachable before it is marked: default (4 s), fast (1 s) or cautious (15 s).
 profile: default
+# How long after a failure began the Node is marked, from 0s to 5m. Its pods are marked without this delay, so with 40s
+# a shorter outage takes pods out of their Services and evicts nothing.
+nodeMarkDelay: 0s
 # When to ask a suspected node's kubelet for a heartbeat, by patching its agent pod: auto (in enforce mode), always or
 # never. With always, observe mode reports what enforce mode would do.
 heartbeatRequests: auto

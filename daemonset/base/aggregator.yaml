@@ -90,6 +90,12 @@ spec:
                 configMapKeyRef:
                   name: swimlet
                   key: profile
+            - name: SWIMLET_NODE_MARK_DELAY
+              valueFrom:
+                configMapKeyRef:
+                  name: swimlet
+                  key: node-mark-delay
+                  optional: true
             - name: SWIMLET_HEARTBEAT_REQUESTS
               valueFrom:
                 configMapKeyRef:

@@ -10,5 +10,7 @@ data:
   mode: observe
   # How long a node must be unreachable before it is marked: default (4 s), fast (1 s) or cautious (15 s).
   profile: default
+  # How long after a failure began the Node is marked, from 0s to 5m. Its pods are marked without this delay.
+  node-mark-delay: 0s
   # When to ask a suspected node's kubelet for a heartbeat: auto (in enforce mode), always or never.
   heartbeat-requests: auto

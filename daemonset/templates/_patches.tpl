@@ -8,13 +8,15 @@
 
 {{- /* What the values say, as patches of the files in base/ and components/. */ -}}
 {{- define "swimlet.values" -}}
-{{- /* `helm upgrade --reuse-values` from an older chart leaves this value unset. */ -}}
+{{- /* `helm upgrade --reuse-values` from an older chart leaves these values unset. */ -}}
 {{- $heartbeatRequests := .Values.heartbeatRequests | default "auto" -}}
+{{- $nodeMarkDelay := .Values.nodeMarkDelay | default "0s" -}}
 config.yaml:
   data:
     cluster-id: {{ .Values.clusterId | quote }}
     mode: {{ .Values.mode }}
     profile: {{ .Values.profile }}
+    node-mark-delay: {{ $nodeMarkDelay }}
     heartbeat-requests: {{ $heartbeatRequests }}
 service.yaml:
   spec:
@@ -27,7 +29,7 @@ agent.yaml:
 aggregator.yaml:
   spec:
     replicas: {{ .Values.aggregators }}
-    template: {{- include "swimlet.pod" (list . .Values.clusterId .Values.mode .Values.profile $heartbeatRequests) | nindent 6 }}
+    template: {{- include "swimlet.pod" (list . .Values.clusterId .Values.mode .Values.profile $nodeMarkDelay $heartbeatRequests) | nindent 6 }}
 network-probe.yaml:
   spec:
     template: {{- include "swimlet.pod" (list . .Values.clusterId) | nindent 6 }}

@@ -137,7 +137,7 @@ string is an error. Node selector terms are alternatives, so each is combined wi
 {{- define "swimlet.extraEnv" -}}
 {{- $managed := dict
   "SWIMLET_CLUSTER_ID" "clusterId" "SWIMLET_MODE" "mode" "SWIMLET_PROFILE" "profile"
-  "SWIMLET_HEARTBEAT_REQUESTS" "heartbeatRequests"
+  "SWIMLET_HEARTBEAT_REQUESTS" "heartbeatRequests" "SWIMLET_NODE_MARK_DELAY" "nodeMarkDelay"
   "SWIMLET_MESH_PORT" (printf "%s.ports.mesh" .role) "SWIMLET_ADMIN_PORT" (printf "%s.ports.admin" .role)
 }}
 {{- range $extra := .values.extraEnv }}

@@ -1,8 +1,11 @@
 //! An aggregator's settings.
 
 use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
 
 use axum::http::Uri;
+use jiff::SignedDuration;
 use swimlet_cluster::{HeartbeatRequests, Mode};
 use swimlet_protocol::NodeName;
 use swimlet_verdict::Profile;
@@ -22,6 +25,7 @@ pub struct AggregatorConfig {
     pub(crate) host: Option<NodeName>,
     pub(crate) mode: Mode,
     pub(crate) profile: Profile,
+    pub(crate) node_mark_delay: Duration,
     pub(crate) heartbeat_requests: HeartbeatRequests,
     /// `None` for the pod's own ServiceAccount.
     pub(crate) kubeconfig: Option<PathBuf>,
@@ -72,6 +76,7 @@ impl AggregatorConfig {
         let host = layers.optional("node-name", &mut errors);
         let mode = layers.required("mode", &mut errors);
         let profile = layers.required("profile", &mut errors);
+        let delay = layers.required::<NodeMarkDelay>("node-mark-delay", &mut errors);
         let heartbeat_requests = layers.required("heartbeat-requests", &mut errors);
         let kubeconfig = layers.optional("kubeconfig", &mut errors);
         let controllers = controllers(layers, &mut errors);
@@ -87,6 +92,7 @@ impl AggregatorConfig {
             certificate,
             mode,
             profile,
+            delay,
             heartbeat_requests,
             lease_namespace,
             lease_name,
@@ -96,6 +102,7 @@ impl AggregatorConfig {
                 Some(certificate),
                 Some(mode),
                 Some(profile),
+                Some(NodeMarkDelay(node_mark_delay)),
                 Some(heartbeat_requests),
                 Some(namespace),
                 Some(name),
@@ -105,6 +112,7 @@ impl AggregatorConfig {
                 host,
                 mode,
                 profile,
+                node_mark_delay,
                 heartbeat_requests,
                 kubeconfig,
                 controllers,
@@ -114,6 +122,24 @@ impl AggregatorConfig {
             }),
             _ => Err(errors),
         }
+    }
+}
+
+/// The value of `node-mark-delay`.
+struct NodeMarkDelay(Duration);
+
+impl FromStr for NodeMarkDelay {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        /// The limit of `nodeMarkDelaySeconds` in a policy too. With node Leases off, Kubernetes
+        /// takes twice as long.
+        const MAX: Duration = Duration::from_secs(300);
+        let text = if text == "0" { "0s" } else { text };
+        let signed = text.parse::<SignedDuration>().ok();
+        let delay = signed.and_then(|it| Duration::try_from(it).ok());
+        let delay = delay.filter(|it| *it <= MAX).map(Self);
+        delay.ok_or("expected a duration from 0s to 5m, such as 40s")
     }
 }
 
@@ -161,6 +187,19 @@ mod tests {
             text.contains("observe or enforce") && text.contains("cautious"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn the_node_mark_delay_is_a_bounded_duration() {
+        assert!(parse("state-dir: s").unwrap().node_mark_delay.is_zero());
+        let delay = |text| parse(&format!("state-dir: s, node-mark-delay: '{text}'"));
+        for (text, seconds) in [("0", 0), ("40s", 40), ("1m30s", 90), ("5m", 300)] {
+            assert_eq!(delay(text).unwrap().node_mark_delay.as_secs(), seconds);
+        }
+        for text in ["40", "-1s", "301s", "soon"] {
+            let error = delay(text).unwrap_err();
+            assert!(error.contains("from 0s to 5m"), "{error}");
+        }
     }
 
     #[test]

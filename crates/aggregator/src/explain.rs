@@ -83,7 +83,7 @@ fn because(held: &Explanation) -> String {
             for 50 s, and its kubelet has not answered a heartbeat request or renewed its Lease."
             .to_owned(),
         (_, Rule::TakenBack) => {
-            "Its kubelet reverted Ready=Unknown, but no peer has reached the node since.".to_owned()
+            "Its kubelet reverted a mark, but no peer has reached the node since.".to_owned()
         }
         (_, Rule::TooFewVerifiers) => "Too few hosts have reached this node before, so their \
             failed probes are not enough evidence."
@@ -334,7 +334,7 @@ fn found(found: &Found) -> v1::Found {
                 Weakness::OthersLive => {
                     "another node that failed at the same time has renewed its Lease since"
                 }
-                Weakness::CameBack => "its kubelet has just reverted Ready=Unknown",
+                Weakness::CameBack => "its kubelet has just reverted a mark",
                 // The judge no longer produces these.
                 Weakness::OneZone
                 | Weakness::NeverHeard
@@ -438,6 +438,8 @@ pub(super) const fn became(outcome: WriteOutcome) -> &'static str {
     match outcome {
         WriteOutcome::Written => "written",
         WriteOutcome::WouldWrite => "observe mode: not written",
+        WriteOutcome::PodsOnly => "only pods marked: the Node's mark is delayed",
+        WriteOutcome::WouldMarkPods => "observe mode: only pods would be marked",
         WriteOutcome::Superseded => "not written: a fresh read of the Node had overtaken it",
         WriteOutcome::Conflict => "not written: the Node had changed",
         WriteOutcome::Gone => "not written: the Node was gone",

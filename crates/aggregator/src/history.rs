@@ -216,6 +216,7 @@ mod tests {
             episode,
             verdict,
             rule: Rule::NoPacketFromHost,
+            node_mark_in: None,
             evidence: Evidence {
                 began: Moment::ORIGIN,
                 stood: Duration::from_secs(4),

@@ -27,7 +27,7 @@ use swimlet_member::handle::Handle;
 /// What the driver needs after a pause to read the packets that the kernel has queued.
 const CATCH_UP: Duration = Duration::from_millis(100);
 
-/// How often the pod marker learns which Nodes with another writer's Unknown are unreachable.
+/// How often the pod marker learns which Nodes without swimlet's Unknown have failed.
 const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 
 /// Orders that wait for the member's driver: four rounds of 16,384, which is what the
@@ -159,6 +159,8 @@ impl Judging {
             let judge = self.aggregator.judge();
             self.edge
                 .confirm_unreachable(|node| unreachable::is_confirmed(judge, node));
+            self.edge
+                .confirm_pod_marks(|node| judge.confirms_pod_mark(node));
         }
     }
 
@@ -289,10 +291,17 @@ impl Judging {
             evidence,
             ..
         } = &decision;
-        metrics::counter!(catalogue::DECISIONS, "verdict" => verdict.as_str()).increment(1);
+        // An alert expects each counted decision to mark a node to end in a write to its Node.
+        if decision.node_mark_in.is_none() {
+            metrics::counter!(catalogue::DECISIONS, "verdict" => verdict.as_str()).increment(1);
+        }
         if verdict.reason().is_some() {
-            metrics::histogram!(catalogue::DETECTION, "verdict" => verdict.as_str())
-                .record(evidence.stood.as_secs_f64());
+            // A failure is detected once, although its pods and its Node need a decision each.
+            let standing = self.aggregator.judge().standing(&node.name);
+            if standing.is_none_or(|it| it.node_mark_in.is_none()) {
+                metrics::histogram!(catalogue::DETECTION, "verdict" => verdict.as_str())
+                    .record(evidence.stood.as_secs_f64());
+            }
             info!(node = %node.name, %verdict, %rule, evidence = decision.summary(), "node failure detected");
         } else {
             debug!(node = %node.name, %verdict, %rule, "verdict changed");

@@ -80,6 +80,8 @@ pub struct Spec {
     pub host: Option<NodeName>,
     /// The default failure threshold.
     pub profile: Profile,
+    /// The default time from the start of a failure to the mark of its Node.
+    pub node_mark_delay: Duration,
     /// The settings of its Kubernetes client.
     pub edge: EdgeConfig,
     /// When it asks kubelets for a heartbeat.
@@ -138,6 +140,7 @@ pub async fn run(
         member,
         host: config.host.clone(),
         profile: config.profile,
+        node_mark_delay: config.node_mark_delay,
         edge: edge_config(&config),
         heartbeat_requests: config.heartbeat_requests,
         clients,
@@ -245,7 +248,7 @@ async fn assemble_with(
     let member = started.handle;
     let (edge, handle, edge_events) = Edge::new(spec.clients, spec.edge);
     let mut edge = edge
-        .with_policies(spec.profile)
+        .with_policy_defaults(spec.profile, spec.node_mark_delay)
         .with_heartbeat_requests(spec.heartbeat_requests)
         .telling(revoke_deleted(started.transport.revocations().clone()));
     let pod_network = pod_network.then(|| edge.monitor_pod_network());
@@ -256,6 +259,7 @@ async fn assemble_with(
     let (questions, questions_receiver) = mpsc::channel(QUESTIONS_MAX);
     let judge_config = JudgeConfig {
         profile: spec.profile,
+        node_mark_delay: spec.node_mark_delay,
         ..JudgeConfig::new(member.key())
     };
     let parts = Parts {

@@ -128,6 +128,7 @@ impl State {
         let head = Head {
             brakes: sample.brakes,
             shared_cause: sample.shared_cause,
+            pods_only: sample.pods_only,
             seen_alive: sample.seen.0,
             seen_of: sample.seen.1,
             ..head

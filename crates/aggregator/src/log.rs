@@ -50,7 +50,7 @@ const fn message(notice: &Notice) -> &'static str {
             "most agents shut down; failures of their nodes take longer to detect"
         }
         Notice::TakenBack { .. } => {
-            "kubelet reverted Ready=Unknown but the node is still unreachable from peers"
+            "kubelet reverted a mark but the node is still unreachable from peers"
         }
         Notice::NodeDeleted { .. } => {
             "Node was deleted but its host is still running; restart its kubelet or shut it down"

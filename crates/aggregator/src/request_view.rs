@@ -166,6 +166,7 @@ mod tests {
                 in_maintenance: false,
                 heard: None,
                 summary: String::new(),
+                node_mark_in: None,
             };
             census.add(&standing, *status);
         }

@@ -15,6 +15,7 @@ pub(crate) struct Sample {
     pub(super) nodes: BTreeMap<NodeName, Seen>,
     pub(super) brakes: Vec<String>,
     pub(super) shared_cause: Option<u64>,
+    pub(super) pods_only: u64,
     pub(super) seen: (u32, u32),
     pub(super) changes: u64,
     /// `None` if they have not changed.
@@ -42,7 +43,9 @@ impl Sample {
             (&node.node.name, (&node.zone, ready))
         });
         let places: BTreeMap<_, _> = places.collect();
+        let mut pods_only = 0;
         let nodes = judge.standings().map(|standing| {
+            pods_only += u64::from(standing.node_mark_in.is_some());
             let place = places.get(&standing.node.name).copied();
             let (zone, ready) = place.map_or_else(Default::default, |(z, r)| (z.clone(), r));
             let seen = Seen {
@@ -57,6 +60,7 @@ impl Sample {
         });
         Self {
             nodes: nodes.collect(),
+            pods_only,
             brakes: view::brakes_on(&brakes),
             shared_cause: proof_view::shared_cause(judge),
             seen: (brakes.seen.alive, brakes.seen.of),

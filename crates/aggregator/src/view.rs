@@ -161,6 +161,7 @@ pub(super) fn standing(judge: &Judge, standing: Standing, now: Moment) -> v1::St
         accusers: standing.accusers,
         heard_ms_ago: standing.heard.map(|at| ms(now.since(at))),
         summary: standing.summary,
+        node_mark_in_ms: standing.node_mark_in.map(ms),
     }
 }
 
@@ -219,10 +220,13 @@ fn counted_as(standing: &Standing) -> &'static str {
 pub(crate) fn show_gauges(judge: &Judge) {
     let mut by_verdict: BTreeMap<&'static str, u32> = BTreeMap::new();
     let mut requests = Census::default();
+    let mut pods_only = 0_u32;
     for standing in judge.standings() {
+        pods_only += u32::from(standing.node_mark_in.is_some());
         *by_verdict.entry(counted_as(&standing)).or_default() += 1;
         requests.add(&standing, judge.request_status(&standing.node.name));
     }
+    metrics::gauge!(catalogue::MARK_DELAYED).set(f64::from(pods_only));
     requests.show(&judge.request_stats());
     proof_view::show(judge);
     let names = Verdict::ALL.map(Verdict::as_str);
@@ -257,6 +261,8 @@ pub(crate) fn show_edge(stats: &EdgeStats) {
     for (outcome, counter) in [
         ("written", &writer.written),
         ("would_write", &writer.would_write),
+        ("pods_only", &writer.pods_only),
+        ("would_mark_pods", &writer.would_mark_pods),
         ("aged", &writer.aged),
         ("superseded", &writer.superseded),
         ("conflict", &writer.conflicts),
@@ -354,6 +360,7 @@ mod tests {
                 in_maintenance,
                 heard: None,
                 summary: String::new(),
+                node_mark_in: None,
             };
             let suspected = Standing {
                 suspected: true,

@@ -377,6 +377,9 @@ pub struct Standing {
     pub summary: String,
     /// The latest heartbeat request to its kubelet; null in older versions.
     pub heartbeat_request: Option<HeartbeatRequest>,
+    /// What remains of the node mark delay; null unless only the node's pods are marked, or would be
+    /// in observe mode.
+    pub node_mark_in_ms: Option<u64>,
 }
 
 /// `/v1/nodes/NAME`: everything an aggregator knows about one Node.

@@ -299,6 +299,13 @@ fn verdict(page: &mut Page, report: &v1::NodeReport) {
         page.row("Rule", &standing.rule, Tone::Plain);
     }
     page.row("Because", &report.because, Tone::Plain);
+    if let Some(left) = standing.node_mark_in_ms {
+        let text = format!(
+            "pods only; the Node follows in {} unless it recovers",
+            age(left)
+        );
+        page.row("Mark", &text, Tone::Odd);
+    }
     let observes = report.mode == "observe";
     if observes {
         page.row(
@@ -468,6 +475,15 @@ mod tests {
             page.contains("in words")
         };
         assert_eq!(["failing", "not-needed"].map(is_shown), [true, false]);
+    }
+
+    #[test]
+    fn a_delayed_node_mark_is_shown() {
+        let text = words(&json!({"verdict": "Unreachable", "node_mark_in_ms": 3_000}));
+        assert!(
+            text.contains("Mark pods only; the Node follows in 3.0 s"),
+            "{text}"
+        );
     }
 
     /// Guards the page for an open case, also with an aggregator that has no heartbeat requests.

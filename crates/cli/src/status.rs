@@ -247,6 +247,7 @@ fn judging(page: &mut Page, status: &v1::Status) {
         &format!("{mode}; profile {}", status.profile),
         Tone::Plain,
     );
+    node_mark_delay(page, status);
     for policy in &status.policies {
         let nodes = count(policy.nodes as u64, "node");
         let text = format!("{}: {} on {nodes}", policy.name, policy.mode);
@@ -291,6 +292,14 @@ fn judging(page: &mut Page, status: &v1::Status) {
     }
     if let Some(seen) = &status.proof {
         proof(page, seen);
+    }
+}
+
+fn node_mark_delay(page: &mut Page, status: &v1::Status) {
+    let delay = status.settings["node-mark-delay"]["value"].as_str();
+    if let Some(delay) = delay.filter(|it| !matches!(*it, "0" | "0s")) {
+        let text = format!("pods are marked first, and the Node {delay} after a failure began");
+        page.row("Delay", &text, Tone::Plain);
     }
 }
 
@@ -420,6 +429,9 @@ fn not_alive(page: &mut Page, nodes: &[v1::Standing], unknown: &BTreeSet<String>
         if unknown.contains(&node.name) {
             verdict.push_str("; down: Ready=Unknown");
         }
+        if let Some(left) = node.node_mark_in_ms {
+            verdict = format!("{verdict}; pods only, the Node in {}", age(left));
+        }
         let request = node.heartbeat_request.as_ref();
         if let Some(request) = request.filter(|request| request.asked_ms_ago.is_some()) {
             verdict = format!("{verdict}; heartbeat request {}", request.state);
@@ -530,6 +542,17 @@ mod tests {
             "n1 - Suspect (reported by 2 members); heartbeat request unanswered",
         ] {
             assert!(words.contains(part), "{part:?} is missing in:\n{page}");
+        }
+    }
+
+    #[test]
+    fn the_node_mark_delay_and_what_remains_of_it_are_shown() {
+        let status = serde_json::json!({"settings": {"node-mark-delay": {"value": "40s"}}});
+        let verdicts = serde_json::json!({"nodes": [{"node_mark_in_ms": 3_000}]});
+        let status = serde_json::from_value(status).unwrap();
+        let page = page_of(status, serde_json::from_value(verdicts).unwrap()).plain();
+        for part in ["the Node 40s after", "pods only, the Node in 3.0 s"] {
+            assert!(page.contains(part), "{part:?} is missing in:\n{page}");
         }
     }
 

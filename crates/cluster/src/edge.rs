@@ -42,7 +42,7 @@ pub struct Edge {
     tasks: Mutex<Vec<(&'static str, BoxFuture<'static, ()>)>>,
     context: Arc<Context>,
     heartbeat_requests: watch::Sender<HeartbeatRequests>,
-    default_profile: watch::Sender<Option<Profile>>,
+    policy_defaults: watch::Sender<Option<(Profile, Duration)>>,
 }
 
 /// The reason that the Kubernetes client tasks stopped unexpectedly.
@@ -100,7 +100,7 @@ impl Edge {
             tasks: Mutex::default(),
             context: Arc::clone(&context),
             heartbeat_requests: watch::Sender::new(HeartbeatRequests::Never),
-            default_profile: watch::Sender::new(None),
+            policy_defaults: watch::Sender::new(None),
         };
         edge.add("events", event_sender.run());
         let handle = edge.add_tasks(&context, &notices, wish, stats);
@@ -117,7 +117,7 @@ impl Edge {
     ) -> EdgeHandle {
         let (health, watch) = watch::channel(WatchHealth::Stale);
         self.add("node watch", nodes::task(context, health, &stats.watch));
-        let policies = policy_watch::run(Arc::clone(context), self.default_profile.subscribe());
+        let policies = policy_watch::run(Arc::clone(context), self.policy_defaults.subscribe());
         self.add("policies", policies);
         let (decisions, task) = writer::task(context, &stats.writer);
         self.add("writer", task);
@@ -185,7 +185,13 @@ impl Edge {
     /// Follows the cluster's `NodeLivenessPolicy` objects; without this call they are ignored.
     /// `default_profile` applies where a policy sets none.
     pub fn with_policies(self, default_profile: Profile) -> Self {
-        self.default_profile.send_replace(Some(default_profile));
+        self.with_policy_defaults(default_profile, Duration::ZERO)
+    }
+
+    /// Like [`Self::with_policies`], with a node mark delay for policies that set none.
+    pub fn with_policy_defaults(self, profile: Profile, node_mark_delay: Duration) -> Self {
+        self.policy_defaults
+            .send_replace(Some((profile, node_mark_delay)));
         self
     }
 

@@ -141,6 +141,33 @@ impl Note {
         }
     }
 
+    /// A node's pods are being marked, and the mark of its Node is delayed.
+    pub(crate) fn pods_only(message: &str) -> Self {
+        Self {
+            kind: "Warning",
+            reason: "NodeMarkDelayed",
+            action: "MarkPodsNotReady",
+            note: format!("Marking the node's pods NotReady: {message}"),
+            same: message.to_owned(),
+            told_max: 1,
+        }
+    }
+
+    /// Only a node's pods would have been marked.
+    pub(crate) fn would_mark_pods(message: &str) -> Self {
+        Self {
+            kind: "Normal",
+            reason: "WouldMarkPodsNotReady",
+            action: "Observe",
+            note: format!(
+                "Observe mode: nothing was changed. In enforce mode swimlet would have marked the \
+                 node's pods NotReady: {message}"
+            ),
+            same: message.to_owned(),
+            told_max: 1,
+        }
+    }
+
     /// A hold was given an end that is no time.
     pub(crate) fn hold_without_end(word: &str) -> Self {
         Self {

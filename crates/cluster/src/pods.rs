@@ -10,6 +10,9 @@
 //! The controller also marks no pods when it turns `Ready=False` into Unknown. So this module marks
 //! pods under any writer's Unknown, if the judge finds the node unreachable.
 //!
+//! While the mark of a Node is delayed, no Unknown guards these writes. Each then needs a decision
+//! that the judge still confirms, and live reads of the Node and its Lease without a new heartbeat.
+//!
 //! A leader that may not write, because of a pause, a hold or observe mode, only lists the pods and
 //! reports the Node as pending. An operator can then finish it through [`manual`].
 //!

@@ -56,9 +56,13 @@ struct Known {
     missing_since: Option<Instant>,
 }
 
-/// Runs the watch. `profile` is the aggregator's own; `None` turns policies off.
-pub(crate) async fn run(context: Arc<Context>, profile: watch::Receiver<Option<Profile>>) {
-    let Some(default_profile) = *profile.borrow() else {
+/// Runs the watch. `defaults` are the aggregator's profile and node mark delay; `None`
+/// turns policies off.
+pub(crate) async fn run(
+    context: Arc<Context>,
+    defaults: watch::Receiver<Option<(Profile, Duration)>>,
+) {
+    let Some(defaults) = *defaults.borrow() else {
         context.pools.send_replace(Some(Arc::default()));
         return std::future::pending().await;
     };
@@ -74,7 +78,7 @@ pub(crate) async fn run(context: Arc<Context>, profile: watch::Receiver<Option<P
     let mut events = ListWatch::new(collection, seed)
         .when_unavailable(unavailable)
         .events();
-    let (mut known, mut applied) = (Known::default(), Pools::new(&[], default_profile));
+    let (mut known, mut applied) = (Known::default(), Pools::new(&[], defaults));
     let (policies, updates) = watch::channel(Vec::new());
     let follow = async {
         let mut recount = tokio::time::interval(COUNT_INTERVAL);
@@ -85,7 +89,7 @@ pub(crate) async fn run(context: Arc<Context>, profile: watch::Receiver<Option<P
                 _ = recount.tick() => !known.policies.is_empty(),
             };
             if changed {
-                policies.send_replace(apply(&context, &known, default_profile, &mut applied));
+                policies.send_replace(apply(&context, &known, defaults, &mut applied));
             }
         }
     };
@@ -177,13 +181,13 @@ impl Known {
 fn apply(
     context: &Context,
     known: &Known,
-    default_profile: Profile,
+    defaults: (Profile, Duration),
     applied: &mut Pools,
 ) -> Vec<(NodeLivenessPolicy, PoolSummary)> {
     let store = &context.store;
     let policies: Vec<_> = known.policies.values().cloned().collect();
     let summaries = pools::summarize(&policies, store.labels_and_marks());
-    let pools = Pools::new(&policies, default_profile);
+    let pools = Pools::new(&policies, defaults);
     if pools != *applied {
         store.set_resolver(pools.clone().into_resolver());
         *applied = pools;

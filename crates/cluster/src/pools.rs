@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use kube::ResourceExt;
 use swimlet_policy::{self as crd, Defaults, NodeLivenessPolicy};
@@ -36,10 +37,14 @@ pub(crate) struct Pools {
     /// Without status and fencing, so that a change to those does not resolve all Nodes again.
     policies: Vec<NodeLivenessPolicy>,
     defaults: Defaults,
+    default_delay: Duration,
 }
 
 impl Pools {
-    pub(crate) fn new(policies: &[NodeLivenessPolicy], default_profile: Profile) -> Self {
+    pub(crate) fn new(
+        policies: &[NodeLivenessPolicy],
+        (default_profile, default_delay): (Profile, Duration),
+    ) -> Self {
         let settings = |policy: &NodeLivenessPolicy| {
             let mut spec = policy.spec.clone();
             spec.fencing = None;
@@ -55,7 +60,11 @@ impl Pools {
             },
         };
         let policies = policies.iter().map(settings).collect();
-        Self { policies, defaults }
+        Self {
+            policies,
+            defaults,
+            default_delay,
+        }
     }
 
     pub(crate) fn into_resolver(self) -> PolicyResolver {
@@ -72,6 +81,7 @@ impl Pools {
             mode(resolved.mode(self.defaults)),
             profile(resolved.profile(self.defaults)),
         );
+        settings.node_mark_delay = resolved.node_mark_delay(self.default_delay);
         for policy in resolved.policies() {
             if let Some(max_marked) = policy.spec.max_marked {
                 let (name, mode) = (policy.name_any(), mode(policy.spec.mode));
@@ -170,7 +180,10 @@ mod tests {
         let nodes = [("a", true), ("a b", false), ("b", false), ("x", true)];
         let nodes = nodes.map(|(keys, is_marked)| (labels(keys), is_marked));
         let summaries = summarize(&policies, nodes.into_iter());
-        (Pools::new(&policies, Profile::Cautious), summaries)
+        (
+            Pools::new(&policies, (Profile::Cautious, Duration::ZERO)),
+            summaries,
+        )
     }
 
     #[test]
@@ -202,6 +215,20 @@ mod tests {
         assert_eq!(summaries[0].overlaps_with, BTreeSet::from(["b".to_owned()]));
     }
 
+    #[test]
+    fn a_node_gets_the_longest_delay_of_its_policies() {
+        let delayed = |seconds| json!({ "mode": "Enforce", "nodeMarkDelaySeconds": seconds });
+        let policies = [
+            policy("none", "none", delayed(0)),
+            policy("long", "long", delayed(60)),
+            policy("unset", "unset", json!({ "mode": "Enforce" })),
+        ];
+        let pools = Pools::new(&policies, (Profile::Default, Duration::from_secs(40)));
+        let delay = |keys| pools.resolve(&labels(keys)).unwrap().node_mark_delay;
+        let delays = ["none", "unset", "none unset", "none long unset"].map(delay);
+        assert_eq!(delays, [0, 40, 40, 60].map(Duration::from_secs));
+    }
+
     /// Guards the Node store's lock: every status write would otherwise resolve all Nodes again.
     #[test]
     fn status_and_fencing_are_no_change_of_settings() {
@@ -209,7 +236,7 @@ mod tests {
         let mut new = policy("a", "a", json!({ "mode": "Enforce", "fencing": {} }));
         new.metadata.generation = Some(2);
         new.status = Some(crd::NodeLivenessPolicyStatus::default());
-        let settings = |policy| Pools::new(&[policy], Profile::Default);
+        let settings = |policy| Pools::new(&[policy], (Profile::Default, Duration::ZERO));
         assert_eq!(settings(old), settings(new));
     }
 }

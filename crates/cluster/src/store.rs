@@ -12,12 +12,13 @@ mod outage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use jiff::Timestamp;
 use swimlet_protocol::NodeName;
-use swimlet_verdict::{NodeRef, NodeSeen, NodeUid, Policy};
+use swimlet_verdict::{Decision, NodeRef, NodeSeen, NodeUid, Policy};
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 use self::labels::{InternedLabels, Interner};
 use self::outage::OutageState;
@@ -133,7 +134,9 @@ impl NodeStore {
         entry.heartbeat = ready.and_then(|ready| ready.heartbeat);
         let hold_changed = entry.set_hold(seen, view);
         let outage = ready.and_then(|ready| Outage::new(&seen.node, ready));
-        if entry.set_outage(outage) || (hold_changed && entry.outage.is_some()) {
+        // The judge ends an outage that rests on its decision, unless the Node becomes Unknown.
+        let keeps = outage.is_none() && entry.outage.as_ref().is_some_and(|it| it.is_pods_only());
+        if (!keeps && entry.set_outage(outage)) || (hold_changed && entry.outage.is_some()) {
             self.outages_changed.notify_one();
         }
         state.interner.assign(&mut entry.labels, view.labels());
@@ -307,6 +310,7 @@ impl NodeStore {
             node: node.clone(),
             transition,
             ours: true,
+            decision: None,
         };
         let mut state = lock(&self.state);
         if state
@@ -314,6 +318,43 @@ impl NodeStore {
             .is_some_and(|it| it.set_outage(Some(outage)))
         {
             self.outages_changed.notify_one();
+        }
+    }
+
+    /// Starts marking pods on a decision, unless the Node has become Unknown.
+    pub(crate) fn begin_pod_mark(&self, decision: &Decision) {
+        let outage = Outage {
+            node: decision.node.clone(),
+            transition: None,
+            ours: false,
+            decision: Some(Arc::new(decision.clone())),
+        };
+        if let Some(entry) = lock(&self.state).get(&decision.node)
+            && entry.outage.as_ref().is_none_or(|it| it.is_pods_only())
+            && entry.set_outage(Some(outage))
+        {
+            self.outages_changed.notify_one();
+        }
+    }
+
+    /// Ends what [`Self::begin_pod_mark`] started.
+    pub(crate) fn end_pod_mark(&self, node: &NodeRef) {
+        if let Some(entry) = lock(&self.state).get(node)
+            && entry.outage.take_if(|it| it.is_pods_only()).is_some()
+        {
+            self.outages_changed.notify_one();
+        }
+    }
+
+    /// Renews each decision to mark pods that `is_current`, and ends the others.
+    pub(crate) fn confirm_pod_marks(&self, mut is_current: impl FnMut(&NodeRef) -> bool) {
+        // The callback runs without the lock.
+        for node in self.select(OutageState::is_pods_only, |it| it.node.clone()) {
+            if !is_current(&node) {
+                self.end_pod_mark(&node);
+            } else if let Some(state) = lock(&self.state).outage(&node) {
+                state.confirmed = Instant::now();
+            }
         }
     }
 
@@ -361,18 +402,21 @@ impl NodeStore {
         BTreeMap::from_iter(self.select(wanted, |it| (it.node.uid.clone(), it.clone())))
     }
 
-    /// Returns the failed Nodes whose pods are pending.
+    /// Returns the failed Nodes that are Unknown and whose pods are pending.
     pub(crate) fn pending(&self) -> Vec<NodeRef> {
-        let wanted = |state: &OutageState| state.is_failed() && state.pods == Pods::Pending;
+        let wanted = |state: &OutageState| {
+            state.is_failed() && !state.is_pods_only() && state.pods == Pods::Pending
+        };
         self.select(wanted, |it| it.node.clone())
     }
 
-    /// Returns whether the Node is still failed with this condition, is in enforce mode, and is
+    /// Returns whether the Node is still failed with this outage, is in enforce mode, and is
     /// neither held nor spared.
     pub(crate) fn may_mark_pods(&self, outage: &Outage) -> bool {
         lock(&self.state).get(&outage.node).is_some_and(|entry| {
-            let is_due =
-                |it: &OutageState| it.outage == *outage && it.is_failed() && !it.is_spared();
+            let is_due = |it: &OutageState| {
+                it.outage == *outage && it.is_failed() && !it.is_spared() && !it.is_stale()
+            };
             entry.outage.as_deref().is_some_and(is_due)
                 && entry.hold.is_none()
                 && self.mode_of(entry.policy.as_deref()) == Mode::Enforce

@@ -14,7 +14,7 @@
 
 mod attempt;
 #[cfg(test)]
-mod fixtures;
+pub(crate) mod fixtures;
 pub mod machine;
 mod overtaken;
 mod queue;
@@ -53,6 +53,10 @@ pub struct WriterStats {
     pub written: AtomicU64,
     /// Conditions that `observe` would have written.
     pub would_write: AtomicU64,
+    /// Decisions passed to the pod marker, because the Node's mark is delayed.
+    pub pods_only: AtomicU64,
+    /// Decisions that `observe` would have passed to the pod marker.
+    pub would_mark_pods: AtomicU64,
     /// Decisions returned unwritten because they had been queued too long.
     pub aged: AtomicU64,
     /// Decisions that a live read showed to be superseded.

@@ -140,6 +140,7 @@ impl Loopback {
         Ok(aggregator::Spec {
             host: Some(node),
             profile: Profile::Default,
+            node_mark_delay: Duration::ZERO,
             edge: EdgeConfig {
                 cluster: self.cluster.clone(),
                 mode: Mode::Enforce,

@@ -52,6 +52,11 @@ pub struct NodeLivenessPolicySpec {
     /// Cautious (15 s). If unset, the aggregators' profile applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub profile: Option<Profile>,
+    /// How long after a failure began the Node is marked Ready=Unknown. Its pods are marked NotReady
+    /// without this delay. If unset, the aggregators' node-mark-delay applies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>", range(min = 0, max = 300))]
+    pub node_mark_delay_seconds: Option<u32>,
     /// How many nodes of the pool may be marked on their peers' evidence alone: a count, or a
     /// percentage that rounds up. It delays further marks and does not cap them: a node is marked
     /// beyond the limit once its kubelet has left a heartbeat request unanswered for 15 s, or has

@@ -1,6 +1,7 @@
 //! Finds the settings that apply to one node.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::{Fencing, Mode, NodeLivenessPolicy, Profile};
 
@@ -57,6 +58,16 @@ impl<'a> Resolved<'a> {
         let of = |policy: &&NodeLivenessPolicy| policy.spec.profile.unwrap_or(defaults.profile);
         let profiles = self.policies.iter().map(of);
         profiles.max().unwrap_or(defaults.profile)
+    }
+
+    /// Returns the longest node mark delay of the node's policies. `default` is the aggregators'.
+    #[must_use]
+    pub fn node_mark_delay(&self, default: Duration) -> Duration {
+        let of = |policy: &&NodeLivenessPolicy| {
+            let seconds = policy.spec.node_mark_delay_seconds;
+            seconds.map_or(default, |it| Duration::from_secs(it.into()))
+        };
+        self.policies.iter().map(of).max().unwrap_or(default)
     }
 
     /// Returns the policy that fences the node. It must be the node's only policy, and must not be

@@ -15,6 +15,7 @@ use swimlet_cluster::election::state::Action;
 use swimlet_cluster::fault::Fault;
 use swimlet_cluster::leases::{LEASE_READS_MAX, READS_AT_ONCE};
 use swimlet_cluster::regime::{self, Look, Observer};
+use swimlet_cluster::writer::machine::End;
 use swimlet_cluster::writer::schedule::{Ended, LOOK_EVERY, Schedule};
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::aggregator::Output;
@@ -496,6 +497,17 @@ impl KubeClient {
                 self.call(env, api, Call::Write(attempt), operation);
             }
             attempt::Next::Done(decision, end) => {
+                // Workload pods are not modelled, so they are all marked as the attempt ends.
+                if matches!(end, End::PodsOnly(_))
+                    && let Some(node) = env.hosts.named(&decision.node.name)
+                {
+                    env.record(What::PodsMarked {
+                        by: self.me,
+                        node,
+                        evidence_began: self.clock.global(decision.evidence.began),
+                        kubelet_wrote: api.store().kubelet_wrote(node),
+                    });
+                }
                 let ended = self.writes.ended(self.now(env), *decision, end.outcome());
                 if let Ended::Tell(decision, outcome) = ended {
                     return vec![Task::ReportWrite(decision, outcome)];
@@ -506,7 +518,7 @@ impl KubeClient {
     }
 
     fn report_write(&self, env: &mut Env, decision: Decision, outcome: WriteOutcome) -> Vec<Task> {
-        if outcome != WriteOutcome::Written
+        if !matches!(outcome, WriteOutcome::Written | WriteOutcome::PodsOnly)
             && let Some(node) = env.hosts.named(&decision.node.name)
         {
             let by = self.me;

@@ -1,7 +1,8 @@
 //! What must hold in every run, whatever goes wrong in it.
 //!
 //! Each invariant is a checker over the records and the ground truth. The first three are those of
-//! `swimlet-checker`, which lists their exemptions. The others have none.
+//! `swimlet-checker`, which lists their exemptions. The others have none. A mark of pods alone is held
+//! to `NotWrong`, `NotHasty`, `Fresh` and `Obedient`, like the mark of a Node.
 //!
 //! | invariant | says |
 //! | --- | --- |
@@ -11,6 +12,7 @@
 //! | [`Name::Fresh`] | the evidence of every mark began after the kubelet's last status update |
 //! | [`Name::Once`] | one piece of evidence leads to one mark, by one aggregator |
 //! | [`Name::Obedient`] | a pause and a hold stop marks |
+//! | [`Name::Delayed`] | a Node is not marked before the node mark delay has passed |
 //! | [`Name::Newest`] | a member's entry for another does not stay older than it once was |
 //! | [`Name::Healed`] | every live member of a quiet network is seen by all |
 //! | [`Name::Recovered`] | in a quiet network an aggregator leads, and finds healthy nodes alive |
@@ -74,6 +76,8 @@ pub enum Name {
     NotWrong,
     /// [`swimlet_checker::Rule::NotHasty`].
     NotHasty,
+    /// No Node is marked before its failure is as old as the node mark delay.
+    Delayed,
 }
 
 /// What is true of a node now, besides its [`Truth`].
@@ -254,6 +258,7 @@ impl Invariants {
                 Box::new(writes::Fresh),
                 Box::new(writes::Once::default()),
                 Box::new(writes::Obedient::default()),
+                Box::new(writes::Delayed),
                 Box::new(mesh::Newest::default()),
                 Box::new(mesh::Healed::default()),
                 Box::new(recovered::Recovered::default()),
@@ -321,6 +326,7 @@ impl Name {
             Self::NotLater => "not_later",
             Self::NotWrong => "not_wrong",
             Self::NotHasty => "not_hasty",
+            Self::Delayed => "delayed",
         }
     }
 }

@@ -136,6 +136,17 @@ pub enum What {
         /// When the kubelet last wrote the Node's status.
         kubelet_wrote: Option<Moment>,
     },
+    /// An aggregator marked a node's pods, and left its Node unchanged.
+    PodsMarked {
+        /// The aggregator that marked the pods.
+        by: MemberId,
+        /// The node whose pods were marked.
+        node: NodeId,
+        /// When the evidence began, on the world's clock.
+        evidence_began: Moment,
+        /// When the kubelet last wrote the Node's status.
+        kubelet_wrote: Option<Moment>,
+    },
     /// A decision was not written.
     NotWritten {
         /// The aggregator that made the decision.

@@ -17,6 +17,9 @@ pub struct Topology {
     pub aggregators: u16,
     /// How fast and how cautious the judges are.
     pub profile: Profile,
+    /// How long after a failure began its Node is marked. Above 50 s, marks may miss the deadline of
+    /// the invariant `not_later`.
+    pub node_mark_delay: Span,
     /// `nodeLeaseDurationSeconds`; zero: kubelets write no Lease.
     pub lease: Span,
     /// The kubelets' `nodeStatusReportFrequency`; at least 10 s.
@@ -206,6 +209,7 @@ impl Default for Topology {
             zones: 3,
             aggregators: 3,
             profile: Profile::Default,
+            node_mark_delay: Span::ZERO,
             lease: Span::from_secs(40),
             status_report: Span::from_secs(300),
             in_tree_grace: Span::ZERO,

@@ -204,6 +204,13 @@ fn each_rule_has_a_scenario_that_fails_without_it() {
     assert_eq!(needless, []);
 }
 
+#[test]
+fn without_the_node_mark_delay_a_brief_outage_marks_the_node() {
+    let mut scenario = file("delay-cable-out");
+    scenario.topology.node_mark_delay = Span::ZERO;
+    assert_eq!(run(&scenario, 1).unwrap().summary.writes.len(), 3);
+}
+
 /// Without a guard the invariants see it too: they are what exploration judges by.
 #[test]
 fn invariants_see_what_a_missing_guard_lets_through() {

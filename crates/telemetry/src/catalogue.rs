@@ -146,11 +146,12 @@ catalogue! {
     QUEUE_DROPS = All Counter "swimlet_queue_dropped_total" { "queue": QUEUES } "Items dropped because an internal queue was full.";
     LEADER = Aggregators Gauge "swimlet_aggregator_leader" {} "1 if this aggregator holds the leader election Lease, otherwise 0.";
     NODES = Aggregators Gauge "swimlet_nodes" { "verdict": STANDINGS } "Nodes by verdict. Use the leader's values; those of other aggregators lag.";
-    DECISIONS = Aggregators Counter "swimlet_decisions_total" { "verdict": VERDICTS } "Decisions about nodes, by verdict.";
-    WRITES = Aggregators Counter "swimlet_condition_writes_total" { "outcome": &["written", "would_write", "aged", "superseded", "conflict", "gone", "failed"] } "Decisions to mark a node Ready=Unknown, by outcome.";
+    DECISIONS = Aggregators Counter "swimlet_decisions_total" { "verdict": VERDICTS } "Decisions about nodes, by verdict, except those to mark only pods.";
+    WRITES = Aggregators Counter "swimlet_condition_writes_total" { "outcome": &["written", "would_write", "pods_only", "would_mark_pods", "aged", "superseded", "conflict", "gone", "failed"] } "Decisions to mark a node or only its pods, by outcome.";
     WRITE_TIME = Aggregators Histogram "swimlet_write_seconds" {} "Seconds from a decision until the Node has Ready=Unknown.";
-    PODS_MARKED = Aggregators Counter "swimlet_pods_marked_total" {} "Pods on marked nodes that swimlet set to NotReady.";
+    PODS_MARKED = Aggregators Counter "swimlet_pods_marked_total" {} "Pods on failed nodes that swimlet set to NotReady.";
     PODS_PENDING = Aggregators Gauge "swimlet_pods_pending_nodes" {} "Failed nodes that are Ready=Unknown and still have Ready pods. Standby aggregators report 0.";
+    MARK_DELAYED = Aggregators Gauge "swimlet_mark_delayed_nodes" {} "Failed nodes of which only the pods are marked, or would be in observe mode. Standby aggregators report 0.";
     BRAKE = Aggregators Gauge "swimlet_brake_engaged" { "brake": &["minority", "share", "graded", "covered-by-none"] } "1 while the circuit breaker is tripped and restricts which nodes can be marked. `share`: a pool has reached its `maxMarked`. `covered-by-none` only warns that most agents shut down.";
     SHARED_CAUSE = Aggregators Gauge "swimlet_shared_cause_nodes" {} "Nodes that lack proof of life from a shared cause, and are not marked for it; 0 without one.";
     NOTICES = Aggregators Counter "swimlet_notices_total" { "kind": NOTICES_OF_THE_JUDGE } "Notable events that the leader logged, by kind.";

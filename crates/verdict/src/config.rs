@@ -17,6 +17,9 @@ pub struct Config {
     pub me: MemberKey,
     /// No longer used: the cluster has no limit on marked nodes besides those of its pools.
     pub brake_share_max: Percent,
+    /// How long after a failure began its Node is marked, for nodes without a [`crate::Policy`].
+    /// Pods do not wait for it.
+    pub node_mark_delay: Duration,
 }
 
 /// A detection profile: the trade-off between detection time and the risk of false positives.
@@ -48,6 +51,7 @@ impl Config {
             profile: Profile::Default,
             me,
             brake_share_max: constants::BRAKE_SHARE_MAX,
+            node_mark_delay: Duration::ZERO,
         }
     }
 }

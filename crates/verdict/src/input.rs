@@ -271,6 +271,10 @@ pub enum WriteOutcome {
     Gone,
     /// The write failed, or its outcome is unknown.
     Failed,
+    /// The node's pods are being marked, and its Node was left unchanged.
+    PodsOnly,
+    /// Only the pods would have been marked, but the aggregator is in observe mode.
+    WouldMarkPods,
 }
 
 /// The share of the cluster's nodes that an aggregator sees alive.

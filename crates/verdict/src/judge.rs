@@ -2,10 +2,12 @@
 //!
 //! [`Judge`] coordinates parts that each own their state. [`reports`] handles what mesh members
 //! report, and [`updates`] what the API server reports. [`tick`] runs the parts in order, [`settle`]
-//! decides about one node, and [`withdraw`] withdraws a decision.
+//! decides about one node, and [`withdraw`] withdraws a decision. [`pod_mark`] follows a mark of
+//! pods whose Node must wait.
 
 mod explain;
 mod pause;
+mod pod_mark;
 mod policy;
 mod proofs;
 mod reports;
@@ -350,6 +352,10 @@ impl Judge {
             _ => rules::judge(&self.view(), node)
                 .map_or_else(String::new, |found| found.evidence.summary()),
         };
+        let summary = match node.pod_mark {
+            Some(mark) => format!("{} {summary}", self.describe_pod_mark(node, mark)),
+            None => summary,
+        };
         Standing {
             node: node.seen.node.clone(),
             key: node.seen.key,
@@ -364,6 +370,7 @@ impl Judge {
             in_maintenance: node.seen.hold || node.seen.deleting || !node.seen.lifecycle.is_empty(),
             heard: node.agent.heard,
             summary,
+            node_mark_in: node.pod_mark.map(|mark| self.delay_left(node, mark)),
         }
     }
 

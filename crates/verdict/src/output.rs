@@ -1,5 +1,7 @@
 //! The judge's outputs: decisions, requests and notices.
 
+use std::time::Duration;
+
 use swimlet_protocol::frame::VerifySubject;
 use swimlet_protocol::{MemberKey, NodeName};
 
@@ -66,6 +68,9 @@ pub struct Decision {
     pub evidence: Evidence,
     /// The rule that produced the verdict.
     pub rule: Rule,
+    /// What remains of the node mark delay. If it is set, only the node's pods are to be marked, and
+    /// the Node needs a later decision.
+    pub node_mark_in: Option<Duration>,
 }
 
 impl Decision {

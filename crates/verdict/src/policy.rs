@@ -1,6 +1,7 @@
 //! The policy of a pool of nodes: its mode, its profile and its limit on marked nodes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::config::{Percent, Profile};
 use crate::mode::Mode;
@@ -13,6 +14,8 @@ pub struct Policy {
     pub mode: Mode,
     /// The detection profile for the node.
     pub profile: Profile,
+    /// How long after a failure began the Node is marked. Pods do not wait for it.
+    pub node_mark_delay: Duration,
     /// The first of the node's [`Self::pools`]; `None` if there is no limit.
     pub pool: Option<Pool>,
     other_pools: Vec<Pool>,
@@ -50,6 +53,7 @@ impl Policy {
         Self {
             mode,
             profile,
+            node_mark_delay: Duration::ZERO,
             pool: None,
             other_pools: Vec::new(),
         }
@@ -58,8 +62,11 @@ impl Policy {
     /// Puts the node in the pool `name`, of which at most `max_marked` nodes are marked at once, and
     /// in no other.
     #[must_use]
-    pub fn in_pool(self, name: &str, max_marked: Limit) -> Self {
-        Self::new(self.mode, self.profile).also_in_pool(name, max_marked, self.mode)
+    pub fn in_pool(mut self, name: &str, max_marked: Limit) -> Self {
+        self.pool = None;
+        self.other_pools.clear();
+        let mode = self.mode;
+        self.also_in_pool(name, max_marked, mode)
     }
 
     /// Adds the node to one more pool, whose own mode is `mode`. Every pool's limit applies.

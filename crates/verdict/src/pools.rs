@@ -38,7 +38,7 @@ impl Pools {
             for pool in node.pools() {
                 if let Some(counts) = self.counts.get_mut(&pool.name) {
                     counts.nodes += 1;
-                    counts.marked += usize::from(node.is_marked() && uses_limit(node, pool));
+                    counts.marked += usize::from(node.has_any_mark() && uses_limit(node, pool));
                 }
             }
         }
@@ -59,7 +59,7 @@ impl Pools {
         let mut pools = node.pools().filter(|pool| uses_limit(node, pool));
         pools.any(|pool| {
             let counts = self.counts.get(&pool.name).copied().unwrap_or_default();
-            counts.marked + usize::from(!node.is_marked()) > pool.max_marked.of(counts.nodes)
+            counts.marked + usize::from(!node.has_any_mark()) > pool.max_marked.of(counts.nodes)
         })
     }
 }

@@ -378,7 +378,8 @@ fn round_interval(view: &View<'_>, node: &Node, case: &Suspicion) -> Duration {
         .tls
         .is_some_and(|tls| asked_last.is_none_or(|asked| tls >= asked));
     let settled = node.is_marked() || node.cut_off.is_some();
-    let old = now.since(case.fast_since) >= FAST_ROUNDS_FOR;
+    // The Node's mark at the end of its delay needs evidence as recent as the pods' mark did.
+    let old = now.since(case.fast_since) >= FAST_ROUNDS_FOR && !node.has_current_pod_mark();
     let only_left = node.agent.left.is_some() && case.accusers_len() == 0;
     let waits = case.awaits_majority(now);
     let left_recently = |left| now.since(left) <= ALL_LEFT_WITHIN;

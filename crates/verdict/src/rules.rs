@@ -5,6 +5,8 @@
 //! see comes from [`View::assess`], and what the kubelet does from [`View::doubt`] and
 //! [`View::kubelet_is_silent`].
 
+use std::time::Duration;
+
 use swimlet_protocol::Moment;
 
 use crate::assess::{Assessment, Doubt, Support, View};
@@ -253,6 +255,25 @@ pub(crate) fn hold(view: &View<'_>, node: &Node, found: &Assessment) -> Option<R
     } else {
         zones_disagree(view, node, found).then_some(Rule::BrakeGraded)
     }
+}
+
+/// **Node mark delay:** the Node waits until the failure is `delay` old, and its pods do not. Returns
+/// the time that remains, if any.
+///
+/// A host may fall silent long after its kubelet failed. The slower rules then date the failure, so
+/// that the delay does not make them slower.
+pub(crate) fn node_mark_in(
+    view: &View<'_>,
+    node: &Node,
+    found: &Assessment,
+    delay: Duration,
+) -> Option<Duration> {
+    let left = delay.checked_sub(found.evidence.stood)?;
+    let slower = [no_proof_of_life, dead_kubelet_port].into_iter();
+    let is_older = slower
+        .filter_map(|rule| rule(view, node, Some(found)))
+        .any(|it| it.is_due && it.evidence.stood >= delay);
+    (!left.is_zero() && !is_older).then_some(left)
 }
 
 /// **Operator:** a hold on the node, or a pause.

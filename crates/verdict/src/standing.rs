@@ -1,5 +1,7 @@
 //! Node status and counters, for the status page, metrics and `explain`.
 
+use std::time::Duration;
+
 use swimlet_protocol::{MemberKey, Moment};
 
 use crate::node::NodeRef;
@@ -28,6 +30,9 @@ pub struct Standing {
     pub heard: Option<Moment>,
     /// A human-readable summary of the node's state.
     pub summary: String,
+    /// What remains of the node mark delay, while only the node's pods are marked, or would be in
+    /// observe mode.
+    pub node_mark_in: Option<Duration>,
 }
 
 /// The judge's counters since its creation, and its current gauges.

@@ -48,6 +48,7 @@ pub(crate) struct Node {
     /// When its kubelet last took an Unknown of ours back.
     pub(crate) came_back: Option<Moment>,
     pub(crate) writing: Option<Writing>,
+    pub(crate) pod_mark: Option<PodMark>,
     /// When past episodes were written, oldest first; at most [`EPISODES_KEPT`].
     pub(crate) episodes: VecDeque<Moment>,
     pub(crate) observers: Vec<MemberKey>,
@@ -85,8 +86,24 @@ pub(crate) struct CutOff {
 pub(crate) struct Writing {
     pub(crate) episode: u64,
     pub(crate) verdict: Verdict,
+    /// When the decision's evidence began.
+    pub(crate) began: Moment,
     pub(crate) at: Moment,
     pub(crate) state: WriteState,
+}
+
+/// A mark of a node's pods while the mark of its Node is delayed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PodMark {
+    pub(crate) verdict: Verdict,
+    /// When the decision's evidence began.
+    pub(crate) began: Moment,
+    /// When the decision was made or withdrawn.
+    pub(crate) at: Moment,
+    /// False if observe mode only reported it.
+    pub(crate) is_enforced: bool,
+    /// Whether nothing has forbidden the decision since. Only then may further pods be marked.
+    pub(crate) is_current: bool,
 }
 
 /// How far a decision got.
@@ -138,6 +155,7 @@ impl Node {
             cut_off: None,
             came_back: None,
             writing: None,
+            pod_mark: None,
             episodes: VecDeque::new(),
             observers: Vec::new(),
             observers_old: false,
@@ -230,6 +248,16 @@ impl Node {
         shown || on_its_way
     }
 
+    /// Whether swimlet has marked it or only its pods, or is about to.
+    pub(crate) fn has_any_mark(&self) -> bool {
+        self.is_marked() || self.pod_mark.is_some()
+    }
+
+    /// Whether its pods are marked on a decision that still holds.
+    pub(crate) fn has_current_pod_mark(&self) -> bool {
+        self.pod_mark.is_some_and(|mark| mark.is_current)
+    }
+
     /// Whether it has a Ready condition that a write would change. Without one it is left to the
     /// startup grace.
     pub(crate) fn can_become_unknown(&self) -> bool {
@@ -295,6 +323,7 @@ impl Node {
     pub(crate) fn is_open(&self) -> bool {
         self.suspicion.is_some()
             || self.checks.is_failing()
+            || self.pod_mark.is_some()
             || self
                 .writing
                 .is_some_and(|writing| writing.state != WriteState::Shown)

@@ -3,6 +3,7 @@
 
 mod chaos;
 mod crash;
+mod delay;
 mod doubt;
 mod fake_cluster;
 mod fallback;

@@ -159,6 +159,7 @@ impl Cluster {
             },
             host: Some(format!("node-{index}").parse().unwrap()),
             profile: Profile::Default,
+            node_mark_delay: Duration::ZERO,
             edge: EdgeConfig {
                 cluster,
                 mode: Mode::Enforce,

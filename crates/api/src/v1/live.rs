@@ -50,6 +50,8 @@ pub struct Head {
     pub brakes: Vec<String>,
     /// How many nodes lack proof of life from a shared cause; null unless there is one.
     pub shared_cause: Option<u64>,
+    /// How many failed nodes have only their pods marked, or would in observe mode.
+    pub pods_only: u64,
     /// The state of its Kubernetes client.
     pub edge: EdgeStatus,
     /// Nodes seen alive, out of `seen_of`.

@@ -105,7 +105,13 @@ impl EdgeHandle {
         if decision.verdict == Verdict::Alive {
             self.store.spare(&decision.node);
         }
-        self.decisions.put(decision, policy).map_err(|decision| {
+        let withdrawn = (decision.verdict.reason().is_none()).then(|| decision.node.clone());
+        let queued = self.decisions.put(decision, policy);
+        // After the withdrawal, so that an attempt in progress cannot start the marking again.
+        if let Some(node) = withdrawn {
+            self.store.end_pod_mark(&node);
+        }
+        queued.map_err(|decision| {
             Box::new(Input::Written {
                 node: decision.node,
                 episode: decision.episode,
@@ -150,6 +156,12 @@ impl EdgeHandle {
     /// regularly.
     pub fn confirm_unreachable(&self, is_unreachable: impl FnMut(&NodeRef) -> bool) {
         self.store.confirm(is_unreachable);
+    }
+
+    /// Calls `is_current` for each Node with a decision to mark only its pods. A `false` ends the
+    /// marking, and it stops 3 s after the last `true`, so call this regularly.
+    pub fn confirm_pod_marks(&self, is_current: impl FnMut(&NodeRef) -> bool) {
+        self.store.confirm_pod_marks(is_current);
     }
 
     /// Returns the failed Nodes whose pods are still Ready; `None` unless this aggregator leads,

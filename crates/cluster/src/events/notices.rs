@@ -163,7 +163,7 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
             )
         }
         Notice::TakenBack { node } => {
-            let text = "The kubelet reverted Ready=Unknown, but the node is still unreachable from \
+            let text = "The kubelet reverted swimlet's mark, but the node is still unreachable from \
                         its peers. Check the network between the nodes.";
             (
                 About::Node(node),

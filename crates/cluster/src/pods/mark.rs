@@ -7,12 +7,14 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Api, ListParams, Patch, PatchParams, VersionMatch};
 use kube::{Client, Resource, ResourceExt};
 use serde::Deserialize;
 use serde_json::json;
+use swimlet_verdict::Decision;
 use tokio::time::Instant;
 
 use super::{PODS_AT_ONCE, PodStats};
@@ -20,9 +22,11 @@ use crate::FIELD_MANAGER;
 use crate::context::Context;
 use crate::events::Note;
 use crate::fault::{self, Fault};
+use crate::lease::{self, NODE_LEASE_NAMESPACE};
 use crate::mode::Mode;
 use crate::node::{NodeView, slim_metadata};
 use crate::store::{Outage, Pods};
+use crate::writer::{overtaken, renewed};
 
 /// Longest time from a look at the Node to a pod's patch on the strength of it. A live kubelet
 /// that takes our Unknown back is believed within this time, also while the watch lags.
@@ -185,8 +189,8 @@ impl Pass<'_> {
         failed.map_or(Ok(Marked::All { pods: marked }), Err)
     }
 
-    /// Reads the Node live. Returns when the read began, if the same Node has the same Unknown and
-    /// neither a hold nor observe mode applies.
+    /// Reads the Node live. Returns when the read began, if the same Node has the same Unknown, or
+    /// has sent no heartbeat since the decision, and neither a hold nor observe mode applies.
     async fn still_failed(&self) -> Result<Option<Instant>, Fault> {
         let nodes: Api<NodeView> = Api::all(self.client.clone());
         let name = self.outage.node.name.as_str();
@@ -200,8 +204,28 @@ impl Pass<'_> {
             let policy = store.resolve(view.labels());
             view.is_held() || store.mode_of(policy.as_ref()) != Mode::Enforce
         });
-        let same = Outage::of(&view).as_ref() == Some(self.outage);
+        let same = match &self.outage.decision {
+            Some(decision) => self.is_unrefuted(&view, decision).await?,
+            None => Outage::of(&view).as_ref() == Some(self.outage),
+        };
         Ok((same && !blocked).then_some(asked))
+    }
+
+    /// Makes the checks that precede a Node's mark: against the live Node, then its live Lease.
+    async fn is_unrefuted(&self, view: &NodeView, decision: &Decision) -> Result<bool, Fault> {
+        let seen = self.aggregator.map(|it| view.seen(&it.config.cluster));
+        if !matches!(seen, Some(Ok(seen)) if overtaken(&seen, decision).is_none()) {
+            return Ok(false);
+        }
+        if decision.evidence.lease.is_none() {
+            return Ok(true);
+        }
+        let leases: Api<Lease> = Api::namespaced(self.client.clone(), NODE_LEASE_NAMESPACE);
+        match fault::timed(CALL_TIMEOUT, leases.get(decision.node.name.as_str())).await {
+            Ok(lease) => Ok(!renewed(&lease::renewed(&lease, None), decision)),
+            Err(Fault::NotFound) => Ok(true),
+            Err(fault) => Err(fault),
+        }
     }
 
     async fn mark_pod(&self, checked: Instant, mut pod: PodView) -> Result<Pod, Fault> {

@@ -2,10 +2,13 @@
 //!
 //! A Node is *failed* if swimlet set its Unknown, or if another writer did and the judge currently
 //! finds the node unreachable. Only the pods of failed Nodes are marked.
+//!
+//! While the mark of a Node is delayed, the judge's decision takes the place of the condition.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use swimlet_verdict::{NodeRef, ReadyCondition, ReadyStatus};
+use swimlet_verdict::{Decision, NodeRef, ReadyCondition, ReadyStatus};
 use tokio::time::Instant;
 
 use crate::node::NodeView;
@@ -14,7 +17,11 @@ use crate::node::NodeView;
 /// the Unknown within about 10 s.
 pub const SPARED_FOR: Duration = Duration::from_secs(30);
 
-/// One `Ready=Unknown` condition of one Node.
+/// How long a decision permits pod writes unless the judge confirms it again. That happens at least
+/// every 2 s, so only a stalled judge lets it expire.
+const CONFIRMED_FOR: Duration = Duration::from_secs(3);
+
+/// One `Ready=Unknown` condition of one Node, or one decision to mark only its pods.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outage {
     pub(crate) node: NodeRef,
@@ -22,6 +29,8 @@ pub(crate) struct Outage {
     pub(crate) transition: Option<i64>,
     /// Whether swimlet set the condition.
     pub(crate) ours: bool,
+    /// The decision, if the Node is not Unknown yet.
+    pub(crate) decision: Option<Arc<Decision>>,
 }
 
 /// What is known about the pods of an Unknown Node.
@@ -41,6 +50,8 @@ pub(super) struct OutageState {
     pub(super) outage: Outage,
     /// Whether the judge finds the node unreachable. Used only for another writer's Unknown.
     pub(super) unreachable: bool,
+    /// When the judge last confirmed [`Outage::decision`].
+    pub(super) confirmed: Instant,
     pub(super) pods: Pods,
     spared_until: Option<Instant>,
 }
@@ -56,6 +67,7 @@ impl Outage {
             node: node.clone(),
             transition: ready.transition,
             ours: ready.ours,
+            decision: None,
         })
     }
 }
@@ -70,16 +82,26 @@ impl OutageState {
             },
             outage,
             unreachable: false,
+            confirmed: Instant::now(),
             spared_until: None,
         }
     }
 
     pub(super) const fn is_failed(&self) -> bool {
-        self.outage.ours || self.unreachable
+        self.outage.ours || self.unreachable || self.is_pods_only()
+    }
+
+    pub(super) const fn is_pods_only(&self) -> bool {
+        self.outage.decision.is_some()
+    }
+
+    /// Whether the outage rests on a decision that the judge has not confirmed lately.
+    pub(super) fn is_stale(&self) -> bool {
+        self.is_pods_only() && self.confirmed.elapsed() > CONFIRMED_FOR
     }
 
     pub(super) fn awaits_verdict(&self) -> bool {
-        !self.outage.ours && self.pods != Pods::Done
+        !self.outage.ours && !self.is_pods_only() && self.pods != Pods::Done
     }
 
     /// Leaves the pods alone for [`SPARED_FOR`], once per outage.

@@ -141,3 +141,21 @@ fn nodes_share_labels_and_leave_none_behind() {
     }
     assert_eq!(labels(), 0);
 }
+
+/// Guards pods against a judge that has stalled.
+#[tokio::test(start_paused = true)]
+async fn a_decision_permits_pod_writes_only_while_it_is_confirmed() {
+    let store = NodeStore::new(Mode::Enforce);
+    let mut decision = crate::writer::fixtures::decision();
+    decision.node = apply(&store, "a", |_| {});
+    store.begin_pod_mark(&decision);
+    apply(&store, "a", green);
+    let outage = store.unfinished().remove(&decision.node.uid).unwrap();
+    assert!(store.may_mark_pods(&outage), "a new label ends nothing");
+    tokio::time::advance(std::time::Duration::from_secs(4)).await;
+    assert!(!store.may_mark_pods(&outage));
+    store.confirm_pod_marks(|_| true);
+    assert!(store.may_mark_pods(&outage));
+    store.confirm_pod_marks(|_| false);
+    assert!(store.unfinished().is_empty());
+}

@@ -16,6 +16,7 @@ use crate::events::Note;
 use crate::fault::{self, Fault};
 use crate::lease::{self, NODE_LEASE_NAMESPACE};
 use crate::list_watch::Watched;
+use crate::mode::Mode;
 use crate::node::{NodeView, micros};
 use crate::node_condition;
 use crate::policy::Labels;
@@ -55,7 +56,7 @@ pub(super) async fn attempt(
                 let read = read.map(|lease| lease::renewed(&lease, None));
                 step.answer(begun, now(), read)
             }
-            Step::Patch(_) | Step::Done(End::WouldWrite(_))
+            Step::Patch(_) | Step::Done(End::WouldWrite(_) | End::PodsOnly(_))
                 if context.store.resolve(&labels) != begun.policy =>
             {
                 Step::Done(End::NotWritten(WriteOutcome::Superseded))
@@ -152,6 +153,37 @@ fn announce(context: &Context, begun: &Begun, end: &End) {
             }
             context.events.node(node, Note::written(reason, message));
         }
+        End::PodsOnly(mode) => announce_pods_only(context, begun, *mode),
         End::NotWritten(_) | End::Fault(_) => {}
     }
+}
+
+/// Like [`announce`], for a decision whose Node must wait.
+fn announce_pods_only(context: &Context, begun: &Begun, mode: Mode) {
+    let decision = &begun.decision;
+    let (node, episode) = (decision.node.name.as_str(), decision.episode);
+    let left = decision.node_mark_in.unwrap_or_default().as_secs_f64();
+    let message = format!(
+        "{} The Node is marked in {left:.0} s unless it recovers.",
+        decision.summary()
+    );
+    let note = match mode {
+        Mode::Observe => {
+            tracing::info!(
+                node,
+                episode,
+                "observe mode: would mark the node's pods NotReady: {message}"
+            );
+            Note::would_mark_pods(&message)
+        }
+        Mode::Enforce => {
+            tracing::warn!(node, episode, "marking the node's pods NotReady: {message}");
+            context.store.begin_pod_mark(decision);
+            if begun.is_withdrawn() {
+                context.store.end_pod_mark(&decision.node);
+            }
+            Note::pods_only(&message)
+        }
+    };
+    context.events.node(&decision.node, note);
 }

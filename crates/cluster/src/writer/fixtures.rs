@@ -36,11 +36,12 @@ pub(super) fn fresh() -> NodeSeen {
     }
 }
 
-pub(super) fn decision() -> Decision {
+pub(crate) fn decision() -> Decision {
     Decision {
         node: fresh().node,
         episode: 1,
         verdict: Verdict::Unreachable,
+        node_mark_in: None,
         evidence: Evidence {
             began: Moment::ORIGIN,
             stood: Duration::from_secs(4),

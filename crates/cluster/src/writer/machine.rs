@@ -81,6 +81,8 @@ pub enum End {
     Written(Unknown, Option<Fault>),
     /// Enforce mode would have written this condition.
     WouldWrite(Unknown),
+    /// The decision passed every check, and only the pods are to be marked, in this mode.
+    PodsOnly(Mode),
     /// The Node was not marked. [`WriteOutcome::Failed`] means that this aggregator may not write.
     NotWritten(WriteOutcome),
     /// A call failed.
@@ -144,6 +146,9 @@ impl<V> Step<V> {
         }
         if !now.may_act {
             return Self::not_written(WriteOutcome::Failed);
+        }
+        if begun.decision.node_mark_in.is_some() {
+            return Self::Done(End::PodsOnly(now.mode));
         }
         let summary = begun.decision.summary();
         let condition = Unknown {
@@ -251,6 +256,8 @@ impl End {
         match self {
             Self::Written(..) => Ok(WriteOutcome::Written),
             Self::WouldWrite(_) => Ok(WriteOutcome::WouldWrite),
+            Self::PodsOnly(Mode::Enforce) => Ok(WriteOutcome::PodsOnly),
+            Self::PodsOnly(Mode::Observe) => Ok(WriteOutcome::WouldMarkPods),
             Self::NotWritten(outcome) => Ok(*outcome),
             Self::Fault(fault) => Err(fault),
         }

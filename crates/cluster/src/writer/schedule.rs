@@ -260,6 +260,8 @@ impl Schedule {
         add_one(match outcome {
             WriteOutcome::Written => &stats.written,
             WriteOutcome::WouldWrite => &stats.would_write,
+            WriteOutcome::PodsOnly => &stats.pods_only,
+            WriteOutcome::WouldMarkPods => &stats.would_mark_pods,
             WriteOutcome::Superseded => &stats.superseded,
             WriteOutcome::Conflict => &stats.conflicts,
             WriteOutcome::Gone => &stats.gone,

@@ -44,7 +44,7 @@ pub(crate) async fn leases_are_read_live(server: Server) {
     assert_eq!(lease(&mut edge, &seen.node).await, LeaseRead::Failed);
 }
 
-async fn lease(edge: &mut Running, node: &swimlet_verdict::NodeRef) -> LeaseRead {
+pub(crate) async fn lease(edge: &mut Running, node: &swimlet_verdict::NodeRef) -> LeaseRead {
     edge.handle.read_lease(node.clone()).unwrap();
     edge.next("the Lease", |input| match input {
         Input::Lease { read, .. } => Some(read),

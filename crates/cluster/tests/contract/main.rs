@@ -15,6 +15,7 @@
 )]
 
 mod answers;
+mod delay;
 mod election;
 mod heartbeats;
 mod leases;
@@ -126,6 +127,13 @@ const CASES: &[Case] = cases! {
         a_hold_leaves_pods_pending_until_an_operator_or_its_end_marks_them,
         observe_leaves_pods_pending_until_an_operator_marks_them,
         an_operator_marks_nothing_on_an_outdated_read,
+    }
+    delay {
+        pods_are_marked_before_the_node,
+        a_lease_renewal_stops_the_marking,
+        a_status_report_stops_the_marking,
+        a_withdrawal_stops_the_marking,
+        the_marking_stops_unless_the_judge_confirms_it,
     }
     pods {
         a_new_leader_marks_the_pods_that_the_last_one_left,

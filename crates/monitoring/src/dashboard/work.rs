@@ -37,7 +37,7 @@ pub(super) const DETECTION: Row = Row {
         },
         Panel {
             title: "Outcomes of Ready=Unknown writes",
-            about: "written: marked. would_write: observe mode. aged: queued too long. superseded: newer data cancelled it. conflict: the Node changed. gone: the Node was deleted. failed: error or timeout.",
+            about: "written: marked. would_write: observe mode. pods_only, would_mark_pods: the same for pods while the Node mark is delayed. aged: queued too long. superseded: newer data cancelled it. conflict: the Node changed. gone: the Node was deleted. failed: error or timeout.",
             kind: Kind::Stacked,
             unit: Unit::PerSecond,
             width: 8,

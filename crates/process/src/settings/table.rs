@@ -216,6 +216,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "How long a node must be unreachable before it is marked: default (4 s), fast (1 s), cautious (15 s)",
     },
     Setting {
+        key: "node-mark-delay",
+        role: For::Aggregator,
+        value: "DURATION",
+        default: Some("0s"),
+        help: "How long after a failure began the Node is marked, such as 40s; at most 5m. Its pods are marked without this delay",
+    },
+    Setting {
         key: "heartbeat-requests",
         role: For::Aggregator,
         value: "WHEN",

@@ -92,6 +92,7 @@ fn decision(subject: &NodeSeen, verdict: Verdict) -> Box<Decision> {
         node: subject.node.clone(),
         episode: 4,
         verdict,
+        node_mark_in: None,
         evidence: Evidence {
             began: START,
             stood: Duration::from_secs(4),

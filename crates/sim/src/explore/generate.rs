@@ -111,6 +111,9 @@ pub fn generate(seed: u64) -> Scenario {
         };
     }
     scenario.faults.sort_by_key(|event| event.at);
+    if dice.one_in(4) {
+        scenario.topology.node_mark_delay = Span::from_secs(dice.pick(&[10, 40, 40]));
+    }
     scenario
 }
 

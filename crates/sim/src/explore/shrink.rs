@@ -131,6 +131,7 @@ fn plainer(scenario: &Scenario, index: usize) -> Option<Scenario> {
         7 => less.topology.agentless = 0,
         8 => less.topology.status_report = plain.status_report,
         9 => less.topology.brake_share = None,
+        10 => less.topology.node_mark_delay = plain.node_mark_delay,
         _ => return None,
     }
     Some(less)

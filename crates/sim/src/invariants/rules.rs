@@ -81,7 +81,7 @@ impl Checker for Rules {
                 self.api_server_lost |= node.0 < u32::from(facts.topology().api_servers);
             }
             What::StepsDown { .. } => self.stepped_down = Some(record.at),
-            What::Written { node, .. } => {
+            What::Written { node, .. } | What::PodsMarked { node, .. } => {
                 self.look(facts, found);
                 report(self.checker.mark(node.0 as usize), found);
             }

@@ -192,6 +192,38 @@ fn evidence_is_younger_than_the_kubelets_last_write() {
 }
 
 #[test]
+fn a_mark_of_pods_is_checked_like_that_of_a_node() {
+    let marked = |began| {
+        let what = What::PodsMarked {
+            by: MemberId(1),
+            node: NODE,
+            evidence_began: at(began),
+            kubelet_wrote: Some(at(10)),
+        };
+        record(105, what)
+    };
+    assert_eq!(violated(&dead(), &[marked(101)]), []);
+    assert_eq!(violated(&dead(), &[marked(10)]), [Name::Fresh]);
+    let pause = What::FaultBegan {
+        id: FaultId(0),
+        fault: Fault::Pause,
+        nodes: Vec::new(),
+    };
+    let paused = [record(50, pause), marked(101)];
+    assert_eq!(violated(&dead(), &paused), [Name::Obedient]);
+}
+
+#[test]
+fn a_node_is_not_marked_before_its_delay() {
+    let mut facts = dead();
+    facts.topology.node_mark_delay = crate::Span::from_secs(40);
+    facts.now = at(140);
+    let mark = |seconds| [record(seconds, written(Verdict::Unreachable, 101))];
+    assert_eq!(violated(&facts, &mark(135)), [Name::Delayed]);
+    assert_eq!(violated(&facts, &mark(140)), []);
+}
+
+#[test]
 fn one_evidence_is_written_once() {
     let first = record(105, written(Verdict::Unreachable, 101));
     let second = record(106, written(Verdict::Unreachable, 102));

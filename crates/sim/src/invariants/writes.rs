@@ -1,18 +1,28 @@
-//! Invariants about what is written to Nodes.
+//! Invariants about what is written to Nodes and their pods.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-use super::{Checker, Facts, Found, HOLD_SEEN_WITHIN, Name, PAUSE_SEEN_WITHIN};
+use super::{
+    Checker, Facts, Found, HOLD_SEEN_WITHIN, INNOCENT_FOR, Name, PAUSE_SEEN_WITHIN, is_innocent,
+};
 use crate::fault::Fault;
-use crate::record::{FaultId, MemberId, NodeId, Record, What};
+use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
+use crate::truth::last_held;
 
 pub(super) struct Fresh;
 
 impl Checker for Fresh {
     fn record(&mut self, _: &dyn Facts, record: &Record, found: &mut Found<'_>) {
         if let What::Written {
+            node,
+            evidence_began,
+            kubelet_wrote: Some(kubelet_wrote),
+            ..
+        }
+        | What::PodsMarked {
             node,
             evidence_began,
             kubelet_wrote: Some(kubelet_wrote),
@@ -26,6 +36,32 @@ impl Checker for Fresh {
                 kubelet_wrote.since(evidence_began)
             );
             found.add(Name::Fresh, text);
+        }
+    }
+}
+
+/// With packet loss, the last probes before a failure may go unanswered too.
+const LOST_PROBES: Duration = Duration::from_secs(3);
+
+pub(super) struct Delayed;
+
+impl Checker for Delayed {
+    fn record(&mut self, facts: &dyn Facts, record: &Record, found: &mut Found<'_>) {
+        let What::Written { node, .. } = record.what else {
+            return;
+        };
+        let is_healthy =
+            |it: &Truth| is_innocent(it) && it.agent && it.mesh.min(it.kubelet_port) == Reach::All;
+        let healthy = last_held(facts.history(node), record.at, INNOCENT_FOR, is_healthy);
+        let delay = facts.topology().node_mark_delay;
+        if let Some(failed_for) = healthy.map(|until| record.at.since(until))
+            && failed_for + LOST_PROBES < delay.duration()
+        {
+            let text = format!(
+                "node {} was marked {failed_for:?} after it failed, with a delay of {delay}",
+                node.0
+            );
+            found.add(Name::Delayed, text);
         }
     }
 }
@@ -97,7 +133,7 @@ impl Checker for Obedient {
                     nodes.remove(node);
                 }
             }
-            What::Written { node, .. } => {
+            What::Written { node, .. } | What::PodsMarked { node, .. } => {
                 let is_paused = |since: &Moment| record.at.since(*since) > PAUSE_SEEN_WITHIN;
                 if self.pauses.values().any(is_paused) {
                     let text = format!("node {} was written while writes were paused", node.0);

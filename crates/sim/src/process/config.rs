@@ -12,6 +12,7 @@ pub(super) fn judge(topology: &Topology, me: MemberKey) -> swimlet_verdict::Conf
         Profile::Fast => swimlet_verdict::Profile::Fast,
         Profile::Cautious => swimlet_verdict::Profile::Cautious,
     };
+    config.node_mark_delay = topology.node_mark_delay.duration();
     config
 }
 

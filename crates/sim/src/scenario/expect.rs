@@ -32,6 +32,19 @@ pub enum Expect {
         #[serde(default = "once")]
         times: u32,
     },
+    /// The pods of each of the nodes are marked exactly `times` times while its Node must wait.
+    PodsMarked {
+        /// The nodes whose pods must be marked.
+        of: Of,
+        /// The deadline for each node's first mark.
+        within: Span,
+        /// The earliest time for each node's first mark.
+        #[serde(default)]
+        after: Span,
+        /// The number of marks per node. A new leader marks the pods again.
+        #[serde(default = "once")]
+        times: u32,
+    },
     /// The nodes may be marked, up to `times` times each, but need not be.
     MayBeWritten {
         /// The nodes that may be marked.

@@ -137,6 +137,7 @@ impl Expect {
     pub(super) const fn of(&self) -> Option<&Of> {
         match self {
             Self::Written { of, .. }
+            | Self::PodsMarked { of, .. }
             | Self::MayBeWritten { of, .. }
             | Self::WrittenAtMost { of, .. }
             | Self::Noticed { of, .. }

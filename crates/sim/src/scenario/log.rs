@@ -19,6 +19,7 @@ pub(super) struct Log {
     /// For each fault of the file, when it began and which nodes it hit, per occurrence.
     pub(super) hits: BTreeMap<usize, Vec<(Moment, Vec<NodeId>)>>,
     pub(super) writes: Vec<(Moment, NodeId, Verdict, MemberId)>,
+    pub(super) pod_marks: Vec<(Moment, NodeId)>,
     pub(super) in_tree: Vec<(Moment, NodeId)>,
     pub(super) notices: Vec<(Moment, Notice)>,
     pub(super) decisions: Vec<(Moment, NodeId, Verdict)>,

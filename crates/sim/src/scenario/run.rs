@@ -134,7 +134,9 @@ impl<'a> Run<'a> {
                 .run_until(until.since(self.world.now()), |world| {
                     let records = world.records();
                     let first = seen.replace(records.len());
-                    let is_write = |record: &Record| matches!(record.what, What::Written { .. });
+                    let is_write = |record: &Record| {
+                        matches!(record.what, What::Written { .. } | What::PodsMarked { .. })
+                    };
                     records[first..].iter().any(is_write)
                 });
             self.take(show);
@@ -163,6 +165,7 @@ impl<'a> Run<'a> {
             What::Written {
                 node, verdict, by, ..
             } => self.log.writes.push((at, *node, *verdict, *by)),
+            What::PodsMarked { node, .. } => self.log.pod_marks.push((at, *node)),
             What::InTree { node } => self.log.in_tree.push((at, *node)),
             What::TakenBack { ours: true, .. } => self.log.taken_back += 1,
             What::Noticed { notice, .. } => self.log.notices.push((at, notice.clone())),

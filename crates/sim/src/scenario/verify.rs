@@ -37,6 +37,7 @@ pub(super) fn verify(scenario: &Scenario, world: &World, log: &Log) -> Vec<Failu
     }
     if !scenario.open {
         case.verify_nothing_else_was_written();
+        case.verify_no_other_pods_were_marked();
     }
     case.failures
 }
@@ -64,6 +65,12 @@ impl Case<'_> {
                 (*after, *within),
                 *times,
             ),
+            Expect::PodsMarked {
+                of,
+                within,
+                after,
+                times,
+            } => self.pods_marked(of, (*after, *within), *times),
             Expect::WrittenAtMost { of, nodes } => self.written_at_most(of, *nodes),
             Expect::Noticed { notice, of, within } => self.noticed(*notice, of, *within),
             Expect::NotNoticed { notice } => self.not_noticed(*notice),
@@ -199,6 +206,42 @@ impl Case<'_> {
                     node.0
                 );
                 self.fail(*first, text);
+            }
+        }
+    }
+
+    fn pods_marked(&mut self, of: &Of, (after, within): (Span, Span), times: u32) {
+        for node in self.nodes(of) {
+            let base = self.base(of, Some(node));
+            let marks = self.log.pod_marks.iter().filter(|mark| mark.1 == node);
+            let marks: Vec<_> = marks.map(|mark| since(base, mark.0)).collect();
+            let is_timely = marks.first().is_none_or(|it| (after..=within).contains(it));
+            if marks.len() != times as usize || !is_timely {
+                let marks: Vec<_> = marks.iter().map(ToString::to_string).collect();
+                let text = format!(
+                    "the pods of node {} were marked after {marks:?}; expected {times} marks, the \
+                     first from {after} to {within}",
+                    node.0
+                );
+                self.fail(self.end(), text);
+            }
+        }
+    }
+
+    fn verify_no_other_pods_were_marked(&mut self) {
+        let expects = self.scenario.expects.iter();
+        let expects = expects.filter(|it| matches!(it, Expect::PodsMarked { .. }));
+        let expected: BTreeSet<_> = expects
+            .filter_map(Expect::of)
+            .flat_map(|of| self.nodes(of))
+            .collect();
+        for (at, node) in &self.log.pod_marks {
+            if !expected.contains(node) {
+                let text = format!(
+                    "the pods of node {} were marked: nothing expects it",
+                    node.0
+                );
+                self.fail(*at, text);
             }
         }
     }

@@ -55,6 +55,11 @@ impl Judge {
             writing.state = WriteState::RetryAt(self.now);
             self.collect_again(&node.name);
         }
+        if let Some(known) = self.world.nodes.get_mut(&node.name)
+            && let Some(mark) = &mut known.pod_mark
+        {
+            mark.is_current = false;
+        }
         self.withdraw(&node.name, Rule::Overtaken, None);
         self.scheduler.tick_soon(self.now);
     }

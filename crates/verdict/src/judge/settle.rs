@@ -27,6 +27,8 @@ enum Gate {
     Wait,
     /// The Node is Unknown already, or has no Ready condition to change.
     Unchanged,
+    /// The pods are marked, and the Node's delay has not ended.
+    Delay,
     /// The Lease must be read first.
     ReadLease,
     /// The quorum check must succeed first, or the node's heartbeats must stop.
@@ -44,6 +46,7 @@ impl Judge {
         };
         let found = rules::judge(&self.view(), node);
         self.reconsider(name, found.as_ref());
+        self.review_pod_mark(name, found.as_ref());
         let Some(found) = found else {
             self.read_lease(name, Duration::MAX);
             return;
@@ -73,6 +76,7 @@ impl Judge {
             Gate::Go => self.decide(name, found),
             Gate::Wait => {}
             Gate::Unchanged => self.note(name, found.verdict, found.rule),
+            Gate::Delay => self.read_lease(name, LEASE_READ_INTERVAL),
             Gate::ReadLease => self.read_lease(name, LEASE_FRESH),
             Gate::AwaitMajority => {
                 self.read_lease(name, LEASE_READ_INTERVAL);
@@ -168,6 +172,9 @@ impl Judge {
         if let Some(rule) = rules::hold(&self.view(), node, found) {
             return Gate::Suppress(rule);
         }
+        if node.has_current_pod_mark() && self.node_mark_in(node, found).is_some() {
+            return Gate::Delay;
+        }
         if rules::awaits_quorum(&self.view(), node, found) {
             return Gate::AwaitMajority;
         }
@@ -224,10 +231,12 @@ impl Judge {
         // Each decision gets a new number, so that the outcome of a withdrawn one is not taken for
         // its own.
         let episode = self.next_episode;
+        let began = found.evidence.began;
         let decision = Decision {
             node: node.seen.node.clone(),
             episode,
             verdict: found.verdict,
+            node_mark_in: self.node_mark_in(node, &found),
             evidence: found.evidence,
             rule: found.rule,
         };
@@ -238,10 +247,13 @@ impl Judge {
         self.stats.decisions_written += 1;
         self.census.unknown += 1;
         if let Some(node) = self.world.nodes.get_mut(name) {
-            self.breakers.add_mark(node);
+            if node.pod_mark.is_none() {
+                self.breakers.add_mark(node);
+            }
             node.writing = Some(Writing {
                 episode,
                 verdict: found.verdict,
+                began,
                 at: now,
                 state: WriteState::Pending,
             });
@@ -286,6 +298,7 @@ impl Judge {
                 verdict,
                 evidence,
                 rule,
+                node_mark_in: None,
             };
             // The failure of a Node that is being removed needs no operator.
             if let Some(notice) = notice(name, &decision).filter(|_| !node.seen.deleting) {

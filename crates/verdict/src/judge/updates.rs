@@ -11,7 +11,7 @@ use crate::node::{NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
 use crate::output::Notice;
 use crate::regime::RegimeSeen;
 use crate::request::AgentPod;
-use crate::state::{CutOff, Node, WriteState, Writing};
+use crate::state::{CutOff, Node, PodMark, WriteState, Writing};
 use crate::verdict::{Rule, Verdict};
 
 /// How a Ready condition differs from the previous one.
@@ -121,16 +121,10 @@ impl Judge {
             WriteState::Written | WriteState::Shown => {
                 node.writing = None;
                 node.floor = now;
-                node.came_back = Some(now);
                 if let Some(case) = &mut node.suspicion {
                     case.restart_rounds(now);
                 }
-                let reached = node.packet.is_some_and(|packet| packet > writing.at);
-                if !reached && writing.verdict == Verdict::Unreachable {
-                    node.cut_off = Some(CutOff { taken_back: true });
-                    self.reverts.record(now, name.clone());
-                    self.stats.taken_back += 1;
-                }
+                self.count_revert(name, writing.verdict, writing.at);
             }
             WriteState::WouldWrite => {
                 node.writing = None;
@@ -138,6 +132,21 @@ impl Judge {
             }
             // The writer's fresh read, or its precondition, voids the one on its way.
             WriteState::Pending | WriteState::RetryAt(_) => {}
+        }
+    }
+
+    /// Records the revert of a mark that was made at `marked`. It is a likely false positive if no peer
+    /// has reached the node since.
+    pub(super) fn count_revert(&mut self, name: &NodeName, verdict: Verdict, marked: Moment) {
+        let Some(node) = self.world.nodes.get_mut(name) else {
+            return;
+        };
+        node.came_back = Some(self.now);
+        let reached = node.packet.is_some_and(|packet| packet > marked);
+        if !reached && verdict == Verdict::Unreachable {
+            node.cut_off = Some(CutOff { taken_back: true });
+            self.reverts.record(self.now, name.clone());
+            self.stats.taken_back += 1;
         }
     }
 
@@ -275,6 +284,7 @@ impl Judge {
                     matches!(writing.state, WriteState::Pending | WriteState::RetryAt(_))
                 };
                 node.writing.take_if(ends);
+                node.pod_mark = None;
             }
         }
     }
@@ -299,7 +309,9 @@ impl Judge {
         // A withdrawn decision may have been written before the writer saw the withdrawal.
         let awaited = |state: WriteState| match state {
             WriteState::Pending => true,
-            WriteState::RetryAt(_) => outcome == WriteOutcome::Written,
+            WriteState::RetryAt(_) => {
+                matches!(outcome, WriteOutcome::Written | WriteOutcome::PodsOnly)
+            }
             WriteState::Written | WriteState::Shown | WriteState::WouldWrite => false,
         };
         let Some(writing) = known
@@ -313,6 +325,17 @@ impl Judge {
         writing.state = match outcome {
             WriteOutcome::Written => WriteState::Written,
             WriteOutcome::WouldWrite => WriteState::WouldWrite,
+            WriteOutcome::PodsOnly | WriteOutcome::WouldMarkPods => {
+                known.pod_mark = Some(PodMark {
+                    verdict: writing.verdict,
+                    began: writing.began,
+                    at: writing.at,
+                    is_enforced: outcome == WriteOutcome::PodsOnly,
+                    is_current: writing.state == WriteState::Pending,
+                });
+                known.writing = None;
+                return;
+            }
             WriteOutcome::Superseded
             | WriteOutcome::Conflict
             | WriteOutcome::Failed
@@ -326,6 +349,8 @@ impl Judge {
         }
         if anew {
             self.collect_again(&node.name);
+        } else {
+            known.pod_mark = None;
         }
     }
 
@@ -350,6 +375,7 @@ fn ours_shown(ready: Option<&ReadyCondition>, now: Moment) -> Option<Writing> {
     Some(Writing {
         episode: 0,
         verdict: verdict.unwrap_or(Verdict::Unreachable),
+        began: now,
         at: now,
         state: WriteState::Shown,
     })

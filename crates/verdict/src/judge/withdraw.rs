@@ -58,16 +58,21 @@ impl Judge {
         let Some(node) = self.world.nodes.get(name) else {
             return;
         };
-        if let Some(rule) = self.against(node, writing, found) {
+        if let Some(rule) = self.against(node, writing.verdict, found) {
             let evidence = found.map(|found| found.evidence.clone());
             self.withdraw(name, rule, evidence);
         }
     }
 
-    /// Returns the rule that forbids a queued decision, if any.
-    fn against(&self, node: &Node, writing: Writing, found: Option<&Assessment>) -> Option<Rule> {
-        let stands = found
-            .filter(|found| found.is_due && found.verdict.reason() == writing.verdict.reason());
+    /// Returns the rule that forbids further writes on a decision with this verdict, if any.
+    pub(super) fn against(
+        &self,
+        node: &Node,
+        verdict: Verdict,
+        found: Option<&Assessment>,
+    ) -> Option<Rule> {
+        let stands =
+            found.filter(|found| found.is_due && found.verdict.reason() == verdict.reason());
         let Some(found) = stands else {
             return Some(Rule::Overtaken);
         };
@@ -91,6 +96,7 @@ impl Judge {
             verdict: Verdict::Withheld,
             evidence: evidence.unwrap_or_else(|| self.view().nothing(node)),
             rule,
+            node_mark_in: None,
         };
         let told = notice(name, &decision);
         if !self.outbox.push(Output::Decide(Box::new(decision))) {

@@ -643,6 +643,10 @@ impl FakeCluster {
             WriteOutcome::Superseded
         } else if let Some(refused) = self.api_refuses {
             refused
+        } else if decision.node_mark_in.is_some() && enforce {
+            WriteOutcome::PodsOnly
+        } else if decision.node_mark_in.is_some() {
+            WriteOutcome::WouldMarkPods
         } else if !enforce {
             WriteOutcome::WouldWrite
         } else {

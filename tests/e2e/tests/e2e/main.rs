@@ -17,6 +17,7 @@ mod faults;
 mod fencing;
 mod leases_off;
 mod machines;
+mod mark_delay;
 mod observe;
 mod outages;
 mod partitions;
@@ -137,6 +138,13 @@ const STAGES: &[Stage] = stages! {
         "addresses_a_node_whose_firewall_rejects_everything_is_not_marked": addresses::rejecting_firewall,
         "addresses_a_node_with_only_an_external_ip_is_marked": addresses::external_ip_only,
         "addresses_a_dead_node_whose_address_floats_to_another_host_is_marked": addresses::floating_address,
+    }
+    mark_delay::cluster() => {
+        "mark_delay_a_brief_outage_takes_the_traffic_away_and_changes_no_node": mark_delay::cable_out,
+        "mark_delay_a_new_leader_marks_a_crashed_node_on_time": mark_delay::crash_and_new_leader,
+    }
+    mark_delay::cluster() => {
+        "full_mark_delay_pods_leave_within_6_5_s_and_return_within_12_s": mark_delay::timed_outages,
     }
     enforcing(4, 1) => {
         "a_node_that_is_added_later_is_marked_when_its_cable_is_pulled": machines::added_and_unplugged,

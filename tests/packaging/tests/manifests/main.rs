@@ -181,6 +181,23 @@ fn heartbeat_requests_default_to_auto_and_a_change_replaces_only_the_aggregators
 }
 
 #[test]
+fn the_node_mark_delay_is_a_bounded_duration_and_replaces_only_the_aggregators() {
+    let render = |value: Value| template(&json!({"nodeMarkDelay": value}).to_string()).map(by_name);
+    let default = by_name(template("{}").unwrap());
+    assert_same("without the value", &default, &render(Value::Null).unwrap());
+    assert_same("with the number 0", &default, &render(json!(0)).unwrap());
+    let delayed = render(json!("40s")).unwrap();
+    let config = "ConfigMap/swimlet-system/swimlet";
+    assert_eq!(delayed[config]["data"]["node-mark-delay"], "40s");
+    let changed = default.keys().filter(|it| default[*it] != delayed[*it]);
+    let aggregator = "Deployment/swimlet-system/swimlet-aggregator";
+    assert_eq!(changed.collect::<Vec<_>>(), [config, aggregator]);
+    for invalid in [json!(40), json!("40"), json!("301s"), json!("6m")] {
+        assert!(render(invalid.clone()).is_err(), "{invalid}");
+    }
+}
+
+#[test]
 fn the_fencer_reads_only_the_listed_secrets() {
     for (secrets, expected) in [
         (json!(["a", "b"]), json!(["a", "b"])),

@@ -104,14 +104,15 @@ function judged({ head, counts, nodes: all }) {
   const doubted = [...all.values()].filter((node) => node.rule === "TakenBack");
   if (doubted.length > 0) {
     const names = doubted.slice(0, 5).map((node) => node.name).join(", ");
-    return told("bad", "Warning", `Possible false positive on ${count(doubted.length, "node")}`, `The kubelet reverted Ready=Unknown, but peers still cannot reach: ${names}.`, nodes(counts));
+    return told("bad", "Warning", `Possible false positive on ${count(doubted.length, "node")}`, `The kubelet reverted a mark, but peers still cannot reach: ${names}.`, nodes(counts));
   }
   const flaps = head.unsafe_leases && `Healthy nodes flap or will flap, because kubelets renew their Leases too rarely. ${DOCTOR}`;
   const unseen = counts.unseen > 0 && `${count(counts.unseen, "node")} cannot be checked by peers; see the list below.`;
   const unready = counts.unready > 0 && `Reachable but not Ready, or not yet evaluated by this leader: ${count(counts.unready, "node")}.`;
   if (counts.down + counts.held > 0) {
     const done = head.mode === "enforce" ? "swimlet marks failed nodes Ready=Unknown, and their pods leave their Services." : "Observe mode: swimlet only reports what it would do, except where a policy enforces.";
-    return told("odd", "Working", nodes(counts), done, unseen, unready, flaps);
+    const delayed = head.pods_only > 0 && `The Node mark is delayed for ${count(head.pods_only, "node")}; pods do not wait for it.`;
+    return told("odd", "Working", nodes(counts), done, delayed, unseen, unready, flaps);
   }
   const suspected = counts.suspected > 0 && `${count(counts.suspected, "node")} suspected by peers; verification is in progress.`;
   return told(flaps || unready ? "odd" : "good", "Working", nodes(counts), suspected, unseen, unready, flaps);

@@ -1,0 +1,93 @@
+//! The time between the mark of a node's pods and the delayed mark of its Node.
+//!
+//! The node does not count as marked meanwhile: peers verify it, its kubelet is asked for a
+//! heartbeat, and its Lease is read. The Node's mark is a new decision, under all the rules.
+
+use std::time::Duration;
+
+use swimlet_protocol::NodeName;
+
+use super::Judge;
+use crate::assess::Assessment;
+use crate::node::NodeRef;
+use crate::rules;
+use crate::state::{Node, PodMark};
+use crate::verdict::Verdict;
+
+impl Judge {
+    /// Returns whether pods may still be marked on the latest decision about this Node, although the
+    /// Node is not Unknown. After a `false`, the judge decides again before more pods are marked.
+    #[must_use]
+    pub fn confirms_pod_mark(&self, node: &NodeRef) -> bool {
+        self.world.nodes.get(&node.name).is_some_and(|known| {
+            known.seen.node == *node && (known.has_current_pod_mark() || known.decision_waits())
+        })
+    }
+
+    fn node_mark_delay(&self, node: &Node) -> Duration {
+        let policy = node.policy.as_ref();
+        policy.map_or(self.config.node_mark_delay, |it| it.node_mark_delay)
+    }
+
+    /// Returns how much longer the Node's mark must wait, if at all.
+    pub(super) fn node_mark_in(&self, node: &Node, found: &Assessment) -> Option<Duration> {
+        rules::node_mark_in(&self.view(), node, found, self.node_mark_delay(node))
+    }
+
+    pub(super) fn delay_left(&self, node: &Node, mark: PodMark) -> Duration {
+        (mark.began + self.node_mark_delay(node)).since(self.now)
+    }
+
+    /// Returns a sentence for the node's summary.
+    pub(super) fn describe_pod_mark(&self, node: &Node, mark: PodMark) -> String {
+        let are = if mark.is_enforced { "are" } else { "would be" };
+        let left = self.delay_left(node, mark).as_secs_f64().ceil();
+        if left > 0.0 {
+            format!("Only its pods {are} marked; the Node follows in {left} s.")
+        } else {
+            format!("Only its pods {are} marked; the Node's delay has ended.")
+        }
+    }
+
+    /// Ends a pod mark once the Node is Unknown or the node shows life. Whatever forbids a decision
+    /// also forbids further pod writes.
+    pub(super) fn review_pod_mark(&mut self, name: &NodeName, found: Option<&Assessment>) {
+        let now = self.now;
+        let Some(node) = self.world.nodes.get(name) else {
+            return;
+        };
+        let Some(mark) = node.pod_mark else {
+            return;
+        };
+        let is_current = mark.is_current && self.against(node, mark.verdict, found).is_none();
+        let Some(node) = self.world.nodes.get_mut(name) else {
+            return;
+        };
+        if node.is_unknown() {
+            node.pod_mark = None;
+        } else if shows_life(node, mark, found) {
+            node.pod_mark = None;
+            node.note_episode(now);
+            if mark.is_enforced {
+                // A live kubelet restores its pods by itself, and no watch shows that here.
+                self.count_revert(name, mark.verdict, mark.at);
+            }
+        } else {
+            node.pod_mark = Some(PodMark { is_current, ..mark });
+        }
+    }
+}
+
+/// Whether a heartbeat, a packet from a silent host or a new verdict refutes the mark.
+fn shows_life(node: &Node, mark: PodMark, found: Option<&Assessment>) -> bool {
+    let was_silent = matches!(
+        mark.verdict,
+        Verdict::Unreachable | Verdict::HeartbeatSilent
+    );
+    let is_acquitted = |it: &Assessment| {
+        it.is_due && it.verdict.reason().is_none() && !rules::is_unchecked(it.verdict)
+    };
+    node.heartbeats.moved() > Some(mark.began)
+        || (was_silent && node.packet > Some(mark.at))
+        || found.is_some_and(is_acquitted)
+}

@@ -1,0 +1,128 @@
+//! With `nodeMarkDelay`, a failed node's pods leave their Services first, and its Node is marked later.
+
+use std::time::Duration;
+
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::Api;
+use swimlet_e2e::{Ledger, Mode, Release, SOON, Setup, World, median};
+use swimlet_protocol::Role;
+use swimlet_rig::{Node, eventually, holds};
+use tokio::time::Instant;
+
+const DELAY: Duration = Duration::from_secs(40);
+/// By then swimlet has marked a Node whose failure lasted.
+const MARKED_BY: Duration = Duration::from_secs(50);
+
+/// Five nodes. The two without an aggregator run a web server.
+pub(crate) async fn cluster() -> World {
+    let world = World::without_swimlet(Setup::new(5, 1)).await;
+    let mut release = Release::current().clone();
+    let delay = format!("nodeMarkDelay={}s", DELAY.as_secs());
+    release.install.extend(["--set".to_owned(), delay]);
+    world.install(&release, Mode::Enforce).await;
+    world.settled().await;
+    world.serve(&[world.victim(0), world.victim(1)]).await;
+    world
+}
+
+/// A cable is out for 20 s. The pod leaves its Service and returns, and the Node never changes.
+pub(crate) async fn cable_out(world: World) -> World {
+    let node = world.victim(0);
+    outage(&world, &node, Duration::from_secs(20)).await;
+    let event = world
+        .wait_event("Node", node.name(), "NodeMarkDelayed")
+        .await;
+    assert_eq!(event.type_.as_deref(), Some("Warning"));
+    assert_eq!(world.sum("swimlet_mark_delayed_nodes").await as u32, 0);
+    world
+}
+
+/// The times of outages from 12 to 30 s. The median tolerates one slow trial.
+pub(crate) async fn timed_outages(world: World) -> World {
+    let (mut left, mut returned) = (Vec::new(), Vec::new());
+    for (trial, seconds) in [12, 20, 30].into_iter().enumerate() {
+        let times = outage(&world, &world.victim(trial), Duration::from_secs(seconds)).await;
+        left.push(times.0);
+        returned.push(times.1);
+    }
+    assert!(
+        median(left.clone()).unwrap() <= Duration::from_millis(6_500),
+        "{left:?}"
+    );
+    assert!(
+        median(returned.clone()).unwrap() <= Duration::from_secs(12),
+        "{returned:?}"
+    );
+    world
+}
+
+/// A node crashes, and then the leader. The next leader counts the delay from the same failure.
+pub(crate) async fn crash_and_new_leader(world: World) -> World {
+    /// A probe that was under way when the node crashed dates the failure a little earlier.
+    const IN_FLIGHT: Duration = Duration::from_millis(500);
+    let node = world.victim(1);
+    let (ledger, old) = (Ledger::open(&world), world.leader().await);
+    // Kubernetes counts its 50 s from the last renewal, so it does not mark the Node first.
+    wait_for_renewal(&world, &node).await;
+    let crashed = Instant::now();
+    world.kill(&node);
+    world.wait_endpoint(&node, false).await;
+    let left = crashed.elapsed();
+    assert_eq!(world.ready(node.name()).await.unwrap().status, "True");
+
+    world.crash_member(Role::Aggregator, &old).await;
+    world.wait_unreachable(node.name()).await;
+    let marked = crashed.elapsed();
+    eprintln!(
+        "crash: the endpoint was gone after {left:.1?}, and the Node marked after {marked:.1?}"
+    );
+    assert!(
+        marked + IN_FLIGHT >= DELAY && marked <= MARKED_BY,
+        "{marked:?}"
+    );
+    assert_ne!(world.leader().await.name(), old.name());
+    assert!(!world.pod_is_ready(&node).await.unwrap());
+    ledger.check(&world, &[(node.name(), 1)]);
+    world
+}
+
+/// Pulls a node's cable, and checks that its Node stays unchanged until after the delay. Returns how
+/// long its endpoint took to leave the Service, and to return once the cable was back.
+async fn outage(world: &World, node: &Node, lasts: Duration) -> (Duration, Duration) {
+    let (name, ledger) = (node.name(), Ledger::open(world));
+    let transition = world.ready(name).await.unwrap().last_transition_time;
+    let stays_ready = async |until: Instant| {
+        let left = until.saturating_duration_since(Instant::now());
+        let is_unchanged = async || {
+            let ready = world.ready(name).await?;
+            let is_same = ready.status == "True" && ready.last_transition_time == transition;
+            Ok(is_same && world.unreachable_taints(name).await?.is_empty())
+        };
+        holds(left, "a Ready Node without taints", is_unchanged)
+            .await
+            .unwrap();
+    };
+    let cut = Instant::now();
+    node.link_down().unwrap();
+    world.wait_endpoint(node, false).await;
+    let left = cut.elapsed();
+    stays_ready(cut + lasts).await;
+    node.link_up().unwrap();
+    let plugged = Instant::now();
+    world.wait_endpoint(node, true).await;
+    let returned = plugged.elapsed();
+    eprintln!("cable out for {lasts:?}: endpoint gone after {left:.1?}, back after {returned:.1?}");
+    stays_ready(cut + MARKED_BY).await;
+    world.settled().await;
+    ledger.check(world, &[]);
+    (left, returned)
+}
+
+async fn wait_for_renewal(world: &World, node: &Node) {
+    let leases = Api::<Lease>::namespaced(world.client.clone(), "kube-node-lease");
+    let before = leases.get(node.name()).await.unwrap().spec;
+    let is_renewed = async || Ok((leases.get(node.name()).await?.spec != before).then_some(()));
+    eventually(SOON, "a Lease renewal", is_renewed)
+        .await
+        .unwrap();
+}
