@@ -341,6 +341,16 @@ spec:
                 - Observe
                 - Enforce
                 type: string
+              nodeMarkDelaySeconds:
+                description: >-
+                  How long after a failure began the Node is marked Ready=Unknown. Its pods are
+                  marked NotReady without this delay. If unset, the aggregators' node-mark-delay
+                  applies.
+                format: int32
+                maximum: 300.0
+                minimum: 0.0
+                nullable: true
+                type: integer
               nodeSelector:
                 description: >-
                   The nodes of the pool; {} selects all nodes. A node that several policies

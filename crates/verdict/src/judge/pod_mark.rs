@@ -84,9 +84,8 @@ fn shows_life(node: &Node, mark: PodMark, found: Option<&Assessment>) -> bool {
         mark.verdict,
         Verdict::Unreachable | Verdict::HeartbeatSilent
     );
-    let is_acquitted = |it: &Assessment| {
-        it.is_due && it.verdict.reason().is_none() && !rules::is_unchecked(it.verdict)
-    };
+    let is_acquitted =
+        |it: &Assessment| it.is_due && matches!(it.verdict, Verdict::Alive | Verdict::AgentMissing);
     node.heartbeats.moved() > Some(mark.began)
         || (was_silent && node.packet > Some(mark.at))
         || found.is_some_and(is_acquitted)

@@ -73,8 +73,7 @@ fn a_heartbeat_without_peers_counts_as_a_reverted_mark() {
     cluster.host("n3").reaches_api = true;
     cluster.run(secs(20));
     assert!(!may_mark_pods(&cluster));
-    let reverted = (Verdict::MeshCutOff, Rule::TakenBack);
-    assert_eq!(cluster.said("n3").last(), Some(&reverted));
+    assert_eq!(cluster.verdict("n3"), Verdict::MeshCutOff);
     cluster.run(secs(60));
     assert_eq!(cluster.judge.stats().taken_back, 1);
     assert_eq!((pod_marks(&cluster), cluster.writes.len()), (1, 0));
