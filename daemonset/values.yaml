@@ -55,7 +55,8 @@ agent:
   nodeSelector: {}
   # Applies in addition to the built-in affinity, which excludes Windows, Fargate and virtual nodes.
   affinity: {}
-  # The chart appends the toleration swimlet.dev/heartbeat, which heartbeat requests need.
+  # For heartbeat requests, the chart appends the toleration swimlet.dev/heartbeat, and limits an entry that tolerates
+  # every NoExecute taint to 95 years.
   tolerations:
     - operator: Exists
 

@@ -213,6 +213,14 @@ spec:
       expression: variables.tolerations.filter(t, 'key' in t && t.key == 'swimlet.dev/heartbeat')
     - name: heartbeatBefore
       expression: variables.tolerationsBefore.filter(t, 'key' in t && t.key == 'swimlet.dev/heartbeat')
+    # Both lists, with placeholders for the tolerations that carry requests. A keyless toleration with tolerationSeconds
+    # is valid only with Exists and NoExecute. A smaller value would evict the agent, and a larger one can overflow.
+    - name: masked
+      expression: |-
+        [variables.tolerations, variables.tolerationsBefore].map(list, list.map(t,
+          'key' in t && t.key == 'swimlet.dev/heartbeat' ? dyn({'carrier': 'keyed'}) :
+          !('key' in t) && 'tolerationSeconds' in t &&
+          t.tolerationSeconds >= 3000000000 && t.tolerationSeconds <= 9000000000 ? dyn({'carrier': 'keyless'}) : t))
   validations:
     - message: swimlet may update only its own agent pods
       reason: Forbidden
@@ -235,15 +243,16 @@ spec:
         variables.spec.all(k, k == 'tolerations' ||
           (k in variables.specBefore && variables.spec[k] == variables.specBefore[k])) &&
         variables.specBefore.all(k, k in variables.spec)
-    - message: swimlet may not add, move or change tolerations other than swimlet.dev/heartbeat
+    - message: >-
+        swimlet may not add, move or change tolerations other than swimlet.dev/heartbeat, except to keep the
+        tolerationSeconds of a keyless one between 3000000000 and 9000000000
       reason: Forbidden
       # The order matters: the first toleration that matches a taint decides when the pod is evicted.
-      expression: |-
-        variables.tolerations.map(t, 'key' in t && t.key == 'swimlet.dev/heartbeat' ? dyn({}) : t) ==
-        variables.tolerationsBefore.map(t, 'key' in t && t.key == 'swimlet.dev/heartbeat' ? dyn({}) : t)
+      expression: variables.masked[0] == variables.masked[1]
     - message: swimlet may change only tolerationSeconds of the toleration swimlet.dev/heartbeat
       reason: Forbidden
       expression: |-
+        size(variables.heartbeat) == 0 && size(variables.heartbeatBefore) == 0 ||
         size(variables.heartbeat) == 1 && size(variables.heartbeatBefore) == 1 &&
         variables.heartbeat[0].all(k, k == 'tolerationSeconds' ||
           (k in variables.heartbeatBefore[0] && variables.heartbeat[0][k] == variables.heartbeatBefore[0][k])) &&

@@ -31,6 +31,13 @@ spec:
       tolerations:
         # Monitor every node, whatever its taints.
         - operator: Exists
+          effect: NoSchedule
+        - operator: Exists
+          effect: PreferNoSchedule
+        # 95 years. Heartbeat requests raise this value where admission has removed the next toleration.
+        - operator: Exists
+          effect: NoExecute
+          tolerationSeconds: 3000000000
         # No node has this taint. The leader changes tolerationSeconds to request a heartbeat from the kubelet.
         - key: swimlet.dev/heartbeat
           operator: Exists

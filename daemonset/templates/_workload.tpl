@@ -73,13 +73,26 @@ string is an error. Node selector terms are alternatives, so each is combined wi
 {{- end }}
 {{- end }}
 
-{{- /* Heartbeat requests patch the toleration swimlet.dev/heartbeat, and their admission policy requires exactly one. */ -}}
+{{- /*
+Heartbeat requests patch the toleration swimlet.dev/heartbeat, and their admission policy allows only one. An entry
+that tolerates every NoExecute taint for ever makes PodTolerationRestriction remove it. Such an entry is replaced by the
+manifest's keyless ones with the same effects, which can carry the requests instead.
+*/ -}}
 {{- define "swimlet.tolerations" -}}
 {{- if kindIs "slice" .values.tolerations }}
-  {{- $tolerations := .values.tolerations }}
-  {{- range $tolerations }}
+  {{- $tolerations := list }}
+  {{- range .values.tolerations }}
     {{- if eq (get . "key") "swimlet.dev/heartbeat" }}
       {{- fail (printf "%s.tolerations has the key swimlet.dev/heartbeat, which the chart manages: remove it" $.role) }}
+    {{- end }}
+    {{- $effect := .effect | default "" }}
+    {{- $isUnlimited := and (not .key) (eq (toString .operator) "Exists") (kindIs "invalid" .tolerationSeconds) }}
+    {{- if and (eq $.role "agent") $isUnlimited (has $effect (list "" "NoExecute")) }}
+      {{- range $.pod.tolerations }}
+        {{- if and (not .key) (has $effect (list "" .effect)) }}{{ $tolerations = append $tolerations . }}{{ end }}
+      {{- end }}
+    {{- else }}
+      {{- $tolerations = append $tolerations . }}
     {{- end }}
   {{- end }}
   {{- range .pod.tolerations }}

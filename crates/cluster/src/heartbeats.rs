@@ -5,6 +5,7 @@
 mod gate;
 mod pod;
 mod requester;
+mod toleration;
 mod watch;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use self::gate::Gate;
 pub use self::gate::{HeartbeatRequests, HeartbeatRequestsError};
 pub(crate) use self::requester::RequestQueue;
 use self::requester::Requester;
+pub use self::requester::request_patch;
 use self::watch::PodWatch;
 use crate::context::Context;
 pub use crate::limits::REQUESTS_AT_ONCE;
@@ -23,7 +25,8 @@ use crate::list_watch::Collection;
 
 /// The selector of the agent DaemonSet.
 const AGENTS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=agent";
-/// The key of the agent pod's toleration whose `tolerationSeconds` a request changes.
+/// The key of the agent pod's toleration whose `tolerationSeconds` a request changes. Admission
+/// may have removed it; [`request_patch`] handles that.
 pub const HEARTBEAT_TOLERATION: &str = "swimlet.dev/heartbeat";
 /// The maximum number of queued requests: the judge's burst of 100, with some headroom.
 pub const QUEUED_MAX: usize = 128;

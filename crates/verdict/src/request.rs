@@ -22,7 +22,7 @@ pub struct AgentPod {
     pub observed: Option<u64>,
 }
 
-/// An instruction to set the toleration's `tolerationSeconds` to `generation + 1`, provided that
+/// An instruction to record `generation + 1` in the toleration's `tolerationSeconds`, provided that
 /// the pod still has this UID and generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeartbeatRequest {

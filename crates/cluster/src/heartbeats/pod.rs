@@ -6,7 +6,7 @@ use serde::Deserialize;
 use swimlet_protocol::NodeName;
 use swimlet_verdict::AgentPod;
 
-use super::HEARTBEAT_TOLERATION;
+use super::toleration::{Carrier, Toleration};
 use crate::limits::NODES_MAX;
 use crate::list_watch::Watched;
 
@@ -42,13 +42,6 @@ struct Spec {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct Toleration {
-    key: String,
-    toleration_seconds: Option<i64>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
 struct Status {
     phase: String,
     observed_generation: i64,
@@ -58,8 +51,7 @@ struct Status {
 #[derive(Clone, Debug)]
 pub(super) struct Target {
     pub(super) name: String,
-    /// The index of the heartbeat toleration in `spec.tolerations`.
-    pub(super) toleration: usize,
+    pub(super) toleration: Carrier,
     pub(super) pod: AgentPod,
     /// `creationTimestamp`. The API server writes it in UTC, so the text sorts by time.
     created: Option<String>,
@@ -92,19 +84,16 @@ impl PodView {
         if status.phase != "Running" || is_stopping {
             return None;
         }
-        let mut tolerations = spec.tolerations.iter().enumerate();
-        let (index, toleration) = tolerations.find(|(_, it)| it.key == HEARTBEAT_TOLERATION)?;
+        let (toleration, requested) = Carrier::find(&spec.tolerations)?;
         let unsigned = |number: i64| u64::try_from(number).unwrap_or_default();
         let deletion = is_deleted.then_some(metadata.generation);
         let target = Target {
             name: metadata.name.clone(),
-            toleration: index,
+            toleration,
             pod: AgentPod {
                 uid: metadata.uid.as_str().into(),
                 generation: unsigned(metadata.generation),
-                requested: deletion
-                    .or(toleration.toleration_seconds)
-                    .map_or(0, unsigned),
+                requested: deletion.map_or(requested, unsigned),
                 observed: Some(unsigned(status.observed_generation)).filter(|it| *it > 0),
             },
             created: metadata.creation_timestamp.clone(),
@@ -168,6 +157,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use crate::heartbeats::HEARTBEAT_TOLERATION;
 
     fn pod(name: &str, created: &str, change: impl FnOnce(&mut Value)) -> PodView {
         let mut pod = json!({
@@ -186,7 +176,10 @@ mod tests {
     #[test]
     fn only_a_running_pod_with_the_toleration_can_carry_a_request() {
         let (_, target) = pod("p", "", |_| {}).target().unwrap();
-        assert_eq!((target.toleration, target.pod.requested), (1, 3));
+        assert_eq!(
+            (target.toleration, target.pod.requested),
+            (Carrier::Keyed(1), 3)
+        );
         assert_eq!(target.pod.observed, Some(2));
         let changes: [fn(&mut Value); 4] = [
             |pod| pod["status"]["phase"] = json!("Failed"),

@@ -7,8 +7,9 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
+use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
-use serde_json::{Value, json};
+use serde_json::Value;
 use swimlet_protocol::NodeName;
 use swimlet_verdict::{HeartbeatRequest, Input};
 use tokio::sync::mpsc::error::TrySendError;
@@ -16,8 +17,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::gate::Gate;
-use super::pod::{PodCache, PodView};
-use super::{HEARTBEAT_TOLERATION, HeartbeatStats, QUEUED_MAX, REQUESTS_AT_ONCE};
+use super::pod::{PodCache, PodView, Target};
+use super::{HeartbeatStats, QUEUED_MAX, REQUESTS_AT_ONCE};
 use crate::FIELD_MANAGER;
 use crate::context::Context;
 use crate::fault::{self, Fault};
@@ -146,7 +147,7 @@ impl Patcher {
             ..PatchParams::default()
         };
         // kube's own JSON patch type needs another dependency; only the media type differs.
-        let body = Patch::Merge(operations(request, target.toleration));
+        let body = Patch::Merge(target.toleration.patch(&request.pod, request.generation));
         let patch = self.pods.requests.patch(&target.name, &params, &body);
         let mut patch = patch.map_err(|error| Fault::from(kube::Error::BuildRequest(error)))?;
         let media_type = HeaderValue::from_static("application/json-patch+json");
@@ -170,19 +171,18 @@ impl Patcher {
     }
 }
 
-/// Returns the JSON patch (RFC 6902) for the toleration at `index`.
-fn operations(request: &HeartbeatRequest, index: usize) -> Value {
-    let toleration = format!("/spec/tolerations/{index}");
-    json!([
-        {"op": "test", "path": "/metadata/uid", "value": &*request.pod},
-        {"op": "test", "path": "/metadata/generation", "value": request.generation},
-        {"op": "test", "path": format!("{toleration}/key"), "value": HEARTBEAT_TOLERATION},
-        {
-            "op": "add",
-            "path": format!("{toleration}/tolerationSeconds"),
-            "value": request.generation.saturating_add(1),
+/// Returns the JSON patch (RFC 6902) of the next heartbeat request to an agent pod, as for a dry
+/// run. `None` if the pod cannot carry a request.
+#[must_use]
+pub fn request_patch(pod: &Pod) -> Option<Value> {
+    let view: PodView = serde_json::from_value(serde_json::to_value(pod).ok()?).ok()?;
+    let (
+        _,
+        Target {
+            toleration, pod, ..
         },
-    ])
+    ) = view.target()?;
+    Some(toleration.patch(&pod.uid, pod.generation))
 }
 
 /// Limits warnings to one per [`WARN_EVERY`].

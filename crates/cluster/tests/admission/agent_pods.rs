@@ -3,7 +3,8 @@
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::{Value, json};
-use swimlet_rig::User;
+use swimlet_cluster::heartbeats::{HEARTBEAT_TOLERATION, request_patch};
+use swimlet_rig::{ControlPlane, User};
 
 use crate::{and, refusal};
 use swimlet_fixtures::control_plane::{agent_pod, aggregator, control_plane, make_running};
@@ -107,4 +108,80 @@ async fn an_aggregator_may_change_only_the_heartbeat_toleration_of_agent_pods() 
     assert_eq!(patched.metadata.generation, Some(2));
     let label = Patch::Merge(json!({"metadata": {"labels": {"more": "y"}}}));
     admin.patch("agent", &params, &label).await.unwrap();
+}
+
+/// Returns a pod of the shipped DaemonSet.
+async fn shipped_pod(cluster: &ControlPlane, name: &str) -> Value {
+    let get = "get daemonset/swimlet-agent -n swimlet-system -o=jsonpath={.spec.template}";
+    let template = cluster.kubectl(&Vec::from_iter(get.split(' '))).await;
+    let template = serde_json::from_str(&template.unwrap()).unwrap();
+    let place = json!({"metadata": {"name": name}, "spec": {"nodeName": "a"}});
+    and(template, &place)
+}
+
+/// Sends a JSON patch as an aggregator; returns the pod's tolerations, or the refusal.
+async fn send(cluster: &ControlPlane, pod: &str, patch: &Value) -> Result<Value, String> {
+    let command = format!(
+        "patch pod/{pod} -n swimlet-system --as={} --type=json --patch={patch} \
+         -o=jsonpath={{.spec.tolerations}}",
+        aggregator().username()
+    );
+    match cluster.kubectl(&Vec::from_iter(command.split(' '))).await {
+        Ok(tolerations) => Ok(serde_json::from_str(&tolerations).unwrap()),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// The previous release's request, without its tests of the UID and the generation.
+fn previous_request(index: usize) -> Value {
+    let path = |field| format!("/spec/tolerations/{index}/{field}");
+    json!([
+        {"op": "test", "path": path("key"), "value": HEARTBEAT_TOLERATION},
+        {"op": "add", "path": path("tolerationSeconds"), "value": 2},
+    ])
+}
+
+/// PodTolerationRestriction merges the tolerations of every pod that requests resources.
+#[tokio::test]
+async fn a_request_survives_pod_toleration_restriction_and_cannot_evict_the_agent() {
+    let cluster = &control_plane().await;
+    let admin = cluster.client(&User::Admin).await.unwrap();
+    let pods: Api<Pod> = Api::namespaced(admin, "swimlet-system");
+    make_running(&pods, shipped_pod(cluster, "merged").await).await;
+    let mut unmerged = shipped_pod(cluster, "unmerged").await;
+    unmerged["spec"]["containers"][0]["resources"] = json!({});
+    make_running(&pods, unmerged).await;
+    let request = async |name| {
+        let patch = request_patch(&pods.get(name).await.unwrap()).unwrap();
+        send(cluster, name, &patch).await.unwrap()
+    };
+
+    for seconds in [3_000_000_002_u64, 3_000_000_003] {
+        let tolerations = request("merged").await;
+        assert_eq!(tolerations.as_array().unwrap().len(), 3, "{tolerations}");
+        assert_eq!(tolerations[2]["tolerationSeconds"], seconds);
+    }
+    send(cluster, "merged", &previous_request(2))
+        .await
+        .unwrap_err();
+
+    // Without the plugin, both releases use the keyed toleration.
+    send(cluster, "unmerged", &previous_request(3))
+        .await
+        .unwrap();
+    let tolerations = request("unmerged").await;
+    assert_eq!(tolerations[2]["tolerationSeconds"], 3_000_000_000_u64);
+    assert_eq!(tolerations[3]["tolerationSeconds"], 3);
+
+    let set = |seconds: Option<i64>| json!([{"op": "add", "path": "/spec/tolerations/2/tolerationSeconds", "value": seconds}]);
+    let outside = [-1, 4, 2_999_999_999, 9_000_000_001].map(Some);
+    for name in ["merged", "unmerged"] {
+        for seconds in outside.into_iter().chain([None]) {
+            let refusal = send(cluster, name, &set(seconds)).await.unwrap_err();
+            assert!(refusal.contains("between 3000000000 and"), "{refusal}");
+        }
+        send(cluster, name, &set(Some(9_000_000_000)))
+            .await
+            .unwrap();
+    }
 }

@@ -82,7 +82,8 @@ impl ControlPlane {
             .arg(flag("client-ca-file", &self.ca_file()))
             .arg(flag("token-auth-file", &file("tokens.csv")))
             .arg("--authorization-mode=Node,RBAC")
-            .arg("--enable-admission-plugins=NodeRestriction")
+            // kubeadm enables the first, and AKS both.
+            .arg("--enable-admission-plugins=NodeRestriction,PodTolerationRestriction")
             .arg("--service-account-issuer=https://kubernetes.default.svc")
             .arg(flag(
                 "service-account-key-file",

@@ -228,7 +228,8 @@ async fn deny_requests(world: &World) {
         format!("pod/{}", pod.name_any()),
         format!("--as={aggregator}"),
     );
-    let patch = r#"[{"op":"replace","path":"/spec/tolerations/1/tolerationSeconds","value":7}]"#;
+    let patch =
+        r#"[{"op":"replace","path":"/spec/tolerations/2/tolerationSeconds","value":4000000000}]"#;
     let dry_run = ["patch", &pod, &user, "--dry-run=server", "--type=json"];
     let dry_run = [&dry_run[..], &["-n", NAMESPACE, "-p", patch]].concat();
     eventually(SOON, "heartbeat requests to be denied", async || {

@@ -205,6 +205,32 @@ fn tolerations_replace_all_but_the_one_for_heartbeat_requests() {
     }
 }
 
+/// The chart must not put an agent on a node that the user's list keeps it off.
+#[test]
+fn only_an_unlimited_toleration_of_every_no_execute_taint_is_replaced() {
+    let every = |effect: &str| json!({ "operator": "Exists", "effect": effect });
+    let limited = |seconds: u64| json!({ "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds });
+    let gpu = json!({ "key": "gpu", "operator": "Exists" });
+    let years = limited(3_000_000_000);
+    let unchanged = json!([every("NoSchedule"), limited(0), limited(300), gpu]);
+    for (given, expected) in [
+        (
+            json!([gpu, { "operator": "Exists" }]),
+            json!([gpu, every("NoSchedule"), every("PreferNoSchedule"), years]),
+        ),
+        (json!([every("NoExecute")]), json!([years])),
+        (unchanged.clone(), unchanged),
+    ] {
+        let role = json!({ "tolerations": given });
+        let objects = template(&json!({ "agent": role, "aggregator": role }).to_string()).unwrap();
+        let mut tolerations = pod(&objects, "agent")["tolerations"].clone();
+        let last = tolerations.as_array_mut().unwrap().pop().unwrap();
+        assert_eq!(last["key"], "swimlet.dev/heartbeat");
+        assert_eq!(tolerations, expected);
+        assert_eq!(pod(&objects, "aggregator")["tolerations"], given);
+    }
+}
+
 #[test]
 fn other_ports_reach_everything_that_uses_them() {
     let mut values = every_value();
