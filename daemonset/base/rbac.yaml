@@ -111,8 +111,9 @@ rules:
   - apiGroups: [""]
     resources: [secrets, configmaps]
     resourceNames: [swimlet-ca]
-    verbs: [get, update]
-  # Heartbeat requests. The admission policy swimlet-heartbeats restricts `patch` to one field of agent pods.
+    verbs: [get, list, watch, update]
+  # Find the other aggregators, and request heartbeats. The admission policy swimlet-heartbeats restricts `patch` to
+  # the tolerationSeconds of agent pods.
   - apiGroups: [""]
     resources: [pods]
     verbs: [list, watch, patch]

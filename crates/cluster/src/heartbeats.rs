@@ -54,6 +54,7 @@ pub(crate) fn task(
         client: context.clients.heartbeats.clone(),
         requests: Request::new(format!("/api/v1/namespaces/{namespace}/pods")),
         selector: Some(AGENTS),
+        name: None,
     };
     let store = Arc::clone(&context.store);
     let gate = Gate { setting, store };

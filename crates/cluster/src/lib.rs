@@ -19,6 +19,7 @@
 //! | [`pod_network`] | the roster of network probes, and the `PodNetworkUnhealthy` condition |
 //! | [`regime`] | detecting the cluster's heartbeat configuration |
 //! | [`trust`] | the mesh CA in a Secret, and its public certificates for the agents |
+//! | [`installation`] | the aggregators' pods, and changes of swimlet's own objects |
 //! | [`tokens`] | authenticating ServiceAccount tokens |
 //! | [`access`] | checking the aggregator's RBAC permissions |
 //! | [`edge`] | running all of these behind one `run()` |
@@ -45,6 +46,7 @@ pub mod fuzzing;
 pub mod health;
 pub mod heartbeats;
 mod hold;
+pub mod installation;
 pub mod kubeconfig;
 mod lease;
 pub mod leases;

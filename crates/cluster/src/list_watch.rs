@@ -50,6 +50,8 @@ pub(crate) struct Collection {
     pub(crate) client: kube::Client,
     pub(crate) requests: Request,
     pub(crate) selector: Option<&'static str>,
+    /// Restricts it to one object, which RBAC can then grant by name.
+    pub(crate) name: Option<String>,
 }
 
 /// One page of a list.
@@ -131,7 +133,12 @@ impl Collection {
             client,
             requests: Request::new("/api/v1/nodes"),
             selector: None,
+            name: None,
         }
+    }
+
+    fn field_selector(&self) -> Option<String> {
+        Some(format!("metadata.name={}", self.name.as_ref()?))
     }
 
     /// Reads one page of at most `size` objects; the first if `token` is `None`.
@@ -143,6 +150,7 @@ impl Collection {
     ) -> Result<Page<K>, Fault> {
         let params = ListParams {
             label_selector: self.selector.map(str::to_owned),
+            field_selector: self.field_selector(),
             continue_token: token,
             ..ListParams::default().limit(size)
         };
@@ -156,6 +164,7 @@ impl Collection {
         let seconds = u32::try_from(WATCH_TIMEOUT.as_secs()).unwrap_or(u32::MAX);
         let params = WatchParams {
             label_selector: self.selector.map(str::to_owned),
+            field_selector: self.field_selector(),
             ..WatchParams::default().timeout(seconds)
         };
         let request = self.requests.watch(&params, version);

@@ -72,6 +72,7 @@ pub(crate) async fn run(
         client: context.clients.main.clone(),
         requests: Request::new(NodeLivenessPolicy::url_path(&(), None)),
         selector: None,
+        name: None,
     };
     let seed = context.seed(7);
     let unavailable = Backoff::new(Duration::from_secs(2), UNAVAILABLE_RETRY_MAX, seed);

@@ -95,6 +95,7 @@ pub(super) async fn watch(context: &Context, shared: &PodNetwork) {
         client: context.clients.main.clone(),
         requests: Request::new(format!("/api/v1/namespaces/{namespace}/pods")),
         selector: Some(PROBES),
+        name: None,
     };
     let mut events = ListWatch::new(pods, context.seed(9)).events::<PodView>();
     let mut known = BTreeMap::new();
