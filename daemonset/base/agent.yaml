@@ -88,6 +88,8 @@ spec:
                   fieldPath: status.hostIPs
             - name: SWIMLET_SEEDS
               value: swimlet-mesh.swimlet-system.svc:10271
+            - name: SWIMLET_SEEDS_FILE
+              value: /etc/swimlet-seeds/seeds
             - name: SWIMLET_API_SERVER
               value: kubernetes.default.svc:443
             - name: SWIMLET_STATE_DIR
@@ -133,6 +135,9 @@ spec:
           volumeMounts:
             - name: state
               mountPath: /var/lib/swimlet
+            - name: seeds
+              mountPath: /etc/swimlet-seeds
+              readOnly: true
             - name: identity
               mountPath: /var/run/secrets/swimlet
               readOnly: true
@@ -143,6 +148,12 @@ spec:
         - name: state
           emptyDir:
             sizeLimit: 16Mi
+        # The aggregators' addresses, so that the agent joins without cluster DNS. It is a volume of its own because
+        # other sources of certificates replace the next one.
+        - name: seeds
+          configMap:
+            name: swimlet-ca
+            optional: true
         - name: identity
           projected:
             defaultMode: 0440

@@ -117,6 +117,8 @@ spec:
                   fieldPath: status.hostIPs
             - name: SWIMLET_SEEDS
               value: swimlet-mesh.swimlet-system.svc:10271
+            - name: SWIMLET_SEEDS_CONFIGMAP
+              value: swimlet-ca
             - name: SWIMLET_STATE_DIR
               value: /var/lib/swimlet
             - name: SWIMLET_LEASE_NAMESPACE

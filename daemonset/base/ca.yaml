@@ -7,7 +7,7 @@ metadata:
   namespace: swimlet-system
 type: Opaque
 ---
-# The CA certificates, which agents use to authenticate aggregators.
+# The CA certificates, which agents use to authenticate aggregators, and the aggregators' addresses.
 apiVersion: v1
 kind: ConfigMap
 metadata:

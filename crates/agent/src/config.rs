@@ -34,6 +34,8 @@ pub struct AgentConfig {
     /// The settings that all members have.
     pub member: MemberConfig,
     pub(crate) certificate: AgentCertificate,
+    /// The file with the aggregators' addresses.
+    pub(crate) seeds_file: Option<PathBuf>,
     /// The port this node's kubelet serves on.
     pub(crate) kubelet_port: NonZeroU16,
     /// Where the kubelet serves `/healthz` in the clear.
@@ -51,6 +53,7 @@ impl AgentConfig {
     pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
         let member = MemberConfig::parse(layers, &mut errors);
         let certificate = AgentCertificate::parse(layers, &mut errors);
+        let seeds_file = layers.optional("seeds-file", &mut errors);
         let kubelet_port = layers.required("kubelet-port", &mut errors);
         let kubelet_healthz = layers.required("kubelet-healthz", &mut errors);
         let proof_token = layers.optional("proof-token-file", &mut errors);
@@ -63,6 +66,7 @@ impl AgentConfig {
                 Ok(Self {
                     member,
                     certificate,
+                    seeds_file,
                     kubelet_port,
                     kubelet_healthz,
                     proof_token,

@@ -1,6 +1,7 @@
 //! Enrolment: the agent exchanges its pod's token for a certificate (docs/adr/0022).
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 use swimlet_protocol::Backoff;
@@ -21,6 +22,7 @@ use swimlet_process::random_seed;
 pub struct Enroller {
     who: Identity,
     seeds: Vec<Seed>,
+    seeds_file: Option<PathBuf>,
     files: EnrolmentFiles,
     certificate: CertificateFile,
     /// Whether an aggregator refused the certificate in use, because its Node was deleted.
@@ -42,11 +44,19 @@ impl Enroller {
             certificate: CertificateFile::new(who.clone(), &files.state_dir, authorities),
             who,
             seeds,
+            seeds_file: None,
             files,
             disowned: false,
             lifetimes,
             backoff: Backoff::new(RETRY_DELAYS[0], RETRY_DELAYS[1], random_seed()),
         }
+    }
+
+    /// Sets the file with the aggregators' addresses, which are tried before the seeds.
+    #[must_use]
+    pub fn with_seeds_file(mut self, file: Option<PathBuf>) -> Self {
+        self.seeds_file = file;
+        self
     }
 
     /// Waits until there is a certificate that others accept: the one of the last start, or a new one.
@@ -104,22 +114,48 @@ impl Enroller {
         // The kubelet renews it.
         let token = tokio::fs::read_to_string(&self.files.token).await;
         let token = token.with_context(|| format!("cannot read {}", self.files.token.display()))?;
-        let mut aggregators = seeds::look_up(&self.seeds).await;
-        if aggregators.is_empty() {
-            bail!("no seed resolves to an address; check that the aggregator Service exists");
+        let listed = match &self.seeds_file {
+            Some(file) => seeds::read_file(file).await,
+            None => Vec::new(),
+        };
+        let token = token.trim();
+        let Err(mut failures) = self.ask_each(listed.clone(), &authorities, token).await else {
+            return Ok(());
+        };
+        let mut resolved = seeds::look_up(&self.seeds).await;
+        resolved.retain(|address| !listed.contains(address));
+        match self.ask_each(resolved, &authorities, token).await {
+            Ok(()) => return Ok(()),
+            Err(more) => failures.extend(more),
         }
+        if failures.is_empty() {
+            bail!(
+                "no aggregator address is known: no seeds file lists one, and DNS resolves no \
+                 seed; check that an aggregator runs, and then its log and cluster DNS"
+            );
+        }
+        failures.truncate(3);
+        bail!("{}", failures.join("; "))
+    }
+
+    /// Asks until one aggregator signs; otherwise returns the failure of each.
+    async fn ask_each(
+        &mut self,
+        mut aggregators: Vec<SocketAddr>,
+        authorities: &[u8],
+        token: &str,
+    ) -> Result<(), Vec<String>> {
         // Agents that start together go to different ones first.
-        let first = random_seed() as usize % aggregators.len();
+        let first = random_seed() as usize % aggregators.len().max(1);
         aggregators.rotate_left(first);
         let mut failures = Vec::new();
         for aggregator in aggregators {
-            match self.ask_at(aggregator, &authorities, token.trim()).await {
+            match self.ask_at(aggregator, authorities, token).await {
                 Ok(()) => return Ok(()),
                 Err(error) => failures.push(format!("{aggregator}: {error:#}")),
             }
         }
-        failures.truncate(3);
-        bail!("{}", failures.join("; "))
+        Err(failures)
     }
 
     async fn ask_at(

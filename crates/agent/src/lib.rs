@@ -23,6 +23,7 @@ use swimlet_member::activity::{Activity, Subscriber};
 use swimlet_member::addresses::{self, Addresses};
 use swimlet_member::certificate::Lifetimes;
 use swimlet_member::handle::Handle;
+use swimlet_member::seeds;
 use swimlet_member::start::{self, Tasks};
 use swimlet_process::supervisor::{self, Shutdown};
 
@@ -60,8 +61,16 @@ pub async fn run(mut config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Res
             return Ok(());
         }
     };
+    let listed_seeds = config.seeds_file.clone().map(|file| {
+        let (sender, listed) = watch::channel(Vec::new());
+        tasks.spawn_until_stop("seeds file", seeds::follow_file(file, sender));
+        listed
+    });
     let spec = Spec {
-        member: start::Spec::from_config(&config.member, credentials, config.kubelet_port.get()),
+        member: start::Spec {
+            listed_seeds,
+            ..start::Spec::from_config(&config.member, credentials, config.kubelet_port.get())
+        },
         checks: SelfChecks::new(&config),
         readiness: readiness.clone(),
         subscriber: Subscriber::default(),
@@ -91,7 +100,8 @@ async fn credentials(config: &AgentConfig) -> (Credentials, Option<Enroller>) {
         AgentCertificate::Files(files) => (files.credentials(), None),
         AgentCertificate::Enrolled(files) => {
             let (who, seeds) = (config.member.identity.clone(), config.member.seeds.clone());
-            let mut enroller = Enroller::new(who, seeds, files.clone(), Lifetimes::SHIPPED);
+            let mut enroller = Enroller::new(who, seeds, files.clone(), Lifetimes::SHIPPED)
+                .with_seeds_file(config.seeds_file.clone());
             (enroller.obtain().await, Some(enroller))
         }
     }

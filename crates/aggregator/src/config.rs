@@ -21,6 +21,8 @@ pub struct AggregatorConfig {
     /// The settings that all members have.
     pub member: MemberConfig,
     pub(crate) certificate: AggregatorCertificate,
+    /// The ConfigMap in which it publishes the aggregators' addresses.
+    pub(crate) seeds_config_map: Option<NodeName>,
     /// The node it runs on.
     pub(crate) host: Option<NodeName>,
     pub(crate) mode: Mode,
@@ -73,6 +75,7 @@ impl AggregatorConfig {
     pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
         let member = MemberConfig::parse(layers, &mut errors);
         let certificate = AggregatorCertificate::parse(layers, &mut errors);
+        let seeds_config_map = layers.optional("seeds-configmap", &mut errors);
         let host = layers.optional("node-name", &mut errors);
         let mode = layers.required("mode", &mut errors);
         let profile = layers.required("profile", &mut errors);
@@ -109,6 +112,7 @@ impl AggregatorConfig {
             ) if errors.is_empty() => Ok(Self {
                 member,
                 certificate,
+                seeds_config_map,
                 host,
                 mode,
                 profile,

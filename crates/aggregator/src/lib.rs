@@ -34,7 +34,7 @@ use swimlet_cluster::election::Timing;
 use swimlet_cluster::pod_network::PodNetwork;
 use swimlet_cluster::{
     Clients, Edge, EdgeConfig, EdgeHandle, ElectionConfig, Fate, FateTeller, HeartbeatRequests,
-    Source, TrustStore,
+    Source, TrustStore, seeds,
 };
 use swimlet_protocol::{NodeName, Role};
 use swimlet_roles::aggregator::Config as RoleConfig;
@@ -203,9 +203,21 @@ async fn member_spec(
     Option<NetworkTrust>,
 ) {
     let member = &config.member;
+    // First, so that a kubelet that mounts the CA finds the addresses too.
+    let listed_seeds = config.seeds_config_map.as_ref().map(|name| {
+        let (found, listed) = watch::channel(Vec::new());
+        let (namespace, name) = (config.lease_namespace.clone(), name.to_string());
+        let publish = seeds::publish(client.clone(), namespace, name, found, random_seed());
+        tasks.spawn_until_stop("seed publication", publish);
+        listed
+    });
+    let spec_with = |credentials| start::Spec {
+        listed_seeds,
+        ..start::Spec::from_config(member, credentials, 0)
+    };
     let (secret, state_dir) = match &config.certificate {
         AggregatorCertificate::Files(files) => {
-            let spec = start::Spec::from_config(member, files.credentials(), 0);
+            let spec = spec_with(files.credentials());
             return (spec, watch::Sender::new(None).subscribe(), None);
         }
         AggregatorCertificate::Authority { secret, state_dir } => (secret, state_dir),
@@ -229,7 +241,7 @@ async fn member_spec(
     tasks.spawn_until_stop("certificate authority", ca.renew_forever());
     let spec = start::Spec {
         enrolments: Some(enrolments),
-        ..start::Spec::from_config(member, credentials, 0)
+        ..spec_with(credentials)
     };
     (spec, rotation, network_trust)
 }

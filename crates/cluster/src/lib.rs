@@ -18,6 +18,7 @@
 //! | [`heartbeats`] | watching agent pods, and requesting a heartbeat from their kubelets |
 //! | [`pod_network`] | the roster of network probes, and the `PodNetworkUnhealthy` condition |
 //! | [`regime`] | detecting the cluster's heartbeat configuration |
+//! | [`seeds`] | publishing the aggregators' addresses, so that members join without DNS |
 //! | [`trust`] | the mesh CA in a Secret, and its public certificates for the agents |
 //! | [`installation`] | the aggregators' pods, and changes of swimlet's own objects |
 //! | [`tokens`] | authenticating ServiceAccount tokens |
@@ -62,6 +63,7 @@ pub mod policy;
 mod policy_watch;
 pub mod pools;
 pub mod regime;
+pub mod seeds;
 mod store;
 pub mod tokens;
 pub mod trust;

@@ -171,6 +171,7 @@ impl Loopback {
             bind: vec![address],
             advertise: vec![address],
             seeds: self.seeds().collect(),
+            listed_seeds: None,
             state_dir: None,
             enrolments: None,
             credentials: Credentials::from_pem(&issued.certificate_pem, &issued.key_pem, &ca),

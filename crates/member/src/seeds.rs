@@ -1,11 +1,12 @@
 //! Looking seeds up: DNS names change, and DNS may be away.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::config::Seed;
 
@@ -19,6 +20,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// pods gives thousands, and a few are enough to join.
 const ADDRESSES_MAX: usize = 64;
 
+/// The aggregators' addresses from a source other than DNS.
+pub type Listed = watch::Receiver<Vec<SocketAddr>>;
+
 /// Seeds that are addresses already, for the first join.
 pub(crate) fn literal(seeds: &[Seed]) -> Vec<SocketAddr> {
     let address = |seed: &Seed| {
@@ -28,35 +32,87 @@ pub(crate) fn literal(seeds: &[Seed]) -> Vec<SocketAddr> {
     seeds.iter().filter_map(address).collect()
 }
 
-/// Looks all seeds up, again and again while the member `seeks` them, and sends what changed. Ends when nobody
-/// listens.
-///
-/// With literal addresses alone there is nothing to look up, and it ends at once.
+/// Sends the addresses of `seeds` together with those that are `listed`, whenever they change. A
+/// DNS server that does not answer delays none of the listed ones. Ends when nobody listens.
 pub(crate) async fn watch(
     seeds: Vec<Seed>,
+    listed: Option<Listed>,
     seeks: watch::Receiver<bool>,
     found: mpsc::Sender<Vec<SocketAddr>>,
 ) {
-    if literal(&seeds).len() == seeds.len() {
-        found.closed().await;
-        return;
-    }
-    let mut last = Vec::new();
-    for round in 0_u32.. {
-        if *seeks.borrow() || round.is_multiple_of(ROUNDS_AT_REST) {
-            let addresses = look_up(&seeds).await;
-            if !addresses.is_empty() && addresses != last {
+    let mut last = normalized(literal(&seeds));
+    let (sender, mut resolved) = watch::channel(last.clone());
+    let mut listed = listed.unwrap_or_else(|| resolved.clone());
+    let merge = async {
+        loop {
+            let mut addresses = listed.borrow_and_update().clone();
+            addresses.extend(resolved.borrow_and_update().iter());
+            let addresses = normalized(addresses);
+            if addresses != last {
                 last.clone_from(&addresses);
-                if found.send(addresses).await.is_err() {
-                    return;
-                }
+                let _ = found.send(addresses).await;
+            }
+            tokio::select! {
+                Ok(()) = listed.changed() => {}
+                Ok(()) = resolved.changed() => {}
+                () = found.closed() => return,
             }
         }
-        tokio::select! {
-            () = sleep(INTERVAL) => {}
-            () = found.closed() => return,
-        }
+    };
+    tokio::pin!(merge);
+    tokio::select! {
+        () = resolve(&seeds, seeks, sender) => merge.await,
+        () = &mut merge => {}
     }
+}
+
+/// Looks the seeds up again and again, often while the member `seeks` them. With literal addresses
+/// alone there is nothing to look up, and it ends at once.
+async fn resolve(
+    seeds: &[Seed],
+    seeks: watch::Receiver<bool>,
+    resolved: watch::Sender<Vec<SocketAddr>>,
+) {
+    if literal(seeds).len() == seeds.len() {
+        return;
+    }
+    for round in 0_u32.. {
+        if *seeks.borrow() || round.is_multiple_of(ROUNDS_AT_REST) {
+            let addresses = look_up(seeds).await;
+            if !addresses.is_empty() {
+                resolved.send_replace(addresses);
+            }
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+/// Keeps `listed` at the addresses in `file`, or at the last ones while it has none. Never returns.
+pub async fn follow_file(file: PathBuf, listed: watch::Sender<Vec<SocketAddr>>) {
+    loop {
+        let addresses = read_file(&file).await;
+        if !addresses.is_empty() {
+            listed.send_replace(addresses);
+        }
+        sleep(INTERVAL).await;
+    }
+}
+
+/// Returns the addresses in a file with one `IP:PORT` per line; none if it does not exist yet.
+pub async fn read_file(file: &Path) -> Vec<SocketAddr> {
+    let read = tokio::fs::read_to_string(file).await;
+    let text = read.inspect_err(|error| debug!(?file, %error, "cannot read the seeds file"));
+    let text = text.unwrap_or_default();
+    let lines = text.split_whitespace().take(ADDRESSES_MAX);
+    let (addresses, invalid): (Vec<_>, Vec<_>) = lines.map(str::parse).partition(Result::is_ok);
+    if !invalid.is_empty() {
+        let lines = invalid.len();
+        warn!(
+            ?file,
+            lines, "ignoring lines of the seeds file that are not IP:PORT"
+        );
+    }
+    addresses.into_iter().flatten().collect()
 }
 
 /// All addresses that the seeds have now; none if DNS does not answer.
@@ -70,8 +126,45 @@ pub async fn look_up(seeds: &[Seed]) -> Vec<SocketAddr> {
             Err(_) => debug!(%seed, "DNS lookup timed out"),
         }
     }
+    normalized(addresses)
+}
+
+fn normalized(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     addresses.sort_unstable();
     addresses.dedup();
     addresses.truncate(ADDRESSES_MAX);
     addresses
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_addresses_of_a_file_are_added_to_the_seeds_and_follow_its_changes() {
+        let file = std::env::temp_dir().join(format!("swimlet-listed-{}", std::process::id()));
+        assert_eq!(read_file(&file).await, []);
+        std::fs::write(&file, "10.0.0.2:1\nnonsense\n\n[fd00::2]:1\n").unwrap();
+        let (listed, receiver) = watch::channel(read_file(&file).await);
+        std::fs::remove_file(&file).unwrap();
+
+        let seeds = vec!["10.0.0.1:1".parse().unwrap()];
+        let (sender, mut found) = mpsc::channel(1);
+        let mut tasks = tokio::task::JoinSet::new();
+        tasks.spawn(watch(
+            seeds,
+            Some(receiver),
+            watch::channel(false).1,
+            sender,
+        ));
+        let mut next = async || {
+            let addresses = timeout(Duration::from_secs(60), found.recv()).await;
+            format!("{:?}", addresses.unwrap().unwrap())
+        };
+        assert_eq!(next().await, "[10.0.0.1:1, 10.0.0.2:1, [fd00::2]:1]");
+        listed.send_replace(vec!["10.0.0.3:1".parse().unwrap()]);
+        assert_eq!(next().await, "[10.0.0.1:1, 10.0.0.3:1]");
+        drop(found);
+        tasks.join_all().await;
+    }
 }

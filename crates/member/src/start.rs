@@ -40,6 +40,8 @@ pub struct Spec {
     pub advertise: Vec<SocketAddr>,
     /// The members to join through.
     pub seeds: Vec<Seed>,
+    /// Further addresses to join through, which need no DNS.
+    pub listed_seeds: Option<seeds::Listed>,
     /// The directory for its generation and recent peers.
     pub state_dir: Option<PathBuf>,
     /// Its certificate, key and CA bundle.
@@ -84,6 +86,7 @@ impl Spec {
             bind: config.bind.clone(),
             advertise: config.advertise.clone(),
             seeds: config.seeds.clone(),
+            listed_seeds: None,
             state_dir: config.state_dir.clone(),
             credentials,
             enrolments: None,
@@ -180,7 +183,7 @@ pub async fn start(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Started> {
     tasks.spawn("member driver", driver.run(tasks.stop.clone()));
     tasks.spawn_until_stop(
         "seed look-up",
-        seeds::watch(spec.seeds, seeking, found_sender),
+        seeds::watch(spec.seeds, spec.listed_seeds, seeking, found_sender),
     );
     let remember = remember_peers(state, handle.clone(), transport.clone());
     tasks.spawn_until_stop("peer memory", remember);
@@ -234,6 +237,7 @@ mod tests {
             bind: vec![SocketAddr::from(([127, 0, 0, 1], 0))],
             advertise: Vec::new(),
             seeds: Vec::new(),
+            listed_seeds: None,
             state_dir: None,
             credentials: Credentials::from_pem(
                 &issued.certificate_pem,

@@ -119,6 +119,6 @@ async fn certificate_authority(world: &World) -> Value {
         secret.uid(),
         secret.data.clone().unwrap(),
         map.uid(),
-        map.data.clone().unwrap()
+        map.data.clone().unwrap()["ca.crt"]
     ])
 }

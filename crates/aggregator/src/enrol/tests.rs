@@ -197,7 +197,14 @@ impl Cluster {
             authorities: self.authorities(),
             state_dir: folder,
         };
-        let mut enroller = Enroller::new(identity.clone(), self.seeds(), files, LIFETIMES);
+        // Every other agent knows the aggregators only from a file, as without cluster DNS.
+        let (mut seeds, seeds_file) = (self.seeds(), files.state_dir.join("seeds"));
+        if index.is_multiple_of(2) {
+            let lines: Vec<_> = seeds.drain(..).map(|seed| seed.to_string()).collect();
+            std::fs::write(&seeds_file, lines.join("\n")).unwrap();
+        }
+        let mut enroller = Enroller::new(identity.clone(), seeds, files, LIFETIMES)
+            .with_seeds_file(Some(seeds_file));
         let credentials = enroller.obtain().await;
         let transport = self
             .run_agent(&identity, index, credentials, kubelet.port())
@@ -266,6 +273,7 @@ impl Cluster {
             bind: vec![address],
             advertise: vec![address],
             seeds: self.seeds(),
+            listed_seeds: None,
             state_dir: None,
             credentials,
             enrolments: None,

@@ -12,6 +12,7 @@
 
 mod agent_pods;
 mod pod_network;
+mod seeds;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};

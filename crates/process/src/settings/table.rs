@@ -167,6 +167,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "ServiceAccount token (the API server's audience, no permissions) that the agent sends to its own kubelet while node Leases are slow or off; without it, the leader requests a heartbeat every 10 s instead",
     },
     Setting {
+        key: "seeds-file",
+        role: For::Agent,
+        value: "FILE",
+        default: None,
+        help: "File with the aggregators' addresses, one IP:PORT per line, to join through without DNS; it is read again periodically",
+    },
+    Setting {
         key: "kubelet-port",
         role: For::Agent,
         value: "PORT",
@@ -186,6 +193,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         value: "HOST:PORT",
         default: Some(""),
         help: "API server address for a TCP connectivity check, which uses no credentials; empty disables the check",
+    },
+    Setting {
+        key: "seeds-configmap",
+        role: For::Aggregator,
+        value: "NAME",
+        default: None,
+        help: "ConfigMap in lease-namespace in which aggregators publish their pods' addresses for seeds-file; they also join through these",
     },
     Setting {
         key: "ca-secret",
