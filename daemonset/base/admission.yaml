@@ -265,3 +265,36 @@ metadata:
 spec:
   policyName: swimlet-heartbeats
   validationActions: [Deny]
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: swimlet-ca
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [CREATE]
+        resources: [secrets, configmaps]
+  matchConditions:
+    - name: by-an-aggregator
+      expression: |-
+        has(request.userInfo.username) &&
+        request.userInfo.username.matches('^system:serviceaccount:[^:]+:swimlet-aggregator$')
+  validations:
+    - message: swimlet may create only the ConfigMap and the Opaque Secret swimlet-ca
+      reason: Forbidden
+      # Kubernetes fills a Secret of another type with the token of any ServiceAccount in the namespace.
+      expression: |-
+        object.metadata.name == 'swimlet-ca' &&
+        (request.resource.resource == 'configmaps' || dyn(object).type == 'Opaque')
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: swimlet-ca
+spec:
+  policyName: swimlet-ca
+  validationActions: [Deny]

@@ -1,4 +1,5 @@
 # The mesh CA. Both objects are installed empty and populated by the first aggregator; reapplying them keeps the data.
+# Running aggregators restore an object that is emptied or deleted.
 # Anyone who can read the Secret can impersonate any member, so only aggregators are granted access.
 apiVersion: v1
 kind: Secret

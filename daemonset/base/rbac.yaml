@@ -107,7 +107,10 @@ rules:
     resources: [leases]
     resourceNames: [swimlet-aggregator]
     verbs: [get, update]
-  # The CA Secret and ConfigMap. They are installed empty, so `create` is not needed.
+  # The CA Secret and ConfigMap. The admission policy swimlet-ca restricts `create`, which restores a deleted one.
+  - apiGroups: [""]
+    resources: [secrets, configmaps]
+    verbs: [create]
   - apiGroups: [""]
     resources: [secrets, configmaps]
     resourceNames: [swimlet-ca]

@@ -1,20 +1,21 @@
 //! Storage of the mesh CA: a Secret that the aggregators share, and a ConfigMap of the same name
 //! with the public certificates, which every agent mounts.
 //!
-//! The manifests create both empty, so no component needs permission to create Secrets. The first
-//! aggregator to fill the Secret, under its resourceVersion, creates the CA (docs/adr/0022).
+//! The manifests create both empty. The first aggregator to fill the Secret, under its
+//! resourceVersion, creates the CA, and running aggregators restore it (docs/adr/0022).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::Client;
 use kube::api::{Api, PostParams};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::fault::{Fault, timed};
+use crate::installation::{Changes, Installation};
 
 /// The name of the entry that contains the CA certificates, in both the Secret and the ConfigMap.
 /// In a bundle, the first certificate signs.
@@ -96,7 +97,7 @@ pub enum TrustError {
 pub struct TrustStore {
     secrets: Api<Secret>,
     bundles: Api<ConfigMap>,
-    namespace: String,
+    installation: Installation,
     name: String,
 }
 
@@ -106,10 +107,59 @@ impl TrustStore {
     pub fn new(client: Client, namespace: &str, name: &str) -> Self {
         Self {
             secrets: Api::namespaced(client.clone(), namespace),
-            bundles: Api::namespaced(client, namespace),
-            namespace: namespace.to_owned(),
+            bundles: Api::namespaced(client.clone(), namespace),
+            installation: Installation {
+                client,
+                namespace: namespace.to_owned(),
+            },
             name: name.to_owned(),
         }
+    }
+
+    /// Watches both objects. `seed` is for the jitter of retries.
+    #[must_use]
+    pub fn changes(&self, seed: u64) -> Changes {
+        let object = |resource| self.installation.object(resource, &self.name);
+        Changes::of(["secrets", "configmaps"].map(object), seed)
+    }
+
+    /// Returns whether an aggregator may have the CA in memory: one is Ready, or that is unknown.
+    /// Without permission to list pods it would never be known, so that counts as no.
+    pub async fn may_be_restored(&self) -> bool {
+        let is_ready = |pod: &Pod| {
+            let conditions = pod.status.iter().flat_map(|it| &it.conditions);
+            conditions
+                .flatten()
+                .any(|it| it.type_ == "Ready" && it.status == "True")
+        };
+        match self.installation.live_aggregators().await {
+            Ok(pods) => pods.iter().any(is_ready),
+            Err(fault) => !matches!(fault, Fault::Forbidden { .. }),
+        }
+    }
+
+    /// Creates whichever of the two objects is missing, empty as in the manifests.
+    ///
+    /// # Errors
+    /// If the API server refuses or does not answer.
+    pub async fn recreate(&self) -> Result<(), TrustError> {
+        let (mut secret, mut bundle) = (Secret::default(), ConfigMap::default());
+        secret.metadata.name = Some(self.name.clone());
+        bundle.metadata.name = Some(self.name.clone());
+        let params = PostParams::default();
+        let faults = [
+            timed(TIMEOUT, self.secrets.create(&params, &secret))
+                .await
+                .err(),
+            timed(TIMEOUT, self.bundles.create(&params, &bundle))
+                .await
+                .err(),
+        ];
+        let fault = faults
+            .into_iter()
+            .flatten()
+            .find(|it| *it != Fault::AlreadyExists);
+        fault.map_or(Ok(()), |fault| Err(fault.into()))
     }
 
     /// Reads the CA from the Secret, applies `change` and returns the result. `change` receives the
@@ -231,7 +281,7 @@ impl TrustStore {
             Fault::NotFound => TrustError::Missing {
                 kind,
                 name: self.name.clone(),
-                namespace: self.namespace.clone(),
+                namespace: self.installation.namespace.clone(),
             },
             fault => fault.into(),
         }

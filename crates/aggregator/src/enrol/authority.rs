@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use jiff::Timestamp;
-use swimlet_cluster::{Backoff, KeptCa, TrustStore};
+use swimlet_cluster::{Backoff, KeptCa, TrustError, TrustStore};
 use swimlet_protocol::{Identity, Moment};
 use swimlet_telemetry::Clock;
 use swimlet_transport::Credentials;
@@ -31,6 +31,10 @@ pub(crate) struct CaManager {
     authorities: PathBuf,
     certificate: CertificateFile,
     current: watch::Sender<Option<Arc<Authority>>>,
+    /// The Secret's last valid contents, from which it is restored.
+    kept: Option<KeptCa>,
+    /// Since when this process has waited for another aggregator to restore the Secret.
+    waiting_since: Option<Moment>,
     /// How far the replacement of the CA is.
     rotation: watch::Sender<Option<String>>,
     clock: Clock,
@@ -56,6 +60,8 @@ impl CaManager {
             store,
             authorities,
             current: watch::Sender::new(None),
+            kept: None,
+            waiting_since: None,
             rotation: watch::Sender::new(None),
             rotation_since: clock.now(),
             clock,
@@ -85,10 +91,10 @@ impl CaManager {
     /// Waits until there is a certificate: the one of the last start, or a new one.
     pub(crate) async fn obtain(&mut self) -> Credentials {
         while self.certificate.usable().is_none() {
-            if let Err(error) = self.look().await
+            if let Err(error) = self.refresh().await
                 && self.certificate.usable().is_none()
             {
-                self.pause(&error).await;
+                sleep(self.retry_delay(&error)).await;
             }
         }
         self.certificate.credentials()
@@ -96,25 +102,49 @@ impl CaManager {
 
     /// Keeps the CA and the certificate as they should be, for ever.
     pub(crate) async fn renew_forever(mut self) {
+        let mut changes = self.store.changes(random_seed());
         loop {
-            match self.look().await {
+            let delay = match self.refresh().await {
                 Ok(()) => {
                     self.backoff.reset();
-                    sleep(self.lifetimes.secret_read_interval).await;
+                    self.lifetimes.secret_read_interval
                 }
-                Err(error) => self.pause(&error).await,
-            }
+                Err(error) => self.retry_delay(&error),
+            };
+            changes.wait(delay).await;
         }
     }
 
-    async fn pause(&mut self, error: &anyhow::Error) {
+    fn retry_delay(&mut self, error: &anyhow::Error) -> Duration {
         let pause = self.backoff.next(None);
         let (error, retry_s) = (format!("{error:#}"), pause.as_secs());
         warn!(
             error,
             retry_s, "cannot load or publish the mesh CA; retrying"
         );
-        sleep(pause).await;
+        pause
+    }
+
+    /// Brings the Secret, the ConfigMap and the certificate up to date.
+    async fn refresh(&mut self) -> anyhow::Result<()> {
+        let Err(error) = self.look().await else {
+            return Ok(());
+        };
+        match error.downcast_ref() {
+            Some(TrustError::Missing { kind, name, .. }) if self.kept.is_some() => {
+                warn!(
+                    kind,
+                    name, "an object of the mesh CA was deleted; restoring it"
+                );
+                self.store.recreate().await?;
+                self.look().await
+            }
+            Some(TrustError::Unmade(_)) => {
+                self.waiting_since.get_or_insert(self.clock.now());
+                Err(error)
+            }
+            _ => Err(error),
+        }
     }
 
     async fn look(&mut self) -> anyhow::Result<()> {
@@ -141,12 +171,13 @@ impl CaManager {
 
     /// Reads the Secret, and does there what is due: makes the first CA, or replaces it.
     async fn open(&mut self, asked: bool) -> anyhow::Result<KeptCa> {
+        let may_create = self.kept.is_none() && self.may_create().await;
         let now = Timestamp::try_from(wall_clock())?;
         let here = self.rotation.borrow().clone();
         let here_for = self.clock.now().since(self.rotation_since);
         let change = |kept: Option<&KeptCa>| {
             let Some(kept) = kept else {
-                return self.first().map(Some);
+                return self.first(may_create).map(Some);
             };
             let is_known = kept.rotation == here;
             let look = Look {
@@ -172,12 +203,26 @@ impl CaManager {
         Ok(ca)
     }
 
+    /// Whether an empty Secret gets a new CA, which would cut every member off. A running aggregator
+    /// restores the old one at once, or at its next periodic read if it cannot watch.
+    async fn may_create(&self) -> bool {
+        let limit = 2 * self.lifetimes.secret_read_interval;
+        let is_over = |since| self.clock.now().since(since) >= limit;
+        self.waiting_since.is_some_and(is_over) || !self.store.may_be_restored().await
+    }
+
     /// The CA for an empty Secret. One that was emptied gets back what every member trusts.
-    fn first(&self) -> anyhow::Result<KeptCa> {
-        let authority = match self.current.borrow().clone() {
-            Some(known) => known,
-            None => Arc::new(Authority::new(&self.who.cluster)?),
-        };
+    fn first(&self, may_create: bool) -> anyhow::Result<KeptCa> {
+        if let Some(kept) = &self.kept {
+            warn!("the Secret of the mesh CA is empty; restoring it");
+            return Ok(kept.clone());
+        }
+        ensure!(
+            may_create,
+            "the Secret is empty, but a running aggregator may still restore it; to replace the \
+             CA, first scale the aggregators to 0"
+        );
+        let authority = Authority::new(&self.who.cluster)?;
         Ok(KeptCa {
             certificates: authority.pem(),
             key: authority.key_pem(),
@@ -186,9 +231,9 @@ impl CaManager {
     }
 
     /// Takes the CA into use, if it is another one than before.
-    fn take(&self, ca: &KeptCa) -> anyhow::Result<Arc<Authority>> {
+    fn take(&mut self, ca: &KeptCa) -> anyhow::Result<Arc<Authority>> {
         let known = self.current.borrow().clone();
-        if let Some(known) = known.filter(|known| known.pem() == ca.certificates) {
+        if let Some(known) = known.filter(|_| self.kept.as_ref() == Some(ca)) {
             return Ok(known);
         }
         let authority = Authority::from_pem(&ca.certificates, &ca.key);
@@ -196,6 +241,10 @@ impl CaManager {
         replace_file(&self.authorities, ca.certificates.as_bytes())
             .with_context(|| format!("cannot write {}", self.authorities.display()))?;
         self.current.send_replace(Some(authority.clone()));
+        self.kept = Some(ca.clone());
         Ok(authority)
     }
 }
+
+#[cfg(test)]
+mod tests;

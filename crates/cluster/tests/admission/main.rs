@@ -11,6 +11,7 @@
 )]
 
 mod agent_pods;
+mod ca;
 mod pod_network;
 mod seeds;
 

@@ -123,4 +123,13 @@ async fn helm_installs_and_upgrades() {
         r"-o=jsonpath={.data.ca\.key}",
     ]);
     assert_eq!(cluster.kubectl(&key).await.unwrap(), "a2V5");
+
+    // Only a running aggregator can undo this.
+    run_helm(
+        &cluster,
+        "upgrade",
+        &["--force-replace", "--server-side=false"],
+    )
+    .await;
+    assert_eq!(cluster.kubectl(&key).await.unwrap(), "");
 }

@@ -1,0 +1,180 @@
+//! The CA survives the loss of its objects for as long as an aggregator runs.
+
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
+use kube::Client;
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use swimlet_cluster::trust::{CERTIFICATES, NEXT_KEY, ROTATE_ANNOTATION, ROTATION_ANNOTATION};
+use swimlet_standin::{Options, Standin};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::*;
+
+const NAMESPACE: &str = "swimlet-system";
+const CA: &str = "swimlet-ca";
+/// Shorter than the periodic read, so that only the watches can meet it.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+struct Installed {
+    _standin: Standin,
+    client: Client,
+    secrets: Api<Secret>,
+    bundles: Api<ConfigMap>,
+    folder: PathBuf,
+}
+
+fn object<K: DeserializeOwned>(value: Value) -> K {
+    serde_json::from_value(value).unwrap()
+}
+
+fn empty<K: DeserializeOwned>() -> K {
+    object(json!({"metadata": {"name": CA}}))
+}
+
+impl Installed {
+    async fn new(test: &str) -> Self {
+        let options = Options {
+            namespaces: vec![NAMESPACE.to_owned()],
+            ..Options::default()
+        };
+        let standin = Standin::start(options).await.unwrap();
+        let client = standin.client_named("test").unwrap();
+        let this = Self {
+            _standin: standin,
+            secrets: Api::namespaced(client.clone(), NAMESPACE),
+            bundles: Api::namespaced(client.clone(), NAMESPACE),
+            client,
+            folder: std::env::temp_dir().join(format!("swimlet-{test}-{}", std::process::id())),
+        };
+        let params = PostParams::default();
+        this.secrets.create(&params, &empty()).await.unwrap();
+        this.bundles.create(&params, &empty()).await.unwrap();
+        this
+    }
+
+    fn aggregator(&self, name: &str, lifetimes: Lifetimes) -> CaManager {
+        let folder = self.folder.join(name);
+        std::fs::create_dir_all(&folder).unwrap();
+        let who = format!("spiffe://test/aggregator/{name}").parse().unwrap();
+        let store = TrustStore::new(self.client.clone(), NAMESPACE, CA);
+        CaManager::new(who, store, &folder, lifetimes)
+    }
+
+    async fn add_ready_pod(&self) {
+        let pods = Api::<Pod>::namespaced(self.client.clone(), NAMESPACE);
+        let pod = object(json!({
+            "metadata": {"name": "old", "labels": {
+                "app.kubernetes.io/name": "swimlet", "app.kubernetes.io/component": "aggregator",
+            }},
+            "spec": {"containers": [{"name": "swimlet", "image": "swimlet"}]},
+        }));
+        pods.create(&PostParams::default(), &pod).await.unwrap();
+        let ready = json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+        let (params, ready) = (PatchParams::default(), Patch::Strategic(ready));
+        pods.patch_status("old", &params, &ready).await.unwrap();
+    }
+
+    /// Does what `helm upgrade --force-replace` does.
+    async fn replace(&self) {
+        let params = PostParams::default();
+        self.secrets.replace(CA, &params, &empty()).await.unwrap();
+        self.bundles.replace(CA, &params, &empty()).await.unwrap();
+    }
+
+    /// Waits until both objects have data, and returns it with the stage of the rotation.
+    async fn stored(&self) -> Value {
+        let read = async || {
+            let secret = self.secrets.get_opt(CA).await.unwrap()?;
+            let bundle = self.bundles.get_opt(CA).await.unwrap()?.data?;
+            let stage = secret
+                .metadata
+                .annotations
+                .unwrap_or_default()
+                .remove(ROTATION_ANNOTATION);
+            Some(json!([secret.data?, bundle.get(CERTIFICATES)?, stage]))
+        };
+        let wait = async {
+            loop {
+                match read().await {
+                    Some(stored) => return stored,
+                    None => sleep(Duration::from_millis(50)).await,
+                }
+            }
+        };
+        timeout(PATIENCE, wait).await.unwrap()
+    }
+}
+
+impl Drop for Installed {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.folder);
+    }
+}
+
+#[tokio::test]
+async fn a_running_aggregator_restores_both_objects_even_during_a_rotation() {
+    let cluster = Installed::new("restore").await;
+    let request = Patch::Merge(json!({"metadata": {"annotations": {ROTATE_ANNOTATION: "test"}}}));
+    let params = PatchParams::default();
+    cluster.bundles.patch(CA, &params, &request).await.unwrap();
+    let mut aggregator = cluster.aggregator("a", Lifetimes::SHIPPED);
+    aggregator.obtain().await;
+    let before = cluster.stored().await;
+    assert!(before[0][NEXT_KEY].is_string() && before[2].is_string());
+    let mut tasks = JoinSet::new();
+    tasks.spawn(aggregator.renew_forever());
+
+    let now = DeleteParams::default();
+    for _ in 0..2 {
+        cluster.replace().await;
+        assert_eq!(cluster.stored().await, before);
+        cluster.secrets.delete(CA, &now).await.unwrap();
+        assert_eq!(cluster.stored().await, before);
+        cluster.bundles.delete(CA, &now).await.unwrap();
+        assert_eq!(cluster.stored().await, before);
+    }
+}
+
+/// An upgrade starts a new aggregator just after it has emptied the Secret.
+#[tokio::test]
+async fn a_new_aggregator_waits_for_a_running_one_to_restore_the_ca() {
+    let cluster = Installed::new("wait").await;
+    let [mut old, mut new] = ["old", "new"].map(|it| cluster.aggregator(it, Lifetimes::SHIPPED));
+    old.obtain().await;
+    cluster.add_ready_pod().await;
+    let before = cluster.stored().await;
+    cluster.replace().await;
+    for _ in 0..2 {
+        let error = new.refresh().await.unwrap_err().to_string();
+        assert!(error.contains("may still restore it"), "{error}");
+    }
+    old.refresh().await.unwrap();
+    new.refresh().await.unwrap();
+    assert_eq!(cluster.stored().await, before);
+}
+
+/// The documented replacement stops all aggregators first. A pod that only looks Ready delays it.
+#[tokio::test]
+async fn an_empty_secret_that_no_aggregator_restores_gets_a_new_ca() {
+    let cluster = Installed::new("replace").await;
+    cluster.aggregator("a", Lifetimes::SHIPPED).obtain().await;
+    let first = cluster.stored().await;
+    cluster.replace().await;
+    let mut aggregator = cluster.aggregator("b", Lifetimes::SHIPPED);
+    aggregator.refresh().await.unwrap();
+    let second = cluster.stored().await;
+    assert_ne!(second, first);
+
+    cluster.replace().await;
+    cluster.add_ready_pod().await;
+    let impatient = Lifetimes {
+        secret_read_interval: Duration::ZERO,
+        ..Lifetimes::SHIPPED
+    };
+    let mut aggregator = cluster.aggregator("c", impatient);
+    aggregator.refresh().await.unwrap_err();
+    aggregator.refresh().await.unwrap();
+    assert_ne!(cluster.stored().await, second);
+}

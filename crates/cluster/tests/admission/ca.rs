@@ -1,0 +1,52 @@
+//! The policy `swimlet-ca`, which restricts the aggregator's `create` on Secrets and ConfigMaps.
+
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kube::api::{Api, PostParams};
+use serde_json::{Value, from_value, json};
+use swimlet_cluster::TrustStore;
+use swimlet_fixtures::control_plane::{clients, control_plane};
+use swimlet_fixtures::edge::until;
+
+use crate::refusal;
+
+const NAMESPACE: &str = "swimlet-system";
+const NAME: &str = "swimlet-ca";
+
+#[tokio::test]
+async fn an_aggregator_may_create_only_the_objects_of_the_ca() {
+    let cluster = control_plane().await;
+    let delete = ["delete", "-n", NAMESPACE, "secret,configmap", NAME];
+    cluster.kubectl(&delete).await.unwrap();
+    let client = clients(&cluster).await.main;
+    let secrets: Api<Secret> = Api::namespaced(client.clone(), NAMESPACE);
+    let maps: Api<ConfigMap> = Api::namespaced(client.clone(), NAMESPACE);
+    let dry_run = PostParams {
+        dry_run: true,
+        ..PostParams::default()
+    };
+    let secret = async |it: Value| secrets.create(&dry_run, &from_value(it).unwrap()).await;
+    let other = json!({"metadata": {"name": "other"}});
+    until("the policy is in force", async || {
+        secret(other.clone()).await.is_err()
+    })
+    .await;
+    let token = json!({
+        "metadata": {"name": NAME, "annotations": {"kubernetes.io/service-account.name": "default"}},
+        "type": "kubernetes.io/service-account-token",
+    });
+    let map = from_value(other.clone()).unwrap();
+    for refused in [
+        refusal("another Secret", secret(other).await),
+        refusal("a token", secret(token).await),
+        refusal("another ConfigMap", maps.create(&dry_run, &map).await),
+    ] {
+        assert!(refused.message.contains("may create only"), "{refused:?}");
+    }
+
+    let store = TrustStore::new(client, NAMESPACE, NAME);
+    for _ in 0..2 {
+        store.recreate().await.unwrap();
+        secrets.get(NAME).await.unwrap();
+        maps.get(NAME).await.unwrap();
+    }
+}
