@@ -29,7 +29,7 @@ heartbeatRequests: auto
 
 # Resource requests and limits: small (3 to 10 nodes), medium, or large (more than 1,000 nodes).
 size: medium
-# Number of aggregator replicas. Each needs its own node. One is elected leader.
+# Number of aggregator replicas. Each needs its own node, so a cluster of one or two gets fewer. One is elected leader.
 aggregators: 3
 # Source of the mesh certificates: enrolment (built in), pod-certificates or spiffe. The last two have prerequisites;
 # see components/NAME/kustomization.yaml.

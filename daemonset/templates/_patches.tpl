@@ -6,6 +6,18 @@
 {{- .Values.namespace | default (eq .Release.Namespace "default" | ternary "swimlet-system" .Release.Namespace) }}
 {{- end }}
 
+{{- /*
+Prints the number of Linux nodes if it is 1 or 2. `lookup` finds none without a cluster, as in `helm template`. It reads
+every Node in one response, so a large cluster is not asked.
+*/ -}}
+{{- define "swimlet.fewNodes" -}}
+{{- $count := 0 }}
+{{- range and (ne .Values.size "large") (lookup "v1" "Node" "" "").items | default list }}
+  {{- if eq (dig "metadata" "labels" "kubernetes.io/os" "" .) "linux" }}{{ $count = add1 $count }}{{ end }}
+{{- end }}
+{{- if and $count (lt (int $count) 3) }}{{ $count }}{{ end }}
+{{- end }}
+
 {{- /* What the values say, as patches of the files in base/ and components/. */ -}}
 {{- define "swimlet.values" -}}
 {{- /* `helm upgrade --reuse-values` from an older chart leaves these values unset. */ -}}
@@ -28,7 +40,8 @@ agent.yaml:
     template: {{- include "swimlet.pod" (list . .Values.clusterId) | nindent 6 }}
 aggregator.yaml:
   spec:
-    replicas: {{ .Values.aggregators }}
+    # Each needs its own node, and a Pending one would fail `helm install --wait`.
+    replicas: {{ min .Values.aggregators (include "swimlet.fewNodes" . | default .Values.aggregators) }}
     template: {{- include "swimlet.pod" (list . .Values.clusterId .Values.mode .Values.profile $nodeMarkDelay $heartbeatRequests) | nindent 6 }}
 network-probe.yaml:
   spec:

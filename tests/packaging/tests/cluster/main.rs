@@ -52,8 +52,8 @@ fn path(folder: &Path) -> &str {
     folder.to_str().unwrap()
 }
 
-/// Runs `helm install` or `helm upgrade` with the chart.
-async fn run_helm(cluster: &ControlPlane, command: &str, arguments: &[&str]) {
+/// Runs `helm install` or `helm upgrade` with the chart, and returns what it prints.
+async fn run_helm(cluster: &ControlPlane, command: &str, arguments: &[&str]) -> String {
     let kubeconfig = cluster.kubeconfig(&User::Admin).await.unwrap();
     let mut helm = helm().unwrap();
     helm.args([command, "swimlet", "--namespace=swimlet-system"])
@@ -64,6 +64,7 @@ async fn run_helm(cluster: &ControlPlane, command: &str, arguments: &[&str]) {
     let output = helm.output().unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{error}");
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// The API server takes each installation over the one before, with every field known. Its own

@@ -88,6 +88,21 @@ async fn aggregators_are_pinned_only_to_a_control_plane_that_can_run_them() {
     assert!(!pinned(json!({ "affinity": { "nodeAffinity": required } })).await);
 }
 
+/// A Pending aggregator would fail `--wait`.
+#[tokio::test]
+async fn a_small_cluster_gets_one_aggregator_per_node_and_a_note() {
+    let cluster = &ControlPlane::start(Options::machine()).await.unwrap();
+    let get = "get deployment/swimlet-aggregator -n swimlet-system -o=jsonpath={.spec.replicas}";
+    for nodes in 1..=3 {
+        set_node(cluster, &format!("n{nodes}"), "worker", json!([])).await;
+        let notes = run_helm(cluster, "upgrade", &["--install", "--create-namespace"]).await;
+        let replicas = cluster.kubectl(&Vec::from_iter(get.split(' '))).await;
+        assert_eq!(replicas.unwrap(), nodes.to_string());
+        let note = format!("only {nodes} of the 3 Linux nodes");
+        assert_eq!(notes.contains(&note), nodes < 3, "{notes}");
+    }
+}
+
 /// With the user's tolerations, the policy admits a heartbeat request and still protects the others.
 #[tokio::test]
 async fn the_api_server_takes_every_value_and_then_a_heartbeat_request() {
