@@ -80,8 +80,9 @@ fn variables() -> Value {
     ])
 }
 
+/// Without braces, which Flux's variable substitution would replace with nothing.
 fn datasource() -> Value {
-    json!({"type": "prometheus", "uid": "${datasource}"})
+    json!({"type": "prometheus", "uid": "$datasource"})
 }
 
 /// Rows and panels, laid out from left to right and from top to bottom.

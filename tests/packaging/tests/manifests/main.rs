@@ -236,6 +236,18 @@ fn the_chart_brings_the_monitoring_too() {
     assert_same("daemonset/monitoring", &by_kustomize, &with);
 }
 
+/// Flux's post-build substitution replaces `${NAME}` with nothing, and leaves `$NAME` alone.
+#[test]
+fn no_manifest_has_a_variable_that_flux_would_substitute() {
+    let folders = INSTALLATIONS.map(|(folder, ..)| folder);
+    for folder in folders.into_iter().chain(["daemonset/monitoring"]) {
+        for object in kustomize(folder).unwrap() {
+            let name = &object["metadata"]["name"];
+            assert!(!object.to_string().contains("${"), "{folder}: {name}");
+        }
+    }
+}
+
 /// Guards alerts against an operator that looks at objects with its own label alone.
 #[test]
 fn what_the_operator_reads_bears_the_labels_that_it_wants() {
