@@ -21,6 +21,13 @@ spec:
       labels:
         app.kubernetes.io/name: swimlet
         app.kubernetes.io/component: network-probe
+        # No service mesh: its local proxy accepts every TCP connection, so an unreachable node would pass.
+        sidecar.istio.io/inject: "false"
+        istio.io/dataplane-mode: none
+        kuma.io/sidecar-injection: disabled
+      annotations:
+        linkerd.io/inject: disabled
+        consul.hashicorp.com/connect-inject: "false"
     spec:
       serviceAccountName: swimlet-network-probe
       automountServiceAccountToken: false

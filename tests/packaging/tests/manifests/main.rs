@@ -163,6 +163,19 @@ fn all_three_workloads_get_the_pod_network_port() {
     assert_eq!(seeds, "swimlet-mesh.swimlet-system.svc:7100");
 }
 
+/// A proxy in the pod would accept every TCP check.
+#[test]
+fn probes_opt_out_of_service_meshes_beside_the_users_metadata() {
+    let own = json!({"a": "b"});
+    let values = json!({"podNetwork": {"enabled": true, "podLabels": own, "podAnnotations": own}});
+    let objects = by_name(template(&values.to_string()).unwrap());
+    let probe = &objects["DaemonSet/swimlet-system/swimlet-network-probe"];
+    let metadata = &probe["spec"]["template"]["metadata"];
+    assert_eq!(metadata["labels"]["sidecar.istio.io/inject"], "false");
+    assert_eq!(metadata["annotations"]["linkerd.io/inject"], "disabled");
+    assert_eq!(metadata["annotations"]["a"], "b");
+}
+
 /// A null removes the chart's default, as `--reuse-values` from an older chart does.
 #[test]
 fn heartbeat_requests_default_to_auto_and_a_change_replaces_only_the_aggregators() {
