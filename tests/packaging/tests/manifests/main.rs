@@ -391,6 +391,24 @@ fn faults_are_found() {
     );
 }
 
+/// OpenShift starts no pod with a fixed user ID unless its ServiceAccount may.
+#[test]
+fn the_openshift_command_names_the_service_account_of_every_pod() {
+    let guide = std::fs::read_to_string(repository().join("docs/start.md")).unwrap();
+    let command = guide
+        .lines()
+        .find(|it| it.contains("add-scc-to-user"))
+        .unwrap();
+    let values = r#"{"fencer": {"enabled": true}, "podNetwork": {"enabled": true}}"#;
+    let objects = template(values).unwrap();
+    let pods = objects.iter().map(|it| &it["spec"]["template"]["spec"]);
+    let accounts = Vec::from_iter(pods.filter_map(|pod| pod["serviceAccountName"].as_str()));
+    assert_eq!(command.matches(" -z ").count(), accounts.len(), "{command}");
+    for name in accounts {
+        assert!(command.contains(&format!(" -z {name} ")), "{name}");
+    }
+}
+
 /// One version: that of the code.
 #[test]
 fn manifests_and_chart_are_of_this_version() {
