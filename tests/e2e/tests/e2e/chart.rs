@@ -37,6 +37,7 @@ pub(crate) async fn aggregators_stay(world: World) -> World {
     upgrade(
         &world,
         json!({ "aggregator": { "podLabels": { "revision": "2" } } }),
+        &[],
     )
     .await;
     for place in world.places() {
@@ -56,7 +57,7 @@ pub(crate) async fn other_ports_and_tolerations(world: World) -> World {
         "agent": { "ports": { "mesh": 7000, "admin": 7002 }, "tolerations": [{ "key": "gpu", "operator": "Exists" }] },
         "aggregator": { "ports": { "mesh": 7001, "admin": 7003 } },
     });
-    upgrade(&world, values).await;
+    upgrade(&world, values, &[]).await;
     mesh_is_whole(&world).await;
     ledger.check(&world, &[]);
 
@@ -74,7 +75,7 @@ pub(crate) async fn other_ports_and_tolerations(world: World) -> World {
 }
 
 /// Runs `helm upgrade`, and waits until every pod is replaced and Ready.
-async fn upgrade(world: &World, values: Value) {
+pub(crate) async fn upgrade(world: &World, values: Value, flags: &[&str]) {
     let values = format!("--set-json={values}");
     let upgrade = [
         "upgrade",
@@ -85,6 +86,7 @@ async fn upgrade(world: &World, values: Value) {
         "--reuse-values",
         &values,
     ];
+    let upgrade = [&upgrade, flags].concat();
     world.helm(Release::current(), &upgrade).await;
     for workload in ["deployment/swimlet-aggregator", "daemonset/swimlet-agent"] {
         let status = [

@@ -15,6 +15,7 @@ mod control_plane;
 mod deaths;
 mod faults;
 mod fencing;
+mod install;
 mod leases_off;
 mod machines;
 mod mark_delay;
@@ -133,6 +134,17 @@ const STAGES: &[Stage] = stages! {
     chart::under_baseline_pod_security() => {
         "chart_aggregators_stay_on_control_plane_nodes_across_an_upgrade": chart::aggregators_stay,
         "chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
+    }
+    install::without_dns() => {
+        "install_a_request_on_a_tainted_node_is_echoed_and_evicts_nothing": install::tainted_node,
+        "install_force_replace_keeps_the_ca": install::force_replace,
+        "install_without_dns_a_crash_is_marked": install::crash,
+    }
+    World::without_swimlet(Setup::new(1, 1)) => {
+        "full_helm_waits_for_a_cluster_of_one_node": install::small_cluster,
+    }
+    World::without_swimlet(Setup::new(2, 1)) => {
+        "full_helm_waits_for_a_cluster_of_two_nodes": install::small_cluster,
     }
     enforcing(5, 1) => {
         "addresses_a_node_whose_firewall_rejects_everything_is_not_marked": addresses::rejecting_firewall,

@@ -1,0 +1,147 @@
+//! Installations in ordinary conditions that must not switch swimlet off.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kube::{Api, ResourceExt};
+use serde_json::{Value, json};
+use swimlet_cluster::heartbeats::{HEARTBEAT_TOLERATION, request_patch};
+use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World};
+use swimlet_protocol::Role;
+use swimlet_rig::{User, eventually, holds};
+
+use crate::chart;
+
+/// Longer than the eviction would take if a request wrote its bare generation.
+const BEYOND_AN_EVICTION: Duration = Duration::from_secs(6);
+
+/// Runs a command whose arguments contain no spaces.
+async fn kubectl(world: &World, command: &str) -> String {
+    let arguments = Vec::from_iter(command.split(' '));
+    world.control_plane.kubectl(&arguments).await.unwrap()
+}
+
+/// A fresh installation forms its mesh although no CoreDNS pod runs, then or later.
+pub(crate) async fn without_dns() -> World {
+    let world = World::without_swimlet(Setup::new(4, 1)).await;
+    let nowhere = json!({"spec": {"template": {"spec": {"nodeSelector": {"no": "node"}}}}});
+    kubectl(
+        &world,
+        &format!("-n kube-system patch daemonset coredns -p {nowhere}"),
+    )
+    .await;
+    eventually(2 * SOON, "CoreDNS to stop", async || {
+        let pods = kubectl(
+            &world,
+            "-n kube-system get pods -l k8s-app=kube-dns -o name",
+        )
+        .await;
+        Ok(pods.trim().is_empty().then_some(()))
+    })
+    .await
+    .unwrap();
+    world.install(Release::current(), Mode::Enforce).await;
+    world.settled().await;
+    world
+}
+
+/// Admission has removed the keyed toleration, so the request changes the one that this taint uses.
+pub(crate) async fn tainted_node(world: World) -> World {
+    let node = world.victim(0);
+    let taint = format!(
+        "taint node {} example.test/dedicated:NoExecute",
+        node.name()
+    );
+    kubectl(&world, &taint).await;
+    let pod = world.pod(Role::Agent, &node).await.unwrap();
+    let tolerations = json!(pod.spec.as_ref().unwrap().tolerations).to_string();
+    assert!(!tolerations.contains(HEARTBEAT_TOLERATION), "{tolerations}");
+
+    let user = User::service_account(NAMESPACE, "swimlet-aggregator").username();
+    let (name, patch) = (pod.name_any(), request_patch(&pod).unwrap());
+    let request = format!("-n {NAMESPACE} patch pod {name} --as={user} --type=json -p {patch}");
+    kubectl(&world, &request).await;
+    eventually(SOON, "the kubelet's echo", async || {
+        let status = world.pod(Role::Agent, &node).await?.status;
+        let observed = status.and_then(|it| it.observed_generation);
+        Ok((observed > pod.metadata.generation).then_some(()))
+    })
+    .await
+    .unwrap();
+    holds(BEYOND_AN_EVICTION, "the agent to stay", async || {
+        Ok(world.pod(Role::Agent, &node).await?.uid() == pod.uid())
+    })
+    .await
+    .unwrap();
+    kubectl(&world, &format!("{taint}-")).await;
+    world
+}
+
+/// Helm empties both objects of the CA, and replaces every aggregator right afterwards.
+pub(crate) async fn force_replace(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let (ca, version) = stored_ca(&world).await;
+    // The new aggregators must stay off the node that fails later.
+    let worker = world.victim(0);
+    kubectl(&world, &format!("cordon {}", worker.name())).await;
+    let values = json!({"aggregator": {"podLabels": {"revision": "2"}}});
+    chart::upgrade(&world, values, &["--force-replace", "--server-side=false"]).await;
+    kubectl(&world, &format!("uncordon {}", worker.name())).await;
+    let (restored, new_version) = stored_ca(&world).await;
+    assert_ne!(new_version, version, "Helm did not replace the Secret");
+    assert_eq!(restored, ca);
+    world.settled().await;
+    ledger.check(&world, &[]);
+    world
+}
+
+/// Returns the CA's data in both objects, and the Secret's resourceVersion.
+async fn stored_ca(world: &World) -> (Value, Option<String>) {
+    let secrets = Api::<Secret>::namespaced(world.client.clone(), NAMESPACE);
+    let maps = Api::<ConfigMap>::namespaced(world.client.clone(), NAMESPACE);
+    let secret = secrets.get("swimlet-ca").await.unwrap();
+    let map = maps.get("swimlet-ca").await.unwrap();
+    let data = json!([secret.data.unwrap(), map.data.unwrap()["ca.crt"]]);
+    (data, secret.metadata.resource_version)
+}
+
+/// The leader's own heartbeat request is admitted too.
+pub(crate) async fn crash(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let node = world.victim(0);
+    let before = world.heartbeat_requests_to(&node).await;
+    world.kill(&node);
+    world.wait_unreachable(node.name()).await;
+    eventually(SOON, "a heartbeat request to be admitted", async || {
+        ensure!(
+            world.heartbeat_requests_to(&node).await > before,
+            "none yet"
+        );
+        Ok(Some(()))
+    })
+    .await
+    .unwrap();
+    ledger.check(&world, &[(node.name(), 1)]);
+    world
+}
+
+/// The README's command with `--wait` succeeds, and says what the cluster lacks.
+pub(crate) async fn small_cluster(world: World) -> World {
+    let release = Release::current();
+    world.control_plane.load_image(&release.archive).unwrap();
+    let namespace = release.prerequisite.as_ref().unwrap().to_str().unwrap();
+    let apply = ["apply", "-f", namespace];
+    world.control_plane.kubectl(&apply).await.unwrap();
+    let arguments = release.install.iter().map(String::as_str).chain(["--wait"]);
+    let notes = world.helm(release, &Vec::from_iter(arguments)).await;
+    let nodes = world.nodes.len();
+    assert!(
+        notes.contains(&format!("only {nodes} of the 3 Linux nodes")),
+        "{notes}"
+    );
+    for role in [Role::Agent, Role::Aggregator] {
+        assert_eq!(world.pods(role).await.unwrap().len(), nodes, "{role:?}");
+    }
+    world
+}
