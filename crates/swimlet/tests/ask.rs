@@ -291,7 +291,7 @@ async fn an_unmonitored_node_is_down_once_kubernetes_marks_it() {
         .unwrap();
     prints("status", "1 of 1 node down");
     prints("status", "Unmonitored (NoAgentEver); down: Ready=Unknown");
-    prints("doctor", "1 node down: node-1");
+    prints("doctor", "warning nodes: 1 node down: node-1");
     assert_eq!(place.json(&["status"])["down_unchecked"], json!(["node-1"]));
 }
 

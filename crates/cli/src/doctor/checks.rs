@@ -39,6 +39,7 @@ const CERTIFICATE_SHORT_S: u64 = 48 * 3_600;
 const APPLY: &str = "kubectl apply -k my-cluster   # your kustomization, or helm upgrade";
 /// Names in a finding.
 const NAMED: usize = 5;
+const NODES: &str = "nodes";
 
 /// Every check.
 pub(super) fn all(facts: &Facts) -> Vec<Check> {
@@ -72,7 +73,12 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     ]);
     checks.extend(policies::policies(status));
     checks.extend(network::receive_buffers(facts, status));
-    let calm = checks.iter().all(|check| check.health == Health::Fine);
+    // A node that is down is no reason to stay in observe mode.
+    let is_calm = |check: &Check| match check.name {
+        NODES => check.health != Health::Unknown,
+        _ => check.health == Health::Fine,
+    };
+    let calm = checks.iter().all(is_calm);
     // Enforce mode works without heartbeat requests, so this check does not delay it.
     checks.push(leases::heartbeat_requests(status));
     checks.extend(proof::checks(status));
@@ -484,9 +490,9 @@ fn certificates(facts: &Facts) -> Check {
     }
 }
 
-/// What is dead is no fault of swimlet's, but somebody may have come for it.
+/// Warns of nodes that are down, marked or not.
 fn nodes(facts: &Facts) -> Check {
-    let name = "nodes";
+    let name = NODES;
     let Some(verdicts) = &facts.verdicts else {
         return Check::unknown(name, "no aggregator returned its verdicts");
     };
@@ -509,7 +515,7 @@ fn nodes(facts: &Facts) -> Check {
         count(as_u64(down.len()), "node"),
         some(&down)
     );
-    Check::fine(name, reason).next(format!("swimlet explain {first}"))
+    Check::odd(name, reason).next(format!("swimlet explain {first}"))
 }
 
 fn some<T: AsRef<str>>(names: &[T]) -> String {

@@ -293,10 +293,10 @@ fn certificates_ports_and_versions_are_looked_at() {
     });
 }
 
-/// Somebody has come because of them, though they are no fault of swimlet's.
 #[test]
-fn dead_nodes_are_named() {
+fn dead_nodes_are_a_warning_that_does_not_delay_enforce_mode() {
     let mut facts = healthy();
+    status(&mut facts, 0).mode = "observe".to_owned();
     let nodes = &mut facts.verdicts.as_mut().unwrap().nodes;
     for (index, verdict) in [(1, "Unreachable"), (2, "Withheld"), (3, "Left")] {
         nodes[index].name = format!("node-{index}");
@@ -306,6 +306,9 @@ fn dead_nodes_are_named() {
     let found = checks.iter().find(|check| check.name == "nodes").unwrap();
     assert_eq!(found.reason, "2 nodes down: node-1, node-2");
     assert_eq!(found.next.as_deref(), Some("swimlet explain node-1"));
+    assert_eq!((found.health, worst(&checks)), (Health::Odd, Health::Odd));
+    let mode = &checks.last().unwrap().reason;
+    assert!(mode.ends_with("you can switch to enforce"), "{mode}");
 }
 
 /// Guards a node that does not return from a cluster restart, where kubelets are not asked.
