@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_verdict::constants::{IN_TREE_GRACE, ROUNDS_MIN};
 use swimlet_verdict::explain::{Accusation, Found, OwnWord, Word};
-use swimlet_verdict::table::{self, Agent, Heartbeats, Port};
+use swimlet_verdict::table::{Agent, Heartbeats, Port};
 use swimlet_verdict::{
     Explanation, Judge, ReadyStatus, RequestStatus, Rule, Verdict, Weakness, Witness, WriteOutcome,
 };
@@ -54,47 +54,12 @@ pub(super) fn report(
 
 /// Why the verdict is what it is.
 fn because(held: &Explanation) -> String {
-    if let Some(rule) = held.withheld {
-        return format!("Marking is suppressed: {}.", hindrance(rule));
+    let standing = &held.standing;
+    if held.withheld.is_none() && standing.verdict == Verdict::Alive && standing.suspected {
+        return "Peers reported a failure, which is not confirmed yet.".to_owned();
     }
-    let rule = held.standing.rule;
-    let cell = held.found.as_ref().filter(|found| found.rule == rule);
-    match (cell, rule) {
-        _ if held.standing.verdict == Verdict::Alive && held.standing.suspected => {
-            "Peers reported a failure, which is not confirmed yet.".to_owned()
-        }
-        (_, Rule::NoPacketAndNoEcho) => "Peers get no packet from the host, and its kubelet did \
-            not answer a heartbeat request."
-            .to_owned(),
-        (_, Rule::NoEcho) => "Too few peers can check the node, and its kubelet has not answered \
-            a heartbeat request for at least 35 s."
-            .to_owned(),
-        (_, Rule::NoPacketAndNoRequest) => "Peers have had no packet from the host for 50 s, and \
-            heartbeat requests fail."
-            .to_owned(),
-        (_, Rule::AgentAnswers) => "Its agent responds to its peers.".to_owned(),
-        (_, Rule::NoAgentEver) => {
-            "No agent has been seen on this node, or its labels say that it runs none.".to_owned()
-        }
-        (_, Rule::AgentSaysKubeletFails) => {
-            "Its agent reports that both kubelet ports are down.".to_owned()
-        }
-        _ if held.standing.verdict == Verdict::ApiCutOff => "The node has had no proof of life \
-            for 50 s, and its kubelet has not answered a heartbeat request or renewed its Lease."
-            .to_owned(),
-        (_, Rule::TakenBack) => {
-            "Its kubelet reverted a mark, but no peer has reached the node since.".to_owned()
-        }
-        (_, Rule::TooFewVerifiers) => "Too few hosts have reached this node before, so their \
-            failed probes are not enough evidence."
-            .to_owned(),
-        (_, rule) if is_hindrance(rule) => format!("Marking is suppressed: {}.", hindrance(rule)),
-        (Some(Found { evidence, .. }), _) => {
-            let row = table::row(evidence.agent, evidence.port, evidence.heartbeats);
-            sentence(row.because)
-        }
-        (None, rule) => format!("Rule {rule} decided this; its evidence is no longer current."),
-    }
+    let rule = held.withheld.unwrap_or(standing.rule);
+    rule.sentence().to_owned()
 }
 
 /// What would change the verdict.
@@ -232,45 +197,6 @@ fn missing(found: &Found, persistence: Duration) -> Vec<String> {
     missing
 }
 
-const fn is_hindrance(rule: Rule) -> bool {
-    matches!(
-        rule,
-        Rule::BrakeMinority
-            | Rule::PoolLimit
-            | Rule::BrakeGraded
-            | Rule::SharedCause
-            | Rule::Hold
-            | Rule::Paused
-            | Rule::BeingRemoved
-            | Rule::Overtaken
-    )
-}
-
-const fn hindrance(rule: Rule) -> &'static str {
-    match rule {
-        Rule::BrakeMinority => {
-            "the leader sees half of the nodes or fewer (circuit breaker minority)"
-        }
-        Rule::PoolLimit => "its pool has reached the maxMarked of its NodeLivenessPolicy",
-        Rule::BrakeGraded => {
-            "many nodes became unreachable within a minute, and not every other zone has confirmed \
-             this one (circuit breaker graded)"
-        }
-        Rule::SharedCause => {
-            "more than a tenth of the nodes lack proof of life at once, which points to a shared \
-             cause"
-        }
-        Rule::Hold => "the Node has the swimlet.dev/hold annotation",
-        Rule::Paused => "all writes are paused (swimlet.dev/pause on the leader election Lease)",
-        Rule::BeingRemoved => {
-            "the Node is being removed, so it does not count as failed until its heartbeats have \
-             stopped for 50 s"
-        }
-        Rule::Overtaken => "newer evidence cancelled the decision before the Node was updated",
-        _ => "no circuit breaker, hold or pause applies",
-    }
-}
-
 /// What lets the write go on; `NODE` stands for the node's name.
 const fn way_out(rule: Rule) -> Option<&'static str> {
     Some(match rule {
@@ -308,6 +234,7 @@ fn found(found: &Found) -> v1::Found {
         rule: found.rule.to_string(),
         ripe: found.ripe,
         agent: match evidence.agent {
+            _ if found.rule == Rule::SaidGoodbye => "said goodbye",
             Agent::Answers => "answers",
             Agent::Silent => "answers nobody",
             Agent::Left => "said goodbye",
@@ -454,17 +381,6 @@ fn who(witness: &Witness) -> String {
         (None, true) => "an aggregator".to_owned(),
         (None, false) => "an unknown member".to_owned(),
     }
-}
-
-/// The table's words are clauses; people read sentences.
-fn sentence(clause: &str) -> String {
-    let mut chars = clause.chars();
-    let first: String = chars
-        .next()
-        .into_iter()
-        .flat_map(char::to_uppercase)
-        .collect();
-    format!("{first}{}.", chars.as_str())
 }
 
 #[cfg(test)]

@@ -73,10 +73,7 @@ impl History {
             episode: decision.episode,
             verdict: decision.verdict,
             rule: decision.rule,
-            summary: match decision.verdict {
-                Verdict::Alive => "The agent responds.".to_owned(),
-                _ => decision.summary(),
-            },
+            summary: decision.summary(),
             outcome: None,
         };
         let entries = self.by_node.entry(name.clone()).or_default();

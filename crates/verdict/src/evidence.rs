@@ -7,6 +7,7 @@ use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 
 use crate::node::{Lifecycle, ReadyCondition};
 use crate::table::{Agent, Heartbeats, Port};
+use crate::verdict::Rule;
 
 /// The evidence for a decision, used by the writer, in messages and by `explain`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,11 +78,28 @@ pub enum Weakness {
 }
 
 impl Evidence {
-    /// Returns a short human-readable description, used as the message of the condition and the
-    /// Event.
+    /// Describes what `rule` has concluded from this evidence.
+    pub(crate) fn describe(&self, rule: Rule) -> String {
+        let silent_host = |request: &str| format!("{}{request}", self.summary());
+        match rule {
+            Rule::NoPacketFromHost | Rule::NoPacketAndHeartbeatsSilent => self.summary(),
+            Rule::NoPacketAndNoEcho => {
+                silent_host(" The kubelet did not answer a heartbeat request, although others did.")
+            }
+            Rule::NoPacketAndNoRequest => silent_host(" Heartbeat requests did not work."),
+            // A rule that needs no evidence, such as a graceful leave, has no duration.
+            _ if self.stood < Duration::from_secs(1) => rule.sentence().to_owned(),
+            _ => {
+                let began = format!("The evidence began {} earlier.", seconds(self.stood));
+                self.with_details(format!("{} {began}", rule.sentence()))
+            }
+        }
+    }
+
+    /// Describes the evidence alone. [`crate::Decision::summary`] also knows the rule.
     #[must_use]
     pub fn summary(&self) -> String {
-        let mut text = match (self.agent, self.port) {
+        let text = match (self.agent, self.port) {
             _ if self.is_heartbeats_alone() => {
                 let silent = seconds(self.stood);
                 return format!(
@@ -89,8 +107,7 @@ impl Evidence {
                 );
             }
             (Agent::Answers, _) => format!(
-                "The swimlet agent responds, but its checks or the node's heartbeats show that the \
-                 kubelet has been down or unable to reach the API server for {}.",
+                "The swimlet agent responds, but the kubelet has given no proof of life for {}.",
                 seconds(self.stood)
             ),
             (_, Port::Refuses | Port::AcceptsOnly) => format!(
@@ -104,6 +121,10 @@ impl Evidence {
                 format!("No response from this host for {}.", seconds(self.stood))
             }
         };
+        self.with_details(text)
+    }
+
+    fn with_details(&self, mut text: String) -> String {
         self.tell_witnesses(&mut text);
         match self.heartbeats {
             Heartbeats::Moving => text.push_str(" A kubelet heartbeat has arrived since then."),

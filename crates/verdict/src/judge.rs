@@ -350,7 +350,7 @@ impl Judge {
                 "The agent left gracefully; swimlet checks the kubelet directly.".to_owned()
             }
             _ => rules::judge(&self.view(), node)
-                .map_or_else(String::new, |found| found.evidence.summary()),
+                .map_or_else(String::new, |found| found.evidence.describe(found.rule)),
         };
         let summary = match node.pod_mark {
             Some(mark) => format!("{} {summary}", self.describe_pod_mark(node, mark)),

@@ -58,6 +58,7 @@ mod rounds;
 mod rules;
 mod scheduler;
 mod self_checks;
+mod sentence;
 pub mod silences;
 pub mod standing;
 mod state;

@@ -77,14 +77,7 @@ impl Decision {
     /// Returns the message for the Node's condition and Event.
     #[must_use]
     pub fn summary(&self) -> String {
-        let mut text = self.evidence.summary();
-        if matches!(self.rule, Rule::NoPacketAndNoEcho | Rule::NoEcho) {
-            text.push_str(" The kubelet did not answer a heartbeat request, although others did.");
-        }
-        if self.rule == Rule::NoPacketAndNoRequest {
-            text.push_str(" Heartbeat requests did not work.");
-        }
-        text
+        self.evidence.describe(self.rule)
     }
 }
 

@@ -15,6 +15,7 @@ mod pause;
 mod policy;
 mod proof;
 mod requests;
+mod sentences;
 mod switches;
 mod told;
 mod trust;
