@@ -1,6 +1,9 @@
 //! The counters of links between members on loopback.
 
-use swimlet_fixtures::transport::{agent, frame, linked, until};
+use swimlet_fixtures::transport::{
+    DEADLINE, Member, agent, authority, config, credentials, frame, linked, until,
+};
+use tokio::net::UdpSocket;
 
 /// Guards the host network's table: packets that the peer never got count as lost.
 #[tokio::test]
@@ -20,4 +23,26 @@ async fn dropped_packets_count_as_lost_when_the_link_recovers() {
     let after = stats();
     assert_eq!(after.connection, before.connection);
     assert!(after.received > before.received && after.sent > after.lost);
+}
+
+/// Guards the reason for which the host network's table skips each link's first sample: the
+/// handshake packets that a starting member missed stay in the counters.
+#[tokio::test]
+async fn a_link_to_a_member_that_was_starting_begins_with_loss() {
+    let authority = authority();
+    let mut patient = config(&agent("a"));
+    patient.dial_attempt_timeout = DEADLINE;
+    let mut a = Member::with(patient, credentials(&authority, &agent("a"), &[&authority])).await;
+    let port = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let mut config = config(&agent("b"));
+    config.listen = vec![port.local_addr().unwrap()];
+    let credentials = credentials(&authority, &agent("b"), &[&authority]);
+
+    a.transport.dial(&agent("b"), &config.listen);
+    port.recv(&mut [0; 1_500]).await.unwrap();
+    drop(port);
+    let mut b = Member::with(config, credentials).await;
+    a.link_up(&agent("b")).await;
+    a.reaches(&mut b, 1).await;
+    assert!(a.transport.link_stats().pop().unwrap().lost > 0);
 }

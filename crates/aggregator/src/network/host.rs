@@ -23,7 +23,7 @@ pub(super) struct Sampler {
     paths: Paths,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Counters {
     sent: u64,
     lost: u64,
@@ -66,18 +66,23 @@ impl Sampler {
         let earlier = std::mem::take(&mut self.sampled);
         for link in links {
             let node = &link.peer.name;
-            let before = earlier.get(&link.connection).copied().unwrap_or_default();
+            let counters = Counters {
+                sent: link.sent,
+                lost: link.lost,
+                received: link.received,
+            };
+            // The first counters include the handshake, whose packets a member misses while it
+            // starts. A restart is not loss, so they only set the baseline.
+            let Some(&before) = earlier.get(&link.connection) else {
+                self.sampled.insert(link.connection, counters);
+                continue;
+            };
             // QUIC declares packets lost only when the peer answers again. Until then the sample
             // stays open, so that unanswered packets are not recorded as delivered.
             if link.received == before.received {
                 self.sampled.insert(link.connection, before);
                 continue;
             }
-            let counters = Counters {
-                sent: link.sent,
-                lost: link.lost,
-                received: link.received,
-            };
             self.sampled.insert(link.connection, counters);
             let quality = Quality {
                 sent: link.sent.saturating_sub(before.sent),

@@ -142,6 +142,7 @@ fn zones() -> BTreeMap<NodeName, Zone> {
 #[test]
 fn each_packet_of_a_link_is_sampled_once_and_only_after_an_answer() {
     let mut sampler = Sampler::new(node("a"));
+    sampler.sample(Moment::ORIGIN, &[link("node/b", 1, [0; 3])], &zones());
     let mut total = |connection, counters| {
         let links = [link("node/b", connection, counters)];
         sampler.sample(Moment::ORIGIN, &links, &zones()).worst_pairs[0].2
@@ -150,15 +151,34 @@ fn each_packet_of_a_link_is_sampled_once_and_only_after_an_answer() {
     assert_eq!(total(1, [14, 1, 8]), measured(14, 1, 2));
     assert_eq!(total(1, [30, 1, 8]), measured(14, 1, 2), "an outage");
     assert_eq!(total(1, [31, 17, 9]), measured(31, 17, 2), "its end");
-    assert_eq!(total(2, [40, 0, 9]), measured(71, 17, 2), "a new link");
+    assert_eq!(total(2, [4, 0, 3]), measured(31, 17, 2), "a new link");
+    assert_eq!(total(2, [44, 0, 12]), measured(71, 17, 2), "its traffic");
+}
+
+/// Guards the table after a roll-out, when every link is new.
+#[test]
+fn packets_that_a_restarting_agent_missed_are_not_loss() {
+    let mut sampler = Sampler::new(node("a"));
+    let mut sample = |connection, counters| {
+        let links = [link("node/b", connection, counters)];
+        sampler.sample(Moment::ORIGIN, &links, &zones()).worst_pairs
+    };
+    sample(1, [9, 2, 5]);
+    sample(1, [19, 2, 15]);
+    // The old process no longer answers, and the new one misses the first handshake packets.
+    sample(1, [25, 2, 15]);
+    sample(2, [12, 3, 6]);
+    assert_eq!(sample(2, [22, 3, 16])[0].2, measured(20, 0, 2));
 }
 
 #[test]
 fn the_host_table_has_only_the_agents_of_other_nodes() {
     let peers = ["node/a", "node/b", "aggregator/b", "node/deleted"];
-    let links = (0..).zip(peers).map(|(id, peer)| link(peer, id, [4, 0, 4]));
-    let links: Vec<_> = links.collect();
-    let table = Sampler::new(node("a")).sample(Moment::ORIGIN, &links, &zones());
+    let mut sampler = Sampler::new(node("a"));
+    let [_, table] = [[0; 3], [4, 0, 4]].map(|counters| {
+        let links = (0..).zip(peers).map(|(id, peer)| link(peer, id, counters));
+        sampler.sample(Moment::ORIGIN, &links.collect::<Vec<_>>(), &zones())
+    });
     assert_eq!(
         table.zones,
         [(zone("east"), zone("west"), measured(4, 0, 2))]
