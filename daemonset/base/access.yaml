@@ -57,6 +57,10 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [list]
+  # Match webhooks against the labels of this namespace. A Role covers no other.
+  - apiGroups: [""]
+    resources: [namespaces]
+    verbs: [get]
   # Reach the aggregators. Caution: this allows GET on any port of any host that runs a pod of this namespace, which is
   # every node with an agent. RBAC cannot restrict it further.
   - apiGroups: [""]
@@ -89,3 +93,7 @@ rules:
   - apiGroups: [swimlet.dev]
     resources: [nodelivenesspolicies, nodefences]
     verbs: [get, list]
+  # `doctor` lists the webhooks that match agent pods.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
+    verbs: [list]

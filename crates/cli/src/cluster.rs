@@ -80,6 +80,8 @@ pub(super) struct Cluster {
     /// How far the API server's clock is ahead of this machine's, in seconds; `None` if it told
     /// no time.
     pub(super) ahead_s: Option<i64>,
+    /// Whether every request impersonates a user, by `--as` or the kubeconfig.
+    pub(super) impersonates: bool,
 }
 
 /// An answer, whatever it is.
@@ -95,6 +97,7 @@ impl Cluster {
         let (mut kube, session) = kube_config(config).await?;
         impersonate(&mut kube.auth_info, config)?;
         let server = kube.cluster_url.to_string();
+        let impersonates = kube.auth_info.impersonate.is_some();
         let mut client = client_of(kube)?;
         if let Some(session) = session {
             let authenticated = session.authenticate(client).await;
@@ -107,6 +110,7 @@ impl Cluster {
             namespace: config.namespace.clone(),
             lease: config.lease.clone(),
             ahead_s: None,
+            impersonates,
         };
         cluster.meet().await?;
         Ok(cluster)

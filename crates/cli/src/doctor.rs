@@ -3,9 +3,12 @@
 //! [`facts`] gathers, with a bound on every wait; [`checks`] judges what was gathered, and does
 //! nothing else, so that every finding can be tested without a cluster.
 
+mod admission;
 mod checks;
 mod facts;
 mod fencing;
+mod impact;
+mod pages;
 
 use std::process::ExitCode;
 

@@ -1,7 +1,9 @@
 //! The checks, in the order in which one mends things: what a later one needs, an earlier one
 //! looks at.
 
+mod admission;
 mod fencing;
+mod impact;
 mod leases;
 mod network;
 mod pod_network;
@@ -14,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
+pub(super) use self::impact::needs_impact;
 use self::writes::{brakes, holds, mode, profile, regime};
 use super::super::down::is_down;
 use super::super::status::{GRANT, nobody_leads};
@@ -52,6 +55,8 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.extend(fencing::all(facts));
     let Some(status) = facts.sight.best() else {
         checks.push(agents_by_their_pods(facts));
+        checks.extend(impact::check(facts));
+        checks.extend(admission::checks(facts));
         checks.push(Check::unknown(
             "the rest",
             "cannot check the mesh, verdicts, circuit breakers or profile without an aggregator",
@@ -73,14 +78,16 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     ]);
     checks.extend(policies::policies(status));
     checks.extend(network::receive_buffers(facts, status));
+    checks.extend(impact::check(facts));
     // A node that is down is no reason to stay in observe mode.
     let is_calm = |check: &Check| match check.name {
         NODES => check.health != Health::Unknown,
         _ => check.health == Health::Fine,
     };
     let calm = checks.iter().all(is_calm);
-    // Enforce mode works without heartbeat requests, so this check does not delay it.
+    // Enforce mode works without heartbeat requests, so these checks do not delay it.
     checks.push(leases::heartbeat_requests(status));
+    checks.extend(admission::checks(facts));
     checks.extend(proof::checks(status));
     checks.extend(pod_network::checks(facts));
     checks.push(mode(status, calm));

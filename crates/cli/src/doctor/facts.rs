@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::coordination::v1::Lease;
@@ -15,17 +16,16 @@ use swimlet_cluster::{Fault, Hold, readable_time};
 use tokio::time::sleep;
 
 use super::super::aggregators::Sight;
-use super::super::cluster::{API_TIMEOUT, Cluster};
+use super::super::cluster::Cluster;
 use super::super::mark_pods;
+use super::admission::Admission;
 use super::fencing::{FencingFacts, is_fencers};
+use super::impact::Impact;
+use super::{checks, pages};
 use swimlet_api::v1;
 
 /// Between two looks at the Lease: a leader renews it every 2 s, and is allowed one failure.
 pub(super) const LEASE_WATCHED: Duration = Duration::from_secs(5);
-/// Nodes in one answer: some 10 MB with the images that each lists.
-const PAGE: usize = 250;
-/// Pages that are read: as many Nodes as swimlet watches.
-const PAGES_MAX: usize = 80;
 /// Warnings that are told when no aggregator can speak for itself.
 const WARNINGS_MAX: usize = 5;
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -55,6 +55,10 @@ pub(super) struct Facts {
     pub(super) warnings: Vec<String>,
     /// The leader's results, or why there are none; `None` if pod-network monitoring is off.
     pub(super) pod_network: Option<Result<v1::network::PodNetwork, String>>,
+    /// What a mark would hurt; `None` if the pods were not read.
+    pub(super) impact: Option<Impact>,
+    /// What admission does to heartbeat requests; `None` if no agent pod runs.
+    pub(super) admission: Option<Result<Admission, Fault>>,
 }
 
 /// A Node, as far as it matters here.
@@ -85,10 +89,12 @@ impl Facts {
         let sight = async {
             let sight = Sight::take(cluster).await;
             let verdicts = sight.ask_best::<v1::Verdicts>(cluster, "verdicts").await;
-            (sight, verdicts)
+            let impact = checks::needs_impact(&sight).then(|| Impact::gather(cluster));
+            (sight, verdicts, OptionFuture::from(impact).await)
         };
-        let ((mut sight, verdicts), fencing, later, nodes, agents) = tokio::join!(
+        let ((mut sight, verdicts, impact), admission, fencing, later, nodes, agents) = tokio::join!(
             sight,
+            Admission::gather(cluster),
             FencingFacts::gather(cluster),
             later,
             nodes(cluster),
@@ -111,14 +117,7 @@ impl Facts {
         } else {
             Vec::new()
         };
-        let reported = verdicts
-            .as_ref()
-            .ok()
-            .and_then(|it| it.pods_pending.clone());
-        let pods_pending = match reported {
-            Some(nodes) => Ok(nodes),
-            None => mark_pods::pending(cluster).await,
-        };
+        let pods_pending = pods_pending(cluster, verdicts.as_ref().ok()).await;
         let agents = agents.ok().and_then(|set| set.status);
         Self {
             namespace: cluster.namespace.clone(),
@@ -136,7 +135,19 @@ impl Facts {
             fencing,
             agents: agents.map(|status| (status.desired_number_scheduled, status.number_ready)),
             warnings,
+            impact,
+            admission: admission.transpose(),
         }
+    }
+}
+
+async fn pods_pending(
+    cluster: &Cluster,
+    verdicts: Option<&v1::Verdicts>,
+) -> Result<Vec<String>, Fault> {
+    match verdicts.and_then(|it| it.pods_pending.clone()) {
+        Some(nodes) => Ok(nodes),
+        None => mark_pods::pending(cluster).await,
     }
 }
 
@@ -165,27 +176,8 @@ fn needed(cluster: &Cluster) -> Vec<Access> {
 /// Every Node, page by page, so that the images of thousands are never here at once.
 async fn nodes(cluster: &Cluster) -> Result<Vec<NodeFacts>, Fault> {
     let mut nodes = Vec::new();
-    let mut next = String::new();
-    for _ in 0..PAGES_MAX {
-        let path = format!("/api/v1/nodes?limit={PAGE}{next}");
-        let answer = cluster.send(&path, None, API_TIMEOUT).await?;
-        if answer.code != 200 {
-            let message = answer.status().unwrap_or_else(|| answer.text());
-            return Err(match answer.code {
-                403 => Fault::Forbidden { message },
-                code => Fault::Refused { code, message },
-            });
-        }
-        let list: NodeList = answer
-            .json()
-            .map_err(|error| Fault::Unusable(error.to_string()))?;
-        nodes.extend(list.items.into_iter().map(NodeFacts::from));
-        match list.metadata.token {
-            // The server's token is made for a URL: base64 without padding.
-            Some(token) if !token.is_empty() => next = format!("&continue={token}"),
-            _ => break,
-        }
-    }
+    let add = |node: NodeObject| nodes.push(node.into());
+    pages::each(cluster, "/api/v1/nodes", None, add).await?;
     Ok(nodes)
 }
 
@@ -209,19 +201,6 @@ async fn warnings(cluster: &Cluster) -> Vec<String> {
     texts.dedup();
     texts.truncate(WARNINGS_MAX);
     texts
-}
-
-#[derive(Deserialize)]
-struct NodeList {
-    #[serde(default)]
-    metadata: ListMeta,
-    items: Vec<NodeObject>,
-}
-
-#[derive(Default, Deserialize)]
-struct ListMeta {
-    #[serde(rename = "continue")]
-    token: Option<String>,
 }
 
 #[derive(Deserialize)]

@@ -4,14 +4,19 @@ use jiff::{SignedDuration, Timestamp};
 use swimlet_cluster::Hold;
 
 use super::super::aggregators::{LeaseSeen, Seen};
+use super::admission::{Admission, DryRun};
 use super::facts::NodeFacts;
+use super::impact::Impact;
 use super::*;
 use swimlet_api::v1;
 
+mod admission;
 mod fencing;
+mod impact;
 mod network;
 mod pod_network;
 mod proof;
+mod server;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 
@@ -564,6 +569,12 @@ fn the_worst_finding_is_the_verdict() {
 fn the_guide_shows_what_doctor_prints() {
     let mut facts = healthy();
     facts.server = "https://10.0.0.1:6443/".to_owned();
+    facts.impact.insert(Impact::default()).pods = 42;
+    facts.admission = Some(Ok(Admission {
+        pod: "swimlet-system/swimlet-agent-x7k2p".to_owned(),
+        webhooks: Ok(Vec::new()),
+        dry_run: DryRun::Admitted,
+    }));
     for seen in &mut facts.sight.aggregators {
         let status = seen.status.as_mut().unwrap();
         status.mode = "observe".to_owned();

@@ -1,0 +1,197 @@
+//! What admission does to heartbeat requests: the webhooks that match agent pods, and a dry run.
+
+use std::collections::BTreeMap;
+
+use axum::http::{Request, header};
+use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, ValidatingWebhook};
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use kube::ResourceExt;
+use kube::api::{Api, ListParams};
+use kube::core::{Selector, SelectorExt};
+use serde::Deserialize;
+use serde_json::json;
+use swimlet_cluster::Fault;
+use swimlet_cluster::heartbeats::HEARTBEAT_TOLERATION;
+
+use super::pages;
+use crate::cluster::Cluster;
+
+const AGENTS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=agent";
+/// The `tolerationSeconds` of a heartbeat toleration without a key, before the first request.
+const KEYLESS_BASE_S: i64 = 3_000_000_000;
+
+/// The results for one running agent pod.
+#[derive(Debug)]
+pub(super) struct Admission {
+    /// The pod, as `namespace/name`.
+    pub(super) pod: String,
+    pub(super) webhooks: Result<Vec<Webhook>, Fault>,
+    pub(super) dry_run: DryRun,
+}
+
+/// A webhook whose rules and selectors match agent pods.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Webhook {
+    /// `configuration/webhook`.
+    pub(super) name: String,
+    /// Whether it sees a heartbeat request or its answer, and not only new pods.
+    pub(super) sees_updates: bool,
+    /// Whether its backend is a Service, which a node failure can take down.
+    pub(super) in_cluster: bool,
+    /// Whether it has `matchConditions`, which only the API server can evaluate.
+    pub(super) conditional: bool,
+}
+
+/// The outcome of a heartbeat request with `dryRun=All`.
+#[derive(Debug)]
+pub(super) enum DryRun {
+    Admitted,
+    /// The pod has no toleration that can carry a request.
+    NoToleration,
+    /// The API server accepted the patch, but admission reverted the change.
+    Reverted,
+    Failed(Fault),
+    /// The user cannot send a request as the aggregator, for this reason.
+    NotAllowed(&'static str),
+}
+
+/// A webhook configuration. Mutating webhooks have all the fields of validating ones.
+#[derive(Deserialize)]
+struct Configuration {
+    metadata: ObjectMeta,
+    #[serde(default)]
+    webhooks: Vec<ValidatingWebhook>,
+}
+
+impl Admission {
+    /// Returns `None` if no agent pod runs.
+    pub(super) async fn gather(cluster: &Cluster) -> Result<Option<Self>, Fault> {
+        let pods: Api<Pod> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
+        let running = ListParams::default().labels(AGENTS);
+        let running = running.fields("status.phase=Running").limit(10);
+        let pods = cluster.call(pods.list(&running)).await?.items;
+        let is_staying = |pod: &&Pod| pod.metadata.deletion_timestamp.is_none();
+        let Some(pod) = pods.iter().find(is_staying) else {
+            return Ok(None);
+        };
+        let (webhooks, dry_run) = tokio::join!(webhooks(cluster, pod), dry_run(cluster, pod));
+        Ok(Some(Self {
+            pod: format!("{}/{}", cluster.namespace, pod.name_any()),
+            webhooks,
+            dry_run,
+        }))
+    }
+}
+
+/// Returns the index of the heartbeat toleration, and the `tolerationSeconds` that asks for the
+/// pod's next generation. The toleration with a key is used if the pod has it.
+fn next_request(pod: &Pod) -> Option<(usize, i64)> {
+    let next = pod.metadata.generation.unwrap_or(0).saturating_add(1);
+    let all = pod.spec.as_ref()?.tolerations.as_ref()?;
+    let find = |key: &str, base: i64| {
+        let index = all.iter().position(|it| {
+            it.key.as_deref().unwrap_or("") == key && it.toleration_seconds.unwrap_or(0) >= base
+        })?;
+        Some((index, base.saturating_add(next)))
+    };
+    // Only a `NoExecute` toleration can have seconds.
+    find(HEARTBEAT_TOLERATION, 0).or_else(|| find("", KEYLESS_BASE_S))
+}
+
+/// Sends the leader's patch as the aggregators' ServiceAccount, because RBAC, policies and webhooks
+/// decide by user.
+async fn dry_run(cluster: &Cluster, pod: &Pod) -> DryRun {
+    let Some((index, seconds)) = next_request(pod) else {
+        return DryRun::NoToleration;
+    };
+    if cluster.impersonates {
+        return DryRun::NotAllowed("this command already impersonates a user; run it without --as");
+    }
+    let (namespace, name) = (&cluster.namespace, pod.name_any());
+    let account = format!("system:serviceaccount:{namespace}:swimlet-aggregator");
+    let path = format!("/spec/tolerations/{index}/tolerationSeconds");
+    let patch = json!([{ "op": "add", "path": path, "value": seconds }]);
+    let url = format!("/api/v1/namespaces/{namespace}/pods/{name}?dryRun=All");
+    let request = Request::patch(url)
+        .header(header::CONTENT_TYPE, "application/json-patch+json")
+        .header("impersonate-user", account)
+        .body(patch.to_string().into_bytes());
+    let patched = async {
+        let request = request.map_err(kube::Error::HttpError)?;
+        cluster.client.request::<Pod>(request).await
+    };
+    match cluster.call(patched).await {
+        Ok(patched) => {
+            let tolerations = patched.spec.and_then(|spec| spec.tolerations);
+            let mut tolerations = tolerations.iter().flatten();
+            if tolerations.any(|it| it.toleration_seconds == Some(seconds)) {
+                DryRun::Admitted
+            } else {
+                DryRun::Reverted
+            }
+        }
+        Err(Fault::Forbidden { message }) if message.contains("cannot impersonate") => {
+            DryRun::NotAllowed(
+                "your account is not allowed to impersonate the ServiceAccount swimlet-aggregator",
+            )
+        }
+        Err(fault) => DryRun::Failed(fault),
+    }
+}
+
+async fn webhooks(cluster: &Cluster, pod: &Pod) -> Result<Vec<Webhook>, Fault> {
+    let namespaces: Api<Namespace> = Api::all(cluster.client.clone());
+    let namespace = cluster.call(namespaces.get(&cluster.namespace)).await?;
+    let mut found = Vec::new();
+    for kind in ["mutating", "validating"] {
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
+        let add = |configuration: Configuration| {
+            let owner = configuration.metadata.name.unwrap_or_default();
+            let selected = configuration.webhooks.iter().filter(|it| {
+                selects(it.namespace_selector.as_ref(), namespace.labels())
+                    && selects(it.object_selector.as_ref(), pod.labels())
+            });
+            found.extend(selected.filter_map(|it| Webhook::for_pods(&owner, it)));
+        };
+        pages::each(cluster, &path, None, add).await?;
+    }
+    Ok(found)
+}
+
+fn selects(selector: Option<&LabelSelector>, labels: &BTreeMap<String, String>) -> bool {
+    let selector = Selector::try_from(selector.cloned().unwrap_or_default());
+    selector.map_or(true, |it| it.matches(labels))
+}
+
+impl Webhook {
+    /// Returns `None` unless a rule matches the creation or an update of a pod.
+    fn for_pods(configuration: &str, webhook: &ValidatingWebhook) -> Option<Self> {
+        let sees = |operation, subresource| {
+            let mut rules = webhook.rules.iter().flatten();
+            rules.any(|rule| matches_pods(rule, operation, subresource))
+        };
+        let sees_updates = sees("UPDATE", "") || sees("UPDATE", "status");
+        (sees_updates || sees("CREATE", "")).then(|| Self {
+            name: format!("{configuration}/{}", webhook.name),
+            sees_updates,
+            in_cluster: webhook.client_config.service.is_some(),
+            conditional: webhook.match_conditions.iter().flatten().next().is_some(),
+        })
+    }
+}
+
+/// Follows `Matcher` in `k8s.io/apiserver/pkg/admission/plugin/webhook/predicates/rules`.
+fn matches_pods(rule: &RuleWithOperations, operation: &str, subresource: &str) -> bool {
+    let is = |pattern: &str, value: &str| pattern == "*" || pattern == value;
+    let has = |list: &Option<Vec<String>>, value| list.iter().flatten().any(|it| is(it, value));
+    let has_resource = rule.resources.iter().flatten().any(|it| {
+        let (resource, sub) = it.split_once('/').unwrap_or((it, ""));
+        is(resource, "pods") && is(sub, subresource)
+    });
+    has_resource
+        && has(&rule.operations, operation)
+        && has(&rule.api_groups, "")
+        && has(&rule.api_versions, "v1")
+        && rule.scope.as_deref() != Some("Cluster")
+}

@@ -1,0 +1,83 @@
+//! The checks of the webhooks that match agent pods, and of the dry run of a heartbeat request.
+
+use swimlet_cluster::Fault;
+
+use super::super::Check;
+use super::super::admission::{Admission, DryRun, Webhook};
+use super::super::facts::Facts;
+use super::policies::all_are_enforced;
+
+const WEBHOOKS: &str = "webhooks";
+const DRY_RUN: &str = "heartbeat dry run";
+const RUNBOOK: &str = "see docs/operate/alerts.md#swimletheartbeatrequestsunavailable";
+
+/// Returns no check if no agent pod runs, which the check `agents` reports.
+pub(super) fn checks(facts: &Facts) -> Vec<Check> {
+    match &facts.admission {
+        None => Vec::new(),
+        Some(Err(fault)) => {
+            let reason = format!("cannot check without the agent pods: {fault}");
+            [WEBHOOKS, DRY_RUN]
+                .map(|name| Check::unknown(name, &reason))
+                .into()
+        }
+        Some(Ok(admission)) => {
+            let checks = [Some(webhooks(facts, admission)), dry_run(facts, admission)];
+            checks.into_iter().flatten().collect()
+        }
+    }
+}
+
+fn webhooks(facts: &Facts, admission: &Admission) -> Check {
+    let webhooks = match &admission.webhooks {
+        Ok(webhooks) if webhooks.is_empty() => {
+            return Check::fine(WEBHOOKS, "none matches agent pods");
+        }
+        Ok(webhooks) => webhooks,
+        Err(fault) => return Check::unknown(WEBHOOKS, format!("cannot check them: {fault}")),
+    };
+    let describe = |it: &Webhook| {
+        let note = match (it.sees_updates, it.conditional, it.in_cluster) {
+            (false, ..) => "new pods only",
+            (_, true, _) => "updates, if its matchConditions hold",
+            (.., false) => "updates, at a URL",
+            _ => "updates, in the cluster",
+        };
+        format!("{} ({note})", it.name)
+    };
+    let all: Vec<String> = webhooks.iter().map(describe).collect();
+    let reason = format!("these match agent pods: {}", all.join(", "));
+    let is_risk = |it: &Webhook| it.sees_updates && it.in_cluster && !it.conditional;
+    if !webhooks.iter().any(is_risk) {
+        return Check::fine(WEBHOOKS, reason);
+    }
+    let reason = format!(
+        "{reason}. Heartbeat requests fail if a node takes the backend of a webhook for updates \
+         down with it"
+    );
+    Check::odd(WEBHOOKS, reason).next(format!(
+        "exclude the namespace {} in the namespaceSelector of those webhooks",
+        facts.namespace
+    ))
+}
+
+fn dry_run(facts: &Facts, Admission { pod, dry_run, .. }: &Admission) -> Option<Check> {
+    let odd = |reason: String| Check::odd(DRY_RUN, reason).next(RUNBOOK);
+    Some(match dry_run {
+        DryRun::Admitted => Check::fine(DRY_RUN, format!("a request to {pod} is admitted")),
+        // The leader sends real requests, and the check `heartbeat requests` reports their failure.
+        DryRun::NotAllowed(_) if facts.sight.best().is_some_and(all_are_enforced) => return None,
+        DryRun::NotAllowed(why) => Check::unknown(DRY_RUN, format!("cannot check: {why}")),
+        DryRun::Failed(fault @ (Fault::Transport(_) | Fault::NotFound)) => {
+            Check::unknown(DRY_RUN, format!("cannot check {pod}: {fault}"))
+        }
+        DryRun::Failed(fault) => odd(format!("a request to {pod} fails: {fault}")),
+        DryRun::Reverted => odd(format!(
+            "admission reverts a request to {pod}; exempt agent pods from whatever changes \
+             tolerations"
+        )),
+        DryRun::NoToleration => odd(format!(
+            "{pod} has no heartbeat toleration: its manifest lacks it, or admission removed it"
+        )),
+    })
+}

@@ -1,0 +1,78 @@
+//! The check of what marking a Node would hurt, and the advice to delay it.
+
+use jiff::SignedDuration;
+use swimlet_api::v1;
+
+use super::super::Check;
+use super::super::facts::Facts;
+use super::super::impact::{Sample, TOLERATION_MIN_S};
+use super::policies::all_are_enforced;
+use crate::aggregators::Sight;
+use crate::text::{as_u64, count};
+
+const NAME: &str = "brief outages";
+/// The recommended delay. Kubernetes alone never marks a Node sooner.
+const DELAY_S: i64 = 40;
+
+/// Returns no check if the pods were not read, as in enforce mode.
+pub(super) fn check(facts: &Facts) -> Option<Check> {
+    let impact = facts.impact.as_ref()?;
+    let mut findings = Vec::new();
+    if impact.evicted.count > 0 {
+        findings.push(format!(
+            "marking a Node can evict {} with an unreachable toleration under \
+             {TOLERATION_MIN_S} s: {}",
+            count(impact.evicted.count, "pod"),
+            names(&impact.evicted)
+        ));
+    }
+    if impact.longhorn.count > 0 {
+        findings.push(format!(
+            "Longhorn restarts the server of a shared volume as soon as its Node is marked: {}",
+            names(&impact.longhorn)
+        ));
+    }
+    let pods = count(impact.pods, "pod");
+    let unread = impact.fault.as_ref().map(|fault| match impact.pods {
+        0 => format!("cannot check the pods of all namespaces: {fault}"),
+        _ => format!("cannot check more than the first {pods}: {fault}"),
+    });
+    if findings.is_empty() {
+        let fine = format!("no short unreachable toleration and no Longhorn among {pods}");
+        return Some(unread.map_or(Check::fine(NAME, fine), |it| Check::unknown(NAME, it)));
+    }
+    findings.extend(unread);
+    let reason = format!(
+        "{}. Before you enforce, delay the Node's mark with the Helm value below, or with \
+         nodeMarkDelaySeconds: {DELAY_S} in a policy",
+        findings.join("; ")
+    );
+    Some(Check::odd(NAME, reason).next(format!(
+        "helm upgrade swimlet swimlet/daemonset -n {} --reuse-values --set nodeMarkDelay={DELAY_S}s",
+        facts.namespace
+    )))
+}
+
+/// Whether reading all pods is worth its cost: before the installation, and while nodes are still
+/// observed without the delay. Aggregators that do not respond are more urgent.
+pub(in super::super) fn needs_impact(sight: &Sight) -> bool {
+    match sight.best() {
+        Some(status) => !all_are_enforced(status) && !is_delayed(status),
+        None => sight.aggregators.is_empty(),
+    }
+}
+
+/// Whether the aggregator's setting has the recommended delay, or a longer one.
+fn is_delayed(status: &v1::Status) -> bool {
+    let delay = status.settings["node-mark-delay"]["value"].as_str();
+    let delay = delay.and_then(|text| text.parse::<SignedDuration>().ok());
+    delay.is_some_and(|delay| delay.as_secs() >= DELAY_S)
+}
+
+fn names(sample: &Sample) -> String {
+    let names: Vec<&str> = sample.names.values().map(String::as_str).collect();
+    match sample.count.saturating_sub(as_u64(names.len())) {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    }
+}

@@ -1,0 +1,76 @@
+//! Reads a list page by page, so that only one page is in memory.
+
+use std::io::Read as _;
+use std::time::Duration;
+
+use axum::http::header::CONTENT_ENCODING;
+use flate2::read::GzDecoder;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use swimlet_cluster::Fault;
+use tokio::time::timeout;
+
+use crate::cluster::{API_TIMEOUT, Answer, Cluster};
+
+/// Objects per page: about 5 MB of JSON for pods, and 20 MB for Nodes with many images.
+const PAGE: usize = 500;
+/// The largest page after decompression.
+const PAGE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// The time limit of a whole list. A continue token is valid for 5 minutes or more.
+const LIST_TIMEOUT: Duration = Duration::from_secs(120);
+
+#[derive(Deserialize)]
+struct Page<T> {
+    #[serde(default)]
+    metadata: ListMeta,
+    items: Vec<T>,
+}
+
+/// Passes each object under `path` that matches the field selector `fields` to `visit`. After an
+/// error, `visit` has seen only a part of them.
+pub(super) async fn each<T: DeserializeOwned>(
+    cluster: &Cluster,
+    path: &str,
+    fields: Option<&str>,
+    mut visit: impl FnMut(T),
+) -> Result<(), Fault> {
+    let all = async {
+        let mut token = None;
+        loop {
+            let query = form_urlencoded::Serializer::new(String::new())
+                .append_pair("limit", &PAGE.to_string())
+                .extend_pairs(fields.map(|fields| ("fieldSelector", fields)))
+                .extend_pairs(token.map(|token| ("continue", token)))
+                .finish();
+            let (url, gzip) = (format!("{path}?{query}"), ("accept-encoding", "gzip"));
+            let page: Page<T> = decode(cluster.send(&url, Some(gzip), API_TIMEOUT).await?)?;
+            page.items.into_iter().for_each(&mut visit);
+            token = page.metadata.continue_.filter(|token| !token.is_empty());
+            if token.is_none() {
+                return Ok(());
+            }
+        }
+    };
+    let limited = timeout(LIST_TIMEOUT, all).await;
+    limited.unwrap_or(Err(Fault::Timeout(LIST_TIMEOUT)))
+}
+
+fn decode<T: DeserializeOwned>(mut answer: Answer) -> Result<T, Fault> {
+    let encoding = answer.headers.get(CONTENT_ENCODING);
+    if encoding.is_some_and(|encoding| encoding == "gzip") {
+        let packed = std::mem::take(&mut answer.body);
+        let mut text = GzDecoder::new(packed.as_slice()).take(PAGE_BYTES_MAX);
+        let read = text.read_to_end(&mut answer.body);
+        read.map_err(|error| Fault::Unusable(error.to_string()))?;
+    }
+    let message = || answer.status().unwrap_or_else(|| answer.text());
+    match answer.code {
+        200 => answer.json().map_err(|it| Fault::Unusable(it.to_string())),
+        403 => Err(Fault::Forbidden { message: message() }),
+        code => Err(Fault::Refused {
+            code,
+            message: message(),
+        }),
+    }
+}

@@ -1,0 +1,173 @@
+//! Webhooks and the dry run. The target `doctor` tests both against a real API server.
+
+use axum::http::{Method, Response};
+use serde_json::{Value, json};
+
+use super::*;
+
+const DRY_RUN: &str = "heartbeat dry run";
+
+fn keyed(seconds: i64) -> Value {
+    json!({ "key": "swimlet.dev/heartbeat", "effect": "NoExecute", "tolerationSeconds": seconds })
+}
+
+fn keyless(seconds: i64) -> Value {
+    json!({ "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds })
+}
+
+fn agent(tolerations: &[Value]) -> Value {
+    json!({
+        "metadata": { "name": "agent", "generation": 7, "labels": { "app": "swimlet" } },
+        "spec": { "containers": [], "tolerations": tolerations },
+    })
+}
+
+/// A cluster with this agent pod and these validating webhooks. `admit` gets the patched pod.
+fn cluster(
+    pod: Value,
+    webhooks: Value,
+    admit: impl Fn(Value) -> Response<Vec<u8>> + Send + Sync + 'static,
+) -> Cluster {
+    server::cluster(move |request, body| {
+        if request.method == Method::PATCH {
+            assert_eq!(request.uri.query(), Some("dryRun=All"));
+            let user = "system:serviceaccount:swimlet-system:swimlet-aggregator";
+            assert_eq!(request.headers["impersonate-user"], user);
+            let (patch, mut pod) = (serde_json::from_slice::<Value>(body).unwrap(), pod.clone());
+            *pod.pointer_mut(patch[0]["path"].as_str().unwrap()).unwrap() =
+                patch[0]["value"].clone();
+            return admit(pod);
+        }
+        let items = match request.uri.path().rsplit('/').next().unwrap() {
+            "swimlet-system" => {
+                return server::ok(&json!({ "metadata": { "labels": { "team": "ops" } } }));
+            }
+            "pods" => json!([pod]),
+            "mutatingwebhookconfigurations" => json!([]),
+            _ => json!([{ "metadata": { "name": "c" }, "webhooks": webhooks }]),
+        };
+        server::ok(&json!({ "metadata": {}, "items": items }))
+    })
+}
+
+async fn examine(cluster: &Cluster, mode: &str, name: &str) -> Option<Check> {
+    let mut facts = healthy();
+    status(&mut facts, 0).mode = mode.to_owned();
+    facts.admission = Admission::gather(cluster).await.transpose();
+    checks::all(&facts).into_iter().find(|it| it.name == name)
+}
+
+#[tokio::test]
+async fn the_dry_run_raises_the_toleration_that_the_leader_would() {
+    const BASE: i64 = 3_000_000_000;
+    for (before, after) in [
+        (vec![keyless(300), keyed(0)], vec![keyless(300), keyed(8)]),
+        (vec![keyless(BASE)], vec![keyless(BASE + 8)]),
+        (vec![keyless(BASE), keyed(7)], vec![keyless(BASE), keyed(8)]),
+    ] {
+        let cluster = cluster(agent(&before), json!([]), move |patched| {
+            assert_eq!(patched, agent(&after));
+            server::ok(&patched)
+        });
+        let check = examine(&cluster, "observe", DRY_RUN).await.unwrap();
+        assert_eq!(check.health, Health::Fine, "{check:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_admission_denies_or_reverts_is_a_warning() {
+    type Admit = fn(Value) -> Response<Vec<u8>>;
+    let cases: [(Value, Admit, &str); 3] = [
+        (
+            keyless(300),
+            |pod| server::ok(&pod),
+            "no heartbeat toleration",
+        ),
+        (keyed(0), |_| server::ok(&agent(&[keyed(0)])), "reverts"),
+        (
+            keyed(0),
+            |_| server::refusal(403, "denied by x"),
+            "denied by x",
+        ),
+    ];
+    for (toleration, admit, words) in cases {
+        let cluster = cluster(agent(&[toleration]), json!([]), admit);
+        let check = examine(&cluster, "enforce", DRY_RUN).await.unwrap();
+        assert_eq!(check.health, Health::Odd, "{check:?}");
+        assert!(check.reason.contains(words), "{check:?}");
+        assert!(check.reason.contains("swimlet-system/agent"), "{check:?}");
+    }
+}
+
+/// Guards users of the role `swimlet-cli`, and `--as`, whose limits must hold for every request.
+#[tokio::test]
+async fn a_user_who_cannot_act_as_the_aggregator_is_told_so_before_enforce_mode() {
+    let denied = |_| server::refusal(403, r#"User "jo" cannot impersonate resource"#);
+    let mut cluster = cluster(agent(&[keyed(0)]), json!([]), denied);
+    for words in ["cannot check: your account", "without --as"] {
+        let check = examine(&cluster, "observe", DRY_RUN).await.unwrap();
+        assert_eq!(check.health, Health::Unknown);
+        assert!(check.reason.contains(words), "{check:?}");
+        assert_eq!(examine(&cluster, "enforce", DRY_RUN).await, None);
+        cluster.impersonates = true;
+    }
+}
+
+/// The check for one webhook on pod updates, with one field replaced.
+async fn webhook(pointer: &str, value: Value) -> Check {
+    let mut webhook = json!({
+        "name": "w", "admissionReviewVersions": ["v1"], "sideEffects": "None",
+        "clientConfig": { "service": { "namespace": "a", "name": "b" } },
+        "namespaceSelector": {}, "objectSelector": {}, "matchConditions": [],
+        "rules": [{
+            "apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"],
+            "resources": ["pods"], "scope": "*",
+        }],
+    });
+    *webhook.pointer_mut(pointer).unwrap() = value;
+    let cluster = cluster(agent(&[]), json!([webhook]), |pod| server::ok(&pod));
+    examine(&cluster, "enforce", "webhooks").await.unwrap()
+}
+
+#[tokio::test]
+async fn webhooks_are_matched_by_their_rules_and_selectors() {
+    let labels = |key: &str, value: &str| json!({ "matchLabels": { key: value } });
+    for (pointer, value) in [
+        ("/rules/0/resources/0", json!("*")),
+        ("/rules/0/resources/0", json!("*/*")),
+        ("/rules/0/resources/0", json!("pods/status")),
+        ("/rules/0/operations/0", json!("*")),
+        ("/namespaceSelector", labels("team", "ops")),
+        ("/objectSelector", labels("app", "swimlet")),
+    ] {
+        let check = webhook(pointer, value).await;
+        assert_eq!(check.health, Health::Odd, "{pointer}");
+        assert!(check.reason.contains("c/w (updates"), "{check:?}");
+    }
+    for (pointer, value) in [
+        ("/rules/0/resources/0", json!("pods/exec")),
+        ("/rules/0/resources/0", json!("services")),
+        ("/rules/0/operations/0", json!("DELETE")),
+        ("/rules/0/apiGroups/0", json!("apps")),
+        ("/rules/0/scope", json!("Cluster")),
+        ("/namespaceSelector", labels("team", "web")),
+        ("/objectSelector", labels("team", "ops")),
+    ] {
+        let check = webhook(pointer, value).await;
+        assert_eq!(check.reason, "none matches agent pods", "{pointer}");
+    }
+}
+
+#[tokio::test]
+async fn a_webhook_that_a_node_failure_need_not_affect_is_only_listed() {
+    let condition = json!([{ "name": "a", "expression": "true" }]);
+    for (pointer, value, note) in [
+        ("/rules/0/operations/0", json!("CREATE"), "new pods only"),
+        ("/clientConfig", json!({ "url": "https://a" }), "at a URL"),
+        ("/matchConditions", condition, "matchConditions"),
+    ] {
+        let check = webhook(pointer, value).await;
+        assert_eq!(check.health, Health::Fine, "{check:?}");
+        assert!(check.reason.contains(note), "{check:?}");
+    }
+}

@@ -1,0 +1,158 @@
+//! What a mark would hurt, from the API server's pages to the finding.
+
+use std::sync::{Arc, Mutex};
+
+use serde_json::{Value, json};
+
+use super::*;
+
+const KEY: &str = "node.kubernetes.io/unreachable";
+
+fn toleration(seconds: i64) -> Value {
+    json!({ "key": KEY, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds })
+}
+
+fn pod(name: &str, tolerations: &[Value]) -> Value {
+    json!({ "metadata": { "namespace": "ns", "name": name }, "spec": { "tolerations": tolerations } })
+}
+
+/// The finding in observe mode, and whether `doctor` still advises enforce mode.
+async fn examine(cluster: &Cluster) -> (Check, bool) {
+    let mut facts = healthy();
+    status(&mut facts, 0).mode = "observe".to_owned();
+    facts.impact = Some(Impact::gather(cluster).await);
+    let mut checks = checks::all(&facts);
+    let advises = checks.pop().unwrap().next.is_some();
+    let check = checks.into_iter().find(|it| it.name == "brief outages");
+    (check.unwrap(), advises)
+}
+
+/// A cluster of `total` pods, and the size of each response in bytes.
+fn counted(total: usize, pod: fn(usize) -> String) -> (Cluster, Arc<Mutex<Vec<usize>>>) {
+    let sizes = Arc::<Mutex<Vec<usize>>>::default();
+    let log = Arc::clone(&sizes);
+    let cluster = server::cluster(move |request, _| {
+        let page = server::page(request, total, pod);
+        log.lock().unwrap().push(page.body().len());
+        page
+    });
+    (cluster, sizes)
+}
+
+#[tokio::test]
+async fn the_first_matching_toleration_decides_and_none_evicts_at_once() {
+    let all = json!({ "operator": "Exists" });
+    let pods = vec![
+        pod("default", &[toleration(300)]),
+        pod("sixty", &[toleration(60)]),
+        pod("forever", &[all.clone(), toleration(5)]),
+        pod("equal", &[json!({ "key": KEY })]),
+        pod("a", &[toleration(59)]),
+        pod("b", &[toleration(5), all]),
+        pod("c", &[]),
+        pod(
+            "d",
+            &[json!({ "operator": "Exists", "effect": "NoSchedule" })],
+        ),
+        pod("e", &[json!({ "key": KEY, "value": "other" })]),
+        pod("f", &[json!({ "key": "other", "operator": "Exists" })]),
+    ];
+    let (check, advises) = examine(&server::listing(pods[..4].to_vec())).await;
+    assert_eq!((check.health, advises), (Health::Fine, true), "{check:?}");
+    let (check, advises) = examine(&server::listing(pods)).await;
+    assert_eq!((check.health, advises), (Health::Odd, false));
+    let names = "under 60 s: ns/a, ns/b, ns/c, ns/d, ns/e, ns/f. ";
+    assert!(check.reason.contains(names), "{check:?}");
+    assert!(check.reason.contains("nodeMarkDelaySeconds: 40"));
+    assert!(check.next.unwrap().ends_with("--set nodeMarkDelay=40s"));
+}
+
+#[tokio::test]
+async fn longhorn_is_found_whatever_its_tolerations() {
+    let labelled = |name, labels| {
+        let mut pod = pod(name, &[toleration(300)]);
+        pod["metadata"]["labels"] = labels;
+        pod
+    };
+    let pods = vec![
+        labelled("manager", json!({ "app": "longhorn-manager" })),
+        labelled("share", json!({ "longhorn.io/component": "share-manager" })),
+        labelled("web", json!({ "app": "web" })),
+    ];
+    let (check, _) = examine(&server::listing(pods)).await;
+    assert_eq!(check.health, Health::Odd);
+    assert!(check.reason.starts_with("Longhorn"), "{check:?}");
+    assert!(
+        check.reason.contains(": ns/manager, ns/share. "),
+        "{check:?}"
+    );
+}
+
+/// Guards the largest cluster that Kubernetes supports. The last pod is the only one of its workload.
+#[tokio::test]
+async fn reading_150_000_pods_takes_300_requests_and_keeps_one_name_per_workload() {
+    let (cluster, sizes) = counted(150_000, |index| {
+        let workload = if index == 149_999 { "osd" } else { "web" };
+        format!(
+            r#"{{"metadata":{{"namespace":"ns","name":"{workload}-{index}","generateName":"{workload}-"}},"spec":{{}}}}"#
+        )
+    });
+    let (check, _) = examine(&cluster).await;
+    let names = ": ns/osd-149999, ns/web-0 and 149998 more. ";
+    assert!(check.reason.contains(names), "{check:?}");
+    let sizes = sizes.lock().unwrap();
+    assert_eq!(sizes.len(), 300);
+    assert!(sizes.iter().all(|bytes| *bytes < 64 * 1_024));
+}
+
+#[tokio::test]
+async fn large_pages_travel_compressed_and_ten_pods_are_named() {
+    let (cluster, sizes) = counted(500, |index| {
+        let mut pod = pod(&format!("p{index}"), &[toleration(5)]);
+        pod["status"] = json!({ "message": "what replicas have in common ".repeat(40) });
+        pod.to_string()
+    });
+    let (check, _) = examine(&cluster).await;
+    assert!(check.reason.contains("ns/p9 and 490 more"), "{check:?}");
+    let bytes: usize = sizes.lock().unwrap().iter().sum();
+    assert!(bytes < 100_000, "{bytes} bytes for 600 kB of pods");
+}
+
+#[tokio::test]
+async fn pods_that_were_not_read_do_not_pass() {
+    let forbidden = server::cluster(|_, _| server::refusal(403, "cannot list resource pods"));
+    let (check, advises) = examine(&forbidden).await;
+    assert_eq!((check.health, advises), (Health::Unknown, false));
+    let reason = "cannot check the pods of all namespaces: forbidden: cannot list resource pods";
+    assert_eq!(check.reason, reason);
+
+    let expired = server::cluster(|request, _| {
+        if request.uri.query().unwrap().contains("continue") {
+            return server::refusal(410, "The provided continue parameter is too old");
+        }
+        server::page(request, 600, |_| pod("p", &[toleration(300)]).to_string())
+    });
+    let (check, _) = examine(&expired).await;
+    assert_eq!(check.health, Health::Unknown);
+    assert!(check.reason.contains("the first 500 pods"), "{check:?}");
+}
+
+/// Guards incidents, in which nobody wants to wait for a list of all pods.
+#[test]
+fn pods_are_read_only_before_enforce_mode_and_without_the_delay() {
+    let reads = |mode: &str, delay: Value| {
+        let mut facts = healthy();
+        let leader = status(&mut facts, 0);
+        leader.mode = mode.to_owned();
+        leader.settings = json!({ "node-mark-delay": { "value": delay } });
+        checks::needs_impact(&facts.sight)
+    };
+    assert!(reads("observe", Value::Null) && reads("observe", json!("39s")));
+    assert!(!reads("observe", json!("40s")) && !reads("observe", json!("1m")));
+    assert!(!reads("enforce", Value::Null));
+    let mut sight = healthy().sight;
+    sight.aggregators = vec![Seen::default()];
+    assert!(!checks::needs_impact(&sight), "no aggregator responds");
+    sight.aggregators.clear();
+    assert!(checks::needs_impact(&sight), "before the installation");
+}
