@@ -97,3 +97,7 @@ rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
     verbs: [list]
+  # `doctor` checks that nodes which need their Lease have one.
+  - apiGroups: [coordination.k8s.io]
+    resources: [leases]
+    verbs: [list]

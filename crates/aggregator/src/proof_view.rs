@@ -25,25 +25,39 @@ fn add(
     proof: ProofStatus,
     request: RequestStatus,
 ) {
-    // An agent pod that never joined the mesh still counts: its kubelet is asked for heartbeats.
-    let has_no_agent = verdict == Verdict::Unmonitored && request == RequestStatus::NoPod;
-    if has_no_agent || verdict.reason().is_some() {
+    if !is_counted(verdict, request) {
         return;
     }
-    let (count, check_works) = match proof {
+    let count = match proof {
         ProofStatus::NotNeeded => return,
-        ProofStatus::NoAnswer => (&mut counts.no_answer, false),
-        ProofStatus::NeverPassed => (&mut counts.never_passed, false),
-        ProofStatus::Passing => (&mut counts.passing, true),
-        ProofStatus::Failing => (&mut counts.failing, true),
+        ProofStatus::NoAnswer => &mut counts.no_answer,
+        ProofStatus::NeverPassed => &mut counts.never_passed,
+        ProofStatus::Passing => &mut counts.passing,
+        ProofStatus::Failing => &mut counts.failing,
     };
     *count += 1;
-    if !check_works || matches!(request, RequestStatus::NoPod | RequestStatus::Unsupported) {
+    if needs_lease(verdict, proof, request) {
         counts.keep_lease += 1;
         if counts.keep_lease_names.len() < NAMED_MAX {
             counts.keep_lease_names.push(name.to_string());
         }
     }
+}
+
+/// Whether the node is unmarked and has an agent. An agent pod that never joined the mesh counts:
+/// its kubelet is asked for heartbeats.
+fn is_counted(verdict: Verdict, request: RequestStatus) -> bool {
+    let has_no_agent = verdict == Verdict::Unmonitored && request == RequestStatus::NoPod;
+    !has_no_agent && verdict.reason().is_none()
+}
+
+/// Whether the node must keep the default Lease.
+pub(super) fn needs_lease(verdict: Verdict, proof: ProofStatus, request: RequestStatus) -> bool {
+    let check_cannot_work = matches!(proof, ProofStatus::NoAnswer | ProofStatus::NeverPassed);
+    let cannot_ask = matches!(request, RequestStatus::NoPod | RequestStatus::Unsupported);
+    is_counted(verdict, request)
+        && proof != ProofStatus::NotNeeded
+        && (check_cannot_work || cannot_ask)
 }
 
 /// Returns how many nodes a shared cause affects, while it lasts.

@@ -150,7 +150,9 @@ fn is_ready(node: &NodeSeen) -> bool {
 /// Where one Node stands.
 pub(super) fn standing(judge: &Judge, standing: Standing, now: Moment) -> v1::Standing {
     let request = judge.request_status(&standing.node.name);
+    let proof = judge.proof_status(&standing.node.name);
     v1::Standing {
+        keep_lease: proof_view::needs_lease(standing.verdict, proof, request),
         heartbeat_request: Some(request_view::request(request, now)),
         name: standing.node.name.to_string(),
         uid: standing.node.uid.to_string(),

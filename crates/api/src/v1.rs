@@ -380,6 +380,8 @@ pub struct Standing {
     /// What remains of the node mark delay; null unless only the node's pods are marked, or would be
     /// in observe mode.
     pub node_mark_in_ms: Option<u64>,
+    /// Whether the node counts towards `proof.keep_lease` of the status.
+    pub keep_lease: bool,
 }
 
 /// `/v1/nodes/NAME`: everything an aggregator knows about one Node.

@@ -8,6 +8,7 @@ mod checks;
 mod facts;
 mod fencing;
 mod impact;
+mod node_leases;
 mod pages;
 
 use std::process::ExitCode;

@@ -88,7 +88,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     // Enforce mode works without heartbeat requests, so these checks do not delay it.
     checks.push(leases::heartbeat_requests(status));
     checks.extend(admission::checks(facts));
-    checks.extend(proof::checks(status));
+    checks.extend(proof::checks(facts, status));
     checks.extend(pod_network::checks(facts));
     checks.push(mode(status, calm));
     checks

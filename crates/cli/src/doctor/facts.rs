@@ -1,6 +1,6 @@
 //! What the checks look at.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::OptionFuture;
@@ -21,7 +21,7 @@ use super::super::mark_pods;
 use super::admission::Admission;
 use super::fencing::{FencingFacts, is_fencers};
 use super::impact::Impact;
-use super::{checks, pages};
+use super::{checks, node_leases, pages};
 use swimlet_api::v1;
 
 /// Between two looks at the Lease: a leader renews it every 2 s, and is allowed one failure.
@@ -59,6 +59,8 @@ pub(super) struct Facts {
     pub(super) impact: Option<Impact>,
     /// What admission does to heartbeat requests; `None` if no agent pod runs.
     pub(super) admission: Option<Result<Admission, Fault>>,
+    /// The nodes that have the default Lease; `None` if no node depends on it.
+    pub(super) default_leases: Option<Result<BTreeSet<String>, Fault>>,
 }
 
 /// A Node, as far as it matters here.
@@ -127,6 +129,7 @@ impl Facts {
             now: cluster.now(),
             ahead_s: cluster.ahead_s,
             pod_network: crate::network::pod_network(cluster, &sight).await,
+            default_leases: default_leases(cluster, &sight).await,
             sight,
             renewed,
             nodes: nodes.ok(),
@@ -139,6 +142,15 @@ impl Facts {
             admission: admission.transpose(),
         }
     }
+}
+
+async fn default_leases(
+    cluster: &Cluster,
+    sight: &Sight,
+) -> Option<Result<BTreeSet<String>, Fault>> {
+    let proof = sight.best()?.proof.as_ref()?;
+    let nodes = (proof.keep_lease > 0).then(|| node_leases::with_default_lease(cluster));
+    OptionFuture::from(nodes).await
 }
 
 async fn pods_pending(

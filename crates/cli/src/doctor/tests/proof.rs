@@ -1,5 +1,8 @@
 //! Proof of life, a shared cause, and the labels of circuit breakers that have a new meaning.
 
+use serde_json::json;
+
+use super::super::node_leases::with_default_lease;
 use super::*;
 
 const NAME: &str = "proof of life";
@@ -39,6 +42,54 @@ fn nodes_that_must_keep_their_lease_are_named() {
     });
     let (.., reason) = found.iter().find(|(name, ..)| *name == NAME).unwrap();
     assert!(reason.contains("Every node must keep"), "{reason}");
+}
+
+/// The check for a cluster in which `node-4` and `node-5` need the default Lease. Only the verdicts
+/// name the second, as if it were beyond the status's limit.
+async fn with_leases(regime: &str, cluster: &Cluster) -> Check {
+    let mut facts = healthy();
+    status(&mut facts, 0).regime.regime = Some(regime.to_owned());
+    let proof = proof(&mut facts);
+    (proof.never_passed, proof.keep_lease) = (2, 2);
+    proof.keep_lease_names = vec!["node-4".to_owned()];
+    let second = &mut facts.verdicts.as_mut().unwrap().nodes[4];
+    (second.name, second.keep_lease) = ("node-5".to_owned(), true);
+    facts.default_leases = Some(with_default_lease(cluster).await);
+    let mut checks = checks::all(&facts).into_iter();
+    checks.find(|it| it.name == NAME).unwrap()
+}
+
+/// `node-4` has the default Lease, and `node-5` one of this duration and age in seconds.
+fn leases(duration: i32, age: i64) -> Cluster {
+    let lease = |name: &str, duration: i32, age: i64| {
+        let renewed = Timestamp::now() - SignedDuration::from_secs(age);
+        let spec =
+            json!({ "leaseDurationSeconds": duration, "renewTime": format!("{renewed:.6}") });
+        json!({ "metadata": { "name": name }, "spec": spec })
+    };
+    server::listing(vec![lease("node-4", 40, 0), lease("node-5", duration, age)])
+}
+
+#[tokio::test]
+async fn a_node_is_no_longer_named_once_its_lease_is_restored() {
+    for slow in [leases(86_400, 0), leases(40, 600)] {
+        let check = with_leases("relaxed", &slow).await;
+        assert_eq!(check.health, Health::Odd);
+        assert!(check.reason.contains("1 node must keep"), "{check:?}");
+        assert!(check.reason.ends_with("heartbeat: node-5"), "{check:?}");
+    }
+    let check = with_leases("relaxed", &leases(40, 0)).await;
+    assert_eq!(check.health, Health::Fine);
+    assert!(check.reason.ends_with("in use on 2 nodes"), "{check:?}");
+
+    let check = with_leases("standard", &leases(40, 0)).await;
+    assert_eq!(check.health, Health::Fine);
+    assert!(check.reason.ends_with(": node-4, node-5"), "{check:?}");
+
+    let forbidden = server::cluster(|_, _| server::refusal(403, "no"));
+    let check = with_leases("relaxed", &forbidden).await;
+    assert_eq!(check.health, Health::Odd);
+    assert!(check.reason.contains("node-5; cannot check"), "{check:?}");
 }
 
 #[test]
