@@ -6,7 +6,6 @@ use swimlet_protocol::stream::{SYNC_MEMBERS_MAX, SyncMember, SyncPart, SyncReque
 use swimlet_protocol::{Bounded, MemberKey, MemberState, Moment, Role};
 
 use crate::api::Output;
-use crate::budget::Budget;
 use crate::constants::{
     DIFFER_AFTER, DIFFER_MAX, JOIN_GIVE_UP, MEMORIES_ASKED_MAX, MEMORIES_WANTED, SYNC_ALL_BELOW,
     SYNC_INTERVAL, SYNC_MEMBERS_BURST, SYNC_MEMBERS_RATE,
@@ -15,6 +14,7 @@ use crate::links::Links;
 use crate::local::Local;
 use crate::runtime::Runtime;
 use crate::table::Table;
+use crate::token_bucket::TokenBucket;
 
 /// Decides when to sync and with whom. At most one request is in flight.
 #[derive(Debug)]
@@ -26,15 +26,15 @@ pub(crate) struct AntiEntropy {
     requested_at: Option<Moment>,
     /// Whether the last response was empty, as it is when the peer's rate limit applies.
     deferred: bool,
-    /// Whether this agent's table may still lack most members. That holds from its start until an
-    /// aggregator has sent its table or shown an equal digest: a join may be deferred, and another
-    /// agent may have just started too.
+    /// Whether this agent's table may still lack most members. It is true from startup until an
+    /// aggregator has sent its table or shown an equal digest, because a join may be deferred, and
+    /// another agent may have just started too.
     catching_up: bool,
     /// Limits the members per second in this member's responses.
-    budget: Budget,
+    rate_limit: TokenBucket,
     /// The agents whose whole tables this aggregator requested after its start. At most
     /// [`MEMORIES_ASKED_MAX`].
-    recovery_asked: BTreeSet<MemberKey>,
+    recovery_peers: BTreeSet<MemberKey>,
     recovery_responses: u8,
 }
 
@@ -56,8 +56,8 @@ impl AntiEntropy {
             requested_at: None,
             deferred: false,
             catching_up: !local.is_aggregator(),
-            budget: Budget::new(now, SYNC_MEMBERS_RATE, SYNC_MEMBERS_BURST),
-            recovery_asked: BTreeSet::new(),
+            rate_limit: TokenBucket::new(now, SYNC_MEMBERS_RATE, SYNC_MEMBERS_BURST),
+            recovery_peers: BTreeSet::new(),
             recovery_responses: 0,
         }
     }
@@ -94,12 +94,12 @@ impl AntiEntropy {
         // While updates are arriving, they will probably remove the difference. They do not bring
         // the members that joined before this one.
         let is_stable = now.since(self.stable.1) >= DIFFER_AFTER;
-        let patience = if is_stable || self.deferred || self.catching_up {
+        let delay = if is_stable || self.deferred || self.catching_up {
             DIFFER_AFTER
         } else {
             DIFFER_MAX
         };
-        if now.since(since) < patience || self.pending.is_some() {
+        if now.since(since) < delay || self.pending.is_some() {
             return false;
         }
         let interval = if self.catching_up && self.deferred {
@@ -143,10 +143,10 @@ impl AntiEntropy {
         rt: &mut Runtime,
     ) {
         let wanted = self.recovery_responses < MEMORIES_WANTED
-            && self.recovery_asked.len() < MEMORIES_ASKED_MAX
+            && self.recovery_peers.len() < MEMORIES_ASKED_MAX
             && self.pending.is_none()
             && links.role_of(peer, table) == Some(Role::Agent);
-        if wanted && self.recovery_asked.insert(peer) {
+        if wanted && self.recovery_peers.insert(peer) {
             // A peer with an equal digest would send an empty response.
             let request = SyncRequest {
                 digest: !local.digest(table),
@@ -172,10 +172,10 @@ impl AntiEntropy {
         } else {
             differing_members(now, peer, &request.ranges, local, table)
         };
-        if self.budget.take(now, members.len() as u64) {
+        if self.rate_limit.take(now, members.len() as u64) {
             members
         } else {
-            // The peer will see that the digests still differ, and ask again.
+            // The peer will see that the digests still differ, and retry.
             rt.stats.syncs_deferred += 1;
             Vec::new()
         }
@@ -196,7 +196,7 @@ impl AntiEntropy {
             requested_at: pending.map_or_else(|| now.before(JOIN_GIVE_UP), |(_, at)| at),
             is_recovery: from_agent
                 && self.recovery_responses < MEMORIES_WANTED
-                && self.recovery_asked.contains(&from),
+                && self.recovery_peers.contains(&from),
         };
         if !part.more {
             self.deferred = part.members.is_empty();

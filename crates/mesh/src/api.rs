@@ -31,9 +31,10 @@ pub struct Config {
 /// An input to a mesh member.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time passed. Due at [`Mesh::next_wake`](crate::Mesh::next_wake); packets that arrived before must be handed in first.
+    /// Fires the due timers. Pass it at [`Mesh::next_wake`](crate::Mesh::next_wake), after any
+    /// packets that have already arrived.
     Wake,
-    /// A datagram came over a link bound to that identity by its certificate.
+    /// A datagram arrived on a link. The link's certificate authenticates the sender.
     Frame {
         /// The member that sent the frame.
         from: MemberKey,
@@ -44,10 +45,10 @@ pub enum Input {
     LinkUp {
         /// The peer's identity, from its certificate.
         peer: Identity,
-        /// The address its packets come from.
+        /// The source address of the peer's packets.
         addresses_seen: SocketAddr,
     },
-    /// A link is gone: closed by either side, or idle for too long.
+    /// A link was closed by either side, or reached its idle timeout.
     LinkDown {
         /// The peer whose link closed.
         peer: MemberKey,
@@ -57,7 +58,7 @@ pub enum Input {
         /// The peer that was dialled.
         peer: MemberKey,
     },
-    /// A member opened a sync stream to us. Answered with [`Output::SyncReply`].
+    /// A peer opened a sync stream to this member. Answered with [`Output::SyncReply`].
     SyncRequested {
         /// The requester's identity, from its certificate.
         from: Identity,
@@ -66,7 +67,7 @@ pub enum Input {
         /// The sync request, including the requester's own record.
         request: SyncRequest,
     },
-    /// A part of the answer to a sync stream of ours.
+    /// One part of the response to this member's sync or join request arrived.
     SyncAnswered {
         /// The member that sent the part.
         from: MemberKey,
@@ -78,7 +79,7 @@ pub enum Input {
         /// The address that was tried.
         address: SocketAddr,
     },
-    /// Active verification: try the subject now. Answered with [`Output::Probed`].
+    /// Probe the subject now, to verify a failure report. Answered with [`Output::Probed`].
     ProbeNow {
         /// The member to probe.
         subject: MemberKey,
@@ -96,7 +97,7 @@ pub enum Input {
         /// Whether the subject is down; false means that it is alive again.
         down: bool,
     },
-    /// Name resolution answered (again); replaces the configured seeds.
+    /// DNS returned seed addresses, which replace the current seeds.
     Seeds(Vec<SocketAddr>),
     /// Leave the mesh gracefully, notifying all neighbours. Afterwards, only drain the outputs.
     Leave,
@@ -105,8 +106,8 @@ pub enum Input {
 /// An action for the caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Build a link to this member, trying the addresses in order. Answered by
-    /// [`Input::LinkUp`] or [`Input::DialFailed`].
+    /// Open a link to a peer, trying the addresses in order. Answered by [`Input::LinkUp`] or
+    /// [`Input::DialFailed`].
     Dial {
         /// The member to dial; the peer's certificate must match it.
         peer: MemberKey,
@@ -118,29 +119,29 @@ pub enum Output {
         /// The peer whose link to close.
         peer: MemberKey,
     },
-    /// Send a datagram over the link to this member.
+    /// Send a datagram over the link to a peer.
     Send {
         /// The member to send the frame to.
         to: MemberKey,
         /// The frame to send.
         frame: Frame,
     },
-    /// Dial an address whose member we do not know yet, and open a sync stream.
-    /// Answered by [`Input::LinkUp`] and [`Input::SyncAnswered`], or [`Input::JoinFailed`].
+    /// Dial an address without expecting a particular member, and open a sync stream. Answered by
+    /// [`Input::LinkUp`] and [`Input::SyncAnswered`], or [`Input::JoinFailed`].
     Join {
         /// The address to dial.
         address: SocketAddr,
         /// The sync request to send once connected.
         request: SyncRequest,
     },
-    /// Open a sync stream on the link to this member.
+    /// Open a sync stream on the link to a peer.
     Sync {
         /// The member to sync with.
         to: MemberKey,
         /// The sync request to send.
         request: SyncRequest,
     },
-    /// Answer a sync stream that was opened to us, with these messages in order.
+    /// Respond to a peer's sync request with these messages, in order.
     SyncReply {
         /// The ID of the stream that the request arrived on.
         token: u64,
@@ -163,7 +164,7 @@ pub enum Output {
 /// An event that a member observed, for logs, metrics, the demo and, on aggregators, the judge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A member is new here, or came back in a new generation.
+    /// A member was added to the table, or restarted with a new generation.
     Joined {
         /// The member that joined.
         key: MemberKey,
@@ -184,7 +185,7 @@ pub enum Event {
         record: Arc<MemberRecord>,
         /// The member's state in the responder's table.
         state: MemberState,
-        /// The time since any member is known to have heard it, in whole seconds, at most
+        /// The time since the member's last known packet to any peer, in whole seconds, at most
         /// `u32::MAX`. The judge uses this age, which `Joined` does not carry.
         heard: Duration,
     },
@@ -209,11 +210,11 @@ pub enum Event {
         /// The member that was removed.
         key: MemberKey,
     },
-    /// A probe of ours went unanswered.
+    /// A subject did not answer this member's probe.
     Missed {
         /// The member that missed the probe.
         subject: MemberKey,
-        /// Time since the earliest probe that stayed unanswered after its last answer.
+        /// The time since the first unanswered probe was sent.
         silent: Duration,
         /// The number of consecutive missed probes, including this one.
         in_row: u32,
@@ -221,14 +222,14 @@ pub enum Event {
     /// On aggregators: a failure or recovery report arrived or was made locally. Its age is
     /// current.
     Claim(Claim),
-    /// On aggregators: an agent's self-report arrived, from itself or passed on.
+    /// On aggregators: an agent's self-report arrived, directly or relayed by another aggregator.
     Report(SelfReport),
     /// This member refuted a suspicion by raising its incarnation.
     Refuted {
-        /// Our new incarnation.
+        /// This member's new incarnation.
         incarnation: Incarnation,
     },
-    /// Two names share one key; the later member is refused.
+    /// Two names hash to the same key. The later member is rejected.
     NameCollision {
         /// The key that both names hash to.
         key: MemberKey,
@@ -244,7 +245,7 @@ pub enum Event {
     },
     /// This process was paused for so long that its timers cannot be trusted.
     Suspended {
-        /// How late the wake-up came.
+        /// How long the wake-up was overdue.
         late: Duration,
     },
 }

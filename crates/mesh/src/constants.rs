@@ -3,51 +3,51 @@
 //! | constant | value | why |
 //! | --- | --- | --- |
 //! | [`OBSERVERS`] | 10 | Rapid (Suresh et al., ATC'18, §4.1): a random graph with ten observers each is an expander that survives 40 % of its members failing |
-//! | [`ACCUSERS_MIN`] | 3 | below it one liar and one deaf member together could bring a member down |
+//! | [`ACCUSERS_MIN`] | 3 | with fewer, one compromised member and one that receives no packets could declare a live member Down |
 //! | [`CONFIRMATIONS`] | 3 | Lifeguard's K (arXiv 1707.00788 §IV-B) |
 //! | [`HEALTH_MAX`] | 8 | Lifeguard's S (§IV-A, table II) |
 //!
-//! The rest stands with its own reason below.
+//! Each other constant is explained where it is defined.
 
 use std::time::Duration;
 
-/// Observers of each member (Rapid, ATC'18, §4.1, K = 10).
+/// The number of observers of each member (Rapid, ATC'18, §4.1, K = 10).
 pub const OBSERVERS: usize = 10;
 /// The number of hash rings. Both neighbours on each ring are observers, so two members that share
 /// a link probe each other over it. Using predecessors on ten rings would double the number of
 /// links.
 pub const RINGS: usize = OBSERVERS / 2;
-/// Up to this many members everyone watches everyone: then each has at most
-/// [`OBSERVERS`] observers anyway.
+/// The largest mesh in which every member probes every other. Each then has at most [`OBSERVERS`]
+/// observers.
 pub const FULL_MESH_MAX: usize = OBSERVERS + 1;
 /// The number of distinct accusers needed to declare a member down, if it has that many observers.
 /// Two could be one member that receives no packets and one that lies.
 pub const ACCUSERS_MIN: usize = 3;
-/// Accusers remembered per subject: its observers, the aggregators, and some that
-/// were observers before the last ring change.
+/// The maximum number of accusers stored per subject: room for its observers, the aggregators, and
+/// some observers from before the last ring change.
 pub const ACCUSERS_KEPT: usize = 24;
-/// Lifeguard's K: how many confirmations bring the suspicion timeout from its
-/// longest to its shortest (arXiv 1707.00788 §IV-B).
+/// Lifeguard's K: the number of confirmations that reduce the suspicion timeout from its maximum to
+/// its minimum (arXiv 1707.00788 §IV-B).
 pub const CONFIRMATIONS: u32 = 3;
-/// Largest local health multiplier (Lifeguard §IV-A, S = 8).
+/// The maximum local health multiplier (Lifeguard §IV-A, S = 8).
 pub const HEALTH_MAX: u8 = 8;
 
 /// The maximum number of members in the table. A cluster of 15,000 nodes, the largest known, has
 /// room for its aggregators and for nodes replaced within [`FORGET_AFTER`].
 pub const MEMBERS_MAX: usize = 20_000;
-/// Most aggregators an aggregator keeps links to; three are deployed.
+/// The maximum number of aggregators to which an aggregator keeps links. Three are deployed.
 pub const AGGREGATORS_MAX: usize = 8;
-/// Most seed addresses kept: a headless Service of three aggregators in two
-/// families has six, a list written by hand is hardly longer than this.
+/// The maximum number of seed addresses. A dual-stack headless Service of three aggregators has
+/// six, and a static list is rarely longer than this limit.
 pub const SEEDS_MAX: usize = 32;
-/// Most remembered peer addresses kept.
+/// The maximum number of peer addresses kept from an earlier run.
 pub const PEERS_MAX: usize = 64;
 
-/// Each member exchanges a probe with one of its observers about once in this time, so with each of them
-/// once in this times their number.
+/// The average interval between a member's probe exchanges (SWIM's protocol period). With n
+/// observers, each link carries one exchange every n intervals.
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long an answer may take at full health: a high quantile of round trips
-/// within a region is 10 ms; the rest is for a loaded machine.
+/// The probe timeout of a healthy member. A slow round trip within a region takes 10 ms; the rest
+/// allows for a loaded machine.
 pub const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The delay, far above a round trip, after which a probe may have been lost. The subject is probed
 /// again and its other observers are asked to probe it, so they detect a dead member almost as
@@ -61,7 +61,7 @@ pub const MISSING_INTERVAL: Duration = Duration::from_secs(1);
 /// Two neighbours take turns probing each other. If the expected probe is this late, the other
 /// neighbour probes instead. It covers a few round trips and a busy machine's delay.
 pub const TURN_GRACE: Duration = Duration::from_millis(100);
-/// Shortest time between two probes that a subject's turns can ask for.
+/// The minimum delay that a subject's ack can set for the next probe.
 pub const SLOT_MIN: Duration = Duration::from_millis(250);
 /// The interval between probes on a link to an aggregator that is kept only for failure reports. A
 /// probe also accompanies each self-report, every 10 s; this is slightly over half of that, so
@@ -72,26 +72,29 @@ pub const KEEP_INTERVAL: Duration = Duration::from_millis(5_050);
 pub const HOME_MISSES_MAX: u32 = 2;
 /// How long an agent avoids a home aggregator that failed.
 pub const HOME_SHUNNED: Duration = Duration::from_secs(30);
-/// Before this many missed probes in a row, an observer asks only [`ASK_LINKS_MIN`] co-observers,
-/// which is SWIM's k. Under steady loss, asking all of them would cause more misses than it clears.
+/// The number of consecutive misses from which an observer requests indirect probes from all linked
+/// co-observers. Before that it uses only [`ASK_LINKS_MIN`], which is SWIM's k: under steady packet
+/// loss, using all of them would cause more misses than it clears.
 pub const ASK_ALL_FROM: u32 = 2;
-/// Up to this many missed probes, an observer asks every linked co-observer for a new indirect
-/// probe after each miss. That covers the four seconds in which a judge decides, since each request
-/// causes one more probe. Afterwards it asks only those whose "not reached" is about to expire, at
-/// most [`ASK_LINKS_MIN`], and they answer from their own last probe: it only needs to know that
-/// others still fail too.
+/// The number of consecutive misses up to which an observer requests an indirect probe from every
+/// linked co-observer after each miss. That covers the four seconds in which a judge decides, since
+/// each request causes one more probe.
+///
+/// After that, the observer only needs to know that others still fail too. It queries at most
+/// [`ASK_LINKS_MIN`] co-observers whose "not reached" is about to expire, and they reply with the
+/// result of their own last probe.
 pub const ASK_ALL_MISSES: u32 = 8;
 /// The number of links to co-observers that an observer establishes after a miss, if it has fewer.
 /// With the observer itself, that is one more than [`ACCUSERS_MIN`].
 pub const ASK_LINKS_MIN: usize = 3;
-/// Added to the probe timeout when waiting for co-observers: they have to hear
-/// the request and, where their link broke, to build one.
+/// The time added to the probe timeout for an indirect probe. The request must reach the
+/// co-observer, which may have to redial the subject.
 pub const ASK_GRACE: Duration = Duration::from_millis(300);
 /// The delay between requesting indirect probes and reporting a failure. A co-observer that reaches
 /// the subject replies within two round trips, which take 10 ms each within a region.
 pub const REACHED_GRACE: Duration = Duration::from_millis(100);
-/// A co-observer's "reached" or "not reached" counts this long: until the next
-/// round of requests was answered, at [`MISSING_INTERVAL`] each.
+/// How long the result of an indirect probe stays valid: until the next round of requests has been
+/// answered. Rounds are [`MISSING_INTERVAL`] apart.
 pub const REPORT_FRESH: Duration = Duration::from_millis(2_500);
 /// The delay before a subject that never answered is reported as failed. It never precedes the
 /// judge, because a network policy may block the path.
@@ -109,13 +112,13 @@ pub const THIN_AFTER: Duration = Duration::from_secs(30);
 pub const VOLUNTEER_KEPT: Duration = Duration::from_secs(90);
 /// The maximum number of peers probed at their own request: as many as the rings assign.
 pub const VOLUNTEERS_MAX: usize = OBSERVERS;
-/// Requests for indirect probes and active verification that wait on one subject.
-/// Its observers and all aggregators may ask at once.
+/// The maximum number of indirect probe and verification requests that wait on one subject. All its
+/// observers and all aggregators may send one at once.
 pub const REPLIES_MAX: usize = 16;
-/// Subjects of active verification that are probed at a time beside the watched ones:
-/// three rounds' worth of [`swimlet_protocol::frame::SUBJECTS_MAX`].
+/// The number of probe targets at which requests to probe further members are rejected. It allows
+/// for three verification rounds of [`swimlet_protocol::frame::SUBJECTS_MAX`] subjects.
 pub const ERRANDS_MAX: usize = 128;
-/// Unanswered sequence numbers remembered per subject, so that late answers count.
+/// The number of unanswered sequence numbers kept per subject, so that late acks count.
 pub const LATE_ACKS_MAX: usize = 8;
 
 /// The wake-up delay that indicates a paused process: twice the probe timeout.
@@ -147,8 +150,9 @@ pub const SUSPICION_RATIO: u32 = 3;
 pub const CONTACT_FRESH: Duration = Duration::from_secs(3);
 /// The minimum interval between refutations, each of which uses one of 65,535 incarnations.
 pub const REFUTE_INTERVAL: Duration = Duration::from_millis(500);
-/// A third party may raise a known incarnation by this much at most, of ours too. A
-/// member refutes seldom; whoever missed more than this hears it from an aggregator.
+/// The most by which a third party may raise a known incarnation, including this member's own.
+/// Refutations are rare, and a member that missed more than this learns the incarnation from an
+/// aggregator.
 pub const INCARNATION_STEP_MAX: u16 = 8;
 /// The most by which a third party may raise a known generation, in milliseconds: ten years.
 /// Generations are start times, and a member may have been away for long. The limit blocks a forged
@@ -162,31 +166,32 @@ pub const GENERATION_STEP_MAX: u64 = 10 * 365 * 24 * 3_600 * 1_000;
 /// aggregator, then decides.
 pub const OVERRULED_FOR: Duration = Duration::from_secs(30);
 
-/// A Down or Left member keeps its place on the rings this long, so that a reboot
-/// or a rack's failure moves nobody's links.
+/// How long a Down or Left member stays on the rings, so that a reboot or a rack failure does not
+/// reassign observers.
 pub const PLACE_KEPT: Duration = Duration::from_secs(60);
-/// A Down or Left member is forgotten after this time. Long enough that two halves of a
-/// split mesh find each other again, short enough that replaced nodes do not pile up.
+/// How long a Down or Left member stays in the table: long enough for a partition to heal, and
+/// short enough that replaced nodes do not accumulate.
 pub const FORGET_AFTER: Duration = Duration::from_secs(30 * 60);
 
-/// Replacement links are dialled at this pace: after a mass failure everybody
-/// needs some at once, and a handshake is a hundred times a probe's work.
+/// The rate limit for dials, as the interval between them. After a mass failure all members replace
+/// links at once, and a handshake costs as much as a hundred probes.
 pub const REPLACE_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of links that may be dialled at once without that rate limit, at startup and after a
 /// quiet period.
 pub const DIAL_BURST: u32 = 24;
-/// A dial that was not answered by then counts as failed.
+/// The timeout of a dial.
 pub const DIAL_GIVE_UP: Duration = Duration::from_secs(5);
-/// First pause after a failed dial; doubles up to [`DIAL_RETRY_MAX`].
+/// The initial backoff after a failed dial. It doubles up to [`DIAL_RETRY_MAX`].
 pub const DIAL_RETRY_MIN: Duration = Duration::from_secs(1);
-/// Longest pause between dials of one peer.
+/// The maximum backoff between dials to one peer.
 pub const DIAL_RETRY_MAX: Duration = Duration::from_secs(8);
-/// Of two members that watch each other one dials first; the other waits this long.
+/// When two members observe each other, the one with the larger key delays its dial by this long,
+/// so that both do not dial at once.
 pub const DIAL_YIELD: Duration = Duration::from_millis(1_500);
 /// The number of dials, about a minute's worth, after which a third party's report of a newer
 /// generation is dropped.
 pub const HINT_TRIES: u32 = 8;
-/// A link of ours that nobody needs is closed after this time.
+/// How long an outbound link may be unused before it is closed.
 pub const UNWANTED_KEPT: Duration = Duration::from_secs(10);
 /// The number of initial frames on a link that carry this member's record, in case some are lost.
 pub const HELLOS: u8 = 3;
@@ -236,7 +241,7 @@ pub const CLAIM_BATCH: Duration = Duration::from_millis(10);
 pub const REPORT_BATCH: Duration = Duration::from_millis(50);
 /// The batching delay for repeated failure reports.
 pub const CLAIM_AGAIN_BATCH: Duration = Duration::from_millis(500);
-/// How long to wait for a link to an aggregator before looking again.
+/// The interval at which queued reports are retried while no aggregator is linked.
 pub const CLAIM_RETRY: Duration = Duration::from_millis(500);
 /// The maximum number of failure reports and self-reports that an aggregator queues for the others.
 /// 5,000 agents report every 10 s, so this is eight seconds' worth and outlasts a batch.
@@ -289,7 +294,7 @@ pub const DIFFER_AFTER: Duration = Duration::from_secs(4);
 /// How long digests may differ before a sync starts even though updates keep arriving. While
 /// thousands join, nearly all ranges differ, so each sync transfers a whole table.
 pub const DIFFER_MAX: Duration = Duration::from_secs(60);
-/// Shortest time between two syncs that we ask for.
+/// The minimum interval between this member's sync requests.
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// A member that knows fewer members than this requests the whole table, which is no larger than
 /// the range digests.
@@ -304,17 +309,17 @@ pub const SYNC_MEMBERS_BURST: u64 = 500_000;
 /// The number of agents whose tables a starting aggregator fetches to learn about gone members. An
 /// agent that joined late knows fewer of them.
 pub const MEMORIES_WANTED: u8 = 3;
-/// The maximum number of agents asked for their tables, in case responses are lost.
+/// The maximum number of agents whose tables are requested, in case responses are lost.
 pub const MEMORIES_ASKED_MAX: usize = 10;
 
 /// The maximum number of concurrent join attempts. An agent adds only one per round, because each
 /// live seed responds with its whole table.
 pub const JOIN_PARALLEL: usize = 3;
-/// First pause between rounds of joins; doubles up to [`JOIN_RETRY_MAX`].
+/// The initial backoff between rounds of join attempts. It doubles up to [`JOIN_RETRY_MAX`].
 pub const JOIN_RETRY_MIN: Duration = Duration::from_millis(500);
-/// Longest pause between rounds of joins.
+/// The maximum backoff between rounds of join attempts.
 pub const JOIN_RETRY_MAX: Duration = Duration::from_secs(10);
-/// A join that was not answered by then counts as failed.
+/// The timeout of a join or sync request.
 pub const JOIN_GIVE_UP: Duration = Duration::from_secs(5);
 /// How long a member may have no link before it joins again.
 pub const REJOIN_AFTER: Duration = Duration::from_secs(5);

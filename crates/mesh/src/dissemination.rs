@@ -12,7 +12,6 @@ use swimlet_protocol::{Frame, MemberKey, Moment};
 
 pub(crate) use self::broadcast::{Broadcasts, send_to};
 use self::queue::GossipQueue;
-use crate::budget::Budget;
 use crate::constants::{
     GOSSIP_BURST, GOSSIP_FANOUT, GOSSIP_INTERVAL, GOSSIP_JOINS_RATE, GOSSIP_TICKS, NEWS_BYTES,
 };
@@ -20,6 +19,7 @@ use crate::links::Links;
 use crate::local::Local;
 use crate::runtime::Runtime;
 use crate::timers::{Timer, Timers};
+use crate::token_bucket::TokenBucket;
 
 /// The gossip queue, and the pace and order in which neighbors receive it.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Gossip {
     /// The neighbor whose turn was last. Turns go in key order.
     last_peer: MemberKey,
     /// Limits the ticks while all updates are joins.
-    budget: Budget,
+    rate_limit: TokenBucket,
     /// Until when ticks run at the full rate.
     urgent_until: Moment,
     /// The peer whose frame is being handled. It need not receive the updates that result.
@@ -41,7 +41,7 @@ impl Gossip {
         Self {
             queue: GossipQueue::default(),
             last_peer: me,
-            budget: Budget::new(now, GOSSIP_JOINS_RATE, GOSSIP_TICKS.into()),
+            rate_limit: TokenBucket::new(now, GOSSIP_JOINS_RATE, GOSSIP_TICKS.into()),
             urgent_until: now,
             source: None,
             muted: false,
@@ -133,7 +133,7 @@ impl Gossip {
 
     /// Handles [`Timer::Gossip`]: sends updates to the neighbors whose turn it is.
     pub(crate) fn tick(&mut self, now: Moment, local: &Local, links: &mut Links, rt: &mut Runtime) {
-        self.budget.take(now, 1);
+        self.rate_limit.take(now, 1);
         for peer in self.next_peers(links) {
             for _ in 0..GOSSIP_BURST {
                 let updates = self.take(peer, NEWS_BYTES, local, links);
@@ -159,7 +159,7 @@ impl Gossip {
         let next = if now < self.urgent_until {
             now
         } else {
-            self.budget.next(1)
+            self.rate_limit.available_at(1)
         };
         timers.set_by(Timer::Gossip, next.max(now + GOSSIP_INTERVAL));
     }

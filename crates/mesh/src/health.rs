@@ -6,8 +6,8 @@ use crate::constants::HEALTH_MAX;
 
 /// Lifeguard's local health multiplier (arXiv 1707.00788 §IV-A).
 ///
-/// Raised by missed probes that others could make, by refutations of ourselves and
-/// by reports of co-observers that did not come; lowered by each answer in time.
+/// It rises when this member misses a subject that others reach, refutes a suspicion, or gets no
+/// reply to its indirect probe requests. Each timely ack lowers it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Health(u8);
 
@@ -25,8 +25,8 @@ impl Health {
         self.0 = self.0.saturating_sub(1);
     }
 
-    /// `base` times the multiplier plus one.
-    pub(crate) fn stretch(self, base: Duration) -> Duration {
+    /// Scales a timeout: returns `base` × (multiplier + 1).
+    pub(crate) fn scale(self, base: Duration) -> Duration {
         base * (u32::from(self.0) + 1)
     }
 }
@@ -36,20 +36,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn health_stays_within_its_bounds_and_stretches() {
+    fn multiplier_is_bounded_and_scales_timeouts() {
         let mut health = Health::default();
         health.improve();
-        assert_eq!(
-            health.stretch(Duration::from_secs(1)),
-            Duration::from_secs(1)
-        );
+        assert_eq!(health.scale(Duration::from_secs(1)), Duration::from_secs(1));
         for _ in 0..20 {
             health.worsen();
         }
         assert_eq!(health.score(), HEALTH_MAX);
-        assert_eq!(
-            health.stretch(Duration::from_secs(1)),
-            Duration::from_secs(9)
-        );
+        assert_eq!(health.scale(Duration::from_secs(1)), Duration::from_secs(9));
     }
 }

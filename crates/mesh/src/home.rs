@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use swimlet_protocol::{MemberKey, Moment};
 
 use crate::constants::{AGGREGATORS_MAX, HOME_SHUNNED, REPAIR_DELAY};
+use crate::key_index::mix;
 use crate::local::Local;
-use crate::names::mix;
 use crate::table::Table;
 use crate::timers::{Timer, Timers};
 

@@ -94,16 +94,16 @@ impl Joins {
         let mut addresses = self.candidates(local);
         addresses.shuffle(&mut rt.rng);
         let room = JOIN_PARALLEL.saturating_sub(self.attempts.len());
-        // Two aggregators that start together and ask only each other would form an island.
+        // Two aggregators that start together and join only through each other would form an island.
         let count = if local.is_aggregator() {
             room
         } else {
             room.min(1)
         };
-        let pause = JOIN_RETRY_MIN * 2_u32.pow(self.rounds.min(8));
+        let delay = JOIN_RETRY_MIN * 2_u32.pow(self.rounds.min(8));
         self.rounds = self.rounds.saturating_add(1);
-        let pause = rt.jittered(pause.min(JOIN_RETRY_MAX));
-        rt.timers.set(Timer::Join, now + pause);
+        let delay = rt.jittered(delay.min(JOIN_RETRY_MAX));
+        rt.timers.set(Timer::Join, now + delay);
         addresses.into_iter().rev().take(count).collect()
     }
 
@@ -118,12 +118,12 @@ impl Joins {
         table: &Table,
         rt: &mut Runtime,
     ) -> Option<SocketAddr> {
-        let pause = if self.without_aggregator {
-            aggregator_search_pause(table, rt)
+        let delay = if self.without_aggregator {
+            aggregator_search_delay(table, rt)
         } else {
             rt.jittered(RESEED_INTERVAL)
         };
-        rt.timers.set(Timer::Reseed, now + pause);
+        rt.timers.set(Timer::Reseed, now + delay);
         if !self.without_aggregator && !rt.rng.random_ratio(1, table.search_divisor()) {
             return None;
         }
@@ -227,8 +227,8 @@ impl Joins {
         // forms on a busy machine, and their joins would overload the seeds.
         let without = !table.has_live_aggregator();
         if !std::mem::replace(&mut self.without_aggregator, without) && without {
-            let pause = aggregator_search_pause(table, rt);
-            rt.timers.set_by(Timer::Reseed, now + pause);
+            let delay = aggregator_search_delay(table, rt);
+            rt.timers.set_by(Timer::Reseed, now + delay);
         }
         if links.len() > 0 {
             self.unlinked_since = None;
@@ -255,9 +255,11 @@ impl Joins {
     }
 }
 
-/// All members may search at once, and one that finds an aggregator is enough. So some ask soon,
-/// and all together ask about fifty times a second.
-fn aggregator_search_pause(table: &Table, rt: &mut Runtime) -> Duration {
+/// Returns the delay before the next join attempt while no aggregator is alive.
+///
+/// All members may search at once, and one that finds an aggregator is enough. The delay is spread
+/// so that some retry soon, and the whole mesh makes about fifty attempts per second.
+fn aggregator_search_delay(table: &Table, rt: &mut Runtime) -> Duration {
     let members = u32::try_from(table.mesh_size()).unwrap_or(u32::MAX);
     let longest = RESEED_LONELY.max(RESEED_EACH.saturating_mul(members));
     rt.rng.random_range(RESEED_LONELY / 2..=longest)

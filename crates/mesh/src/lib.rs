@@ -28,16 +28,15 @@
 
 mod anti_entropy;
 pub mod api;
-mod budget;
 pub mod constants;
 mod dissemination;
 mod health;
 mod home;
 mod join;
+mod key_index;
 mod links;
 mod local;
 mod mesh;
-mod names;
 mod neighbors;
 mod prober;
 mod recruiter;
@@ -49,10 +48,11 @@ mod suspicion;
 mod switches;
 pub mod table;
 mod timers;
+mod token_bucket;
 
 pub use api::{Config, Event, Input, Output};
+pub use key_index::Commons;
 pub use mesh::Mesh;
-pub use names::Commons;
 pub use stats::Stats;
 #[cfg(feature = "test-hooks")]
 pub use switches::Switches;

@@ -199,10 +199,10 @@ impl Links {
         self.up.remove(&peer);
         if self.dialing.remove(&peer).is_some() {
             let failures = self.failures(peer);
-            let pause = DIAL_RETRY_MIN * 2_u32.pow(failures.min(5));
+            let delay = DIAL_RETRY_MIN * 2_u32.pow(failures.min(5));
             let backoff = Backoff {
                 failures: failures.saturating_add(1),
-                retry_at: now + pause.min(DIAL_RETRY_MAX),
+                retry_at: now + delay.min(DIAL_RETRY_MAX),
             };
             self.backoffs.insert(peer, backoff);
         }
@@ -336,13 +336,15 @@ mod tests {
     }
 
     #[test]
-    fn replacements_are_paced_after_the_first_burst() {
+    fn dials_are_rate_limited_after_the_first_burst() {
         let mut links = Links::new(at(0));
-        let well = Health::default();
-        let burst = (0..100).filter(|_| links.take_dial(at(10), well)).count();
+        let healthy = Health::default();
+        let burst = (0..100)
+            .filter(|_| links.take_dial(at(10), healthy))
+            .count();
         assert_eq!(burst, DIAL_BURST as usize);
         let paced = (0..100)
-            .filter(|i| links.take_dial(at(10 + i * 100), well))
+            .filter(|i| links.take_dial(at(10 + i * 100), healthy))
             .count();
         assert_eq!(paced, 9, "one a second");
     }
@@ -365,29 +367,29 @@ mod tests {
     }
 
     #[test]
-    fn failed_dials_are_retried_ever_more_slowly() {
+    fn failed_dials_back_off_exponentially() {
         let mut links = Links::new(at(0));
         let peer = MemberKey(1);
         let mut now = at(0);
-        let mut pauses = Vec::new();
+        let mut delays = Vec::new();
         for _ in 0..6 {
             links.dialing.insert(peer, now);
             links.on_down(now, peer);
             let next = links.may_dial_at(now, peer);
-            pauses.push(next.since(now).as_secs());
+            delays.push(next.since(now).as_secs());
             now = next;
         }
-        assert_eq!(pauses, [1, 2, 4, 8, 8, 8]);
+        assert_eq!(delays, [1, 2, 4, 8, 8, 8]);
         links.dialing.insert(peer, now);
         assert_eq!(links.expired_dials(now + DIAL_GIVE_UP), [peer]);
     }
 
     #[test]
-    fn a_dial_that_nobody_answered_is_one_failure() {
+    fn a_timed_out_dial_counts_as_one_failure() {
         let mut links = Links::new(at(0));
         let peer = MemberKey(1);
         let mut now = at(0);
-        let mut pauses = Vec::new();
+        let mut delays = Vec::new();
         for _ in 0..4 {
             links.dialing.insert(peer, now);
             now += DIAL_GIVE_UP;
@@ -395,9 +397,9 @@ mod tests {
                 links.on_down(now, peer);
             }
             let next = links.may_dial_at(now, peer);
-            pauses.push(next.since(now).as_secs());
+            delays.push(next.since(now).as_secs());
             now = next;
         }
-        assert_eq!(pauses, [1, 2, 4, 8]);
+        assert_eq!(delays, [1, 2, 4, 8]);
     }
 }

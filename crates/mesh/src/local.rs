@@ -112,7 +112,8 @@ impl Local {
             return false;
         }
         let limit = self.incarnation().0.saturating_add(INCARNATION_STEP_MAX);
-        let Some(incarnation) = outbid(self.incarnation, Incarnation(accused_at.0.min(limit)))
+        let Some(incarnation) =
+            refuting_incarnation(self.incarnation, Incarnation(accused_at.0.min(limit)))
         else {
             return false;
         };
@@ -136,7 +137,7 @@ impl Local {
 
 /// The incarnation that refutes a suspicion (SWIM §4.2). `None` if `own` refutes it already, or if
 /// no higher incarnation exists.
-fn outbid(own: Incarnation, accused_at: Incarnation) -> Option<Incarnation> {
+fn refuting_incarnation(own: Incarnation, accused_at: Incarnation) -> Option<Incarnation> {
     let next = Incarnation(accused_at.0.checked_add(1)?);
     (next > own).then_some(next)
 }
@@ -146,11 +147,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_suspicion_is_refuted_once_and_an_old_one_not_again() {
-        let outbid = |own, accused_at| outbid(Incarnation(own), Incarnation(accused_at));
-        assert_eq!(outbid(0, 0), Some(Incarnation(1)));
-        assert_eq!(outbid(1, 0), None, "already refuted");
-        assert_eq!(outbid(2, 40), Some(Incarnation(41)), "outbids a lie");
-        assert_eq!(outbid(41, u16::MAX), None, "nothing left to outbid it");
+    fn refutation_exceeds_the_suspected_incarnation_unless_already_refuted() {
+        let refute =
+            |own, accused_at| refuting_incarnation(Incarnation(own), Incarnation(accused_at));
+        assert_eq!(refute(0, 0), Some(Incarnation(1)));
+        assert_eq!(refute(1, 0), None, "already refuted");
+        assert_eq!(refute(2, 40), Some(Incarnation(41)), "exceeds a forged one");
+        assert_eq!(refute(41, u16::MAX), None, "no higher one exists");
     }
 }

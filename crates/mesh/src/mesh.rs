@@ -13,9 +13,9 @@ use crate::constants::{RANDOM_INTERVAL, RESEED_INTERVAL, SWEEP_INTERVAL, SWEEP_R
 use crate::dissemination::{Broadcasts, Gossip};
 use crate::home::Home;
 use crate::join::Joins;
+use crate::key_index::Commons;
 use crate::links::Links;
 use crate::local::Local;
-use crate::names::Commons;
 use crate::neighbors::Neighbors;
 use crate::prober::{Prober, Requester};
 use crate::recruiter::Recruiter;
@@ -181,25 +181,25 @@ impl Mesh {
         self.rt.poll()
     }
 
-    /// When [`Input::Wake`] is due next. `None` only after [`Input::Leave`].
+    /// Returns when [`Input::Wake`] is next due. It is `None` only after [`Input::Leave`].
     #[must_use]
     pub fn next_wake(&self) -> Option<Moment> {
         self.rt.timers.next_wake()
     }
 
-    /// This member's own key.
+    /// Returns this member's key.
     #[must_use]
     pub fn key(&self) -> MemberKey {
         self.local.key()
     }
 
-    /// A member other than this one.
+    /// Looks up a member in the table, which does not contain this one.
     #[must_use]
     pub fn member(&self, key: MemberKey) -> Option<Member> {
         self.table.member(key)
     }
 
-    /// Every member but this one, in the order of their keys.
+    /// Returns all other members, in key order.
     pub fn members(&self) -> impl Iterator<Item = Member> {
         self.table.members()
     }
@@ -256,7 +256,7 @@ impl Mesh {
             news_dropped: self.gossip.dropped() + self.broadcasts.dropped(),
             news_queue: self.gossip.len() as u64,
             members: self.table.len() as u64,
-            members_alive: self.table.active() as u64,
+            members_alive: self.table.live_count() as u64,
             links: self.links.len() as u64,
             ..self.rt.stats
         };
@@ -304,7 +304,7 @@ impl Mesh {
 
     fn on_frame(&mut self, now: Moment, from: MemberKey, frame: Frame) {
         self.prober.on_packet(now);
-        self.table.hear(from, now);
+        self.table.record_heard(from, now);
         match frame {
             Frame::Probe(probe) => self.on_probe(now, from, probe),
             Frame::Ack(ack) => self.on_ack(now, from, ack),

@@ -1,11 +1,11 @@
-//! This member's place in the observer graph.
+//! This member's observers and subjects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use swimlet_protocol::{MemberKey, Moment};
 
 use crate::constants::{VOLUNTEER_KEPT, VOLUNTEERS_MAX};
-use crate::rings::Reach;
+use crate::rings::Neighborhood;
 use crate::runtime::Runtime;
 use crate::table::Table;
 use crate::timers::Timer;
@@ -14,7 +14,7 @@ use crate::timers::Timer;
 #[derive(Debug)]
 pub(crate) struct Neighbors {
     stale: bool,
-    reach: Reach,
+    neighborhood: Neighborhood,
     observers: Vec<MemberKey>,
     /// Extra subjects that asked to be probed, and until when. At most [`VOLUNTEERS_MAX`].
     volunteered: BTreeMap<MemberKey, Moment>,
@@ -24,7 +24,7 @@ impl Neighbors {
     pub(crate) const fn new() -> Self {
         Self {
             stale: true,
-            reach: Reach::ALL,
+            neighborhood: Neighborhood::ALL,
             observers: Vec::new(),
             volunteered: BTreeMap::new(),
         }
@@ -37,7 +37,7 @@ impl Neighbors {
 
     /// Returns whether the arrival or departure of this member probably changes the neighbors.
     pub(crate) fn is_near(&self, key: MemberKey) -> bool {
-        self.reach.covers(key) || self.volunteered.contains_key(&key)
+        self.neighborhood.covers(key) || self.volunteered.contains_key(&key)
     }
 
     pub(crate) const fn invalidate(&mut self) {
@@ -55,7 +55,7 @@ impl Neighbors {
             return None;
         }
         rt.timers.cancel(Timer::FarRepair);
-        self.reach = table.reach_of(me);
+        self.neighborhood = table.neighborhood_of(me);
         self.observers = table.live_observers_of(me, me);
         let mut subjects: BTreeSet<_> = table.subjects_of(me).into_iter().collect();
         subjects.extend(self.volunteered.keys());

@@ -5,8 +5,8 @@
 
 mod indirect;
 mod schedule;
+mod target;
 mod turns;
-mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,8 +15,8 @@ use swimlet_protocol::frame::{Ack, ProbeOutcome};
 use swimlet_protocol::{Few, MemberKey, MemberState, Moment};
 
 pub(crate) use self::indirect::IndirectResult;
-pub(crate) use self::watch::Requester;
-use self::watch::{OpenProbe, Watch};
+pub(crate) use self::target::Requester;
+use self::target::{OpenProbe, Target};
 use crate::constants::{
     DEAF_AFTER, HOME_MISSES_MAX, MISSING_INTERVAL, NEVER_REACHED_AFTER, REPAIR_DELAY,
 };
@@ -32,9 +32,10 @@ use crate::timers::{Timer, Timers};
 #[derive(Debug)]
 pub(crate) struct Prober {
     me: MemberKey,
-    watches: Few<MemberKey, Watch>,
+    targets: Few<MemberKey, Target>,
     seq: u32,
-    /// For each peer being dialled, the subjects that it will be asked to probe.
+    /// For each peer being dialled, the subjects of the indirect probe requests that wait for its
+    /// link.
     deferred_requests: BTreeMap<MemberKey, BTreeSet<MemberKey>>,
     health: Health,
     /// When the last packet arrived from any peer.
@@ -46,7 +47,7 @@ pub(crate) struct Prober {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Timeout {
     /// One packet may be lost, so the probe is to be sent again. This is not a miss yet.
-    Late { ask_others: bool },
+    Late { request_indirect: bool },
     /// The peer has never answered, so its silence is no evidence.
     NeverAnswered { repeatedly: bool },
     /// A peer that used to answer missed the probe.
@@ -60,33 +61,33 @@ pub(crate) struct Miss {
     pub(crate) is_subject: bool,
     pub(crate) in_row: u32,
     pub(crate) silent: Duration,
-    pub(crate) ask_others: bool,
+    pub(crate) request_indirect: bool,
     /// Whether other observers reached the peer meanwhile.
     pub(crate) others_reached: bool,
 }
 
 /// A peer that needs a link.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct WantedLink {
     pub(crate) peer: MemberKey,
     pub(crate) answered_before: bool,
     pub(crate) since: Moment,
 }
 
-/// A subject that has never answered this member, and for which no peer vouched lately.
+/// A subject that has never answered this member, and that no peer has reached recently.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Unreached {
     pub(crate) subject: MemberKey,
     pub(crate) unvouched_for: Duration,
     /// Whether indirect probes of it are outstanding.
-    pub(crate) is_asking: bool,
+    pub(crate) has_pending_requests: bool,
 }
 
 impl Prober {
     pub(crate) fn new(now: Moment, me: MemberKey) -> Self {
         Self {
             me,
-            watches: Few::new(),
+            targets: Few::new(),
             seq: 0,
             deferred_requests: BTreeMap::new(),
             health: Health::default(),
@@ -116,67 +117,67 @@ impl Prober {
 
     /// Fills in this part's gauges.
     pub(crate) fn add_stats(&self, stats: &mut Stats) {
-        let open = self.watches.values().filter(|watch| watch.open.is_some());
+        let open = self.targets.values().filter(|target| target.open.is_some());
         stats.probes_open = open.count() as u64;
         stats.subjects = self.subjects().count() as u64;
     }
 
     /// Returns the members that this one observes, in key order.
     pub(crate) fn subjects(&self) -> impl Iterator<Item = MemberKey> {
-        let watches = self.watches.iter();
-        watches.filter_map(|(&key, watch)| watch.is_subject.then_some(key))
+        let targets = self.targets.iter();
+        targets.filter_map(|(&key, target)| target.is_subject.then_some(key))
     }
 
-    pub(crate) fn is_watching(&self, peer: MemberKey) -> bool {
-        self.watches.contains_key(&peer)
+    pub(crate) fn is_target(&self, peer: MemberKey) -> bool {
+        self.targets.contains_key(&peer)
     }
 
     pub(crate) fn needs_link(&self, peer: MemberKey) -> bool {
-        self.has(peer, |watch| !watch.is_idle())
+        self.has(peer, |target| !target.is_idle())
     }
 
     /// Returns whether the peer has answered, and has missed no probe since.
     pub(crate) fn is_responsive(&self, peer: MemberKey) -> bool {
-        self.has(peer, |watch| watch.has_answered && !watch.is_missing())
+        self.has(peer, |target| target.has_answered && !target.is_missing())
     }
 
     /// Returns whether a probe of the peer may be sent early. A subject or a peer that misses
     /// probes has a schedule of its own.
     pub(crate) fn is_keepalive(&self, peer: MemberKey) -> bool {
-        self.has(peer, |watch| !watch.is_subject && !watch.is_missing())
+        self.has(peer, |target| !target.is_subject && !target.is_missing())
     }
 
     pub(crate) fn is_waiting_for_dial(&self, peer: MemberKey) -> bool {
-        self.has(peer, |watch| watch.open.is_some_and(|open| open.dialing))
+        self.has(peer, |target| target.open.is_some_and(|open| open.dialing))
     }
 
     pub(crate) fn all_have_answered(&self) -> bool {
-        self.watches.values().all(|watch| watch.has_answered)
+        self.targets.values().all(|target| target.has_answered)
     }
 
     /// Returns the peers that need a link, whether or not they have one.
-    pub(crate) fn wanted(&self) -> impl Iterator<Item = Wanted> {
-        let wanted = self.watches.iter().filter(|(_, watch)| !watch.is_idle());
-        wanted.map(|(&peer, watch)| Wanted {
+    pub(crate) fn wanted(&self) -> impl Iterator<Item = WantedLink> {
+        let wanted = self.targets.iter().filter(|(_, target)| !target.is_idle());
+        wanted.map(|(&peer, target)| WantedLink {
             peer,
-            answered_before: watch.has_answered,
-            since: watch.since,
+            answered_before: target.has_answered,
+            since: target.since,
         })
     }
 
-    /// Returns the subjects that have not answered since [`NEVER_REACHED_AFTER`], or none if no
-    /// peer at all has answered this member.
+    /// Returns the subjects that have never answered, and that no peer has reached for
+    /// [`NEVER_REACHED_AFTER`]. Returns none if no target at all has answered this member.
     pub(crate) fn unreached(&self, now: Moment) -> Vec<Unreached> {
-        if !self.watches.values().any(|watch| watch.has_answered) {
+        if !self.targets.values().any(|target| target.has_answered) {
             return Vec::new();
         }
-        let watches = self.watches.iter();
-        watches
-            .filter(|(_, watch)| watch.is_subject && !watch.has_answered)
-            .map(|(&subject, watch)| Unreached {
+        let targets = self.targets.iter();
+        targets
+            .filter(|(_, target)| target.is_subject && !target.has_answered)
+            .map(|(&subject, target)| Unreached {
                 subject,
-                unvouched_for: now.since(watch.vouched_at.unwrap_or(watch.since)),
-                is_asking: !watch.asked.is_empty(),
+                unvouched_for: now.since(target.vouched_at.unwrap_or(target.since)),
+                has_pending_requests: !target.pending_helpers.is_empty(),
             })
             .filter(|unreached| unreached.unvouched_for >= NEVER_REACHED_AFTER)
             .collect()
@@ -191,17 +192,17 @@ impl Prober {
         table: &Table,
         timers: &mut Timers,
     ) {
-        for (key, watch) in self.watches.iter_mut() {
-            watch.is_subject &= subjects.contains(key);
+        for (key, target) in self.targets.iter_mut() {
+            target.is_subject &= subjects.contains(key);
         }
         self.remove_idle(timers);
         for &key in subjects {
             if table.state(key).is_none_or(MemberState::is_gone) {
                 continue;
             }
-            let watch = self.watch(now, key, links, table);
-            let is_new = !std::mem::replace(&mut watch.is_subject, true);
-            if is_new && watch.open.is_none() && links.is_up(key) {
+            let target = self.target_or_insert(now, key, links, table);
+            let is_new = !std::mem::replace(&mut target.is_subject, true);
+            if is_new && target.open.is_none() && links.is_up(key) {
                 timers.set_by(Timer::Probe(key), now + REPAIR_DELAY);
             }
         }
@@ -216,31 +217,32 @@ impl Prober {
         table: &Table,
         timers: &mut Timers,
     ) {
-        for (key, watch) in self.watches.iter_mut() {
-            watch.keepalive &= peers.contains(key);
+        for (key, target) in self.targets.iter_mut() {
+            target.keepalive &= peers.contains(key);
         }
         self.remove_idle(timers);
         for &key in peers {
-            let watch = self.watch(now, key, links, table);
-            let is_new = !std::mem::replace(&mut watch.keepalive, true);
-            if is_new && watch.open.is_none() && links.is_up(key) {
+            let target = self.target_or_insert(now, key, links, table);
+            let is_new = !std::mem::replace(&mut target.keepalive, true);
+            if is_new && target.open.is_none() && links.is_up(key) {
                 timers.set_by(Timer::Probe(key), now + REPAIR_DELAY);
             }
         }
     }
 
-    /// Accepts answers from a peer until the next repair, even if it is not watched otherwise.
-    pub(crate) fn watch_briefly(
+    /// Accepts acks from a peer until the next repair, even if it is not otherwise a target.
+    pub(crate) fn add_temporary_target(
         &mut self,
         now: Moment,
         peer: MemberKey,
         links: &Links,
         table: &Table,
     ) {
-        self.watch(now, peer, links, table);
+        self.target_or_insert(now, peer, links, table);
     }
 
-    /// Opens a probe unless one is open, dialling if necessary. Returns whether the caller is to send it now.
+    /// Opens a probe unless one is open, dialling if necessary. Returns whether the caller must
+    /// send it now.
     pub(crate) fn begin_probe(
         &mut self,
         now: Moment,
@@ -250,21 +252,21 @@ impl Prober {
         table: &Table,
         rt: &mut Runtime,
     ) -> bool {
-        let Some(watch) = self
-            .watches
+        let Some(target) = self
+            .targets
             .get_mut(&peer)
-            .filter(|watch| watch.open.is_none())
+            .filter(|target| target.open.is_none())
         else {
             return false;
         };
-        let requested = !watch.requesters.is_empty();
+        let requested = !target.requesters.is_empty();
         if !requested && table.state(peer).is_none_or(MemberState::is_gone) {
             return false;
         }
         let dialing = !links.is_up(peer);
         if dialing && !links.is_dialing(peer) {
             // Link repair dials a peer that has never answered, at its own pace.
-            if !watch.has_answered && !requested {
+            if !target.has_answered && !requested {
                 return false;
             }
             let retry = links.may_dial_at(now, peer);
@@ -273,21 +275,21 @@ impl Prober {
                 return false;
             }
             if !links.dial(now, peer, table, rt) {
-                watch.reply_all(peer, ProbeOutcome::NoStatement, rt);
+                target.reply_all(peer, ProbeOutcome::NoStatement, rt);
                 rt.timers.set(Timer::Probe(peer), now + MISSING_INTERVAL);
                 return false;
             }
         }
         rt.timers.cancel(Timer::Probe(peer));
-        watch.crossed = false;
-        watch.open = Some(OpenProbe {
+        target.crossed = false;
+        target.open = Some(OpenProbe {
             sent: now,
             dialing,
             indirect,
             late: false,
         });
         if dialing {
-            watch.set_timeout(now, peer, self.health, &mut rt.timers);
+            target.set_timeout(now, peer, self.health, &mut rt.timers);
         }
         !dialing
     }
@@ -296,9 +298,9 @@ impl Prober {
     pub(crate) fn on_probe_sent(&mut self, now: Moment, peer: MemberKey, rt: &mut Runtime) -> u32 {
         self.seq = self.seq.wrapping_add(1);
         rt.stats.probes += 1;
-        if let Some(watch) = self.watches.get_mut(&peer) {
-            watch.on_probe_sent(self.seq);
-            watch.set_timeout(now, peer, self.health, &mut rt.timers);
+        if let Some(target) = self.targets.get_mut(&peer) {
+            target.on_probe_sent(self.seq);
+            target.set_timeout(now, peer, self.health, &mut rt.timers);
         }
         self.seq
     }
@@ -312,22 +314,22 @@ impl Prober {
         rt: &mut Runtime,
     ) -> Option<Timeout> {
         let isolated = self.is_isolated(now, table);
-        let watch = self.watches.get_mut(&peer)?;
-        let open = watch.open?;
-        if watch.may_be_late() {
-            watch.open = Some(OpenProbe { late: true, ..open });
+        let target = self.targets.get_mut(&peer)?;
+        let open = target.open?;
+        if target.may_be_late() {
+            target.open = Some(OpenProbe { late: true, ..open });
             return Some(Timeout::Late {
-                ask_others: !open.indirect,
+                request_indirect: !open.indirect,
             });
         }
-        watch.on_miss(now);
+        target.on_miss(now);
         let next = (open.sent + MISSING_INTERVAL).max(now + Duration::from_millis(1));
         rt.timers.set(Timer::Probe(peer), next);
-        if !watch.has_answered {
-            watch.reset();
-            watch.initial_misses = watch.initial_misses.saturating_add(1);
-            let repeatedly = watch.initial_misses >= HOME_MISSES_MAX;
-            for requester in std::mem::take(&mut watch.requesters) {
+        if !target.has_answered {
+            target.reset();
+            target.initial_misses = target.initial_misses.saturating_add(1);
+            let repeatedly = target.initial_misses >= HOME_MISSES_MAX;
+            for requester in std::mem::take(&mut target.requesters) {
                 // Only the local verifier can interpret this silence, because it has a baseline.
                 let outcome = match requester {
                     Requester::Verifier { .. } => ProbeOutcome::NotReached,
@@ -340,30 +342,30 @@ impl Prober {
         }
         rt.stats.misses += 1;
         let miss = Miss {
-            is_subject: watch.is_subject,
-            in_row: watch.misses,
-            silent: watch.silent(now),
+            is_subject: target.is_subject,
+            in_row: target.misses,
+            silent: target.silent(now),
             // Otherwise each lost indirect probe would cause ten more, and amplify packet loss.
-            ask_others: !open.indirect || watch.misses > 1 || watch.is_corroborated(now),
-            others_reached: open.late && watch.is_cleared(now),
+            request_indirect: !open.indirect || target.misses > 1 || target.is_corroborated(now),
+            others_reached: open.late && target.is_cleared(now),
         };
         let outcome = if isolated {
             ProbeOutcome::NoStatement
         } else {
             ProbeOutcome::NotReached
         };
-        watch.reply_all(peer, outcome, rt);
+        target.reply_all(peer, outcome, rt);
         (!self.remove_if_idle(peer, &mut rt.timers)).then_some(Timeout::Missed(miss))
     }
 
     /// Returns whether `seq` belongs to an unanswered probe of the peer.
     pub(crate) fn expects(&self, peer: MemberKey, seq: u32) -> bool {
-        self.has(peer, |watch| watch.expects(seq))
+        self.has(peer, |target| target.expects(seq))
     }
 
     /// Handles an answer, and schedules the next probe. `mutual` says whether the peer observes
     /// this member too. Returns whether a failure report must be retracted, or `None` if the peer
-    /// is no longer watched.
+    /// is no longer a target.
     pub(crate) fn on_ack(
         &mut self,
         now: Moment,
@@ -375,29 +377,30 @@ impl Prober {
     ) -> Option<bool> {
         rt.stats.acks += 1;
         rt.timers.cancel_probe(peer);
-        let watch = self.watches.get_mut(&peer)?;
-        if watch.open.is_some() {
+        let target = self.targets.get_mut(&peer)?;
+        if target.open.is_some() {
             self.health.improve();
         }
-        let reported = std::mem::take(&mut watch.reported);
-        watch.on_ack(now, ack.seq);
-        watch.reply_all(peer, ProbeOutcome::Reached, rt);
+        let reported = std::mem::take(&mut target.reported);
+        target.on_ack(now, ack.seq);
+        target.reply_all(peer, ProbeOutcome::Reached, rt);
         if !self.remove_if_idle(peer, &mut rt.timers) {
-            let pause = Duration::from_millis(ack.next_slot_ms.into());
-            self.schedule_next(now, peer, pause, mutual, table, &mut rt.timers);
+            let delay = Duration::from_millis(ack.next_slot_ms.into());
+            self.schedule_next(now, peer, delay, mutual, table, &mut rt.timers);
         }
         Some(reported)
     }
 
     /// Schedules a probe over a new link. Returns whether an open probe is to be sent now.
     pub(crate) fn on_link_up(&self, now: Moment, peer: MemberKey, timers: &mut Timers) -> bool {
-        if self.has(peer, |watch| watch.open.is_none()) {
+        if self.has(peer, |target| target.open.is_none()) {
             timers.set_by(Timer::Probe(peer), now);
         }
-        self.has(peer, |watch| watch.open.is_some())
+        self.has(peer, |target| target.open.is_some())
     }
 
-    /// Checks at once on a peer whose link closed, because it may have restarted or crashed.
+    /// Immediately probes or redials a peer whose link closed, because it may have restarted or
+    /// crashed.
     pub(crate) fn on_link_down(
         &mut self,
         now: Moment,
@@ -407,17 +410,17 @@ impl Prober {
         rt: &mut Runtime,
     ) {
         let gone = table.state(peer).is_none_or(MemberState::is_gone);
-        let watch = self.watches.get_mut(&peer);
-        let Some(watch) = watch.filter(|watch| watch.has_answered && !gone) else {
+        let target = self.targets.get_mut(&peer);
+        let Some(target) = target.filter(|target| target.has_answered && !gone) else {
             return;
         };
-        let Some(open) = &mut watch.open else {
+        let Some(open) = &mut target.open else {
             rt.timers.set_by(Timer::Probe(peer), now);
             return;
         };
         if !links.is_dialing(peer) && links.dial(now, peer, table, rt) {
             open.dialing = true;
-            watch.set_timeout(now, peer, self.health, &mut rt.timers);
+            target.set_timeout(now, peer, self.health, &mut rt.timers);
         }
     }
 
@@ -428,27 +431,28 @@ impl Prober {
     /// Discards what is known about a peer's previous generation. The new one has as long for its
     /// first answer as a new member.
     pub(crate) fn on_restart(&mut self, now: Moment, peer: MemberKey, rt: &mut Runtime) {
-        if let Some(watch) = self.watches.get_mut(&peer) {
-            watch.reset();
-            (watch.has_answered, watch.reported, watch.since) = (false, false, now);
+        if let Some(target) = self.targets.get_mut(&peer) {
+            target.reset();
+            (target.has_answered, target.reported, target.since) = (false, false, now);
             rt.timers.cancel(Timer::Timeout(peer));
             rt.timers.set_by(Timer::Probe(peer), now + REPAIR_DELAY);
-            watch.reply_all(peer, ProbeOutcome::NoStatement, rt);
+            target.reply_all(peer, ProbeOutcome::NoStatement, rt);
         }
     }
 
     /// Stops probing a member that is Down or Left.
     pub(crate) fn on_gone(&mut self, peer: MemberKey, rt: &mut Runtime) {
         self.deferred_requests.remove(&peer);
-        if let Some(watch) = self.watches.get_mut(&peer) {
-            // The probe did not time out, and the mesh's state must not come back as evidence.
-            watch.reply_all(peer, ProbeOutcome::NoStatement, rt);
+        if let Some(target) = self.targets.get_mut(&peer) {
+            // The probe did not time out. Reporting a failure would turn the mesh's own Down state
+            // into new evidence.
+            target.reply_all(peer, ProbeOutcome::NoStatement, rt);
         }
         self.remove(peer, &mut rt.timers);
     }
 
     pub(crate) fn remove(&mut self, peer: MemberKey, timers: &mut Timers) {
-        self.watches.remove(&peer);
+        self.targets.remove(&peer);
         timers.cancel(Timer::Probe(peer));
         timers.cancel_probe(peer);
     }
@@ -456,31 +460,31 @@ impl Prober {
     /// Begins the recovery from a process pause. Returns the peers to [restart](Self::restart_probe).
     pub(crate) fn resume(&mut self) -> Vec<MemberKey> {
         self.deferred_requests.clear();
-        self.watches.keys().copied().collect()
+        self.targets.keys().copied().collect()
     }
 
     /// Discards a peer's open probe and misses. Returns whether it is to be probed again now.
     pub(crate) fn restart_probe(&mut self, peer: MemberKey, rt: &mut Runtime) -> bool {
-        let Some(watch) = self.watches.get_mut(&peer) else {
+        let Some(target) = self.targets.get_mut(&peer) else {
             return false;
         };
-        let interrupted = watch.open.is_some() || watch.is_missing();
-        watch.reset();
+        let interrupted = target.open.is_some() || target.is_missing();
+        target.reset();
         rt.timers.cancel_probe(peer);
-        watch.reply_all(peer, ProbeOutcome::NoStatement, rt);
+        target.reply_all(peer, ProbeOutcome::NoStatement, rt);
         interrupted && !self.remove_if_idle(peer, &mut rt.timers)
     }
 
     /// Returns when the peer's open probe was sent.
     #[cfg(test)]
     pub(crate) fn open_since(&self, peer: MemberKey) -> Option<Moment> {
-        Some(self.watches.get(&peer)?.open?.sent)
+        Some(self.targets.get(&peer)?.open?.sent)
     }
 
     /// Returns whether a failure report about the peer has not been retracted.
     #[cfg(test)]
     pub(crate) fn has_reported(&self, peer: MemberKey) -> bool {
-        self.has(peer, |watch| watch.reported)
+        self.has(peer, |target| target.reported)
     }
 
     /// Returns whether no packets arrive, although some should.
@@ -489,18 +493,24 @@ impl Prober {
         table.mesh_size() > 2 && silent && self.switches.local_health
     }
 
-    fn has(&self, peer: MemberKey, test: impl FnOnce(&Watch) -> bool) -> bool {
-        self.watches.get(&peer).is_some_and(test)
+    fn has(&self, peer: MemberKey, test: impl FnOnce(&Target) -> bool) -> bool {
+        self.targets.get(&peer).is_some_and(test)
     }
 
-    /// Returns the peer's watch, creating it if necessary.
-    fn watch(&mut self, now: Moment, peer: MemberKey, links: &Links, table: &Table) -> &mut Watch {
-        let new = || Watch::new(now, links.is_path_proven(peer, table));
-        self.watches.get_or_insert_with(peer, new)
+    /// Returns the peer's probe state, creating it if necessary.
+    fn target_or_insert(
+        &mut self,
+        now: Moment,
+        peer: MemberKey,
+        links: &Links,
+        table: &Table,
+    ) -> &mut Target {
+        let new = || Target::new(now, links.is_path_proven(peer, table));
+        self.targets.get_or_insert_with(peer, new)
     }
 
     fn remove_if_idle(&mut self, peer: MemberKey, timers: &mut Timers) -> bool {
-        let idle = self.has(peer, Watch::is_idle);
+        let idle = self.has(peer, Target::is_idle);
         if idle {
             self.remove(peer, timers);
         }
@@ -508,7 +518,7 @@ impl Prober {
     }
 
     fn remove_idle(&mut self, timers: &mut Timers) {
-        let idle = self.watches.iter().filter(|(_, watch)| watch.is_idle());
+        let idle = self.targets.iter().filter(|(_, target)| target.is_idle());
         for peer in idle.map(|(&peer, _)| peer).collect::<Vec<_>>() {
             self.remove(peer, timers);
         }

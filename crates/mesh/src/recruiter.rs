@@ -15,7 +15,7 @@ use crate::prober::Prober;
 use crate::runtime::Runtime;
 use crate::table::Table;
 
-/// Tracks who probes this member, and who was asked to.
+/// Tracks the peers that probe this member, and those recruited to.
 #[derive(Debug)]
 pub(crate) struct Recruiter {
     /// The last probe from each peer within [`THIN_AFTER`]. Bounded by the number of links.

@@ -141,7 +141,7 @@ impl Reports {
         table: &Table,
         rt: &mut Runtime,
     ) -> Option<Evidence> {
-        let member = table.member_in(claim.subject, claim.generation, &mut rt.stats)?;
+        let member = table.member_in_generation(claim.subject, claim.generation, &mut rt.stats)?;
         let received = Received::new(now, claim);
         let key = (claim.subject, claim.accuser);
         let previous = self.received.get(&key);
@@ -189,7 +189,7 @@ impl Reports {
 
 /// Checks an incoming self-report, and passes a valid one to the judge. Returns whether it did.
 pub(crate) fn accept_self_report(report: &SelfReport, table: &Table, rt: &mut Runtime) -> bool {
-    if !table.knows(report.node, report.generation, &mut rt.stats) {
+    if !table.check_generation(report.node, report.generation, &mut rt.stats) {
         return false;
     }
     if is_expired(report.age_ms) {

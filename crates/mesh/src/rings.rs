@@ -1,119 +1,124 @@
-//! Who watches whom: five hash rings over the members.
+//! Assigns observers to members with five hash rings.
 //!
-//! On each ring every member is watched by its two neighbours, and watches them: one link serves
-//! both. (Rapid, ATC'18, §4.1, has as many observers by the predecessors on ten rings, and twice as
-//! many links.) A neighbour that already watches it from an earlier ring is passed over for the
-//! next one behind it, so a member has [`OBSERVERS`] distinct observers as soon as there are
-//! as many others; up to [`FULL_MESH_MAX`] members that is everyone watching everyone.
-//! All members that know the same names compute the same observers.
+//! On each ring, a member and its two neighbours observe each other, so one link serves both
+//! directions. (Rapid, ATC'18, §4.1, uses the predecessors on ten rings, which gives as many
+//! observers and twice as many links.)
 //!
-//! The order on the rings is that of [`Names`]; here stands who of them has a place.
+//! A neighbour that is already an observer from an earlier ring is skipped in favour of the next
+//! one. A member therefore has [`OBSERVERS`] distinct observers as soon as that many other members
+//! exist. Up to [`FULL_MESH_MAX`] members, all observe each other. Members that know the same keys
+//! compute the same observers.
+//!
+//! [`KeyIndex`] stores the ring order. This module stores which of its keys are on the rings.
 
 use swimlet_protocol::MemberKey;
 
 use crate::constants::{FULL_MESH_MAX, OBSERVERS, RINGS};
-use crate::names::{Id, Names, place};
+use crate::key_index::{Id, KeyIndex, ring_hash};
 
-/// Who has a place on the rings, as one member sees it.
+/// The set of members on the rings, in one member's view.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rings {
-    /// A bit per id.
-    placed: Vec<u64>,
+    /// A bitset, indexed by ID.
+    members: Vec<u64>,
     len: usize,
 }
 
-/// The part of each ring in which a member's observers and subjects stand: whoever comes or
-/// goes elsewhere moves neither, but for neighbours that are passed over in other places.
+/// The segment of each ring that contains a member's observers and subjects. A join or departure
+/// outside it changes neither, except by changing which neighbours other members skip.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Reach([Stretch; RINGS]);
+pub(crate) struct Neighborhood([Segment; RINGS]);
 
-/// A part of a ring, from one place on.
+/// The ring positions from `from` to `from + len` inclusive, wrapping around.
 #[derive(Clone, Copy, Debug)]
-struct Stretch {
+struct Segment {
     from: u64,
     len: u64,
 }
 
-impl Reach {
-    /// All of the rings.
+impl Neighborhood {
+    /// The neighborhood that covers every position.
     pub(crate) const ALL: Self = Self(
-        [Stretch {
+        [Segment {
             from: 0,
             len: u64::MAX,
         }; RINGS],
     );
 
     pub(crate) fn covers(&self, key: MemberKey) -> bool {
-        let mut stretches = self.0.iter().enumerate();
-        stretches.any(|(ring, stretch)| place(ring, key).wrapping_sub(stretch.from) <= stretch.len)
+        let mut segments = self.0.iter().enumerate();
+        segments
+            .any(|(ring, segment)| ring_hash(ring, key).wrapping_sub(segment.from) <= segment.len)
     }
 }
 
 impl Rings {
-    /// How many members have a place.
     pub(crate) const fn len(&self) -> usize {
         self.len
     }
 
-    pub(crate) fn has(&self, id: Id) -> bool {
+    pub(crate) fn contains(&self, id: Id) -> bool {
         let (word, bit) = bit_of(id);
-        self.placed.get(word).is_some_and(|word| word & bit != 0)
+        self.members.get(word).is_some_and(|word| word & bit != 0)
     }
 
-    /// Gives the member its places. `false` if it had them.
+    /// Adds a member. Returns `false` if it was already on the rings.
     pub(crate) fn insert(&mut self, id: Id) -> bool {
-        let added = !self.has(id);
+        let added = !self.contains(id);
         let (word, bit) = bit_of(id);
-        if word >= self.placed.len() {
-            self.placed.resize(word + 1, 0);
+        if word >= self.members.len() {
+            self.members.resize(word + 1, 0);
         }
-        self.placed[word] |= bit;
+        self.members[word] |= bit;
         self.len += usize::from(added);
         added
     }
 
-    /// Takes the member's places away. `false` if it had none.
+    /// Removes a member. Returns `false` if it was not on the rings.
     pub(crate) fn remove(&mut self, id: Id) -> bool {
-        let removed = self.has(id);
+        let removed = self.contains(id);
         let (word, bit) = bit_of(id);
         if removed {
-            self.placed[word] &= !bit;
+            self.members[word] &= !bit;
             self.len -= 1;
         }
         removed
     }
 
-    /// The observers of `subject`, which need not have a place itself; at most [`OBSERVERS`],
-    /// or all others in a full mesh. In no particular order.
-    pub(crate) fn observers_of(&self, names: &Names, subject: MemberKey) -> Vec<MemberKey> {
+    /// Returns at most [`OBSERVERS`] observers of `subject`, in no particular order. In a full mesh
+    /// they are all other members. The subject need not be on the rings.
+    pub(crate) fn observers_of(&self, index: &KeyIndex, subject: MemberKey) -> Vec<MemberKey> {
         let mut observers = Vec::with_capacity(OBSERVERS);
         if self.len() <= FULL_MESH_MAX {
-            let others = self.placed_on(names, names.ring(0));
+            let others = self.keys_on_rings(index, index.ring(0));
             observers.extend(others.filter(|&key| key != subject).take(self.len()));
             return observers;
         }
         for ring in 0..RINGS {
-            // Fewer than OBSERVERS steps each: every one passes over an observer chosen before.
-            let (mut behind, mut ahead) = self.around(names, ring, subject);
+            // Each search skips only observers that were already chosen, so fewer than OBSERVERS.
+            let (mut behind, mut ahead) = self.around(index, ring, subject);
             observers.extend(behind.find(|key| !observers.contains(key)));
             observers.extend(ahead.find(|key| !observers.contains(key)));
         }
         observers
     }
 
-    /// Whom `observer` watches.
-    pub(crate) fn subjects_of(&self, names: &Names, observer: MemberKey) -> Vec<MemberKey> {
+    /// Returns the members that `observer` probes.
+    pub(crate) fn subjects_of(&self, index: &KeyIndex, observer: MemberKey) -> Vec<MemberKey> {
         if self.len() <= FULL_MESH_MAX {
-            return self.observers_of(names, observer);
+            return self.observers_of(index, observer);
         }
         let mut subjects = Vec::with_capacity(2 * OBSERVERS);
         for ring in 0..RINGS {
-            let (behind, ahead) = self.around(names, ring, observer);
-            let (behind, ahead) = (behind.take(steps(ring)), ahead.take(steps(ring)));
+            let (behind, ahead) = self.around(index, ring, observer);
+            let (behind, ahead) = (
+                behind.take(max_distance(ring)),
+                ahead.take(max_distance(ring)),
+            );
             for (between, subject) in ahead.enumerate().chain(behind.enumerate()) {
-                let watched =
-                    || between == 0 || self.observers_of(names, subject).contains(&observer);
-                if !subjects.contains(&subject) && watched() {
+                let is_observed =
+                    || between == 0 || self.observers_of(index, subject).contains(&observer);
+                if !subjects.contains(&subject) && is_observed() {
                     subjects.push(subject);
                 }
             }
@@ -121,61 +126,64 @@ impl Rings {
         subjects
     }
 
-    /// Where those stand who watch `member` and whom it watches.
-    pub(crate) fn reach_of(&self, names: &Names, member: MemberKey) -> Reach {
-        let mut reach = Reach::ALL;
-        if self.len() <= 2 * steps(RINGS - 1) + 1 {
-            return reach;
+    /// Returns the ring segments that contain the observers and subjects of `member`.
+    pub(crate) fn neighborhood_of(&self, index: &KeyIndex, member: MemberKey) -> Neighborhood {
+        let mut neighborhood = Neighborhood::ALL;
+        if self.len() <= 2 * max_distance(RINGS - 1) + 1 {
+            return neighborhood;
         }
-        for (ring, stretch) in reach.0.iter_mut().enumerate() {
-            let (behind, ahead) = self.around(names, ring, member);
-            let first = behind.take(steps(ring)).last();
-            let last = ahead.take(steps(ring)).last();
+        for (ring, segment) in neighborhood.0.iter_mut().enumerate() {
+            let (behind, ahead) = self.around(index, ring, member);
+            let first = behind.take(max_distance(ring)).last();
+            let last = ahead.take(max_distance(ring)).last();
             if let (Some(first), Some(last)) = (first, last) {
-                let (from, to) = (place(ring, first), place(ring, last));
-                *stretch = Stretch {
+                let (from, to) = (ring_hash(ring, first), ring_hash(ring, last));
+                *segment = Segment {
                     from,
                     len: to.wrapping_sub(from),
                 };
             }
         }
-        reach
+        neighborhood
     }
 
-    /// The members that have a place, behind `key` on a ring and ahead of it, the nearest first.
+    /// Returns the predecessors and the successors of `key` on a ring, each nearest first.
     fn around<'a>(
         &'a self,
-        names: &'a Names,
+        index: &'a KeyIndex,
         ring: usize,
         key: MemberKey,
     ) -> (
         impl Iterator<Item = MemberKey> + 'a,
         impl Iterator<Item = MemberKey> + 'a,
     ) {
-        let (at, next) = match names.position(ring, key) {
+        let (at, next) = match index.position(ring, key) {
             Ok(at) => (at, at + 1),
             Err(at) => (at, at),
         };
-        let (before, after) = (&names.ring(ring)[..at], &names.ring(ring)[next..]);
+        let (before, after) = (&index.ring(ring)[..at], &index.ring(ring)[next..]);
         let behind = before.iter().rev().chain(after.iter().rev());
         let ahead = after.iter().chain(before);
-        (self.placed_on(names, behind), self.placed_on(names, ahead))
+        (
+            self.keys_on_rings(index, behind),
+            self.keys_on_rings(index, ahead),
+        )
     }
 
-    /// Those of `ids` that have a place.
-    fn placed_on<'a>(
+    /// Returns the keys of the `ids` that are on the rings.
+    fn keys_on_rings<'a>(
         &'a self,
-        names: &'a Names,
+        index: &'a KeyIndex,
         ids: impl IntoIterator<Item = &'a Id>,
     ) -> impl Iterator<Item = MemberKey> {
-        let placed = ids.into_iter().filter(|&&id| self.has(id));
-        placed.map(|&id| names.key(id))
+        let present = ids.into_iter().filter(|&&id| self.contains(id));
+        present.map(|&id| index.key(id))
     }
 }
 
-/// So far from a member its neighbour on a ring can stand: whoever stands between was passed
-/// over, as one of those that were chosen before.
-const fn steps(ring: usize) -> usize {
+/// Returns the maximum distance between a member and its observer on this ring. Only observers that
+/// were chosen earlier can lie between them.
+const fn max_distance(ring: usize) -> usize {
     2 * ring + 2
 }
 

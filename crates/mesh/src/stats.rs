@@ -5,19 +5,19 @@
 pub struct Stats {
     /// Probes sent.
     pub probes: u64,
-    /// Answers that came in time.
+    /// Acks received for probes, including late ones.
     pub acks: u64,
     /// Probes that went unanswered.
     pub misses: u64,
-    /// Missed probes that were not reported because this member was degraded.
+    /// Missed probes whose report was suppressed because this member may itself be cut off.
     pub misses_withheld: u64,
-    /// Times the clock jumped and open probes got a second chance.
+    /// Process pauses detected. Each restarts the open probes.
     pub suspensions: u64,
-    /// Indirect probes asked of others.
+    /// Indirect probes requested from peers.
     pub indirect_asked: u64,
-    /// Indirect probes made for others.
+    /// Indirect probes performed for peers.
     pub indirect_made: u64,
-    /// Times we refuted a suspicion against ourselves.
+    /// Suspicions of this member that it refuted.
     pub refutations: u64,
     /// Failure and recovery reports sent, including repeats.
     pub claims_sent: u64,
@@ -27,13 +27,13 @@ pub struct Stats {
     pub reports_dropped: u64,
     /// Membership updates dropped because the queue was full.
     pub news_dropped: u64,
-    /// State syncs begun.
+    /// State syncs requested.
     pub syncs: u64,
     /// State syncs refused or postponed by the rate limit.
     pub syncs_deferred: u64,
-    /// Joins tried.
+    /// Join attempts.
     pub joins: u64,
-    /// Dials asked for.
+    /// Dials started.
     pub dials: u64,
     /// Frames about a subject that is not known here.
     pub dropped_unknown: u64,
@@ -56,7 +56,7 @@ pub struct Stats {
     pub dropped_outputs: u64,
     /// Always 0: the mesh does not use foca.
     pub foca_errors: u64,
-    /// Members known, ourselves not counted.
+    /// Members in the table, excluding this one.
     pub members: u64,
     /// Known members that are alive or suspect.
     pub members_alive: u64,
@@ -68,6 +68,6 @@ pub struct Stats {
     pub news_queue: u64,
     /// Failure and recovery reports waiting to be sent.
     pub claims_queue: u64,
-    /// Probes that wait for their answer.
+    /// Probes that wait for an ack.
     pub probes_open: u64,
 }

@@ -92,7 +92,7 @@ impl Suspicions {
         table: &Table,
         rt: &mut Runtime,
     ) -> bool {
-        let Some((_, incarnation, state)) = table.standing(subject) else {
+        let Some((_, incarnation, state)) = table.version_and_state(subject) else {
             rt.stats.dropped_unknown += 1;
             return false;
         };
@@ -145,7 +145,7 @@ impl Suspicions {
     ) -> Option<Assessment> {
         let suspicion = self.open.get_mut(&subject)?;
         let live = table
-            .standing(subject)
+            .version_and_state(subject)
             .filter(|(.., state)| !state.is_gone());
         if !live.is_some_and(|(_, incarnation, _)| suspicion.expire(now, incarnation)) {
             self.remove(subject, timers);
@@ -232,24 +232,23 @@ fn accusers_needed(observers: usize) -> usize {
     observers.clamp(1, ACCUSERS_MIN)
 }
 
-/// The shortest suspicion in a mesh of n members, with [`CONFIRMATIONS`] or more:
-/// [`SUSPICION_PROBES`] + 2 · ⌈log₂(n + 1)⌉ · [`GOSSIP_INTERVAL`].
+/// Returns the minimum suspicion timeout in a mesh of n members, which applies from
+/// [`CONFIRMATIONS`] on: [`SUSPICION_PROBES`] + 2 · ⌈log₂(n + 1)⌉ · [`GOSSIP_INTERVAL`].
 ///
-/// Time for more probes of each observer, for the suspicion to reach the member and for its
-/// refutation to reach everybody: epidemic news takes log₂ n rounds to all of n (SWIM, DSN
-/// 2002, §4.2 derives its own timeout from the same).
+/// That lets each observer probe again, the suspicion reach the member, and its refutation reach
+/// the whole mesh. Gossip needs log₂ n rounds to reach n members; SWIM (DSN 2002, §4.2) derives its
+/// timeout in the same way.
 fn suspicion_min(members: usize) -> Duration {
     let rounds = usize::BITS - members.leading_zeros();
     SUSPICION_PROBES + GOSSIP_INTERVAL * (2 * rounds)
 }
 
-/// The longest, without any confirmation beyond the first accuser:
-/// [`SUSPICION_RATIO`] times the shortest.
+/// Returns the maximum suspicion timeout, which applies while there is only one accuser.
 fn suspicion_max(members: usize) -> Duration {
     suspicion_min(members) * SUSPICION_RATIO
 }
 
-/// How long a suspicion lasts with this many accusers in a mesh of that many members:
+/// Returns the suspicion timeout for this number of accusers and this mesh size, by
 /// Lifeguard's formula (arXiv 1707.00788 §IV-B),
 /// `max(MIN, MAX − (MAX − MIN) · log(c + 1) / log(K + 1))`, where c counts the
 /// confirmations beyond the first accuser.
@@ -289,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn the_bounds_of_the_timeout_grow_with_the_time_news_takes() {
+    fn timeout_bounds_grow_with_the_gossip_propagation_time() {
         let bounds = |members| {
             let of = |bound: Duration| bound.as_millis();
             (of(suspicion_min(members)), of(suspicion_max(members)))
@@ -300,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn three_accusers_or_all_observers() {
+    fn quorum_is_three_accusers_or_all_observers_if_fewer() {
         let needed: Vec<_> = [0, 1, 2, 3, 10].map(accusers_needed).into();
         assert_eq!(needed, [1, 1, 2, 3, 3]);
     }
@@ -318,7 +317,7 @@ mod tests {
         assert_eq!(
             suspicion.accusations.len(),
             2,
-            "the old suspicion is gone, the old state is not"
+            "a Suspect accusation expires before a Down one"
         );
         assert!(
             !suspicion.expire(at(11), Incarnation(2)),

@@ -9,7 +9,7 @@
 )]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Switches {
-    /// Whether Lifeguard's local health applies: timeouts stretch, and a member reports no failures
+    /// Whether Lifeguard's local health applies: timeouts grow, and a member reports no failures
     /// if it is degraded, receives no packets, or alone fails to reach most of its subjects.
     pub local_health: bool,
     /// Whether declaring a member down takes several accusers. If not, one is enough.

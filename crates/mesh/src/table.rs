@@ -18,29 +18,30 @@ use swimlet_protocol::{
 };
 
 use crate::constants::{LOOKOUTS_MAX, MEMBERS_MAX, OBSERVERS};
-use crate::names::{Commons, Directory, Id};
-use crate::rings::{Reach, Rings};
+use crate::key_index::{Commons, Directory, Id};
+use crate::rings::{Neighborhood, Rings};
 use crate::stats::Stats;
 use addresses::Addresses;
-use entry::{Aside, Beside, Entry};
+use entry::{Entry, Extra, ExtraKind};
 
 pub use entry::Member;
 pub use roster::Roster;
 
-/// The table. Holds at most [`MEMBERS_MAX`] members, each name once, and knows who of
-/// them, and whether its owner, has a place on the rings.
+/// Holds at most [`MEMBERS_MAX`] members, one per key. It also tracks which members are on the
+/// rings, including its owner, the local member.
 #[derive(Debug)]
 pub(crate) struct Table {
     directory: Directory,
     rings: Rings,
-    /// By id.
+    /// Indexed by ID.
     members: Vec<Option<Entry>>,
-    /// What few members have: those that were linked to us, or are hinted at.
-    asides: Few<Id, Aside>,
+    /// Rarely set fields, for members that have had a link to the owner or an unconfirmed
+    /// generation.
+    extras: Few<Id, Extra>,
     len: usize,
-    /// How many are held to be what.
+    /// The number of members in each state.
     states: [usize; STATES],
-    /// Who is down or left, and since when.
+    /// The members that are Down or Left, and since when.
     gone: BTreeMap<MemberKey, Moment>,
     addresses: Addresses,
     aggregators: Vec<MemberKey>,
@@ -48,26 +49,26 @@ pub(crate) struct Table {
     digest: u64,
 }
 
-/// Zones that are shared between records; more stay unshared. No provider has
-/// as many in a region, and a cluster spans few regions.
+/// The maximum number of interned zones; further ones are not deduplicated. No provider has this
+/// many in a region, and a cluster spans few regions.
 const ZONES_MAX: usize = 64;
-/// So many things a member can be held to be.
+/// The number of [`MemberState`] variants.
 const STATES: usize = MemberState::Left as usize + 1;
 
 impl Table {
-    /// An empty table, on whose rings its owner has a place.
+    /// Creates a table with no members, and only `owner` on the rings.
     pub(crate) fn new(owner: MemberKey, commons: Option<Commons>, secret: u64) -> Self {
-        let mut table = Self::of_nobody(commons, secret);
-        table.place(owner);
+        let mut table = Self::empty(commons, secret);
+        table.add_to_rings(owner);
         table
     }
 
-    fn of_nobody(commons: Option<Commons>, secret: u64) -> Self {
+    fn empty(commons: Option<Commons>, secret: u64) -> Self {
         Self {
             directory: Directory::new(commons, secret),
             rings: Rings::default(),
             members: Vec::new(),
-            asides: Few::new(),
+            extras: Few::new(),
             len: 0,
             states: [0; STATES],
             gone: BTreeMap::new(),
@@ -82,22 +83,26 @@ impl Table {
         self.len
     }
 
-    /// Members that are held to be that.
     pub(crate) const fn count(&self, state: MemberState) -> usize {
         self.states[state as usize]
     }
 
-    /// Members that are not gone.
-    pub(crate) fn active(&self) -> usize {
+    /// Returns the number of members that are Alive or Suspect.
+    pub(crate) fn live_count(&self) -> usize {
         self.len - self.gone.len()
     }
 
     pub(crate) fn member(&self, key: MemberKey) -> Option<Member> {
-        self.by_id(self.directory.names().id(key)?)
+        self.by_id(self.directory.index().id(key)?)
     }
 
     /// Returns whether a member is known in this generation, and otherwise counts a dropped message.
-    pub(crate) fn knows(&self, key: MemberKey, generation: Generation, stats: &mut Stats) -> bool {
+    pub(crate) fn check_generation(
+        &self,
+        key: MemberKey,
+        generation: Generation,
+        stats: &mut Stats,
+    ) -> bool {
         match self.record(key) {
             None => stats.dropped_unknown += 1,
             Some(record) if record.generation != generation => stats.dropped_generation += 1,
@@ -106,20 +111,20 @@ impl Table {
         false
     }
 
-    /// Like [`Self::knows`], but returns the member.
-    pub(crate) fn member_in(
+    /// Like [`Self::check_generation`], but returns the member.
+    pub(crate) fn member_in_generation(
         &self,
         key: MemberKey,
         generation: Generation,
         stats: &mut Stats,
     ) -> Option<Member> {
-        self.knows(key, generation, stats)
+        self.check_generation(key, generation, stats)
             .then(|| self.member(key))?
     }
 
     /// Returns the number of members that are not gone, including the table's owner.
     pub(crate) fn mesh_size(&self) -> usize {
-        self.active() + 1
+        self.live_count() + 1
     }
 
     /// Returns how many times less often than in a small mesh each member searches for lost ones.
@@ -135,7 +140,6 @@ impl Table {
         self.aggregators.iter().any(alive)
     }
 
-    /// Whether nobody can be added.
     pub(crate) const fn is_full(&self) -> bool {
         self.len >= MEMBERS_MAX
     }
@@ -144,13 +148,11 @@ impl Table {
         self.entry(key).is_some()
     }
 
-    /// What a member is held to be.
     pub(crate) fn state(&self, key: MemberKey) -> Option<MemberState> {
         self.entry(key).map(|entry| entry.state)
     }
 
-    /// Its generation, its incarnation and what it is held to be.
-    pub(crate) fn standing(
+    pub(crate) fn version_and_state(
         &self,
         key: MemberKey,
     ) -> Option<(Generation, Incarnation, MemberState)> {
@@ -158,8 +160,9 @@ impl Table {
         Some((entry.record.generation, entry.incarnation, entry.state))
     }
 
-    /// Whether this start of a member is known, at this incarnation or a higher one.
-    pub(crate) fn holds(
+    /// Returns whether the table already has this generation of the member, at incarnation `at` or
+    /// higher.
+    pub(crate) fn has_record(
         &self,
         key: MemberKey,
         record: &Arc<MemberRecord>,
@@ -175,124 +178,126 @@ impl Table {
         })
     }
 
-    /// Whether the member confirmed over this link, or a later one, what is known of it, and
-    /// nobody hints at anything else.
-    pub(crate) fn is_settled(&self, key: MemberKey, link: u32) -> bool {
-        self.entry(key)
-            .is_none_or(|entry| link <= entry.confirmed_by && entry.beside != Beside::Hint)
+    /// Returns whether the member confirmed its record over this link or a later one, and no newer
+    /// generation awaits confirmation. It is also true for an unknown member.
+    pub(crate) fn is_confirmed_over(&self, key: MemberKey, link: u32) -> bool {
+        self.entry(key).is_none_or(|entry| {
+            link <= entry.confirmed_by && entry.extra_kind != ExtraKind::WithHint
+        })
     }
 
-    /// What a member says of itself.
     pub(crate) fn record(&self, key: MemberKey) -> Option<&Arc<MemberRecord>> {
         self.entry(key).map(|entry| &entry.record)
     }
 
-    /// A record as it is to be kept: once for all tables of this process.
+    /// Deduplicates a record across all tables that share a [`Commons`].
     pub(crate) fn share(&self, key: MemberKey, record: Arc<MemberRecord>) -> Arc<MemberRecord> {
         self.directory.share(key, record)
     }
 
-    /// Everybody, in the order of their keys.
+    /// Returns all members, in key order.
     pub(crate) fn members(&self) -> impl Iterator<Item = Member> {
         self.members_with(|_| true)
     }
 
-    /// Those with such keys, in the same order. The others are not looked at.
+    /// Returns the members whose keys match `wanted`, in key order, without reading the other
+    /// entries.
     pub(crate) fn members_with(
         &self,
         wanted: impl Fn(MemberKey) -> bool,
     ) -> impl Iterator<Item = Member> {
-        let names = self.directory.names();
-        let sorted = names.sorted().iter();
+        let index = self.directory.index();
+        let sorted = index.sorted().iter();
         sorted
-            .filter(move |&&id| wanted(names.key(id)))
+            .filter(move |&&id| wanted(index.key(id)))
             .filter_map(|&id| self.by_id(id))
     }
 
-    /// One of those that are not gone and that `free` lets pass, each as likely as the others.
+    /// Picks uniformly at random a member that is not gone and matches `filter`.
     pub(crate) fn sample(
         &self,
         rng: &mut impl rand::Rng,
-        free: impl Fn(MemberKey) -> bool,
+        filter: impl Fn(MemberKey) -> bool,
     ) -> Option<MemberKey> {
         use rand::RngExt;
         use rand::seq::IteratorRandom;
-        let names = self.directory.names();
-        let fits = |id: Id| {
+        let index = self.directory.index();
+        let eligible = |id: Id| {
             let entry = self.members.get(id.index())?.as_ref()?;
-            let key = names.key(id);
-            (!entry.state.is_gone() && free(key)).then_some(key)
+            let key = index.key(id);
+            (!entry.state.is_gone() && filter(key)).then_some(key)
         };
-        // Nearly all of a large mesh fit: looking at everybody is for the rest.
+        // In a large mesh nearly all members match, so rejection sampling usually avoids a full
+        // scan.
         for _ in 0..SAMPLE_TRIES {
-            let at = rng.random_range(0..names.sorted().len().max(1));
-            let drawn = names.sorted().get(at).and_then(|&id| fits(id));
+            let at = rng.random_range(0..index.sorted().len().max(1));
+            let drawn = index.sorted().get(at).and_then(|&id| eligible(id));
             if drawn.is_some() {
                 return drawn;
             }
         }
-        let all = names.sorted().iter().filter_map(|&id| fits(id));
+        let all = index.sorted().iter().filter_map(|&id| eligible(id));
         all.choose(rng)
     }
 
-    /// The aggregators that are not gone, in the order of their keys.
+    /// Returns the aggregators that are not gone, in key order.
     pub(crate) fn aggregators(&self) -> &[MemberKey] {
         &self.aggregators
     }
 
-    /// Who is gone, and since when.
+    /// Returns the members that are Down or Left, and since when.
     pub(crate) fn gone(&self) -> impl Iterator<Item = (MemberKey, Moment)> {
         self.gone.iter().map(|(&key, &since)| (key, since))
     }
 
-    /// Who is gone and said to be back elsewhere, in the order of their keys. Looks at those
-    /// alone of whom more is known than their record: after a mass failure many are gone.
+    /// Returns the gone members for which a peer reported a newer generation, in key order. It
+    /// scans the extras rather than the gone members, which are many after a mass failure.
     pub(crate) fn hinted(&self) -> Vec<MemberKey> {
-        let names = self.directory.names();
-        let hinted = self.asides.iter().filter(|(_, aside)| aside.hint.is_some());
-        let mut keys: Vec<_> = hinted.map(|(&id, _)| names.key(id)).collect();
+        let index = self.directory.index();
+        let hinted = self.extras.iter().filter(|(_, extra)| extra.hint.is_some());
+        let mut keys: Vec<_> = hinted.map(|(&id, _)| index.key(id)).collect();
         keys.retain(|key| self.gone.contains_key(key));
         keys.sort_unstable();
         keys
     }
 
-    /// The XOR over the members' digests.
+    /// Returns the XOR of the members' digests.
     pub(crate) const fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// The digest of each range of keys, by [`range_of`].
+    /// Returns the digest of each key range, indexed by [`range_of`].
     pub(crate) fn ranges(&self) -> [u64; SYNC_RANGES] {
         let mut ranges = [0; SYNC_RANGES];
-        let names = self.directory.names();
-        for &id in names.sorted() {
+        let index = self.directory.index();
+        for &id in index.sorted() {
             if let Some(Some(entry)) = self.members.get(id.index()) {
-                let key = names.key(id);
+                let key = index.key(id);
                 ranges[range_of(key)] ^= entry.digest(key);
             }
         }
         ranges
     }
 
-    /// Gives a member, or the table's owner, its place on the rings. `false` if it had it.
-    pub(crate) fn place(&mut self, key: MemberKey) -> bool {
-        let id = self.directory.enter(key);
+    /// Adds a member or the owner to the rings. Returns `false` if it was already on them.
+    pub(crate) fn add_to_rings(&mut self, key: MemberKey) -> bool {
+        let id = self.directory.intern(key);
         self.rings.insert(id)
     }
 
-    /// Takes a member's place on the rings away. `false` if it had none.
-    pub(crate) fn displace(&mut self, key: MemberKey) -> bool {
-        let Some(id) = self.directory.names().id(key) else {
+    /// Removes a member from the rings. Returns `false` if it was not on them.
+    pub(crate) fn remove_from_rings(&mut self, key: MemberKey) -> bool {
+        let Some(id) = self.directory.index().id(key) else {
             return false;
         };
-        let had = self.rings.remove(id);
-        self.leave_if_unknown(key);
-        had
+        let removed = self.rings.remove(id);
+        self.release_if_unused(key);
+        removed
     }
 
-    /// Who watches `subject`, gone or not; see [`Rings::observers_of`].
+    /// Returns the observers of `subject`, including gone ones; see [`Rings::observers_of`].
     pub(crate) fn observers_of(&self, subject: MemberKey) -> Vec<MemberKey> {
-        self.rings.observers_of(self.directory.names(), subject)
+        self.rings.observers_of(self.directory.index(), subject)
     }
 
     /// Returns the observers of `subject` that are not gone, in key order. `owner` counts as live.
@@ -303,48 +308,49 @@ impl Table {
         observers
     }
 
-    /// How many watch a member and are not gone, if that shows without looking for them.
+    /// Returns the number of live observers that every member has, or `None` if it takes a ring
+    /// lookup.
     pub(crate) fn observer_count(&self) -> Option<usize> {
-        // All that have a place are there: the member itself, and the others.
+        // The count is uniform if the rings hold only the owner and live members.
         let all = self.gone.is_empty() && self.rings.len() == self.len + 1;
         all.then(|| self.len.min(OBSERVERS))
     }
 
-    /// Whom `observer` watches, gone or not.
+    /// Returns the subjects of `observer`, including gone ones.
     pub(crate) fn subjects_of(&self, observer: MemberKey) -> Vec<MemberKey> {
-        self.rings.subjects_of(self.directory.names(), observer)
+        self.rings.subjects_of(self.directory.index(), observer)
     }
 
-    /// Where those stand who watch `member` and whom it watches.
-    pub(crate) fn reach_of(&self, member: MemberKey) -> Reach {
-        self.rings.reach_of(self.directory.names(), member)
+    /// Returns the ring segments that contain the observers and subjects of `member`.
+    pub(crate) fn neighborhood_of(&self, member: MemberKey) -> Neighborhood {
+        self.rings.neighborhood_of(self.directory.index(), member)
     }
 
-    /// Changes a member through `change`, keeping digest and indexes right.
+    /// Applies `change` to a member, and updates the digest and the indexes.
     pub(crate) fn update<R>(
         &mut self,
         key: MemberKey,
         change: impl FnOnce(&mut Member) -> R,
     ) -> Option<R> {
-        let id = self.directory.names().id(key)?;
+        let id = self.directory.index().id(key)?;
         let slot = self.members.get_mut(id.index())?;
         let entry = slot.take()?;
-        let (digested, before) = (entry.digest(key), entry.state);
-        // Taken out of its place, which it will mostly need again.
-        let aside = self.asides.get_mut(&id).filter(|_| entry.has_aside());
-        let had_aside = aside.is_some();
-        let aside = aside.map(std::mem::take).unwrap_or_default();
-        let mut member = Member::join(key, entry, aside);
+        let (old_digest, before) = (entry.digest(key), entry.state);
+        // Leave the map entry in place, because it is usually needed again.
+        let extra = self.extras.get_mut(&id).filter(|_| entry.has_extra());
+        let had_extra = extra.is_some();
+        let extra = extra.map(std::mem::take).unwrap_or_default();
+        let mut member = Member::from_parts(key, entry, extra);
         let result = change(&mut member);
-        let (entry, aside) = member.split();
-        self.digest ^= digested ^ entry.digest(key);
+        let (entry, extra) = member.into_parts();
+        self.digest ^= old_digest ^ entry.digest(key);
         let (after, since) = (entry.state, entry.since);
         self.states[before as usize] -= 1;
         self.states[after as usize] += 1;
-        if entry.has_aside() {
-            self.asides.insert(id, aside);
-        } else if had_aside {
-            self.asides.remove(&id);
+        if entry.has_extra() {
+            self.extras.insert(id, extra);
+        } else if had_extra {
+            self.extras.remove(&id);
         }
         *slot = Some(entry);
         if after.is_gone() {
@@ -358,43 +364,45 @@ impl Table {
         Some(result)
     }
 
-    /// A member was heard: as [`Table::update`], and cheaper.
-    pub(crate) fn hear(&mut self, key: MemberKey, now: Moment) {
-        if let Some(id) = self.directory.names().id(key)
+    /// Sets when a packet last arrived from the member. It is cheaper than [`Table::update`].
+    pub(crate) fn record_heard(&mut self, key: MemberKey, now: Moment) {
+        if let Some(id) = self.directory.index().id(key)
             && let Some(Some(entry)) = self.members.get_mut(id.index())
         {
             entry.heard = now;
         }
     }
 
-    /// A member answered over a link of ours: as [`Table::update`], and cheaper.
-    pub(crate) fn note_contact(&mut self, key: MemberKey, now: Moment) {
-        if let Some(id) = self.directory.names().id(key)
+    /// Sets when the member last answered a probe. It is cheaper than [`Table::update`].
+    pub(crate) fn record_contact(&mut self, key: MemberKey, now: Moment) {
+        if let Some(id) = self.directory.index().id(key)
             && let Some(Some(entry)) = self.members.get_mut(id.index())
         {
-            if entry.beside == Beside::Nothing {
-                entry.beside = Beside::Something;
+            if entry.extra_kind == ExtraKind::Absent {
+                entry.extra_kind = ExtraKind::WithoutHint;
             }
-            let aside = self.asides.get_or_insert_with(id, Aside::default);
-            aside.last_contact = Some(now);
+            let extra = self.extras.get_or_insert_with(id, Extra::default);
+            extra.last_contact = Some(now);
         }
     }
 
-    /// Adds a member that is not in the table. `false` if the table [is full](Table::is_full).
+    /// Adds a member that is not in the table. Returns `false` if the table [is
+    /// full](Table::is_full).
     pub(crate) fn insert(&mut self, member: Member) -> bool {
         if self.is_full() {
             return false;
         }
         let key = member.key;
-        let (mut entry, aside) = member.split();
-        // Whose record is shared already, its zone is too.
+        let (mut entry, extra) = member.into_parts();
+        // A record that is already shared has a shared zone too.
         if let Some(record) = Arc::get_mut(&mut entry.record) {
-            record.zone = self.intern(std::mem::take(&mut record.zone));
+            record.zone = self.intern_zone(std::mem::take(&mut record.zone));
         }
-        let id = self.directory.enter(key);
+        let id = self.directory.intern(key);
         if id.index() >= self.members.len() {
-            // Half of a doubled table would stay empty, in each of thousands.
-            let (len, end) = (self.members.len(), self.directory.names().end());
+            // Grow by an eighth. Doubling would waste up to half of each of a simulation's
+            // thousands of tables.
+            let (len, end) = (self.members.len(), self.directory.index().end());
             if end > self.members.capacity() {
                 self.members.reserve_exact(end.max(len + len / 8) - len);
             }
@@ -402,8 +410,8 @@ impl Table {
         }
         self.digest ^= entry.digest(key);
         self.states[entry.state as usize] += 1;
-        if entry.has_aside() {
-            self.asides.insert(id, aside);
+        if entry.has_extra() {
+            self.extras.insert(id, extra);
         }
         self.members[id.index()] = Some(entry);
         self.len += 1;
@@ -411,9 +419,9 @@ impl Table {
         true
     }
 
-    /// Forgets a member, which keeps its place on the rings.
+    /// Removes a member from the table, but not from the rings.
     pub(crate) fn remove(&mut self, key: MemberKey) -> Option<Member> {
-        let id = self.directory.names().id(key)?;
+        let id = self.directory.index().id(key)?;
         let entry = self.members.get_mut(id.index())?.take()?;
         self.len -= 1;
         self.states[entry.state as usize] -= 1;
@@ -423,12 +431,12 @@ impl Table {
         for address in entry.record.addresses.iter() {
             self.addresses.release(id, address);
         }
-        let aside = self.asides.remove(&id).unwrap_or_default();
-        self.leave_if_unknown(key);
-        Some(Member::join(key, entry, aside))
+        let extra = self.extras.remove(&id).unwrap_or_default();
+        self.release_if_unused(key);
+        Some(Member::from_parts(key, entry, extra))
     }
 
-    /// The member that has been gone longest.
+    /// Returns the member that has been gone longest.
     pub(crate) fn longest_gone(&self) -> Option<MemberKey> {
         self.gone
             .iter()
@@ -436,15 +444,15 @@ impl Table {
             .map(|(&key, _)| key)
     }
 
-    /// Takes note of the addresses a member's record claims; gives back those that belonged
-    /// to others, with their owners. At most four per member are kept.
+    /// Moves a member's address claims from `old` to `new`, at most four. Returns the addresses
+    /// that another member had claimed, each with that member.
     pub(crate) fn claim_addresses(
         &mut self,
         key: MemberKey,
         old: &[SocketAddr],
         new: &[SocketAddr],
     ) -> Vec<(SocketAddr, MemberKey)> {
-        let Some(id) = self.directory.names().id(key) else {
+        let Some(id) = self.directory.index().id(key) else {
             return Vec::new();
         };
         for address in old.iter().filter(|address| !new.contains(address)) {
@@ -455,8 +463,8 @@ impl Table {
             let before = self.addresses.claim(id, &address);
             let owner = before.filter(|&before| before != id).and_then(|before| {
                 let entry = self.members.get(before.index())?.as_ref()?;
-                let is_it = entry.record.addresses.contains(&address);
-                is_it.then(|| self.directory.names().key(before))
+                let is_same_address = entry.record.addresses.contains(&address);
+                is_same_address.then(|| self.directory.index().key(before))
             });
             conflicts.extend(owner.map(|owner| (address, owner)));
         }
@@ -464,33 +472,33 @@ impl Table {
     }
 
     fn entry(&self, key: MemberKey) -> Option<&Entry> {
-        let id = self.directory.names().id(key)?;
+        let id = self.directory.index().id(key)?;
         self.members.get(id.index())?.as_ref()
     }
 
     fn by_id(&self, id: Id) -> Option<Member> {
         let entry = self.members.get(id.index())?.as_ref()?;
-        let aside = self.asides.get(&id).filter(|_| entry.has_aside());
+        let extra = self.extras.get(&id).filter(|_| entry.has_extra());
         Some(Member {
-            key: self.directory.names().key(id),
+            key: self.directory.index().key(id),
             record: Arc::clone(&entry.record),
             incarnation: entry.incarnation,
             state: entry.state,
             since: entry.since,
             heard: entry.heard,
-            last_contact: aside.and_then(|aside| aside.last_contact),
-            seen_at: aside.and_then(|aside| aside.seen_at),
-            hint: aside.and_then(|aside| aside.hint.clone()),
-            overruled: aside.and_then(|aside| aside.overruled),
+            last_contact: extra.and_then(|extra| extra.last_contact),
+            seen_at: extra.and_then(|extra| extra.seen_at),
+            hint: extra.and_then(|extra| extra.hint.clone()),
+            overruled: extra.and_then(|extra| extra.overruled),
             confirmed_by: entry.confirmed_by,
         })
     }
 
-    /// Lets go of a name that is neither in the table nor on the rings.
-    fn leave_if_unknown(&mut self, key: MemberKey) {
-        let id = self.directory.names().id(key);
-        if id.is_some_and(|id| !self.rings.has(id)) && !self.contains(key) {
-            self.directory.leave(key);
+    /// Frees the ID of a key that is neither in the table nor on the rings.
+    fn release_if_unused(&mut self, key: MemberKey) {
+        let id = self.directory.index().id(key);
+        if id.is_some_and(|id| !self.rings.contains(id)) && !self.contains(key) {
+            self.directory.release(key);
         }
     }
 
@@ -507,7 +515,7 @@ impl Table {
         }
     }
 
-    fn intern(&mut self, zone: Zone) -> Zone {
+    fn intern_zone(&mut self, zone: Zone) -> Zone {
         if let Some(known) = self.zones.iter().find(|&known| *known == zone) {
             return known.clone();
         }
@@ -518,8 +526,8 @@ impl Table {
     }
 }
 
-/// Draws before everybody is looked at: where half of the members fit, none of so many
-/// does once in 65,536.
+/// The number of random draws before [`Table::sample`] falls back to a full scan. If half of the
+/// members match, all draws fail once in 65,536 calls.
 const SAMPLE_TRIES: u32 = 16;
 
 #[cfg(test)]

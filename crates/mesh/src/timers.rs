@@ -69,7 +69,7 @@ impl Timers {
     /// Sets the timer, or moves it.
     pub(crate) fn set(&mut self, timer: Timer, at: Moment) {
         match self.find(timer) {
-            Some(place) => self.set[place].0 = at,
+            Some(index) => self.set[index].0 = at,
             None => self.set.push((at, timer)),
         }
         if self.next.is_some_and(|(_, next)| next == timer) {
@@ -81,7 +81,7 @@ impl Timers {
 
     /// Sets the timer unless it is due earlier already.
     pub(crate) fn set_by(&mut self, timer: Timer, at: Moment) {
-        let due = self.find(timer).map(|place| self.set[place].0);
+        let due = self.find(timer).map(|index| self.set[index].0);
         if due.is_none_or(|due| at < due) {
             self.set(timer, at);
         }
@@ -89,8 +89,8 @@ impl Timers {
 
     /// Removes the timer.
     pub(crate) fn cancel(&mut self, timer: Timer) {
-        if let Some(place) = self.find(timer) {
-            self.set.swap_remove(place);
+        if let Some(index) = self.find(timer) {
+            self.set.swap_remove(index);
             if self.next.is_some_and(|(_, next)| next == timer) {
                 self.next = self.set.iter().min().copied();
             }

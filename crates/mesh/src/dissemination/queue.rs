@@ -12,7 +12,7 @@ use swimlet_protocol::codec::encoded_len;
 use swimlet_protocol::frame::{NEWS_MAX, News, Update};
 
 use crate::constants::{GOSSIP_CONTACTS, NEWS_BYTES, NEWS_QUEUE_MAX};
-use crate::names::KeyHash;
+use crate::key_index::KeyHash;
 
 /// Holds at most [`NEWS_QUEUE_MAX`] updates.
 #[derive(Debug, Default)]
@@ -41,14 +41,14 @@ struct Contacts(u64);
 
 impl Contacts {
     /// Adds a neighbor, and returns whether it is new.
-    const fn note(&mut self, peer: MemberKey) -> bool {
+    const fn insert(&mut self, peer: MemberKey) -> bool {
         let bit = 1 << (peer.0 % 64);
         let new = self.0 & bit == 0;
         self.0 |= bit;
         new
     }
 
-    const fn has(self, peer: MemberKey) -> bool {
+    const fn contains(self, peer: MemberKey) -> bool {
         self.0 & (1 << (peer.0 % 64)) != 0
     }
 
@@ -86,13 +86,13 @@ impl GossipQueue {
             self.drop_oldest();
         }
         if bytes > NEWS_BYTES {
-            // No frame could carry it; anti-entropy does.
+            // The update fits no frame, so anti-entropy has to deliver it.
             self.dropped += 1;
             return;
         }
         let mut contacts = Contacts::default();
         if let Some(source) = source {
-            contacts.note(source);
+            contacts.insert(source);
         }
         self.positions.insert(about, self.end());
         self.log.push_back(Some(Item {
@@ -109,7 +109,7 @@ impl GossipQueue {
         let Some(item) = self.item(about).filter(|item| item.update == *update) else {
             return;
         };
-        item.contacts.note(from);
+        item.contacts.insert(from);
         if item.contacts.are_enough() {
             self.remove(about);
         }
@@ -123,23 +123,23 @@ impl GossipQueue {
         bytes: usize,
         first: Option<Update>,
     ) -> News {
-        let mut news = News::new();
-        let mut left = bytes;
+        let mut updates = News::new();
+        let mut bytes_left = bytes;
         if let Some(update) = first {
-            left = left.saturating_sub(encoded_len(&update));
-            // A list with room for one takes it.
-            let _ = news.push(update);
+            bytes_left = bytes_left.saturating_sub(encoded_len(&update));
+            // The list is empty, so this cannot fail.
+            let _ = updates.push(update);
         }
         let mut at = self.first.max(*position);
         while let Some(entry) = self.log.get_mut(index(self.first, at)) {
-            if let Some(item) = entry.as_mut().filter(|item| !item.contacts.has(peer)) {
-                if item.bytes > left || news.len() >= NEWS_MAX {
+            if let Some(item) = entry.as_mut().filter(|item| !item.contacts.contains(peer)) {
+                if item.bytes > bytes_left || updates.len() >= NEWS_MAX {
                     break;
                 }
-                left -= item.bytes;
-                item.contacts.note(peer);
-                // The list was seen to have room.
-                let _ = news.push(item.update.clone());
+                bytes_left -= item.bytes;
+                item.contacts.insert(peer);
+                // The check above ensures room.
+                let _ = updates.push(item.update.clone());
                 if item.contacts.are_enough() {
                     self.positions.remove(&item.about);
                     *entry = None;
@@ -149,7 +149,7 @@ impl GossipQueue {
         }
         *position = at;
         self.trim();
-        news
+        updates
     }
 
     /// Returns whether the log continues after that position.
@@ -239,15 +239,15 @@ pub(super) mod tests {
         queue.push(MemberKey(subject), update(subject, incarnation), None);
     }
 
-    /// What a peer gets that was told nothing before.
+    /// Returns the updates for a peer that has not been sent any yet.
     fn first_take(queue: &mut GossipQueue, peer: u64) -> Vec<Update> {
         let mut position = 0;
-        let news = queue.take(MemberKey(peer), &mut position, NEWS_BYTES, None);
-        news.into_vec()
+        let updates = queue.take(MemberKey(peer), &mut position, NEWS_BYTES, None);
+        updates.into_vec()
     }
 
     #[test]
-    fn each_neighbour_hears_the_newest_once_until_enough_have_it() {
+    fn newest_update_is_sent_once_per_neighbor_until_enough_have_it() {
         let mut queue = GossipQueue::default();
         push(&mut queue, 1, 0);
         push(&mut queue, 1, 7);
@@ -261,16 +261,20 @@ pub(super) mod tests {
         }
         assert_eq!(queue.len(), 0);
         push(&mut queue, 1, 8);
-        assert_eq!(*take(&mut queue), [update(1, 8)], "it is news again");
+        assert_eq!(*take(&mut queue), [update(1, 8)], "a newer update is sent");
     }
 
     #[test]
-    fn whoever_told_us_is_not_told_and_counts() {
+    fn sender_of_an_update_is_skipped_and_counts_as_having_it() {
         let mut queue = GossipQueue::default();
         queue.push(MemberKey(1), update(1, 7), Some(MemberKey(0)));
         assert!(first_take(&mut queue, 0).is_empty());
         queue.on_received(MemberKey(2), MemberKey(1), &update(1, 6));
-        assert_eq!(first_take(&mut queue, 2), [update(1, 7)], "it knew less");
+        assert_eq!(
+            first_take(&mut queue, 2),
+            [update(1, 7)],
+            "it sent an older one"
+        );
         for peer in 3..=u64::from(GOSSIP_CONTACTS) {
             assert_eq!(queue.len(), 1, "{peer}");
             queue.on_received(MemberKey(peer), MemberKey(1), &update(1, 7));
@@ -279,18 +283,18 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_all_links_were_offered_is_given_up() {
+    fn updates_offered_to_all_links_are_discarded() {
         let mut queue = GossipQueue::default();
         push(&mut queue, 1, 0);
         push(&mut queue, 2, 0);
         let mut position = 0;
         let len = encoded_len(&update(1, 0));
-        let news = queue.take(MemberKey(9), &mut position, len, None);
-        assert_eq!(*news, [update(1, 0)], "no more fits");
+        let updates = queue.take(MemberKey(9), &mut position, len, None);
+        assert_eq!(*updates, [update(1, 0)], "no more fits");
         queue.discard_before(position);
         assert_eq!((queue.len(), queue.has_more(position)), (1, true));
-        let news = queue.take(MemberKey(9), &mut position, len, None);
-        assert_eq!(*news, [update(2, 0)]);
+        let updates = queue.take(MemberKey(9), &mut position, len, None);
+        assert_eq!(*updates, [update(2, 0)]);
         queue.discard_before(position);
         assert_eq!((queue.len(), queue.has_more(position)), (0, false));
         assert_eq!((queue.log.capacity(), queue.positions.capacity()), (0, 0));
@@ -304,13 +308,13 @@ pub(super) mod tests {
         }
         assert_eq!((queue.len(), queue.dropped()), (NEWS_QUEUE_MAX, 10));
         let first = Some(update(1, 0));
-        let news = queue.take(MemberKey(0), &mut 0, NEWS_BYTES, first);
-        assert!(news.len() > 20, "{}", news.len());
-        assert_eq!(news[1], update(10, u16::MAX), "the oldest were dropped");
-        encode_frame(&Frame::Gossip(news)).unwrap();
+        let updates = queue.take(MemberKey(0), &mut 0, NEWS_BYTES, first);
+        assert!(updates.len() > 20, "{}", updates.len());
+        assert_eq!(updates[1], update(10, u16::MAX), "the oldest were dropped");
+        encode_frame(&Frame::Gossip(updates)).unwrap();
     }
 
-    /// Nobody to send to, and the same news again and again: gaps do not pile up.
+    /// Without links, updates that keep replacing each other must not grow the log without bound.
     #[test]
     fn gaps_are_bounded() {
         let mut queue = GossipQueue::default();
@@ -322,7 +326,7 @@ pub(super) mod tests {
         assert_eq!(
             (queue.len(), queue.dropped()),
             (7, 1),
-            "the oldest had to go"
+            "the oldest was dropped"
         );
         assert_eq!(first_take(&mut queue, 0).len(), 7);
         for i in 0..8 {

@@ -109,7 +109,7 @@ impl Mesh {
         state: MemberState,
         by: MemberKey,
     ) -> Option<Update> {
-        let (generation, incarnation, _) = self.table.standing(key)?;
+        let (generation, incarnation, _) = self.table.version_and_state(key)?;
         Some(Update::Changed {
             subject: key,
             generation,

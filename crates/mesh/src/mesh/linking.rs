@@ -11,7 +11,7 @@ use crate::api::Output;
 use crate::constants::{
     DIAL_YIELD, FAR_REPAIR_DELAY, HINT_TRIES, RANDOM_FAR, RANDOM_INTERVAL, REPAIR_DELAY,
 };
-use crate::prober::Wanted;
+use crate::prober::WantedLink;
 use crate::timers::Timer;
 
 impl Mesh {
@@ -84,7 +84,7 @@ impl Mesh {
         self.rt.timers.set_by(Timer::Repair, retry);
     }
 
-    /// Updates whom this member probes, dials missing links and closes unused ones.
+    /// Recomputes the probe targets, dials missing links and closes unused ones.
     pub(super) fn repair(&mut self, now: Moment) {
         for peer in self.links.expired_dials(now) {
             self.on_dial_failed(now, peer);
@@ -127,7 +127,7 @@ impl Mesh {
     pub(super) fn recheck(&mut self, now: Moment, peer: MemberKey) {
         if self.links.is_up(peer) {
             self.prober
-                .watch_briefly(now, peer, &self.links, &self.table);
+                .add_temporary_target(now, peer, &self.links, &self.table);
             self.send_probe(now, peer);
         } else {
             let health = self.prober.health();
@@ -168,10 +168,10 @@ impl Mesh {
         }
     }
 
-    /// Dials the watched peers, and gone members that are said to be back. Returns whether none
-    /// lacked a link.
+    /// Dials the probe targets, and gone members that are reported to have restarted. Returns
+    /// whether all of them already had a link or a dial in flight.
     fn dial_missing(&mut self, now: Moment) -> bool {
-        let hinted = self.table.hinted().into_iter().map(|peer| Wanted {
+        let hinted = self.table.hinted().into_iter().map(|peer| WantedLink {
             peer,
             answered_before: false,
             since: now.before(DIAL_YIELD),
@@ -180,7 +180,7 @@ impl Mesh {
         let missing: Vec<_> = wanted
             .filter(|it| self.links.is_unconnected(it.peer))
             .collect();
-        for &Wanted {
+        for &WantedLink {
             peer,
             answered_before,
             since,

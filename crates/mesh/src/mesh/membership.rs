@@ -37,20 +37,20 @@ impl Mesh {
         from: MemberKey,
         key: MemberKey,
         record: Arc<MemberRecord>,
-        at: Incarnation,
+        incarnation: Incarnation,
     ) {
         if key == self.key() {
-            self.apply_local_record(now, from, &record, at);
+            self.apply_local_record(now, from, &record, incarnation);
             return;
         }
-        if from != key && self.table.holds(key, &record, at) {
+        if from != key && self.table.has_record(key, &record, incarnation) {
             // While thousands join, nearly all updates are duplicates.
             self.rt.stats.dropped_stale += 1;
             return;
         }
         let record = self.table.share(key, record);
         let Some(member) = self.table.member(key) else {
-            self.add(now, from, key, record, at);
+            self.add(now, from, key, record, incarnation);
             return;
         };
         if member.record.name != record.name || member.record.role != record.role {
@@ -59,16 +59,18 @@ impl Mesh {
             return;
         }
         let known = member.generation();
-        let overruled = member.overruled.is_some_and(|(generation, at)| {
-            generation == record.generation && now.since(at) < OVERRULED_FOR
+        let overruled = member.overruled.is_some_and(|(generation, since)| {
+            generation == record.generation && now.since(since) < OVERRULED_FOR
         });
         match self.source(from, key) {
-            Source::Itself => self.apply_own_record(now, key, record, at),
-            _ if record.generation == known => self.apply_incarnation(now, from, key, at),
+            Source::Itself => self.apply_own_record(now, key, record, incarnation),
+            _ if record.generation == known => self.apply_incarnation(now, from, key, incarnation),
             _ if overruled => self.rt.stats.dropped_stale += 1,
-            Source::Aggregator if !self.is_confirmed(key) => self.replace(now, key, record, at),
+            Source::Aggregator if !self.is_confirmed(key) => {
+                self.replace(now, key, record, incarnation)
+            }
             Source::Aggregator => self.apply_hint(now, key, record),
-            Source::Other => self.apply_generation(now, key, record, at),
+            Source::Other => self.apply_generation(now, key, record, incarnation),
         }
     }
 
@@ -91,7 +93,10 @@ impl Mesh {
             }
             return;
         }
-        if !self.table.knows(subject, generation, &mut self.rt.stats) {
+        if !self
+            .table
+            .check_generation(subject, generation, &mut self.rt.stats)
+        {
             return;
         }
         match (self.source(from, subject), state) {
@@ -122,25 +127,28 @@ impl Mesh {
         now: Moment,
         key: MemberKey,
         generation: Generation,
-        at: Incarnation,
+        incarnation: Incarnation,
     ) -> bool {
         let Some(record) = self.table.record(key) else {
             self.rt.stats.dropped_stranger += 1;
             return false;
         };
         if record.generation == generation {
-            self.confirm(now, key, at);
+            self.confirm(now, key, incarnation);
             return true;
         }
         let mut record = MemberRecord::clone(record);
         record.generation = generation;
-        self.apply_own_record(now, key, Arc::new(record), at);
+        self.apply_own_record(now, key, Arc::new(record), incarnation);
         let record = self.table.record(key);
         record.is_some_and(|record| record.generation == generation)
     }
 
     pub(super) fn on_leave(&mut self, now: Moment, from: MemberKey, leave: Leave) {
-        if self.table.knows(from, leave.generation, &mut self.rt.stats) {
+        if self
+            .table
+            .check_generation(from, leave.generation, &mut self.rt.stats)
+        {
             self.set_state(now, from, MemberState::Left, Some(from));
         }
     }
@@ -169,14 +177,14 @@ impl Mesh {
         now: Moment,
         from: MemberKey,
         record: &MemberRecord,
-        at: Incarnation,
+        incarnation: Incarnation,
     ) {
         if record.generation != self.local.generation() {
             self.rt.stats.dropped_generation += 1;
             self.reintroduce(from);
-        } else if at > self.local.incarnation() {
+        } else if incarnation > self.local.incarnation() {
             // The judge or a lying peer raised the incarnation, so this member overtakes it.
-            self.refute(now, at);
+            self.refute(now, incarnation);
         }
     }
 
@@ -186,9 +194,9 @@ impl Mesh {
         from: MemberKey,
         key: MemberKey,
         record: Arc<MemberRecord>,
-        at: Incarnation,
+        incarnation: Incarnation,
     ) {
-        let mut member = Member::new(key, record, at, now);
+        let mut member = Member::new(key, record, incarnation, now);
         if from == key {
             member.confirmed_by = self.links.number(key).unwrap_or(0);
         }
@@ -210,7 +218,7 @@ impl Mesh {
         now: Moment,
         key: MemberKey,
         record: Arc<MemberRecord>,
-        at: Incarnation,
+        incarnation: Incarnation,
     ) {
         let number = self.links.number(key).unwrap_or(0);
         let Some(member) = self.table.member(key) else {
@@ -219,7 +227,7 @@ impl Mesh {
         let known = member.generation();
         if record.generation > known || (record.generation < known && number > member.confirmed_by)
         {
-            self.replace(now, key, record, at);
+            self.replace(now, key, record, incarnation);
             self.table
                 .update(key, |member| member.confirmed_by = number);
             return;
@@ -231,26 +239,26 @@ impl Mesh {
         if member.record.addresses != record.addresses {
             self.move_addresses(now, key, &record);
         }
-        self.confirm(now, key, at);
+        self.confirm(now, key, incarnation);
     }
 
     /// Applies the incarnation that a member states for itself, in the known generation.
-    fn confirm(&mut self, now: Moment, key: MemberKey, at: Incarnation) {
+    fn confirm(&mut self, now: Moment, key: MemberKey, incarnation: Incarnation) {
         let number = self.links.number(key).unwrap_or(0);
-        let Some((_, held, state)) = self.table.standing(key) else {
+        let Some((_, known, state)) = self.table.version_and_state(key) else {
             return;
         };
-        if !self.table.is_settled(key, number) {
+        if !self.table.is_confirmed_over(key, number) {
             self.table.update(key, |member| {
                 member.confirmed_by = number.max(member.confirmed_by);
                 member.hint = None;
             });
         }
-        if at < held {
+        if incarnation < known {
             // A third party raised it. Gossip cannot be recalled, so the member must overtake it.
             self.notify(key, state);
-        } else if at > held {
-            self.apply_refutation(now, key, at);
+        } else if incarnation > known {
+            self.apply_refutation(now, key, incarnation);
             match state {
                 MemberState::Down => self.set_state(now, key, MemberState::Alive, Some(key)),
                 MemberState::Alive | MemberState::Suspect => {
@@ -263,23 +271,29 @@ impl Mesh {
     }
 
     /// Applies an incarnation from a third party, in the known generation.
-    fn apply_incarnation(&mut self, now: Moment, from: MemberKey, key: MemberKey, at: Incarnation) {
+    fn apply_incarnation(
+        &mut self,
+        now: Moment,
+        from: MemberKey,
+        key: MemberKey,
+        incarnation: Incarnation,
+    ) {
         let Some(member) = self.table.member(key) else {
             return;
         };
         let by_aggregator = self.source(from, key) == Source::Aggregator;
-        let (held, state) = (member.incarnation, member.state);
+        let (known, state) = (member.incarnation, member.state);
         if state == MemberState::Left {
             // A member that left returns only in a new generation.
             self.rt.stats.dropped_stale += 1;
             return;
         }
-        if state == MemberState::Down && by_aggregator && at > held {
-            self.apply_refutation(now, key, at);
+        if state == MemberState::Down && by_aggregator && incarnation > known {
+            self.apply_refutation(now, key, incarnation);
             self.set_state(now, key, MemberState::Alive, Some(from));
             return;
         }
-        let step = at.0.saturating_sub(held.0);
+        let step = incarnation.0.saturating_sub(known.0);
         let harmless = state == MemberState::Alive && !self.suspicions.contains(key);
         let accepted = by_aggregator || (harmless && step <= INCARNATION_STEP_MAX);
         if step == 0 || !accepted {
@@ -287,9 +301,10 @@ impl Mesh {
             return;
         }
         if by_aggregator {
-            self.apply_refutation(now, key, at);
+            self.apply_refutation(now, key, incarnation);
         } else {
-            self.table.update(key, |member| member.incarnation = at);
+            self.table
+                .update(key, |member| member.incarnation = incarnation);
         }
         self.evaluate(now, key);
         if !by_aggregator || self.local.is_aggregator() {
@@ -303,7 +318,7 @@ impl Mesh {
         now: Moment,
         key: MemberKey,
         record: Arc<MemberRecord>,
-        at: Incarnation,
+        incarnation: Incarnation,
     ) {
         let Some(member) = self.table.member(key) else {
             return;
@@ -313,14 +328,14 @@ impl Mesh {
             self.rt.stats.dropped_stale += 1;
         } else if record.generation.0 - known.0 > GENERATION_STEP_MAX {
             self.rt.stats.dropped_generation += 1;
-        } else if self.prober.is_watching(key)
+        } else if self.prober.is_target(key)
             || self.links.is_up(key)
             || self.table.observers_of(key).contains(&self.key())
         {
             // The member itself will soon confirm or contradict it.
             self.apply_hint(now, key, record);
         } else {
-            self.replace(now, key, record, at);
+            self.replace(now, key, record, incarnation);
         }
     }
 
@@ -347,13 +362,13 @@ impl Mesh {
         now: Moment,
         from: MemberKey,
         key: MemberKey,
-        at: Incarnation,
+        incarnation: Incarnation,
         state: MemberState,
     ) {
         let Some(member) = self.table.member(key) else {
             return;
         };
-        if member.is_gone() || at < member.incarnation {
+        if member.is_gone() || incarnation < member.incarnation {
             self.rt.stats.dropped_stale += 1;
             return;
         }
@@ -374,7 +389,7 @@ impl Mesh {
         now: Moment,
         key: MemberKey,
         mut record: Arc<MemberRecord>,
-        at: Incarnation,
+        incarnation: Incarnation,
     ) {
         self.suspicions.remove(key, &mut self.rt.timers);
         let changed = self.table.update(key, |member| {
@@ -384,7 +399,7 @@ impl Mesh {
             }
             let old = std::mem::replace(&mut member.record, record.clone());
             let was = member.state;
-            member.incarnation = at;
+            member.incarnation = incarnation;
             member.state = MemberState::Alive;
             member.since = now;
             member.heard = now;
@@ -404,7 +419,7 @@ impl Mesh {
             // Peers accept a lower generation of a third party only from an aggregator.
             let update = Update::Joined {
                 record,
-                incarnation: at,
+                incarnation,
             };
             self.broadcasts.push(now, key, update, &mut self.rt.timers);
         }
@@ -437,7 +452,7 @@ impl Mesh {
             key,
             record: record.clone(),
         });
-        self.table.place(key);
+        self.table.add_to_rings(key);
         // A returning member may have kept its place on the rings, but is no longer probed.
         self.schedule_repair(now, key);
         self.spread_join(

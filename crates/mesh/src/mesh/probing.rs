@@ -12,7 +12,7 @@ use crate::prober::{IndirectResult, Miss, Requester, Timeout};
 use crate::timers::Timer;
 
 impl Mesh {
-    /// Probes a watched peer, unless a probe is already open.
+    /// Probes a target, unless a probe is already open.
     pub(super) fn probe(&mut self, now: Moment, peer: MemberKey, indirect: bool) {
         let (links, rt) = (&mut self.links, &mut self.rt);
         if self
@@ -24,13 +24,13 @@ impl Mesh {
     }
 
     pub(super) fn send_probe(&mut self, now: Moment, peer: MemberKey) {
-        let Some((target, _, held)) = self.table.standing(peer) else {
+        let Some((generation, _, state)) = self.table.version_and_state(peer) else {
             return;
         };
         let probe = Probe {
             seq: self.prober.on_probe_sent(now, peer, &mut self.rt),
-            target,
-            held,
+            target: generation,
+            held: state,
             digest: self.local.digest(&self.table),
             news: self.updates_for(peer, PIGGYBACK_BYTES),
         };
@@ -39,13 +39,13 @@ impl Mesh {
 
     pub(super) fn on_probe_timeout(&mut self, now: Moment, peer: MemberKey) {
         match self.prober.on_timeout(now, peer, &self.table, &mut self.rt) {
-            Some(Timeout::Late { ask_others }) => {
+            Some(Timeout::Late { request_indirect }) => {
                 self.send_probe(now, peer);
-                if ask_others {
-                    self.ask_others(now, peer);
+                if request_indirect {
+                    self.request_indirect_probes(now, peer);
                 }
                 if self.is_aggregator(peer) {
-                    self.probe_agent_beside(now, peer);
+                    self.probe_colocated_agent(now, peer);
                 }
             }
             Some(Timeout::NeverAnswered { repeatedly: true }) => {
@@ -60,7 +60,7 @@ impl Mesh {
     ///
     /// In a small cluster that aggregator is one of the agent's few observers. Its turn is lost when
     /// the host fails, which would leave the agent unprobed for seconds.
-    fn probe_agent_beside(&mut self, now: Moment, aggregator: MemberKey) {
+    fn probe_colocated_agent(&mut self, now: Moment, aggregator: MemberKey) {
         let Some(host) = self.table.record(aggregator) else {
             return;
         };
@@ -88,8 +88,8 @@ impl Mesh {
             silent: miss.silent,
             in_row: miss.in_row,
         });
-        if miss.ask_others {
-            self.ask_others(now, subject);
+        if miss.request_indirect {
+            self.request_indirect_probes(now, subject);
         }
         if miss.others_reached {
             self.prober.worsen_health();
@@ -136,13 +136,13 @@ impl Mesh {
         if !self.apply_own_generation(now, from, ack.generation, ack.incarnation) {
             return;
         }
-        self.table.note_contact(from, now);
+        self.table.record_contact(from, now);
         let mutual = self.neighbors.observers().contains(&from);
         if let Some(retract) =
             self.prober
                 .on_ack(now, from, &ack, mutual, &self.table, &mut self.rt)
         {
-            self.acquit(now, from);
+            self.clear_suspicion(now, from);
             if retract {
                 self.report(now, from, Finding::Answered, CLAIM_BATCH);
             }
@@ -166,9 +166,14 @@ impl Mesh {
         }
     }
 
-    pub(super) fn ask_others(&mut self, now: Moment, subject: MemberKey) {
-        self.prober
-            .ask_others(now, subject, &mut self.links, &self.table, &mut self.rt);
+    pub(super) fn request_indirect_probes(&mut self, now: Moment, subject: MemberKey) {
+        self.prober.request_indirect_probes(
+            now,
+            subject,
+            &mut self.links,
+            &self.table,
+            &mut self.rt,
+        );
     }
 
     pub(super) fn on_probe_request(

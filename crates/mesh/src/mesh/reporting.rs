@@ -34,8 +34,8 @@ impl Mesh {
         for unreached in self.prober.unreached(now) {
             let subject = unreached.subject;
             // A path that never worked proves nothing against a member that answers others.
-            if !unreached.is_asking {
-                self.ask_others(now, subject);
+            if !unreached.has_pending_requests {
+                self.request_indirect_probes(now, subject);
             }
             if unreached.unvouched_for >= NEVER_REACHED_AFTER + VOUCH_GRACE
                 && let Some(update) = self.state_update(subject, MemberState::Suspect, self.key())
@@ -58,7 +58,7 @@ impl Mesh {
         finding: Finding,
         delay: Duration,
     ) {
-        let Some((generation, ..)) = self.table.standing(subject) else {
+        let Some((generation, ..)) = self.table.version_and_state(subject) else {
             return;
         };
         let claim = Claim {

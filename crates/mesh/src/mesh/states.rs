@@ -27,7 +27,7 @@ impl Mesh {
 
     /// Records that `accuser` misses the subject now, at its current incarnation.
     pub(super) fn suspect(&mut self, now: Moment, accuser: MemberKey, subject: MemberKey) {
-        if let Some((_, incarnation, _)) = self.table.standing(subject) {
+        if let Some((_, incarnation, _)) = self.table.version_and_state(subject) {
             let accusation = Accusation {
                 state: MemberState::Suspect,
                 incarnation,
@@ -39,7 +39,7 @@ impl Mesh {
 
     /// Voids all accusations against a member that answered. One that is Down must also refute
     /// that, so that all members can tell which state is the later one.
-    pub(super) fn acquit(&mut self, now: Moment, subject: MemberKey) {
+    pub(super) fn clear_suspicion(&mut self, now: Moment, subject: MemberKey) {
         self.suspicions.remove(subject, &mut self.rt.timers);
         match self.table.state(subject) {
             Some(MemberState::Suspect) => {
@@ -100,7 +100,7 @@ impl Mesh {
         }
         let Some(member) = self
             .table
-            .member_in(subject, generation, &mut self.rt.stats)
+            .member_in_generation(subject, generation, &mut self.rt.stats)
         else {
             return;
         };
@@ -157,7 +157,7 @@ impl Mesh {
             self.home.on_gone(key);
             self.rt.timers.sweep_soon(now);
         } else if from.is_gone() && to == MemberState::Alive {
-            self.table.place(key);
+            self.table.add_to_rings(key);
             self.links.reset_backoff(key);
         } else {
             return;
@@ -179,7 +179,7 @@ impl Mesh {
                 next = next.min(since + PLACE_KEPT);
             } else if age >= FORGET_AFTER {
                 self.forget(key);
-            } else if self.table.displace(key) {
+            } else if self.table.remove_from_rings(key) {
                 self.neighbors.invalidate();
             }
         }
@@ -188,7 +188,7 @@ impl Mesh {
 
     pub(super) fn forget(&mut self, key: MemberKey) {
         self.table.remove(key);
-        if self.table.displace(key) {
+        if self.table.remove_from_rings(key) {
             self.neighbors.invalidate();
         }
         self.suspicions.remove(key, &mut self.rt.timers);

@@ -8,7 +8,7 @@ use swimlet_protocol::frame::{Finding, ProbeOutcome, ProbeReport, ProbeRequest};
 use swimlet_protocol::{Frame, MemberKey, Moment};
 
 use super::Prober;
-use super::watch::{Requester, Watch};
+use super::target::{Requester, Target};
 use crate::constants::{
     ASK_ALL_FROM, ASK_ALL_MISSES, ASK_GRACE, ASK_LINKS_MIN, CLAIM_AGAIN_BATCH, CLAIM_BATCH,
     ERRANDS_MAX, MISSING_INTERVAL, PROBE_TIMEOUT, REPORT_FRESH,
@@ -36,9 +36,9 @@ pub(crate) struct Accuse {
 }
 
 impl Prober {
-    /// Asks the subject's other observers, and aggregators, to probe it now. An answer that is
-    /// merely late causes no dials, because a handshake costs a hundred probes.
-    pub(crate) fn ask_others(
+    /// Requests indirect probes from the subject's other observers and from aggregators. An ack
+    /// that is only late causes no dials, because a handshake costs as much as a hundred probes.
+    pub(crate) fn request_indirect_probes(
         &mut self,
         now: Moment,
         subject: MemberKey,
@@ -46,7 +46,7 @@ impl Prober {
         table: &Table,
         rt: &mut Runtime,
     ) {
-        let late = self.has(subject, Watch::is_late);
+        let late = self.has(subject, Target::is_late);
         let mut others = table.live_observers_of(subject, self.me);
         for &aggregator in table.aggregators() {
             // Most aggregators would have to dial the subject.
@@ -54,7 +54,8 @@ impl Prober {
                 others.push(aggregator);
             }
         }
-        others.retain(|&key| key != self.me && key != subject && !self.has(key, Watch::is_missing));
+        others
+            .retain(|&key| key != self.me && key != subject && !self.has(key, Target::is_missing));
         let (mut linked, mut unlinked): (Vec<_>, Vec<_>) =
             others.into_iter().partition(|&key| links.is_up(key));
         unlinked.shuffle(&mut rt.rng);
@@ -64,13 +65,17 @@ impl Prober {
             ASK_LINKS_MIN.saturating_sub(linked.len())
         };
         // If it never answered, a policy may block most paths, and any one peer can vouch for it.
-        let asks_all = |watch: &Watch| {
-            !watch.has_answered || (ASK_ALL_FROM..=ASK_ALL_MISSES).contains(&watch.misses)
+        let uses_all_helpers = |target: &Target| {
+            !target.has_answered || (ASK_ALL_FROM..=ASK_ALL_MISSES).contains(&target.misses)
         };
-        if let Some(watch) = self.watches.get(&subject).filter(|watch| !asks_all(watch)) {
+        if let Some(target) = self
+            .targets
+            .get(&subject)
+            .filter(|target| !uses_all_helpers(target))
+        {
             linked.shuffle(&mut rt.rng);
             linked.truncate(ASK_LINKS_MIN);
-            linked.retain(|&peer| !watch.is_missed_by(peer, now));
+            linked.retain(|&peer| !target.is_missed_by(peer, now));
         }
         for peer in unlinked.into_iter().take(dials) {
             if links.dial_paced(now, peer, self.health, table, rt) {
@@ -81,16 +86,16 @@ impl Prober {
             }
         }
         let mut silent = Duration::ZERO;
-        if let Some(watch) = self.watches.get_mut(&subject) {
-            silent = watch.silent(now);
-            watch.asked = linked.iter().copied().collect();
-            watch.asked_count = linked.len();
-            watch.reply_count = 0;
+        if let Some(target) = self.targets.get_mut(&subject) {
+            silent = target.silent(now);
+            target.pending_helpers = linked.iter().copied().collect();
+            target.request_count = linked.len();
+            target.reply_count = 0;
         }
-        let wait = self.health.stretch(PROBE_TIMEOUT) + ASK_GRACE;
+        let wait = self.health.scale(PROBE_TIMEOUT) + ASK_GRACE;
         rt.timers.set(Timer::IndirectTimeout(subject), now + wait);
         for peer in linked {
-            self.ask(peer, subject, silent, rt);
+            self.send_request(peer, subject, silent, rt);
         }
     }
 
@@ -102,13 +107,13 @@ impl Prober {
         rt: &mut Runtime,
     ) {
         for subject in self.deferred_requests.remove(&peer).into_iter().flatten() {
-            if let Some(watch) = self.watches.get_mut(&subject)
-                && (watch.is_late() || watch.is_missing())
+            if let Some(target) = self.targets.get_mut(&subject)
+                && (target.is_late() || target.is_missing())
             {
-                watch.asked.insert(peer);
-                watch.asked_count += 1;
-                let silent = watch.silent(now);
-                self.ask(peer, subject, silent, rt);
+                target.pending_helpers.insert(peer);
+                target.request_count += 1;
+                let silent = target.silent(now);
+                self.send_request(peer, subject, silent, rt);
             }
         }
     }
@@ -124,9 +129,10 @@ impl Prober {
         rt.send(peer, Frame::ProbeRequest(request));
     }
 
-    /// Returns the peers recently asked about a missing subject. Their links are in use.
+    /// Returns the peers that recently got an indirect probe request for an unresponsive subject.
+    /// Their links are in use.
     pub(crate) fn helpers(&self) -> BTreeSet<MemberKey> {
-        self.watches.values().flat_map(Watch::helpers).collect()
+        self.targets.values().flat_map(Target::helpers).collect()
     }
 
     /// Handles a peer's request for an indirect probe. Returns whether it waits for a probe;
@@ -146,12 +152,12 @@ impl Prober {
             seq: request.seq,
         };
         let isolated = self.is_isolated(now, table);
-        if let Some(watch) = self.watches.get_mut(&subject)
-            && watch.is_known_missing(now)
+        if let Some(target) = self.targets.get_mut(&subject)
+            && target.is_known_missing(now)
             && Duration::from_millis(request.silent_ms.into()) > MISSING_INTERVAL
         {
             // Both have missed the subject for a while, so another probe would add nothing.
-            watch.on_report(from, false, now);
+            target.on_report(from, false, now);
             if !isolated {
                 requester.reply(subject, ProbeOutcome::NotReached, rt);
                 return false;
@@ -165,10 +171,10 @@ impl Prober {
         }
         rt.stats.indirect_made += u64::from(queued);
         // The peer's miss corroborates a miss here, but only the peer can make it an accusation.
-        if let Some(watch) = self.watches.get_mut(&subject)
+        if let Some(target) = self.targets.get_mut(&subject)
             && request.silent_ms > 0
         {
-            watch.requested_at = Some(now);
+            target.requested_at = Some(now);
         }
         queued
     }
@@ -183,8 +189,11 @@ impl Prober {
         table: &Table,
         rt: &mut Runtime,
     ) -> bool {
-        let room = self.is_watching(subject) || self.watches.len() < ERRANDS_MAX;
-        let queued = room && self.watch(now, subject, links, table).enqueue(requester);
+        let room = self.is_target(subject) || self.targets.len() < ERRANDS_MAX;
+        let queued = room
+            && self
+                .target_or_insert(now, subject, links, table)
+                .enqueue(requester);
         rt.stats.dropped_busy += u64::from(!queued);
         queued
     }
@@ -197,29 +206,29 @@ impl Prober {
         report: &ProbeReport,
         rt: &mut Runtime,
     ) -> Option<IndirectResult> {
-        let watch = self.watches.get_mut(&report.subject);
-        let Some(watch) = watch.filter(|watch| watch.asked.contains(&from)) else {
+        let target = self.targets.get_mut(&report.subject);
+        let Some(target) = target.filter(|target| target.pending_helpers.contains(&from)) else {
             rt.stats.dropped_unasked += 1;
             return None;
         };
-        watch.asked.remove(&from);
-        watch.reply_count += 1;
-        let was_cleared = watch.is_cleared(now);
+        target.pending_helpers.remove(&from);
+        target.reply_count += 1;
+        let was_cleared = target.is_cleared(now);
         match report.outcome {
             ProbeOutcome::NoStatement => return None,
             ProbeOutcome::Reached => {
-                watch.vouched_at = Some(now);
-                watch.on_report(from, true, now);
+                target.vouched_at = Some(now);
+                target.on_report(from, true, now);
             }
-            ProbeOutcome::NotReached => watch.on_report(from, false, now),
+            ProbeOutcome::NotReached => target.on_report(from, false, now),
         }
-        if !watch.is_cleared(now) {
+        if !target.is_cleared(now) {
             return Some(IndirectResult::NotCleared);
         }
         if was_cleared {
             return None;
         }
-        if watch.is_missing() {
+        if target.is_missing() {
             // Others reached the subject that this member missed.
             self.worsen_health();
         }
@@ -229,11 +238,11 @@ impl Prober {
     /// Handles [`Timer::IndirectTimeout`]. If no peer replied, this member is probably hard to
     /// reach (Lifeguard's missed nacks).
     pub(crate) fn on_indirect_timeout(&mut self, subject: MemberKey) {
-        let Some(watch) = self.watches.get_mut(&subject) else {
+        let Some(target) = self.targets.get_mut(&subject) else {
             return;
         };
-        watch.asked.clear();
-        if watch.asked_count > 1 && watch.reply_count == 0 {
+        target.pending_helpers.clear();
+        if target.request_count > 1 && target.reply_count == 0 {
             self.worsen_health();
         }
     }
@@ -251,36 +260,36 @@ impl Prober {
         table: &Table,
         rt: &mut Runtime,
     ) -> Option<Accuse> {
-        let watch = self.watches.get(&subject)?;
-        let missing = watch.is_subject && watch.has_answered && watch.is_missing();
-        let first = watch.first_unanswered.filter(|_| missing)?;
+        let target = self.targets.get(&subject)?;
+        let missing = target.is_subject && target.has_answered && target.is_missing();
+        let first = target.first_unanswered.filter(|_| missing)?;
         let misses_needed = 2 + u32::from(self.health.score() / 2);
-        let supported = watch.is_corroborated(now) || watch.misses >= misses_needed;
-        if self.switches.indirect_probes && (!supported || watch.is_cleared(now)) {
+        let supported = target.is_corroborated(now) || target.misses >= misses_needed;
+        if self.switches.indirect_probes && (!supported || target.is_cleared(now)) {
             return None;
         }
         // In a mesh of two, no other peer could have sent a packet.
-        let can_tell = self.switches.local_health && table.mesh_size() > 2;
+        let can_detect_isolation = self.switches.local_health && table.mesh_size() > 2;
         let cut_off = self.received_at <= first + PROBE_TIMEOUT;
-        if can_tell && (cut_off || self.misses_most_alone(now, suspicions)) {
+        if can_detect_isolation && (cut_off || self.misses_most_alone(now, suspicions)) {
             rt.stats.misses_withheld += 1;
             return None;
         }
-        let watch = self.watches.get_mut(&subject)?;
+        let target = self.targets.get_mut(&subject)?;
         // Until a peer last reached the subject, only this member's path had failed.
-        let silent_since = watch.vouched_at.map_or(first, |at| at.max(first));
+        let silent_since = target.vouched_at.map_or(first, |at| at.max(first));
         let finding = Finding::Missed {
             silent_ms: millis(now.since(silent_since)),
-            indirect: watch.missed_indirect,
+            indirect: target.missed_indirect,
         };
-        let delay = if watch.reported {
+        let delay = if target.reported {
             CLAIM_AGAIN_BATCH
         } else {
             CLAIM_BATCH
         };
         // Each miss is reported once, however many observers confirm it.
-        let is_new = !watch.reported || watch.reported_misses != watch.misses;
-        (watch.reported, watch.reported_misses) = (true, watch.misses);
+        let is_new = !target.reported || target.reported_misses != target.misses;
+        (target.reported, target.reported_misses) = (true, target.misses);
         Some(Accuse {
             report: is_new.then_some((finding, delay)),
         })
@@ -288,16 +297,25 @@ impl Prober {
 
     /// Returns the accused subjects, and lets their current misses be reported again.
     pub(crate) fn reset_reported(&mut self) -> Vec<MemberKey> {
-        let accused = self.watches.iter_mut().filter(|(_, watch)| watch.reported);
+        let accused = self
+            .targets
+            .iter_mut()
+            .filter(|(_, target)| target.reported);
         accused
-            .map(|(&subject, watch)| {
-                watch.reported_misses = 0;
+            .map(|(&subject, target)| {
+                target.reported_misses = 0;
                 subject
             })
             .collect()
     }
 
-    fn ask(&self, peer: MemberKey, subject: MemberKey, silent: Duration, rt: &mut Runtime) {
+    fn send_request(
+        &self,
+        peer: MemberKey,
+        subject: MemberKey,
+        silent: Duration,
+        rt: &mut Runtime,
+    ) {
         rt.stats.indirect_asked += 1;
         let request = ProbeRequest {
             seq: self.seq,
@@ -308,16 +326,17 @@ impl Prober {
     }
 
     /// Returns whether this member alone misses more than half of its subjects. Subjects that
-    /// another observer misses too do not count, so a failing rack silences no observer.
+    /// another observer misses too do not count, so a rack failure does not suppress its own
+    /// reports.
     fn misses_most_alone(&self, now: Moment, suspicions: &Suspicions) -> bool {
-        let watches = self.watches.iter();
-        let proven = watches.filter(|(_, watch)| watch.is_subject && watch.has_answered);
+        let targets = self.targets.iter();
+        let proven = targets.filter(|(_, target)| target.is_subject && target.has_answered);
         let (mut subjects, mut alone) = (0, 0);
-        for (&subject, watch) in proven {
+        for (&subject, target) in proven {
             subjects += 1;
-            let shared = watch.is_corroborated(now)
+            let shared = target.is_corroborated(now)
                 || suspicions.has_other_accuser(subject, self.me, now, REPORT_FRESH);
-            alone += usize::from(watch.is_missing() && !shared);
+            alone += usize::from(target.is_missing() && !shared);
         }
         alone * 2 > subjects
     }

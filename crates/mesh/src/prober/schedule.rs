@@ -5,8 +5,8 @@ use std::time::Duration;
 use swimlet_protocol::{MemberKey, Moment};
 
 use super::Prober;
+use super::target::Target;
 use super::turns::{self, Window};
-use super::watch::Watch;
 use crate::constants::{KEEP_INTERVAL, PROBE_INTERVAL, SLOT_MIN, TURN_GRACE};
 use crate::table::Table;
 use crate::timers::{Timer, Timers};
@@ -25,11 +25,11 @@ impl Prober {
         table: &Table,
         timers: &mut Timers,
     ) -> Moment {
-        let watch = self.watches.get(&from);
-        if let Some(watch) = watch
-            && let Some(due) = watch.turn_ahead(now)
+        let target = self.targets.get(&from);
+        if let Some(target) = target
+            && let Some(due) = target.turn_ahead(now)
         {
-            if retry && watch.our_turn && watch.open.is_none() && !watch.is_missing() {
+            if retry && target.our_turn && target.open.is_none() && !target.is_missing() {
                 // The peer may have lost the answer, and may be receiving no packets at all.
                 timers.set_by(Timer::Probe(from), now + SLOT_MIN);
             }
@@ -37,62 +37,66 @@ impl Prober {
         }
         let period = period(self.me, self.me, table);
         // After an outage many turns are overdue at once, as at startup.
-        let is_first = |watch: &Watch| {
-            watch.is_subject && watch.due.is_none_or(|due| now.since(due) > period / 4)
+        let is_first = |target: &Target| {
+            target.is_subject && target.due.is_none_or(|due| now.since(due) > period / 4)
         };
-        let window = if watch.is_some_and(is_first) {
+        let window = if target.is_some_and(is_first) {
             Window::First
         } else {
             Window::Next
         };
-        let others = self.watches.iter();
-        let others = others.filter(|&(&key, watch)| watch.is_subject && key != from);
+        let others = self.targets.iter();
+        let others = others.filter(|&(&key, target)| target.is_subject && key != from);
         let at = turns::next(
             now,
             period,
             window,
-            others.filter_map(|(_, watch)| watch.due),
+            others.filter_map(|(_, target)| target.due),
         );
-        let Some(watch) = self.watches.get_mut(&from) else {
+        let Some(target) = self.targets.get_mut(&from) else {
             return at;
         };
-        if !watch.is_subject || watch.is_missing() {
+        if !target.is_subject || target.is_missing() {
             // The peer is probed at a different interval.
             return at;
         }
-        if !watch.has_answered || watch.open.is_some() {
+        if !target.has_answered || target.open.is_some() {
             // Both ends probed at once, as at startup. The peer's answer sets the timer.
-            (watch.crossed, watch.due) = (true, Some(at));
-        } else if watch.our_turn {
+            (target.crossed, target.due) = (true, Some(at));
+        } else if target.our_turn {
             // The peer probed out of turn, so it may be receiving no packets.
             timers.set_by(Timer::Probe(from), now + SLOT_MIN);
         } else {
-            (watch.our_turn, watch.crossed, watch.due) = (true, false, Some(at));
+            (target.our_turn, target.crossed, target.due) = (true, false, Some(at));
             timers.set(Timer::Probe(from), at);
         }
         at
     }
 
-    /// Schedules the next probe after an answer that asked for this `pause`.
+    /// Schedules the next probe after an ack, which set this `delay`.
     pub(super) fn schedule_next(
         &mut self,
         now: Moment,
         peer: MemberKey,
-        pause: Duration,
+        delay: Duration,
         mutual: bool,
         table: &Table,
         timers: &mut Timers,
     ) {
-        let Some(watch) = self.watches.get_mut(&peer).filter(|watch| watch.is_subject) else {
+        let Some(target) = self
+            .targets
+            .get_mut(&peer)
+            .filter(|target| target.is_subject)
+        else {
             timers.set(Timer::Probe(peer), now + KEEP_INTERVAL);
             return;
         };
         let period = period(peer, self.me, table);
-        let due = now + pause.clamp(SLOT_MIN, period + period / 2);
+        let due = now + delay.clamp(SLOT_MIN, period + period / 2);
         // An extra probe does not pass the turn on.
-        let keeps_turn = watch.our_turn && watch.turn_ahead(now).is_some();
-        (watch.our_turn, watch.due) = (keeps_turn || !mutual, Some(due));
-        let grace = if watch.our_turn {
+        let keeps_turn = target.our_turn && target.turn_ahead(now).is_some();
+        (target.our_turn, target.due) = (keeps_turn || !mutual, Some(due));
+        let grace = if target.our_turn {
             Duration::ZERO
         } else {
             TURN_GRACE

@@ -34,40 +34,40 @@ pub(super) fn next(
         Window::Next => (now + period * 3 / 4, period / 2),
     };
     let (period, span) = (micros(period), micros(span));
-    let at = |place: i64| earliest + Duration::from_micros(place.unsigned_abs());
+    let at = |offset: i64| earliest + Duration::from_micros(offset.unsigned_abs());
     // Offsets in the period that begins at `earliest`.
-    let place = |other: Moment| {
+    let offset_of = |other: Moment| {
         let ahead = other.as_micros().wrapping_sub(earliest.as_micros());
         ahead.cast_signed().rem_euclid(period)
     };
-    let mut places: Vec<i64> = others.map(place).collect();
-    places.sort_unstable();
+    let mut offsets: Vec<i64> = others.map(offset_of).collect();
+    offsets.sort_unstable();
     let unmoved = span / 2;
-    let (Some(&first), Some(&last)) = (places.first(), places.last()) else {
+    let (Some(&first), Some(&last)) = (offsets.first(), offsets.last()) else {
         return at(unmoved);
     };
-    let ends = [last - period].into_iter().chain(places.iter().copied());
-    let mut gaps = ends.zip(places.iter().copied().chain([first + period]));
+    let ends = [last - period].into_iter().chain(offsets.iter().copied());
+    let mut gaps = ends.zip(offsets.iter().copied().chain([first + period]));
     let middles = gaps.clone().map(|(from, to)| {
         let middle = from.midpoint(to).clamp(0, span);
-        (worth(from, middle, to), middle)
+        (delay_saved(from, middle, to), middle)
     });
-    let (best_worth, best) = middles.max().unwrap_or_default();
-    let even = period / i64::try_from(places.len() + 1).unwrap_or(i64::MAX);
-    // A jump must gain half of a turn's worth among even gaps.
-    let good_enough = best_worth - worth(-even, 0, even) / 2;
+    let (best_saving, best) = middles.max().unwrap_or_default();
+    let even = period / i64::try_from(offsets.len() + 1).unwrap_or(i64::MAX);
+    // A jump must save at least half as much delay as one turn saves when all gaps are equal.
+    let good_enough = best_saving - delay_saved(-even, 0, even) / 2;
     match (window, gaps.find(|&(_, to)| unmoved < to)) {
-        (Window::Next, Some((from, to))) if worth(from, unmoved, to) >= good_enough => {
+        (Window::Next, Some((from, to))) if delay_saved(from, unmoved, to) >= good_enough => {
             at(unmoved.midpoint(from.midpoint(to)).clamp(0, span))
         }
         _ => at(best),
     }
 }
 
-/// Returns the detection delay that a turn at `place` saves: a failure after `from` is found there
+/// Returns the detection delay that a turn at `offset` saves: a failure after `from` is found there
 /// instead of at `to`.
-fn worth(from: i64, place: i64, to: i64) -> i64 {
-    (place - from).saturating_mul(to - place)
+fn delay_saved(from: i64, offset: i64, to: i64) -> i64 {
+    (offset - from).saturating_mul(to - offset)
 }
 
 fn micros(duration: Duration) -> i64 {
@@ -100,14 +100,14 @@ mod tests {
         // That would be 106, which is too soon.
         assert_eq!(next(&[101]), at(100) + PERIOD * 3 / 4);
         assert_eq!(next(&[100, 102, 104, 106]), at(108));
-        // Of the past, and far ahead, as after a pause of this process.
+        // Turns in the past or far ahead, as after a process pause, are taken modulo the period.
         assert_eq!(next(&[90, 92, 124, 1_006]), at(108));
     }
 
-    /// Guards the slowest detections: neighbours that each do what is best for themselves spoil each other's
-    /// turns without end.
+    /// Guards the worst-case detection time. If every member moved its turns greedily, neighbors
+    /// would keep displacing each other's turns and never converge.
     #[test]
-    fn a_turn_that_stands_well_enough_moves_only_a_little() {
+    fn a_well_spaced_turn_moves_only_halfway_to_the_middle_of_its_gap() {
         let millis = |millis| at(100) + Duration::from_millis(millis);
         // The gap after 1.2 s is wider than its own, whose middle is 0.2 s later.
         let others = [
@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(next(at(100), PERIOD, Window::Next, others), millis(10_100));
     }
 
-    /// Each of ten links finds its place whatever the others did before.
+    /// Ten links that start in step converge to roughly even gaps.
     #[test]
     fn turns_spread_over_the_period() {
         let mut turns = [at(0); 10];

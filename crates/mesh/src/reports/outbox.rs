@@ -16,13 +16,13 @@ use crate::timers::millis;
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     /// This member's newest claim about each subject.
-    mine: BTreeMap<MemberKey, Aged<Claim>>,
+    own_claims: BTreeMap<MemberKey, Aged<Claim>>,
     /// Retractions, repeated until the claim that they retract has expired.
     repeats: BTreeMap<MemberKey, Repeat>,
     /// This member's latest self-report.
     report: Option<Aged<SelfReport>>,
     /// On an aggregator: agents' claims, for the other aggregators.
-    relayed: VecDeque<Aged<Claim>>,
+    relayed_claims: VecDeque<Aged<Claim>>,
     reports: VecDeque<Aged<SelfReport>>,
     claims_dropped: u64,
     reports_dropped: u64,
@@ -40,7 +40,7 @@ struct Aged<T> {
 struct Repeat {
     claim: Aged<Claim>,
     due: Moment,
-    pause: Duration,
+    interval: Duration,
 }
 
 /// The last claim of one accuser about one subject.
@@ -101,7 +101,7 @@ impl Received {
 impl Outbox {
     /// Returns the number of queued claims.
     pub(super) fn claims(&self) -> usize {
-        self.mine.len() + self.relayed.len()
+        self.own_claims.len() + self.relayed_claims.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -126,7 +126,7 @@ impl Outbox {
                     item: claim.clone(),
                 },
                 due: now + CLAIM_REPEAT_MIN,
-                pause: CLAIM_REPEAT_MIN,
+                interval: CLAIM_REPEAT_MIN,
             };
             self.repeats.insert(claim.subject, repeat);
         } else {
@@ -136,17 +136,19 @@ impl Outbox {
             observed_at: observed_at(now, claim.age_ms),
             item: claim,
         };
-        self.mine.insert(aged.item.subject, aged);
+        self.own_claims.insert(aged.item.subject, aged);
     }
 
     /// Queues the repeats that are due.
     pub(super) fn repeat(&mut self, now: Moment) {
-        let mine = &mut self.mine;
+        let own_claims = &mut self.own_claims;
         self.repeats.retain(|&subject, repeat| {
             if repeat.due <= now {
-                mine.entry(subject).or_insert_with(|| repeat.claim.clone());
-                repeat.pause *= 2;
-                repeat.due = now + repeat.pause;
+                own_claims
+                    .entry(subject)
+                    .or_insert_with(|| repeat.claim.clone());
+                repeat.interval *= 2;
+                repeat.due = now + repeat.interval;
             }
             repeat.due.since(repeat.claim.observed_at) <= CLAIM_AGE_MAX
         });
@@ -166,20 +168,20 @@ impl Outbox {
         });
     }
 
-    /// An agent's claim for the other aggregators.
+    /// Queues an agent's claim for the other aggregators. A full queue drops its oldest claim.
     pub(super) fn relay(&mut self, now: Moment, claim: Claim) {
-        if self.relayed.len() >= RELAY_MAX {
-            self.relayed.pop_front();
+        if self.relayed_claims.len() >= RELAY_MAX {
+            self.relayed_claims.pop_front();
             self.claims_dropped += 1;
         }
         let observed_at = observed_at(now, claim.age_ms);
-        self.relayed.push_back(Aged {
+        self.relayed_claims.push_back(Aged {
             item: claim,
             observed_at,
         });
     }
 
-    /// An agent's self-report for the other aggregators.
+    /// Queues an agent's self-report for the other aggregators. A full queue drops its oldest one.
     pub(super) fn relay_report(&mut self, now: Moment, report: SelfReport) {
         if self.reports.len() >= RELAY_MAX {
             self.reports.pop_front();
@@ -196,8 +198,8 @@ impl Outbox {
     pub(super) fn expire(&mut self, now: Moment) {
         let fresh = |observed_at: Moment| now.since(observed_at) <= CLAIM_AGE_MAX;
         let before = self.claims();
-        self.mine.retain(|_, aged| fresh(aged.observed_at));
-        self.relayed.retain(|aged| fresh(aged.observed_at));
+        self.own_claims.retain(|_, aged| fresh(aged.observed_at));
+        self.relayed_claims.retain(|aged| fresh(aged.observed_at));
         self.claims_dropped += (before - self.claims()) as u64;
         let before = self.reports.len() + usize::from(self.report.is_some());
         self.report.take_if(|aged| !fresh(aged.observed_at));
@@ -208,9 +210,9 @@ impl Outbox {
 
     /// Takes all claims, as frames, and their number.
     pub(super) fn take_claims(&mut self, now: Moment) -> (Vec<Frame>, usize) {
-        let mine = std::mem::take(&mut self.mine).into_values();
-        let claims: Vec<_> = mine
-            .chain(self.relayed.drain(..))
+        let own_claims = std::mem::take(&mut self.own_claims).into_values();
+        let claims: Vec<_> = own_claims
+            .chain(self.relayed_claims.drain(..))
             .map(|aged| Claim {
                 age_ms: millis(now.since(aged.observed_at)),
                 ..aged.item
@@ -243,22 +245,22 @@ fn observed_at(now: Moment, age_ms: u32) -> Moment {
     now.before(Duration::from_millis(age_ms.into()))
 }
 
-/// Cuts items into lists that fit a frame by number and by bytes.
+/// Splits items into batches that fit a frame, both in number and in bytes.
 fn batches<T, const MAX: usize>(
     items: Vec<T>,
     bytes: impl Fn(&T) -> usize,
 ) -> impl Iterator<Item = Bounded<T, MAX>> {
     let mut batches: Vec<Bounded<T, MAX>> = Vec::new();
-    let mut left = 0;
+    let mut bytes_left = 0;
     for item in items {
         let len = bytes(&item);
-        if len > left || batches.last().is_none_or(|batch| batch.len() >= MAX) {
+        if len > bytes_left || batches.last().is_none_or(|batch| batch.len() >= MAX) {
             batches.push(Bounded::new());
-            left = NEWS_BYTES;
+            bytes_left = NEWS_BYTES;
         }
-        left = left.saturating_sub(len);
+        bytes_left = bytes_left.saturating_sub(len);
         if let Some(batch) = batches.last_mut() {
-            // The batch was seen to have room.
+            // The check above ensures room.
             let _ = batch.push(item);
         }
     }
@@ -287,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_add_up_and_the_old_is_dropped() {
+    fn queue_time_adds_to_a_claims_age_and_expired_claims_are_dropped() {
         let at = |ms: u64| Moment::from_micros(100_000_000 + ms * 1_000);
         let mut outbox = Outbox::default();
         outbox.claim(at(0), claim(1, 0));
@@ -330,11 +332,11 @@ mod tests {
         assert_eq!(ages, [0, 500, 1_500, 3_500, 7_500]);
         outbox.claim(at(0), answered);
         outbox.claim(at(1), claim(1, 0));
-        assert_eq!(outbox.next_repeat(), None, "it is missed again");
+        assert_eq!(outbox.next_repeat(), None, "a new miss cancels the repeats");
     }
 
     #[test]
-    fn an_answer_wins_over_an_older_miss_in_whatever_order_they_come() {
+    fn a_retraction_overrides_an_older_miss_in_any_arrival_order() {
         let at = |ms: u64| Moment::from_micros(100_000_000 + ms * 1_000);
         let missed = |now, age| Received::new(at(now), &claim(1, age));
         let answered = |now, age| {

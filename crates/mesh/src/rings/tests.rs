@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use swimlet_protocol::MemberKey;
 
 use crate::constants::OBSERVERS;
-use crate::names::{Commons, Directory, mix};
+use crate::key_index::{Commons, Directory, mix};
 
 /// Rings over names, of which those about whom nobody asks have no place.
 struct Rings {
@@ -13,19 +13,19 @@ struct Rings {
 
 impl Rings {
     fn observers_of(&self, key: MemberKey) -> Vec<MemberKey> {
-        self.rings.observers_of(self.directory.names(), key)
+        self.rings.observers_of(self.directory.index(), key)
     }
 
     fn subjects_of(&self, key: MemberKey) -> Vec<MemberKey> {
-        self.rings.subjects_of(self.directory.names(), key)
+        self.rings.subjects_of(self.directory.index(), key)
     }
 
     fn insert(&mut self, key: MemberKey) -> bool {
-        self.rings.insert(self.directory.enter(key))
+        self.rings.insert(self.directory.intern(key))
     }
 
     fn remove(&mut self, key: MemberKey) -> bool {
-        self.rings.remove(self.directory.enter(key))
+        self.rings.remove(self.directory.intern(key))
     }
 }
 

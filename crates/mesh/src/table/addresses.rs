@@ -1,4 +1,4 @@
-//! Who has which address.
+//! An index from addresses to members, which detects address conflicts.
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 
 use siphasher::sip::SipHasher13;
 
-use crate::names::{Id, KeyHash};
+use crate::key_index::{Id, KeyHash};
 
-/// Each address's last owner. An address stands for 32 bits of its hash under a secret; the
-/// owner's record tells whether it is the address meant. Of two addresses that share
-/// these bits the earlier one's next owner goes unnoticed, once in a million pairs of nodes.
+/// The latest owner of each address, keyed by a 32-bit keyed hash of it. The caller checks the
+/// owner's record to rule out a hash collision. A collision, about once in a million pairs of
+/// nodes, hides the next conflict on the earlier address.
 #[derive(Clone, Debug)]
 pub(super) struct Addresses {
     owners: HashMap<u32, Id, KeyHash>,
@@ -25,12 +25,12 @@ impl Addresses {
         }
     }
 
-    /// Gives an address a new owner; tells whose the address was, or one that looks like it.
+    /// Sets the owner of an address. Returns the previous owner of an address with the same hash.
     pub(super) fn claim(&mut self, id: Id, address: &SocketAddr) -> Option<Id> {
         self.owners.insert(self.tag(address), id)
     }
 
-    /// Takes an address from its owner, if this is the one.
+    /// Removes the entry for an address if `id` owns it.
     pub(super) fn release(&mut self, id: Id, address: &SocketAddr) {
         let tag = self.tag(address);
         if self.owners.get(&tag) == Some(&id) {

@@ -19,18 +19,18 @@ pub struct Member {
     pub state: MemberState,
     /// When the member entered this state.
     pub since: Moment,
-    /// When anyone is known to have heard it last.
+    /// The time of the member's last known packet to any peer.
     pub heard: Moment,
-    /// When it last answered over a link of ours, in this generation.
+    /// When the member last answered a probe from the table's owner, in this generation.
     pub last_contact: Option<Moment>,
-    /// Where its packets came from over its last link, if it ever had one with us.
+    /// The member's source address on its latest link to the table's owner, if there was one.
     pub seen_at: Option<SocketAddr>,
     /// A newer generation that a third party reported, which the member has yet to confirm.
     pub(crate) hint: Option<Arc<MemberRecord>>,
     /// A higher generation that turned out to be an older run, and when. Third parties repeat it
     /// for a while.
     pub(crate) overruled: Option<(Generation, Moment)>,
-    /// The link over which it confirmed its generation itself; 0 for none.
+    /// The number of the link over which the member confirmed its own generation, or 0 for none.
     pub(crate) confirmed_by: u32,
 }
 
@@ -42,23 +42,21 @@ pub(super) struct Entry {
     pub(super) heard: Moment,
     pub(super) incarnation: Incarnation,
     pub(super) state: MemberState,
-    pub(super) beside: Beside,
+    pub(super) extra_kind: ExtraKind,
     pub(super) confirmed_by: u32,
 }
 
-/// Whether an entry has an [`Aside`].
+/// Whether an entry has an [`Extra`], and whether that holds a hint. It saves a map lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Beside {
-    Nothing,
-    /// There is an [`Aside`].
-    Something,
-    /// There is one, with a hint.
-    Hint,
+pub(super) enum ExtraKind {
+    Absent,
+    WithoutHint,
+    WithHint,
 }
 
 /// The fields of a [`Member`] that are usually empty.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Aside {
+pub(super) struct Extra {
     pub(super) last_contact: Option<Moment>,
     pub(super) seen_at: Option<SocketAddr>,
     pub(super) hint: Option<Arc<MemberRecord>>,
@@ -66,7 +64,7 @@ pub(super) struct Aside {
 }
 
 impl Member {
-    /// A member heard of at `now`.
+    /// Creates an Alive member that was last heard at `now`.
     pub(crate) fn new(
         key: MemberKey,
         record: Arc<MemberRecord>,
@@ -79,13 +77,13 @@ impl Member {
             heard: now,
             incarnation,
             state: MemberState::Alive,
-            beside: Beside::Nothing,
+            extra_kind: ExtraKind::Absent,
             confirmed_by: 0,
         };
-        Self::join(key, entry, Aside::default())
+        Self::from_parts(key, entry, Extra::default())
     }
 
-    /// Whether it is Down or Left.
+    /// Returns whether the member is Down or Left.
     #[must_use]
     pub const fn is_gone(&self) -> bool {
         self.state.is_gone()
@@ -112,7 +110,7 @@ impl Member {
         addresses
     }
 
-    pub(super) fn join(key: MemberKey, entry: Entry, aside: Aside) -> Self {
+    pub(super) fn from_parts(key: MemberKey, entry: Entry, extra: Extra) -> Self {
         Self {
             key,
             record: entry.record,
@@ -120,16 +118,16 @@ impl Member {
             state: entry.state,
             since: entry.since,
             heard: entry.heard,
-            last_contact: aside.last_contact,
-            seen_at: aside.seen_at,
-            hint: aside.hint,
-            overruled: aside.overruled,
+            last_contact: extra.last_contact,
+            seen_at: extra.seen_at,
+            hint: extra.hint,
+            overruled: extra.overruled,
             confirmed_by: entry.confirmed_by,
         }
     }
 
-    pub(super) fn split(self) -> (Entry, Aside) {
-        let aside = Aside {
+    pub(super) fn into_parts(self) -> (Entry, Extra) {
+        let extra = Extra {
             last_contact: self.last_contact,
             seen_at: self.seen_at,
             hint: self.hint,
@@ -141,22 +139,22 @@ impl Member {
             heard: self.heard,
             incarnation: self.incarnation,
             state: self.state,
-            beside: if aside.hint.is_some() {
-                Beside::Hint
-            } else if aside == Aside::default() {
-                Beside::Nothing
+            extra_kind: if extra.hint.is_some() {
+                ExtraKind::WithHint
+            } else if extra == Extra::default() {
+                ExtraKind::Absent
             } else {
-                Beside::Something
+                ExtraKind::WithoutHint
             },
             confirmed_by: self.confirmed_by,
         };
-        (entry, aside)
+        (entry, extra)
     }
 }
 
 impl Entry {
-    pub(super) fn has_aside(&self) -> bool {
-        self.beside != Beside::Nothing
+    pub(super) fn has_extra(&self) -> bool {
+        self.extra_kind != ExtraKind::Absent
     }
 
     /// Returns the member's contribution to the digest. Gone members have none, because tables

@@ -1,4 +1,4 @@
-//! The table of a whole mesh, to be copied.
+//! A template table from which simulated members start.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use swimlet_protocol::{ClusterId, Few, Incarnation, MemberKey, MemberRecord, Moment};
 
 use super::{Entry, Member, Table};
-use crate::names::{Commons, Directory};
+use crate::key_index::{Commons, Directory};
 
 /// A member table of a whole mesh with all members alive, for thousands of members in one process
 /// that start in a formed mesh. Copying it takes a hundredth of the time of syncing it.
@@ -23,12 +23,12 @@ impl Roster {
         commons: &Commons,
         members: impl IntoIterator<Item = Arc<MemberRecord>>,
     ) -> Self {
-        let mut table = Table::of_nobody(Some(commons.clone()), 0);
+        let mut table = Table::empty(Some(commons.clone()), 0);
         for record in members {
             let key = record.key(cluster);
             let member = Member::new(key, Arc::clone(&record), Incarnation(0), Moment::ORIGIN);
             if !table.contains(key) && table.insert(member) {
-                table.place(key);
+                table.add_to_rings(key);
                 table.claim_addresses(key, &[], &record.addresses);
             }
         }
@@ -42,21 +42,22 @@ impl Roster {
         &self.commons
     }
 
-    /// The table of one of them, or of a member beside them, that was told all this at `now`.
+    /// Returns a copy for `owner`, as if it had synced at `now`. The owner need not be in the
+    /// roster.
     pub(crate) fn table_of(&self, owner: MemberKey, now: Moment) -> Table {
         let all = &self.table;
-        let told = |entry: &Entry| Entry {
+        let copy = |entry: &Entry| Entry {
             record: Arc::clone(&entry.record),
             since: now,
             heard: now,
             ..*entry
         };
-        let members = all.members.iter().map(|entry| entry.as_ref().map(told));
+        let members = all.members.iter().map(|entry| entry.as_ref().map(copy));
         let mut table = Table {
             directory: Directory::new(Some(self.commons.clone()), 0),
             rings: all.rings.clone(),
             members: members.collect(),
-            asides: Few::new(),
+            extras: Few::new(),
             len: all.len,
             states: all.states,
             gone: BTreeMap::new(),
@@ -66,7 +67,7 @@ impl Roster {
             digest: all.digest,
         };
         table.remove(owner);
-        table.place(owner);
+        table.add_to_rings(owner);
         table
     }
 }

@@ -115,24 +115,27 @@ fn who_is_forgotten_leaves_nothing_behind() {
     let mut table = table();
     for i in 1..100 {
         assert!(table.insert(member(i, Role::Agent)));
-        assert!(table.place(MemberKey(i)));
-        table.note_contact(MemberKey(i), Moment::ORIGIN);
+        assert!(table.add_to_rings(MemberKey(i)));
+        table.record_contact(MemberKey(i), Moment::ORIGIN);
         if i > 10 {
             let gone = MemberKey(i - 10);
-            assert!(table.displace(gone));
+            assert!(table.remove_from_rings(gone));
             assert!(table.remove(gone).is_some());
             assert_eq!(
-                (table.member(gone).map(|m| m.key), table.displace(gone)),
+                (
+                    table.member(gone).map(|m| m.key),
+                    table.remove_from_rings(gone)
+                ),
                 (None, false)
             );
         }
     }
     assert_eq!((table.len(), table.members().count()), (10, 10));
     assert_eq!(
-        (table.members.len(), table.directory.names().end()),
+        (table.members.len(), table.directory.index().end()),
         (12, 12)
     );
-    assert_eq!(table.asides.len(), 10);
+    assert_eq!(table.extras.len(), 10);
     assert_eq!(
         table.observers_of(MemberKey(95)).len(),
         10,

@@ -11,11 +11,11 @@ fn agents_pass_on_who_joined_only_while_they_have_no_aggregator() {
         let agents = net.nodes[3..63].iter();
         agents.map(|node| node.mesh.stats().news_queue).sum::<u64>()
     };
-    let knows =
+    let all_know =
         |newest: usize| move |net: &Net| net.who_differs(newest, MemberState::Alive).is_empty();
     for _ in 0..60 {
         let newest = net.add(Role::Agent);
-        assert!(net.run_until(2 * SECOND, knows(newest)), "{newest}");
+        assert!(net.run_until(2 * SECOND, all_know(newest)), "{newest}");
         assert_eq!(waiting(&net), 0);
     }
     assert_quiet(&net, before);
@@ -26,7 +26,7 @@ fn agents_pass_on_who_joined_only_while_they_have_no_aggregator() {
     net.run(30 * SECOND);
     net.seeds = vec![net::address(40)];
     let newest = net.add(Role::Agent);
-    assert!(net.run_until(5 * SECOND, knows(newest)));
+    assert!(net.run_until(5 * SECOND, all_know(newest)));
 }
 
 /// A large mesh that starts without aggregators: news of one more member has time, a refutation has none.

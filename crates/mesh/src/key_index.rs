@@ -1,9 +1,8 @@
-//! The names that the members of one process know, numbered and in the order of the rings.
+//! Interns member keys as dense IDs, and keeps them sorted by key and by ring position.
 //!
-//! A table and its rings hold numbers where they would hold names: who stands where on a
-//! ring depends on the names alone, so thousands of members in one process, as a simulation
-//! has them, share one [`Names`], and each keeps only what it holds true of whom. A member
-//! on its own has a copy of its own and takes forgotten names out of it.
+//! Tables and rings store IDs instead of keys. The ring order depends only on the keys, so the
+//! thousands of members of a simulation share one [`KeyIndex`], and each stores only its own view
+//! of the members. A standalone member has a private index, and removes the keys that it forgets.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hasher};
@@ -22,28 +21,29 @@ pub struct Commons(Arc<Mutex<Shared>>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    names: Arc<Names>,
-    /// The record of each member that was heard last. 5,000 members would decode 25 million, and keep them.
+    index: Arc<KeyIndex>,
+    /// The latest record received for each member. Without sharing, 5,000 members would keep 25
+    /// million copies.
     records: HashMap<MemberKey, Arc<MemberRecord>, KeyHash>,
 }
 
-/// A name's number.
+/// The dense ID of a key in a [`KeyIndex`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Id(u32);
 
-/// Numbered names.
+/// Maps keys to IDs and back.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Names {
+pub(crate) struct KeyIndex {
     keys: Vec<MemberKey>,
     ids: HashMap<MemberKey, Id, KeyHash>,
     sorted: Vec<Id>,
-    /// Each in the order of the places on that ring.
+    /// For each ring, the IDs in ring order.
     rings: [Vec<Id>; RINGS],
     free: Vec<Id>,
 }
 
-/// Keys are hashes already, but a taken-over member may introduce names chosen for their
-/// keys' last bits: spread by a secret, they do not share a bucket.
+/// A seeded hasher for member keys. Keys are hashes already, but a compromised member could
+/// announce names whose keys share their low bits. The secret keeps those in different buckets.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyHash {
     secret: u64,
@@ -58,7 +58,7 @@ impl Commons {
     /// if members join gradually, each has to skip the keys that it does not know yet.
     pub fn of(keys: impl IntoIterator<Item = MemberKey>) -> Self {
         Self(Arc::new(Mutex::new(Shared {
-            names: Arc::new(Names::of(keys)),
+            index: Arc::new(KeyIndex::of(keys)),
             records: HashMap::default(),
         })))
     }
@@ -67,7 +67,7 @@ impl Commons {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// An equal record, which others may hold too.
+    /// Returns the shared copy of an equal record, or makes this record the shared copy.
     fn share(&self, key: MemberKey, record: Arc<MemberRecord>) -> Arc<MemberRecord> {
         let records = &mut self.lock().records;
         if let Some(known) = records.get(&key).filter(|known| **known == record) {
@@ -77,50 +77,50 @@ impl Commons {
         record
     }
 
-    /// The newest names.
-    fn names(&self) -> Arc<Names> {
-        Arc::clone(&self.lock().names)
+    /// Returns the latest index.
+    fn index(&self) -> Arc<KeyIndex> {
+        Arc::clone(&self.lock().index)
     }
 
-    /// The newest names, with this one among them.
-    fn names_with(&self, key: MemberKey) -> (Arc<Names>, Id) {
-        let names = &mut self.lock().names;
-        // Members that read the old names keep them until they need newer ones.
-        let known = names.id(key);
-        let id = known.unwrap_or_else(|| Arc::make_mut(names).insert(key));
-        (Arc::clone(names), id)
+    /// Returns the latest index and the ID of `key`, which is added if necessary.
+    fn index_with(&self, key: MemberKey) -> (Arc<KeyIndex>, Id) {
+        let index = &mut self.lock().index;
+        // Copy on write: other members keep the old index until they need a newer one.
+        let known = index.id(key);
+        let id = known.unwrap_or_else(|| Arc::make_mut(index).insert(key));
+        (Arc::clone(index), id)
     }
 }
 
 impl Id {
-    /// Where what is kept by id is found.
+    /// Returns the position in a vector that is indexed by ID.
     pub(crate) const fn index(self) -> usize {
         self.0 as usize
     }
 }
 
-impl Names {
+impl KeyIndex {
     fn of(keys: impl IntoIterator<Item = MemberKey>) -> Self {
-        let mut names = Self::default();
+        let mut index = Self::default();
         for key in keys {
-            if names.ids.contains_key(&key) {
+            if index.ids.contains_key(&key) {
                 continue;
             }
-            let id = names.next_id();
-            names.keys.push(key);
-            names.ids.insert(key, id);
-            names.sorted.push(id);
+            let id = index.next_id();
+            index.keys.push(key);
+            index.ids.insert(key, id);
+            index.sorted.push(id);
         }
-        let keys = &names.keys;
-        names.sorted.sort_unstable_by_key(|id| keys[id.index()]);
-        for (ring, order) in names.rings.iter_mut().enumerate() {
-            order.clone_from(&names.sorted);
-            order.sort_unstable_by_key(|id| place(ring, keys[id.index()]));
+        let keys = &index.keys;
+        index.sorted.sort_unstable_by_key(|id| keys[id.index()]);
+        for (ring, order) in index.rings.iter_mut().enumerate() {
+            order.clone_from(&index.sorted);
+            order.sort_unstable_by_key(|id| ring_hash(ring, keys[id.index()]));
         }
-        names
+        index
     }
 
-    /// Ids are below this.
+    /// Returns the exclusive upper bound of all IDs.
     pub(crate) fn end(&self) -> usize {
         self.keys.len()
     }
@@ -133,19 +133,20 @@ impl Names {
         self.keys[id.index()]
     }
 
-    /// All of them, in the order of their keys.
+    /// Returns all IDs in key order.
     pub(crate) fn sorted(&self) -> &[Id] {
         &self.sorted
     }
 
-    /// All of them, in the order of their places on a ring.
+    /// Returns all IDs in the order of one ring.
     pub(crate) fn ring(&self, ring: usize) -> &[Id] {
         &self.rings[ring]
     }
 
-    /// Where a name stands on a ring, or would stand.
+    /// Binary-searches a ring for `key`. `Err` holds the position where it would be inserted.
     pub(crate) fn position(&self, ring: usize, key: MemberKey) -> Result<usize, usize> {
-        self.rings[ring].binary_search_by_key(&place(ring, key), |&id| place(ring, self.key(id)))
+        self.rings[ring]
+            .binary_search_by_key(&ring_hash(ring, key), |&id| ring_hash(ring, self.key(id)))
     }
 
     fn insert(&mut self, key: MemberKey) -> Id {
@@ -164,8 +165,8 @@ impl Names {
         let at = self.sorted.partition_point(|id| keys[id.index()] < key);
         self.sorted.insert(at, id);
         for (ring, order) in self.rings.iter_mut().enumerate() {
-            let wanted = place(ring, key);
-            let at = order.partition_point(|id| place(ring, keys[id.index()]) < wanted);
+            let wanted = ring_hash(ring, key);
+            let at = order.partition_point(|id| ring_hash(ring, keys[id.index()]) < wanted);
             order.insert(at, id);
         }
         self.ids.insert(key, id);
@@ -183,48 +184,50 @@ impl Names {
     }
 
     fn next_id(&self) -> Id {
-        // Tables hold MEMBERS_MAX names and a simulation has memory for fewer than 2³².
+        // This cannot overflow: a table holds at most MEMBERS_MAX keys, and a simulation runs out
+        // of memory before it has 2³².
         Id(u32::try_from(self.keys.len()).unwrap_or(u32::MAX))
     }
 }
 
-/// One member's hold on names: shared ones or its own.
+/// One member's handle to a [`KeyIndex`], which is either shared through [`Commons`] or private.
 #[derive(Debug)]
 pub(crate) struct Directory {
-    names: Arc<Names>,
+    index: Arc<KeyIndex>,
     commons: Option<Commons>,
 }
 
 impl Directory {
-    /// A hold on shared names, or on names of its own with a secret to hash them by.
+    /// Uses the index of `commons` or, without it, a private index whose hasher is seeded by
+    /// `secret`.
     pub(crate) fn new(commons: Option<Commons>, secret: u64) -> Self {
-        let names = commons.as_ref().map(Commons::names).unwrap_or_else(|| {
-            Arc::new(Names {
+        let index = commons.as_ref().map(Commons::index).unwrap_or_else(|| {
+            Arc::new(KeyIndex {
                 ids: HashMap::with_hasher(KeyHash { secret }),
-                ..Names::default()
+                ..KeyIndex::default()
             })
         });
-        Self { names, commons }
+        Self { index, commons }
     }
 
-    pub(crate) fn names(&self) -> &Names {
-        &self.names
+    pub(crate) fn index(&self) -> &KeyIndex {
+        &self.index
     }
 
-    /// The name's id, with which the name is kept from now on.
-    pub(crate) fn enter(&mut self, key: MemberKey) -> Id {
-        if let Some(id) = self.names.id(key) {
+    /// Returns the ID of `key`, which is added if necessary.
+    pub(crate) fn intern(&mut self, key: MemberKey) -> Id {
+        if let Some(id) = self.index.id(key) {
             return id;
         }
         if let Some(commons) = &self.commons {
-            let (names, id) = commons.names_with(key);
-            self.names = names;
+            let (index, id) = commons.index_with(key);
+            self.index = index;
             return id;
         }
-        Arc::make_mut(&mut self.names).insert(key)
+        Arc::make_mut(&mut self.index).insert(key)
     }
 
-    /// The record as it is to be kept.
+    /// Deduplicates a record through [`Commons`], if the index is shared.
     pub(crate) fn share(&self, key: MemberKey, record: Arc<MemberRecord>) -> Arc<MemberRecord> {
         match &self.commons {
             Some(commons) => commons.share(key, record),
@@ -232,10 +235,10 @@ impl Directory {
         }
     }
 
-    /// The name is not needed here any more. Shared names stay: others may hold them.
-    pub(crate) fn leave(&mut self, key: MemberKey) {
+    /// Frees the ID of `key`. A shared index keeps it, because other members may use it.
+    pub(crate) fn release(&mut self, key: MemberKey) {
         if self.commons.is_none() {
-            Arc::make_mut(&mut self.names).remove(key);
+            Arc::make_mut(&mut self.index).remove(key);
         }
     }
 }
@@ -268,14 +271,14 @@ impl Hasher for KeyHasher {
     }
 }
 
-/// A member's place on a ring. Keys are keyed hashes already; this is `SplitMix64`'s
-/// finalizer (Steele et al., OOPSLA 2014), a bijection, so no two members share a place.
-pub(crate) fn place(ring: usize, key: MemberKey) -> u64 {
+/// Returns a member's position on a ring. Keys are keyed hashes already, so `SplitMix64`'s
+/// finalizer (Steele et al., OOPSLA 2014) is enough. It is a bijection, so positions never collide.
+pub(crate) fn ring_hash(ring: usize, key: MemberKey) -> u64 {
     let salt = (ring as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     mix(key.0 ^ salt)
 }
 
-/// Spreads the bits of `x`; see [`place`].
+/// `SplitMix64`'s finalizer; see [`ring_hash`].
 pub(crate) const fn mix(mut x: u64) -> u64 {
     x ^= x >> 30;
     x = x.wrapping_mul(0xbf58_476d_1ce4_e5b9);

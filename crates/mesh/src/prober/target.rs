@@ -17,7 +17,7 @@ use crate::timers::{Timer, Timers};
 
 /// What this member knows from its own probes of one peer.
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct Target {
     /// Whether this member is an observer of the peer, and so reports its failure.
     pub(super) is_subject: bool,
     /// Whether the link is probed because it carries reports to an aggregator.
@@ -30,7 +30,7 @@ pub(super) struct Watch {
     pub(super) crossed: bool,
     /// Whether the last answer was late although no packet was lost.
     slow: bool,
-    /// When this member began to watch the peer's current generation.
+    /// When this member began to probe the peer's current generation.
     pub(super) since: Moment,
     /// Whether the peer has answered in this generation. Only a path that worked can fail.
     pub(super) has_answered: bool,
@@ -44,19 +44,19 @@ pub(super) struct Watch {
     pub(super) initial_misses: u32,
     /// When another observer last reached the peer.
     pub(super) vouched_at: Option<Moment>,
-    /// Who waits for the outcome of the next probe.
+    /// The requesters that wait for the outcome of the next probe.
     pub(super) requesters: Vec<Requester>,
-    /// The observers that were asked for an indirect probe and have not replied.
-    pub(super) asked: BTreeSet<MemberKey>,
-    /// How many were asked in this round.
-    pub(super) asked_count: usize,
-    /// How many of them replied, with any outcome.
+    /// The peers that were sent an indirect probe request and have not replied.
+    pub(super) pending_helpers: BTreeSet<MemberKey>,
+    /// The number of indirect probe requests in this round.
+    pub(super) request_count: usize,
+    /// The number of replies in this round, with any outcome.
     pub(super) reply_count: usize,
     /// When another observer last requested an indirect probe after a miss of its own.
     pub(super) requested_at: Option<Moment>,
     /// Whether the last missed probe was an indirect one.
     pub(super) missed_indirect: bool,
-    /// Whether each asked observer reached the peer, and when it replied.
+    /// For each peer that replied, whether it reached this target, and when it replied.
     reports: BTreeMap<MemberKey, (bool, Moment)>,
     /// Whether a failure was reported to the aggregators and not retracted.
     pub(super) reported: bool,
@@ -115,7 +115,7 @@ impl Requester {
     }
 }
 
-impl Watch {
+impl Target {
     pub(super) fn new(now: Moment, has_answered: bool) -> Self {
         Self {
             is_subject: false,
@@ -133,8 +133,8 @@ impl Watch {
             initial_misses: 0,
             vouched_at: None,
             requesters: Vec::new(),
-            asked: BTreeSet::new(),
-            asked_count: 0,
+            pending_helpers: BTreeSet::new(),
+            request_count: 0,
             reply_count: 0,
             requested_at: None,
             missed_indirect: false,
@@ -189,7 +189,7 @@ impl Watch {
         } else {
             PROBE_TIMEOUT
         };
-        timers.set(Timer::Timeout(peer), now + health.stretch(timeout));
+        timers.set(Timer::Timeout(peer), now + health.scale(timeout));
     }
 
     /// Returns the time since the first missed probe was sent.
@@ -234,14 +234,15 @@ impl Watch {
         self.first_unanswered = None;
         self.misses = 0;
         self.reported_misses = 0;
-        self.asked.clear();
-        self.asked_count = 0;
+        self.pending_helpers.clear();
+        self.request_count = 0;
         self.requested_at = None;
         self.reports.clear();
         self.sent.count = 0;
     }
 
-    /// Queues a requester, or returns `false` if too many wait. A peer that asks again gets one reply.
+    /// Queues a requester, or returns `false` if the queue is full. A peer's repeated request
+    /// replaces its earlier one.
     pub(super) fn enqueue(&mut self, requester: Requester) -> bool {
         let is_same = |waiting: &&mut Requester| match (**waiting, requester) {
             (Requester::Peer { to, .. }, Requester::Peer { to: other, .. }) => to == other,
@@ -274,23 +275,27 @@ impl Watch {
         self.misses > ASK_ALL_MISSES && now.since(self.missed_at) <= MISSING_INTERVAL
     }
 
-    /// Returns whether this observer reported a miss so recently that it need not be asked again.
+    /// Returns whether this observer reported a miss so recently that a new request is unnecessary.
     pub(super) fn is_missed_by(&self, observer: MemberKey, now: Moment) -> bool {
         let report = self.reports.get(&observer);
         report.is_some_and(|&(reached, at)| !reached && now.since(at) < REPORT_FRESH / 2)
     }
 
-    /// Returns whether other observers reached the peer lately, and at most as many failed to. One
-    /// that contradicts all others clears nothing.
+    /// Returns whether other observers reached the peer recently, and no more of them failed to. A
+    /// minority therefore cannot clear a subject.
     pub(super) fn is_cleared(&self, now: Moment) -> bool {
         let reached = self.count(now, true);
         reached > 0 && reached >= self.count(now, false)
     }
 
-    /// Returns the observers that were asked about the peer, while it is missing.
+    /// Returns the peers that were sent an indirect probe request, while this target misses probes.
     pub(super) fn helpers(&self) -> impl Iterator<Item = MemberKey> {
-        let asked = self.asked.iter().chain(self.reports.keys()).copied();
-        asked.filter(|_| self.is_missing())
+        let pending_helpers = self
+            .pending_helpers
+            .iter()
+            .chain(self.reports.keys())
+            .copied();
+        pending_helpers.filter(|_| self.is_missing())
     }
 
     /// Returns whether another observer misses the peer too.
@@ -304,7 +309,7 @@ impl Watch {
     fn count(&self, now: Moment, reached: bool) -> usize {
         self.reports
             .values()
-            .filter(|&&(did, at)| did == reached && now.since(at) <= REPORT_FRESH)
+            .filter(|&&(outcome, at)| outcome == reached && now.since(at) <= REPORT_FRESH)
             .count()
     }
 }
