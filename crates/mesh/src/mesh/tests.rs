@@ -23,19 +23,20 @@ use crate::{Event, Input};
 mod accusations;
 mod broadcasts;
 mod detection;
-mod invented;
+mod forged_records;
 mod net;
-mod rest;
 mod restarts;
 mod scenarios;
+mod steady_state;
 mod updates;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Everybody knows everybody as alive, and nobody was ever accused.
+/// Asserts that all members see each other as Alive, and that no probe was missed, no claim was
+/// made and no state changed from `since` on.
 fn assert_quiet(net: &Net, since: Moment) {
     for i in net.living() {
-        assert_eq!(net.who_differs(i, MemberState::Alive), [0; 0], "about {i}");
+        assert_eq!(net.disagreeing(i, MemberState::Alive), [0; 0], "about {i}");
     }
     assert_eq!(net.claims(since), []);
     let changed: Vec<_> = net
@@ -46,7 +47,7 @@ fn assert_quiet(net: &Net, since: Moment) {
 }
 
 #[test]
-fn meshes_of_all_sizes_form_and_are_quiet() {
+fn meshes_of_all_sizes_form_without_misses_or_claims() {
     for (aggregators, agents) in [(0, 2), (1, 1), (0, 3), (3, 8), (3, 17), (3, 60)] {
         let mut net = Net::formed(1, aggregators, agents);
         let formed = net.now;
@@ -78,9 +79,9 @@ fn a_small_mesh_forms_within_seconds() {
     assert!(formed);
 }
 
-/// Guards small meshes after an outage: links may stand again before a join is answered.
+/// After an outage in a small mesh, the link to a seed may be up again before the join starts.
 #[test]
-fn a_join_through_a_linked_peer_counts() {
+fn a_join_through_an_already_linked_seed_completes() {
     let mut net = Net::formed(8, 1, 5);
     let (now, seed) = (net.now, net.key(0));
     let mesh = &mut net.nodes[2].mesh;
@@ -94,9 +95,10 @@ fn a_join_through_a_linked_peer_counts() {
     assert!(mesh.joins.is_joined());
 }
 
-/// Scenario 6: it says of everybody, in every way there is, that they are dead.
+/// Scenario 6: a compromised member reports every other member as failed, with every frame type
+/// that can.
 #[test]
-fn a_liar_changes_nobodys_state() {
+fn false_accusations_from_one_member_change_no_state() {
     let mut net = Net::formed(7, 3, 20);
     let since = net.now;
     let liar = 5;
@@ -124,7 +126,7 @@ fn a_liar_changes_nobodys_state() {
                 age_ms: 0,
                 health: 0,
             };
-            let someone = net.key((about + 1) % net.nodes.len());
+            let impersonated = net.key((about + 1) % net.nodes.len());
             let request = ProbeRequest {
                 seq: 1,
                 subject,
@@ -132,7 +134,9 @@ fn a_liar_changes_nobodys_state() {
             };
             let frames = [
                 Frame::Gossip(Bounded::fill(&mut lies.into_iter())),
-                Frame::Claims(Bounded::fill(&mut [claim(by), claim(someone)].into_iter())),
+                Frame::Claims(Bounded::fill(
+                    &mut [claim(by), claim(impersonated)].into_iter(),
+                )),
                 Frame::ProbeRequest(request),
             ];
             for to in (0..net.nodes.len()).filter(|&to| to != liar) {
@@ -156,13 +160,13 @@ fn a_liar_changes_nobodys_state() {
     assert_eq!(
         accusers,
         [net.key(liar)].into(),
-        "it speaks under its own name alone"
+        "claims in another member's name are dropped"
     );
     assert!(net.nodes[0].mesh.stats().dropped_role > 0);
 }
 
-/// Whoever watches `node`.
-fn watchers(net: &Net, node: usize) -> usize {
+/// Returns the number of running members that probe `node` as a subject.
+fn observer_count(net: &Net, node: usize) -> usize {
     let key = net.key(node);
     let mut living = net.living();
     living.retain(|&i| net.nodes[i].mesh.subjects().contains(&key));
@@ -171,22 +175,21 @@ fn watchers(net: &Net, node: usize) -> usize {
 
 /// Scenario 17.
 #[test]
-fn halves_of_a_split_mesh_find_each_other_again() {
+fn a_partitioned_mesh_converges_after_the_partition_heals() {
     let mut net = Net::formed(13, 3, 17);
     let (left, right): (Vec<_>, Vec<_>) = (0..20).partition(|i| i % 2 == 0);
-    net.split(&left, &right);
+    net.partition(&left, &right);
     net.run(600 * SECOND);
-    net.cut.clear();
-    let one = net.run_until(120 * SECOND, |net| {
-        (0..20).all(|i| net.who_differs(i, MemberState::Alive).is_empty())
+    net.blocked.clear();
+    let converged = net.run_until(120 * SECOND, |net| {
+        (0..20).all(|i| net.disagreeing(i, MemberState::Alive).is_empty())
     });
-    assert!(one);
+    assert!(converged);
 }
 
-/// All aggregators are rolled at once: whoever they come back as, the mesh finds them where
-/// it found them at first.
+/// All aggregators restart at once and know no members. The agents find them at the seed addresses.
 #[test]
-fn aggregators_that_all_left_are_found_again() {
+fn agents_rejoin_after_all_aggregators_leave_and_restart() {
     let mut net = Net::formed(16, 3, 17);
     for aggregator in 0..3 {
         net.input(aggregator, Input::Leave);
@@ -196,14 +199,14 @@ fn aggregators_that_all_left_are_found_again() {
     for aggregator in 0..3 {
         net.restart(aggregator, Generation(1_800_000_000_000), aggregator);
     }
-    let one = net.run_until(40 * SECOND, |net| {
-        (0..20).all(|i| net.who_differs(i, MemberState::Alive).is_empty())
+    let converged = net.run_until(40 * SECOND, |net| {
+        (0..20).all(|i| net.disagreeing(i, MemberState::Alive).is_empty())
     });
-    assert!(one);
+    assert!(converged);
 }
 
 #[test]
-fn an_aggregator_passes_on_what_its_agents_say_and_never_back() {
+fn a_self_report_reaches_each_aggregator_exactly_once() {
     let mut net = Net::formed(15, 3, 30);
     let since = net.now;
     let report = SelfReport {
@@ -217,7 +220,7 @@ fn an_aggregator_passes_on_what_its_agents_say_and_never_back() {
     net.input(4, Input::SelfReport(report.clone()));
     net.run(2 * SECOND);
     for aggregator in 0..3 {
-        let heard: Vec<_> = net.nodes[aggregator]
+        let received: Vec<_> = net.nodes[aggregator]
             .events
             .iter()
             .filter_map(|(at, event)| match event {
@@ -225,8 +228,8 @@ fn an_aggregator_passes_on_what_its_agents_say_and_never_back() {
                 _ => None,
             })
             .collect();
-        let [one] = heard[..] else {
-            panic!("{aggregator} heard {heard:?}");
+        let [one] = received[..] else {
+            panic!("{aggregator} received {received:?}");
         };
         assert_eq!(one.kubelet_port, Check::Failing);
         assert!(one.age_ms < 1_000);
@@ -245,7 +248,7 @@ fn a_bad_frame_changes_nothing_and_is_counted() {
         kubelet_port: Check::Failing,
         api: Check::Failing,
     };
-    let (other, liar, stranger) = (net.key(2), net.key(3), MemberKey(77));
+    let (other, liar, unknown_key) = (net.key(2), net.key(3), MemberKey(77));
     let mut future = net.nodes[2].record.clone();
     future.generation = Generation(u64::MAX);
     let future = Update::Joined {
@@ -253,7 +256,7 @@ fn a_bad_frame_changes_nothing_and_is_counted() {
         incarnation: Incarnation(0),
     };
     let unknown = Update::Changed {
-        subject: stranger,
+        subject: unknown_key,
         generation: Generation(0),
         incarnation: Incarnation(0),
         state: MemberState::Down,
@@ -270,7 +273,7 @@ fn a_bad_frame_changes_nothing_and_is_counted() {
         Frame::Gossip(Bounded::fill(&mut [future, unknown].into_iter())),
         Frame::ProbeRequest(ProbeRequest {
             seq: 0,
-            subject: stranger,
+            subject: unknown_key,
             silent_ms: 0,
         }),
         Frame::ProbeReport(ProbeReport {
@@ -289,10 +292,10 @@ fn a_bad_frame_changes_nothing_and_is_counted() {
     net.run(5 * SECOND);
     assert_quiet(&net, since);
     let stats = net.nodes[0].mesh.stats();
-    assert_eq!(stats.dropped_role, 1, "a report about another");
+    assert_eq!(stats.dropped_role, 1, "a self-report for another member");
     assert_eq!(
         stats.dropped_generation, 3,
-        "a report, a record and a goodbye"
+        "a self-report, a record and a Leave"
     );
     assert_eq!(stats.dropped_unknown, 2);
     assert_eq!(stats.dropped_unasked, 2);
@@ -338,21 +341,21 @@ fn a_mesh_of_three_hundred_forms_within_thirty_seconds() {
     }
 }
 
-/// Members that were made knowing each other are a mesh like one that formed by itself.
+/// A mesh started from a [`Roster`](crate::Roster) behaves like one that formed by joins.
 #[test]
-fn members_that_start_knowing_each_other_are_at_rest_and_notice_a_death() {
-    let mut net = Net::placed(28, 3, 57);
+fn a_mesh_started_from_a_roster_needs_no_joins_and_detects_a_crash() {
+    let mut net = Net::from_roster(28, 3, 57);
     net.run(20 * SECOND);
     let since = net.now;
     net.run(20 * SECOND);
     assert_quiet(&net, since);
     for i in net.living() {
-        assert_eq!(watchers(&net, i), OBSERVERS, "of {i}");
+        assert_eq!(observer_count(&net, i), OBSERVERS, "of {i}");
         let stats = net.nodes[i].mesh.stats();
         assert_eq!(stats.joins, 0);
     }
     net.kill(30);
     assert!(net.run_until(15 * SECOND, |net| {
-        net.who_differs(30, MemberState::Down).is_empty()
+        net.disagreeing(30, MemberState::Down).is_empty()
     }));
 }

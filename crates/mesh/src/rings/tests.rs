@@ -5,7 +5,7 @@ use swimlet_protocol::MemberKey;
 use crate::constants::OBSERVERS;
 use crate::key_index::{Commons, Directory, mix};
 
-/// Rings over names, of which those about whom nobody asks have no place.
+/// The rings with their key index, which may also hold keys that are not on them.
 struct Rings {
     rings: super::Rings,
     directory: Directory,
@@ -30,10 +30,10 @@ impl Rings {
 }
 
 fn rings(n: u64) -> (Rings, Vec<MemberKey>) {
-    rings_among(n, None)
+    rings_with(n, None)
 }
 
-fn rings_among(n: u64, commons: Option<Commons>) -> (Rings, Vec<MemberKey>) {
+fn rings_with(n: u64, commons: Option<Commons>) -> (Rings, Vec<MemberKey>) {
     let keys: Vec<_> = (0..n).map(|i| MemberKey(mix(i + 1))).collect();
     let mut rings = Rings {
         rings: super::Rings::default(),
@@ -49,7 +49,7 @@ fn rings_among(n: u64, commons: Option<Commons>) -> (Rings, Vec<MemberKey>) {
 fn set(keys: Vec<MemberKey>) -> BTreeSet<MemberKey> {
     let len = keys.len();
     let set: BTreeSet<_> = keys.into_iter().collect();
-    assert_eq!(set.len(), len, "each only once");
+    assert_eq!(set.len(), len, "duplicate keys");
     set
 }
 
@@ -65,21 +65,21 @@ fn a_small_mesh_is_a_full_mesh() {
 }
 
 #[test]
-fn everyone_has_ten_observers_and_both_views_agree() {
+fn each_member_has_ten_observers_and_is_a_subject_of_each() {
     for n in [12, 13, 20, 60, 300] {
         let (rings, keys) = rings(n);
-        let mut watched: BTreeMap<MemberKey, BTreeSet<MemberKey>> = BTreeMap::new();
+        let mut observed: BTreeMap<MemberKey, BTreeSet<MemberKey>> = BTreeMap::new();
         for &key in &keys {
             let observers = set(rings.observers_of(key));
             assert_eq!(observers.len(), OBSERVERS, "n = {n}");
             assert!(!observers.contains(&key));
             for observer in observers {
-                watched.entry(observer).or_default().insert(key);
+                observed.entry(observer).or_default().insert(key);
             }
         }
         for &key in &keys {
             let subjects = set(rings.subjects_of(key));
-            assert_eq!(Some(&subjects), watched.get(&key), "n = {n}");
+            assert_eq!(Some(&subjects), observed.get(&key), "n = {n}");
             assert!(
                 subjects.len() <= 2 * OBSERVERS,
                 "n = {n}: {}",
@@ -90,13 +90,13 @@ fn everyone_has_ten_observers_and_both_views_agree() {
 }
 
 #[test]
-fn one_death_moves_few_observers() {
+fn removing_a_member_reassigns_few_observers() {
     let (mut rings, keys) = rings(300);
     let before: Vec<_> = keys
         .iter()
         .map(|&key| set(rings.observers_of(key)))
         .collect();
-    let watched = rings.subjects_of(keys[0]).len();
+    let observed = rings.subjects_of(keys[0]).len();
     assert!(rings.remove(keys[0]));
     assert!(!rings.remove(keys[0]));
     let moved: usize = keys[1..]
@@ -104,21 +104,21 @@ fn one_death_moves_few_observers() {
         .zip(&before[1..])
         .map(|(&key, old)| set(rings.observers_of(key)).difference(old).count())
         .sum();
-    // Each whom the dead one watched needs one new observer, and little else moves.
+    // Each subject of the removed member needs one new observer, and few others change.
     assert!(
-        (watched..=2 * watched).contains(&moved),
-        "{moved} moved, {watched} watched"
+        (observed..=2 * observed).contains(&moved),
+        "{moved} moved, {observed} subjects"
     );
 }
 
-/// Whom others know, and in which order all were told apart, changes nothing.
+/// Neither the other keys in a shared index nor the order of interning affects the rings.
 #[test]
-fn rings_over_shared_names_are_those_over_names_of_ones_own() {
+fn shared_and_private_key_indexes_give_the_same_rings() {
     for n in [5, 11, 12, 40, 300] {
         let (own, keys) = rings(n);
-        let strangers = (0..700).map(|i| MemberKey(mix(1_000_000 + i)));
-        let commons = Commons::of(strangers.chain(keys.iter().rev().copied().take(20)));
-        let (shared, _) = rings_among(n, Some(commons));
+        let unrelated = (0..700).map(|i| MemberKey(mix(1_000_000 + i)));
+        let commons = Commons::of(unrelated.chain(keys.iter().rev().copied().take(20)));
+        let (shared, _) = rings_with(n, Some(commons));
         for &key in keys.iter().chain(&[MemberKey(5)]) {
             assert_eq!(own.observers_of(key), shared.observers_of(key), "n = {n}");
             assert_eq!(own.subjects_of(key), shared.subjects_of(key), "n = {n}");

@@ -25,23 +25,23 @@ fn set(table: &mut Table, key: u64, state: MemberState) {
     table.update(MemberKey(key), |member| member.state = state);
 }
 
-/// Guards thousands of members in one process: their memory, and that none learns what another has heard.
+/// Sharing saves memory in a simulation, but must not leak one member's knowledge to another.
 #[test]
-fn tables_of_one_process_share_equal_records_alone() {
+fn tables_share_a_record_only_if_it_is_equal() {
     let commons = Commons::default();
     let [a, b] = [8, 9].map(|owner| Table::new(MemberKey(owner), Some(commons.clone()), 7));
-    let heard = |table: &Table, generation| {
+    let share = |table: &Table, generation| {
         let mut record = member(1, Role::Agent).record;
         Arc::make_mut(&mut record).generation = Generation(generation);
         table.share(MemberKey(1), record)
     };
-    assert!(Arc::ptr_eq(&heard(&a, 1), &heard(&b, 1)));
-    assert_eq!(heard(&a, 2).generation, Generation(2));
-    assert_eq!(heard(&b, 1).generation, Generation(1));
+    assert!(Arc::ptr_eq(&share(&a, 1), &share(&b, 1)));
+    assert_eq!(share(&a, 2).generation, Generation(2));
+    assert_eq!(share(&b, 1).generation, Generation(1));
 }
 
 #[test]
-fn the_digest_is_that_of_the_members_that_are_not_gone() {
+fn the_digest_ignores_gone_members_and_suspicion() {
     let (mut a, mut b) = (table(), table());
     for i in 1..=3 {
         assert!(a.insert(member(i, Role::Agent)));
@@ -55,7 +55,7 @@ fn the_digest_is_that_of_the_members_that_are_not_gone() {
     assert_eq!(
         a.digest(),
         b.digest(),
-        "suspicion is local, the dead leave no trace"
+        "Suspect counts as Alive, and Down is excluded"
     );
     set(&mut a, 2, MemberState::Alive);
     assert_ne!(a.digest(), b.digest());
@@ -64,7 +64,7 @@ fn the_digest_is_that_of_the_members_that_are_not_gone() {
 }
 
 #[test]
-fn aggregators_are_those_that_are_not_gone() {
+fn the_aggregator_list_excludes_gone_members() {
     let mut table = table();
     assert!(table.insert(member(7, Role::Aggregator)));
     assert!(table.insert(member(5, Role::Aggregator)));
@@ -79,7 +79,7 @@ fn aggregators_are_those_that_are_not_gone() {
 }
 
 #[test]
-fn it_is_known_how_many_are_what_without_a_look_at_them() {
+fn cached_state_counts_match_the_entries() {
     let mut table = table();
     for i in 1..=9 {
         assert!(table.insert(member(i, Role::Agent)));
@@ -98,20 +98,20 @@ fn it_is_known_how_many_are_what_without_a_look_at_them() {
         MemberState::Down,
         MemberState::Left,
     ] {
-        let held = table.members().filter(|member| member.state == state);
-        assert_eq!(table.count(state), held.count(), "{state}");
+        let matching = table.members().filter(|member| member.state == state);
+        assert_eq!(table.count(state), matching.count(), "{state}");
     }
     assert_eq!(table.count(MemberState::Alive), 5);
 }
 
 #[test]
-fn a_member_nobody_is_linked_to_takes_32_bytes() {
+fn an_entry_takes_32_bytes() {
     assert_eq!(size_of::<Option<Entry>>(), 32);
 }
 
-/// Of a cluster whose nodes are replaced all the time only those that are there take memory.
+/// Memory must not grow in a cluster whose nodes are replaced continuously.
 #[test]
-fn who_is_forgotten_leaves_nothing_behind() {
+fn removed_members_free_their_ids_and_extras() {
     let mut table = table();
     for i in 1..100 {
         assert!(table.insert(member(i, Role::Agent)));
@@ -139,12 +139,12 @@ fn who_is_forgotten_leaves_nothing_behind() {
     assert_eq!(
         table.observers_of(MemberKey(95)).len(),
         10,
-        "its owner is one of them"
+        "the table's owner is an observer too"
     );
 }
 
 #[test]
-fn who_is_drawn_is_there_and_let_pass() {
+fn sample_picks_evenly_among_live_members_that_match_the_filter() {
     use rand::SeedableRng;
     let mut rng = rand::rngs::Xoshiro256PlusPlus::seed_from_u64(7);
     let mut table = table();

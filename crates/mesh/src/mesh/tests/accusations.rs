@@ -1,4 +1,4 @@
-//! What counts as a word against a member, and when it stops to count.
+//! When accusations count, and when they expire, are refuted or are retracted.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn missed(net: &Net, accuser: usize, subject: usize, age_ms: u32) -> Claim {
     }
 }
 
-/// Three observers accuse the subject at the first aggregator.
+/// Sends the first aggregator a claim against `subject` from each of three agents.
 fn accuse(net: &mut Net, subject: usize, age_ms: u32) {
     for accuser in 7..10 {
         let claim = missed(net, accuser, subject, age_ms);
@@ -36,7 +36,7 @@ fn accuse(net: &mut Net, subject: usize, age_ms: u32) {
 }
 
 #[test]
-fn a_refutation_wins_over_claims_that_were_found_before_it() {
+fn a_refutation_overrides_claims_observed_before_it() {
     let mut net = Net::formed(31, 3, 8);
     let (subject, since) = (6, net.now);
     let now = net.now;
@@ -50,8 +50,8 @@ fn a_refutation_wins_over_claims_that_were_found_before_it() {
     assert_eq!(net.claims(since), [], "older than the refutation");
     assert_eq!(net.state(0, subject), Some(MemberState::Alive));
     accuse(&mut net, subject, 0);
-    assert_eq!(net.claims(since).len(), 9, "three, at each aggregator");
-    // An answer may have acquitted it since.
+    assert_eq!(net.claims(since).len(), 9, "three at each aggregator");
+    // Check the events, because an ack may have cleared the suspicion already.
     let suspected = net.events(since).any(|(_, node, event)| {
         node == 0
             && matches!(event, Event::StateChanged { key: about, to: MemberState::Suspect, .. } if *about == key)
@@ -60,11 +60,11 @@ fn a_refutation_wins_over_claims_that_were_found_before_it() {
 }
 
 #[test]
-fn an_old_claim_is_not_younger_where_it_arrives() {
+fn a_claim_expires_by_its_age_not_its_arrival_time() {
     let mut net = Net::formed(32, 3, 60);
-    // One that never answered the aggregator itself.
-    let strange = |&i: &usize| net.nodes[0].mesh.last_contact(net.key(i)).is_none();
-    let subject = (10..63).find(strange).unwrap();
+    // Pick a subject that the aggregator has never probed, so that no ack overrides the claims.
+    let never_probed = |&i: &usize| net.nodes[0].mesh.last_contact(net.key(i)).is_none();
+    let subject = (10..63).find(never_probed).unwrap();
     for accuser in 7..10 {
         let claim = missed(&net, accuser, subject, 8_000);
         net.input(
@@ -76,18 +76,18 @@ fn an_old_claim_is_not_younger_where_it_arrives() {
         );
     }
     assert_eq!(net.state(0, subject), Some(MemberState::Suspect));
-    let taken_back = net.run_until(3 * SECOND, |net| {
+    let expired = net.run_until(3 * SECOND, |net| {
         net.state(0, subject) == Some(MemberState::Alive)
     });
-    assert!(taken_back, "at the age of ten seconds");
+    assert!(expired, "the claims expire ten seconds after the miss");
 }
 
 #[test]
-fn that_it_answered_reaches_an_aggregator_though_the_first_word_was_lost() {
+fn a_lost_retraction_is_repeated_and_reaches_every_aggregator() {
     let mut net = Net::formed(33, 3, 17);
     let (subject, since) = (9, net.now);
     let others: Vec<_> = (0..20).filter(|&i| i != subject).collect();
-    net.silence(&[subject], &others);
+    net.drop_datagrams(&[subject], &others);
     net.run(3 * SECOND);
     let key = net.key(subject);
     let accusers: BTreeSet<_> = net
@@ -97,29 +97,33 @@ fn that_it_answered_reaches_an_aggregator_though_the_first_word_was_lost() {
         .filter(|accuser| (3..20).any(|i| net.key(i) == *accuser))
         .collect();
     assert!(accusers.len() >= 3, "{accusers:?}");
-    // It is back, and just then nothing gets through to the aggregators.
-    net.mute.clear();
+    // The subject recovers while all datagrams between agents and aggregators are lost.
+    net.datagrams_blocked.clear();
     let agents: Vec<_> = (3..20).collect();
-    net.silence(&agents, &[0, 1, 2]);
+    net.drop_datagrams(&agents, &[0, 1, 2]);
     let answered = |net: &Net| (3..20).all(|i| !net.nodes[i].mesh.prober.has_reported(key));
     assert!(net.run_until(5 * SECOND, answered));
     net.run(Duration::from_millis(200));
-    net.mute.clear();
-    let heard = |net: &Net, aggregator: usize| -> BTreeSet<MemberKey> {
+    net.datagrams_blocked.clear();
+    let retracted_at = |net: &Net, aggregator: usize| -> BTreeSet<MemberKey> {
         let own = net.events(since).filter(|&(_, i, _)| i == aggregator);
-        let word = |event: &Event| match event {
+        let retractor = |event: &Event| match event {
             Event::Claim(claim) if claim.finding == Finding::Answered => Some(claim.accuser),
             _ => None,
         };
-        own.filter_map(|(_, _, event)| word(event)).collect()
+        own.filter_map(|(_, _, event)| retractor(event)).collect()
     };
-    let all = |net: &Net| (0..3).all(|i| heard(net, i).is_superset(&accusers));
-    assert!(net.run_until(5 * SECOND, all), "{:?}", heard(&net, 0));
+    let all = |net: &Net| (0..3).all(|i| retracted_at(net, i).is_superset(&accusers));
+    assert!(
+        net.run_until(5 * SECOND, all),
+        "{:?}",
+        retracted_at(&net, 0)
+    );
 }
 
 #[test]
-fn a_home_that_never_answers_is_given_up_though_its_link_stands() {
-    // Nobody joins through it: the sync's stream would show that the path works.
+fn an_agent_replaces_a_home_aggregator_that_is_linked_but_never_acks() {
+    // The silent aggregator is not a seed, because a sync stream would prove that the path works.
     let mut net = Net::with_seeds(34, 1);
     for _ in 0..3 {
         net.add(Role::Aggregator);
@@ -127,9 +131,9 @@ fn a_home_that_never_answers_is_given_up_though_its_link_stands() {
     net.run(10 * SECOND);
     for _ in 0..8 {
         let agent = net.add(Role::Agent);
-        net.silence(&[2], &[agent]);
+        net.drop_datagrams(&[2], &[agent]);
     }
-    let (mute, agents) = (net.key(2), 3..11);
+    let (silent, agents) = (net.key(2), 3..11);
     let homes = |net: &Net| -> Vec<_> {
         agents
             .clone()
@@ -137,21 +141,21 @@ fn a_home_that_never_answers_is_given_up_though_its_link_stands() {
             .collect()
     };
     let chosen = net.run_until(10 * SECOND, |net| {
-        homes(net).iter().all(Option::is_some) && homes(net).contains(&Some(mute))
+        homes(net).iter().all(Option::is_some) && homes(net).contains(&Some(silent))
     });
-    assert!(chosen, "somebody took it for its home");
-    let left = net.run_until(10 * SECOND, |net| {
+    assert!(chosen, "an agent chose the silent aggregator as its home");
+    let switched = net.run_until(10 * SECOND, |net| {
         homes(net)
             .iter()
-            .all(|home| home.is_some_and(|home| home != mute))
+            .all(|home| home.is_some_and(|home| home != silent))
     });
-    assert!(left, "{:?}", homes(&net));
+    assert!(switched, "{:?}", homes(&net));
 }
 
-/// Two of the three subjects of an observer are dead, and neither is brought down by the
-/// rule, because each counts the other for an observer: the judge has to.
+/// Two of an observer's three subjects crash. Each counts as an observer of the other, so the mesh
+/// never has enough accusers to declare either Down. The judge must decide, and needs fresh claims.
 #[test]
-fn accusations_go_on_while_most_subjects_are_dead() {
+fn an_observer_keeps_reporting_while_most_of_its_subjects_are_dead() {
     let mut net = Net::formed(35, 1, 3);
     let (observer, dead) = (net.key(1), [2, 3]);
     for i in dead {
@@ -170,19 +174,19 @@ fn accusations_go_on_while_most_subjects_are_dead() {
 }
 
 #[test]
-fn one_lost_datagram_is_no_accusation_though_nobody_to_ask_has_a_link() {
+fn one_missed_probe_causes_no_suspicion_even_without_linked_co_observers() {
     let mut net = Net::formed(36, 0, 100);
-    // Observers that have no links to the other observers of a subject of theirs.
-    let lonely = |observer: usize| {
+    // Finds a subject for which the observer has no link to any co-observer.
+    let subject_without_helpers = |observer: usize| {
         let mesh = &net.nodes[observer].mesh;
-        let alone = |subject: &MemberKey| {
+        let has_no_helper = |subject: &MemberKey| {
             let others = mesh.table.observers_of(*subject);
             !others.iter().any(|&key| mesh.links.is_up(key))
         };
-        mesh.subjects().into_iter().find(alone)
+        mesh.subjects().into_iter().find(has_no_helper)
     };
     let pairs: Vec<_> = (0..100)
-        .filter_map(|observer| Some((observer, lonely(observer)?)))
+        .filter_map(|observer| Some((observer, subject_without_helpers(observer)?)))
         .take(3)
         .collect();
     assert!(!pairs.is_empty());
@@ -190,13 +194,13 @@ fn one_lost_datagram_is_no_accusation_though_nobody_to_ask_has_a_link() {
     for (observer, key) in pairs {
         let subject = (0..100).find(|&i| net.key(i) == key).unwrap();
         let since = net.now;
-        net.mute.insert((subject, observer));
+        net.datagrams_blocked.insert((subject, observer));
         let missed = net.run_until(15 * SECOND, |net| {
             net.events(since)
                 .any(|(_, i, event)| i == observer && matches!(event, Event::Missed { .. }))
         });
         assert!(missed);
-        net.mute.clear();
+        net.datagrams_blocked.clear();
         net.run(5 * SECOND);
         let suspected = net
             .events(since)
@@ -207,7 +211,7 @@ fn one_lost_datagram_is_no_accusation_though_nobody_to_ask_has_a_link() {
 }
 
 #[test]
-fn nobody_brings_back_who_left_by_a_higher_incarnation() {
+fn a_higher_incarnation_does_not_revive_a_member_that_left() {
     let mut net = Net::formed(37, 3, 8);
     net.input(6, Input::Leave);
     net.run(SECOND);
@@ -224,10 +228,10 @@ fn nobody_brings_back_who_left_by_a_higher_incarnation() {
             state: MemberState::Alive,
             by: key,
         };
-        // An aggregator's word alone is believed.
+        // The sender is an aggregator, whose updates need no confirmation.
         for to in [1, 4, 5] {
-            let news = Bounded::fill(&mut [alive.clone()].into_iter());
-            net.forge(0, to, Frame::Gossip(news));
+            let updates = Bounded::fill(&mut [alive.clone()].into_iter());
+            net.forge(0, to, Frame::Gossip(updates));
         }
         net.run(SECOND);
     }

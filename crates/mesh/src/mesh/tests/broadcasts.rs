@@ -1,4 +1,4 @@
-//! How aggregators tell the mesh what the judge decided.
+//! How aggregators broadcast the judge's verdicts.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::net::Net;
 use crate::Input;
 use crate::constants::{CONTACT_FRESH, DIFFER_AFTER, WORDS_AGAIN};
 
-fn decide(net: &mut Net, subject: usize) {
+fn declare_down(net: &mut Net, subject: usize) {
     let verdict = Input::Verdict {
         subject: net.key(subject),
         generation: net.nodes[subject].record.generation,
@@ -18,9 +18,9 @@ fn decide(net: &mut Net, subject: usize) {
     net.input(0, verdict);
 }
 
-/// A zone's loss: each death told by itself to each link would be 20,000 datagrams.
+/// When a zone fails, one datagram per verdict and link would add up to 20,000.
 #[test]
-fn many_deaths_at_once_are_told_in_few_datagrams() {
+fn simultaneous_verdicts_are_batched_into_few_datagrams() {
     let mut net = Net::formed(61, 3, 117);
     let sent = |net: &Net| -> u64 { net.nodes.iter().map(|node| node.sent).sum() };
     let dead: Vec<_> = (80..120).collect();
@@ -30,12 +30,12 @@ fn many_deaths_at_once_are_told_in_few_datagrams() {
     net.run(CONTACT_FRESH);
     let before = sent(&net);
     for &i in &dead {
-        decide(&mut net, i);
+        declare_down(&mut net, i);
         net.run(Duration::from_millis(10));
     }
     let known = net.run_until(SECOND, |net| {
         dead.iter()
-            .all(|&i| net.who_differs(i, MemberState::Down).is_empty())
+            .all(|&i| net.disagreeing(i, MemberState::Down).is_empty())
     });
     assert!(known, "within a second");
     net.run(2 * SECOND);
@@ -43,29 +43,30 @@ fn many_deaths_at_once_are_told_in_few_datagrams() {
     assert!(each < 60, "{each} datagrams each, in three seconds");
 }
 
-/// Guards that a lost word costs no sync.
 #[test]
-fn who_missed_a_word_is_told_again() {
+fn a_lost_broadcast_is_repeated_without_a_sync() {
     let mut net = Net::formed(62, 3, 57);
-    let deaf = 30;
-    let watches = |net: &Net, i: usize| {
+    let receiver = 30;
+    let is_observed_by_receiver = |net: &Net, i: usize| {
         let observers = net.nodes[0].mesh.observers_of(net.key(i));
-        observers.contains(&net.key(deaf))
+        observers.contains(&net.key(receiver))
     };
-    let dead = (40..60).find(|&i| !watches(&net, i)).unwrap();
+    let dead = (40..60)
+        .find(|&i| !is_observed_by_receiver(&net, i))
+        .unwrap();
     net.kill(dead);
     net.run(CONTACT_FRESH);
-    let aggregators = [0, 1, 2].map(|i| (i, deaf));
+    let aggregators = [0, 1, 2].map(|i| (i, receiver));
     assert_eq!(net.nodes[2].record.role, Role::Aggregator);
-    net.mute.extend(aggregators);
-    decide(&mut net, dead);
+    net.datagrams_blocked.extend(aggregators);
+    declare_down(&mut net, dead);
     net.run(SECOND);
-    net.mute.clear();
-    assert_eq!(net.who_differs(dead, MemberState::Down), [deaf]);
-    let (synced, rest) = (net.synced, WORDS_AGAIN - SECOND + SECOND / 5);
-    assert!(rest > DIFFER_AFTER);
-    assert!(net.run_until(rest, |net| {
-        net.who_differs(dead, MemberState::Down).is_empty()
+    net.datagrams_blocked.clear();
+    assert_eq!(net.disagreeing(dead, MemberState::Down), [receiver]);
+    let (synced, remaining) = (net.synced, WORDS_AGAIN - SECOND + SECOND / 5);
+    assert!(remaining > DIFFER_AFTER);
+    assert!(net.run_until(remaining, |net| {
+        net.disagreeing(dead, MemberState::Down).is_empty()
     }));
     assert_eq!(net.synced, synced);
 }

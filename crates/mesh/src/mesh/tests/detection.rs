@@ -2,9 +2,9 @@
 
 use super::*;
 
-/// Neighbours probe by turns, so each probe serves two members.
+/// Neighbours take turns probing each other, so each exchange serves two members.
 #[test]
-fn each_member_has_an_exchange_in_each_interval_and_is_probed_by_all() {
+fn members_average_one_exchange_per_interval_and_probe_every_subject() {
     let mut net = Net::formed(3, 3, 8);
     let before = net.sum(|stats| stats.probes);
     net.run(100 * SECOND);
@@ -16,19 +16,19 @@ fn each_member_has_an_exchange_in_each_interval_and_is_probed_by_all() {
         for subject in node.mesh.subjects() {
             let contact = node.mesh.last_contact(subject);
             let silent = contact.map(|contact| net.now - contact);
-            // Two turns, each of which comes after five quarters of ten intervals at most.
+            // Each end probes on every second turn, and turns are at most 12.5 intervals apart.
             assert!(silent < Some(26 * PROBE_INTERVAL), "{silent:?}");
         }
     }
 }
 
-/// Scenario 1: its probes are heard, and it is missed all the same.
+/// Scenario 1: the member's own probes still arrive, which must not hide that it answers none.
 #[test]
-fn who_hears_nothing_and_probes_without_end_is_missed_soon() {
+fn a_member_that_sends_but_receives_nothing_is_reported_within_seconds() {
     for (seed, agents) in [8, 17, 60].into_iter().enumerate() {
         let mut net = Net::formed(seed as u64, 3, agents);
         let (since, key) = (net.now, net.key(5));
-        net.deafen(5);
+        net.block_ingress(5);
         let accusers = |net: &Net| {
             let claims = net.claims(since).into_iter();
             let accusers = claims.filter(|(_, claim)| claim.subject == key);
@@ -42,38 +42,37 @@ fn who_hears_nothing_and_probes_without_end_is_missed_soon() {
 }
 
 #[test]
-fn a_death_is_claimed_by_three_within_seconds_and_nobody_else_is() {
+fn three_observers_report_a_crash_within_seconds_and_accuse_no_other_member() {
     for (seed, (aggregators, agents)) in [(3, 8), (3, 17), (3, 60)].into_iter().enumerate() {
         let mut net = Net::formed(seed as u64, aggregators, agents);
         let (dead, key) = (aggregators + 2, net.key(aggregators + 2));
-        let death = net.now;
+        let crashed_at = net.now;
         net.kill(dead);
         net.run(3 * SECOND);
-        let claims = net.claims(death);
+        let claims = net.claims(crashed_at);
         let accusers: BTreeSet<_> = claims
             .iter()
             .filter(|(_, claim)| claim.subject == key)
             .map(|(_, claim)| claim.accuser)
             .collect();
         assert!(accusers.len() >= 3, "{agents} agents: {accusers:?}");
-        // Each aggregator heard of it.
         for aggregator in 0..aggregators {
-            let heard = net.nodes[aggregator].events.iter().any(|(at, event)| {
-                *at >= death && matches!(event, Event::Claim(claim) if claim.subject == key)
+            let received = net.nodes[aggregator].events.iter().any(|(at, event)| {
+                *at >= crashed_at && matches!(event, Event::Claim(claim) if claim.subject == key)
             });
-            assert!(heard, "aggregator {aggregator}");
+            assert!(received, "aggregator {aggregator}");
         }
         let down = net.run_until(15 * SECOND, |net| {
-            net.who_differs(dead, MemberState::Down).is_empty()
+            net.disagreeing(dead, MemberState::Down).is_empty()
         });
         assert!(
             down,
             "{agents} agents: {:?}",
-            net.who_differs(dead, MemberState::Down)
+            net.disagreeing(dead, MemberState::Down)
         );
         net.run(60 * SECOND);
         let others: Vec<_> = net
-            .claims(death)
+            .claims(crashed_at)
             .into_iter()
             .filter(|(_, claim)| claim.subject != key)
             .collect();
@@ -82,18 +81,18 @@ fn a_death_is_claimed_by_three_within_seconds_and_nobody_else_is() {
 }
 
 #[test]
-fn two_and_three_members_notice_a_death() {
+fn meshes_of_two_and_three_members_detect_a_crash() {
     for (aggregators, agents) in [(1, 1), (1, 2)] {
         let mut net = Net::formed(5, aggregators, agents);
-        let death = net.now;
+        let crashed_at = net.now;
         let dead = aggregators + agents - 1;
         net.kill(dead);
         let down = net.run_until(20 * SECOND, |net| {
-            net.who_differs(dead, MemberState::Down).is_empty()
+            net.disagreeing(dead, MemberState::Down).is_empty()
         });
         assert!(down);
         assert!(
-            net.claims(death)
+            net.claims(crashed_at)
                 .iter()
                 .all(|(_, claim)| claim.subject == net.key(dead))
         );
@@ -101,36 +100,36 @@ fn two_and_three_members_notice_a_death() {
 }
 
 #[test]
-fn the_first_miss_comes_within_three_seconds() {
+fn a_crash_causes_a_missed_probe_within_three_seconds() {
     for seed in 0..10 {
         let mut net = Net::formed(seed, 3, 8);
-        let death = net.now;
+        let crashed_at = net.now;
         net.kill(6);
         let missed = |net: &Net| {
-            net.events(death)
+            net.events(crashed_at)
                 .any(|(_, _, event)| matches!(event, Event::Missed { .. }))
         };
         assert!(net.run_until(3 * SECOND, missed), "seed {seed}");
     }
 }
 
-/// Guards the speed of a verdict, which counts a silence from the second host that finds it.
+/// Guards detection time: the judge measures silence from the second host's first failed probe.
 #[test]
 fn a_second_observer_misses_a_dead_member_soon_after_the_first() {
     let mut linked = 0;
     for seed in 0..10 {
         let mut net = Net::formed(seed, 3, 60);
-        let (death, key) = (net.now, net.key(20));
+        let (crashed_at, key) = (net.now, net.key(20));
         let observers = net.nodes[20].mesh.observers_of(key);
         let meshes = net.nodes.iter().map(|node| &node.mesh);
-        let can_ask: Vec<_> = meshes
+        let with_linked_helpers: Vec<_> = meshes
             .filter(|mesh| observers.iter().any(|other| mesh.links.is_up(*other)))
             .map(|mesh| mesh.key())
             .collect();
         net.kill(20);
         net.run(4 * SECOND);
         let mut silent_since = BTreeMap::new();
-        for (at, claim) in net.claims(death) {
+        for (at, claim) in net.claims(crashed_at) {
             if let Finding::Missed { silent_ms, .. } = claim.finding
                 && claim.subject == key
             {
@@ -143,30 +142,31 @@ fn a_second_observer_misses_a_dead_member_soon_after_the_first() {
         let mut since: Vec<_> = silent_since.into_iter().collect();
         since.sort_unstable_by_key(|(_, since)| *since);
         let (first, apart) = (since[0].0, since[1].1 - since[0].1);
-        // Nobody builds a link for an answer that is only late.
-        let asked_after = if can_ask.contains(&first) {
+        // A late ack causes no dials, so an observer without linked co-observers waits for the
+        // timeout.
+        let request_delay = if with_linked_helpers.contains(&first) {
             linked += 1;
             PROBE_LATE
         } else {
             PROBE_TIMEOUT
         };
         assert!(
-            apart < asked_after + Duration::from_millis(100),
+            apart < request_delay + Duration::from_millis(100),
             "{apart:?}"
         );
     }
     assert!(linked >= 5, "{linked}");
 }
 
-/// Guards the word of a member whose own path is bad: it doubts itself with the first miss that others do not
-/// share.
+/// A member with a bad network path must count as degraded from the first miss that others do not
+/// share, so that its reports carry less weight.
 #[test]
-fn who_alone_misses_a_member_doubts_itself() {
+fn missing_a_subject_that_others_reach_worsens_local_health() {
     let mut net = Net::formed(9, 3, 17);
     let since = net.now;
     let subject = net.nodes[5].mesh.subjects()[0];
     let other = (0..20).find(|&node| net.key(node) == subject).unwrap();
-    net.mute.extend([(5, other), (other, 5)]);
+    net.datagrams_blocked.extend([(5, other), (other, 5)]);
     let missed = |net: &Net| {
         let mut own = net.nodes[5].events.iter();
         own.any(|(at, event)| *at >= since && matches!(event, Event::Missed { .. }))
@@ -175,17 +175,17 @@ fn who_alone_misses_a_member_doubts_itself() {
     assert_eq!(net.nodes[5].mesh.health(), 1);
 }
 
-/// Guards a mesh over long distances, or on machines with much to do: what comes late is not asked after again
-/// and again.
+/// On high-latency networks or loaded machines every ack is late. That must not cause retries or
+/// indirect probes each time.
 #[test]
-fn where_all_answers_are_late_others_are_not_asked_each_time() {
+fn consistently_late_acks_cause_no_indirect_probes() {
     let mut net = Net::formed(10, 3, 17);
-    net.distance = Duration::from_millis(150);
+    net.latency = Duration::from_millis(150);
     net.run(60 * SECOND);
-    let (since, asked) = (net.now, net.sum(|stats| stats.indirect_asked));
+    let (since, requests) = (net.now, net.sum(|stats| stats.indirect_asked));
     let probes = net.sum(|stats| stats.probes);
     net.run(100 * SECOND);
-    assert_eq!(net.sum(|stats| stats.indirect_asked), asked);
+    assert_eq!(net.sum(|stats| stats.indirect_asked), requests);
     let exchanges = net.sum(|stats| stats.probes) - probes;
     let usual = 20 * 100 / 2 / PROBE_INTERVAL.as_secs() + 20 * 100 / KEEP_INTERVAL.as_secs();
     assert!(
@@ -195,9 +195,9 @@ fn where_all_answers_are_late_others_are_not_asked_each_time() {
     assert_eq!(net.claims(since), []);
 }
 
-/// Guards machines that are busy for a moment: to build links for what is merely late would keep them so.
+/// Handshakes would add load to machines that are already slow.
 #[test]
-fn nobody_builds_a_link_for_an_answer_that_is_late() {
+fn late_acks_cause_no_dials() {
     let mut net = Net::formed(12, 3, 60);
     net.run(60 * SECOND);
     let sums = |net: &Net| {
@@ -206,35 +206,35 @@ fn nobody_builds_a_link_for_an_answer_that_is_late() {
             net.sum(|stats| stats.dials),
         )
     };
-    let (asked, dials) = sums(&net);
-    net.distance = Duration::from_millis(150);
+    let (requests, dials) = sums(&net);
+    net.latency = Duration::from_millis(150);
     net.run(5 * SECOND);
-    let (asked, dials) = (sums(&net).0 - asked, sums(&net).1 - dials);
-    assert!(asked > 50, "{asked}");
-    assert!(dials < 10, "{dials}, and some tries at random");
+    let (requests, dials) = (sums(&net).0 - requests, sums(&net).1 - dials);
+    assert!(requests > 50, "{requests}");
+    assert!(dials < 10, "{dials} dials; only random probes may dial");
 }
 
 /// Scenario 1: ingress dropped, egress fine.
 #[test]
-fn a_deaf_member_accuses_nobody_into_down() {
+fn a_member_that_receives_no_packets_reports_no_failures() {
     for (aggregators, agents) in [(3, 8), (3, 30)] {
         let mut net = Net::formed(6, aggregators, agents);
         let since = net.now;
-        let deaf = aggregators + 1;
-        let key = net.key(deaf);
-        net.deafen(deaf);
+        let degraded = aggregators + 1;
+        let key = net.key(degraded);
+        net.block_ingress(degraded);
         net.run(300 * SECOND);
-        let wronged: Vec<_> = net
+        let false_claims: Vec<_> = net
             .claims(since)
             .into_iter()
             .filter(|(_, claim)| claim.accuser == key)
             .collect();
-        assert_eq!(wronged, [], "a deaf member holds its accusations back");
-        for i in net.living().into_iter().filter(|&i| i != deaf) {
+        assert_eq!(false_claims, [], "its failure reports are suppressed");
+        for i in net.living().into_iter().filter(|&i| i != degraded) {
             let others = net.living();
             for other in others
                 .into_iter()
-                .filter(|&other| other != deaf && other != i)
+                .filter(|&other| other != degraded && other != i)
             {
                 assert_eq!(
                     net.state(other, i),
@@ -243,13 +243,13 @@ fn a_deaf_member_accuses_nobody_into_down() {
                 );
             }
         }
-        assert!(net.nodes[deaf].mesh.health() > 0);
+        assert!(net.nodes[degraded].mesh.health() > 0);
     }
 }
 
-/// The gentle sister of scenario 2: everybody loses one datagram in twenty.
+/// A milder variant of scenario 2: all links lose 5% of their datagrams.
 #[test]
-fn loss_brings_nobody_down() {
+fn five_percent_packet_loss_causes_no_false_positives() {
     let mut net = Net::formed(14, 3, 17);
     let since = net.now;
     net.loss = 0.05;
@@ -268,7 +268,7 @@ fn loss_brings_nobody_down() {
         .collect();
     assert!(down.is_empty(), "{down:?}");
     let (probes, misses) = (net.sum(|stats| stats.probes), net.sum(|stats| stats.misses));
-    // One probe in ten has no answer. But one of its own accord is sent again before it counts as missed.
+    // One probe in ten gets no ack, but a scheduled probe is retried before it counts as missed.
     assert!(
         misses > 20 && misses * 13 < probes,
         "{misses} misses of {probes} probes"
@@ -277,16 +277,16 @@ fn loss_brings_nobody_down() {
     let accusations = claims
         .iter()
         .filter(|(_, claim)| claim.finding != Finding::Answered);
-    // Each aggregator hears each: three times as many as were made.
+    // All three aggregators receive each claim.
     let made = accusations.count() as u64 / 3;
     assert!(made * 10 < misses, "{made} accusations, {misses} misses");
 }
 
 #[test]
-fn active_verification_probes_whom_it_is_told_to() {
+fn probe_now_returns_the_outcome_for_live_dead_and_unknown_members() {
     let mut net = Net::formed(20, 3, 30);
     net.kill(9);
-    let mesh = |net: &Net, i: usize| net.nodes[i].probed.clone();
+    let outcomes_at = |net: &Net, i: usize| net.nodes[i].probed.clone();
     for (token, about) in [(1, 8), (2, 9), (3, 10)] {
         let subject = net.key(about);
         net.input(0, Input::ProbeNow { subject, token });
@@ -299,7 +299,7 @@ fn active_verification_probes_whom_it_is_told_to() {
         },
     );
     net.run(3 * SECOND);
-    let mut outcomes = mesh(&net, 0);
+    let mut outcomes = outcomes_at(&net, 0);
     outcomes.sort_by_key(|&(token, _)| token);
     let expected = [
         (1, ProbeOutcome::Reached),
@@ -310,17 +310,17 @@ fn active_verification_probes_whom_it_is_told_to() {
     assert_eq!(outcomes, expected);
 }
 
-/// Two thirds of the members die at once: their observers still report them, and only them.
+/// Two thirds of the members crash at once. The surviving observers report them, and no others.
 #[test]
-fn a_failing_rack_silences_nobody() {
+fn a_mass_failure_does_not_suppress_failure_reports() {
     let mut net = Net::formed(21, 3, 57);
-    let death = net.now;
+    let crashed_at = net.now;
     let dead: Vec<_> = (20..60).collect();
     for &i in &dead {
         net.kill(i);
     }
     net.run(15 * SECOND);
-    let claims = net.claims(death);
+    let claims = net.claims(crashed_at);
     let keys: BTreeSet<_> = dead.iter().map(|&i| net.key(i)).collect();
     for &i in &dead {
         let key = net.key(i);
@@ -334,9 +334,9 @@ fn a_failing_rack_silences_nobody() {
         assert_eq!(!accusers.is_empty(), observed, "{i}");
     }
     let missed = |claim: &Claim| matches!(claim.finding, Finding::Missed { .. });
-    let wronged: Vec<_> = claims
+    let false_claims: Vec<_> = claims
         .iter()
         .filter(|(_, c)| missed(c) && !keys.contains(&c.subject))
         .collect();
-    assert!(wronged.is_empty(), "{wronged:?}");
+    assert!(false_claims.is_empty(), "{false_claims:?}");
 }

@@ -1,7 +1,7 @@
 //! A network of members in virtual time.
 //!
-//! Links, dials and streams behave as the edge's do; datagrams have latency and loss.
-//! A killed member keeps its links: to its peers it just falls silent.
+//! Links, dials and streams behave like the real transport's, and datagrams have latency and loss.
+//! A killed member's links stay up, so its peers see only silence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash};
@@ -20,19 +20,19 @@ use swimlet_protocol::{
 
 use crate::{Commons, Config, Event, Input, Mesh, Output, Roster, Stats};
 
-/// What happens at some moment.
+/// A scheduled event.
 #[derive(Debug)]
 enum Action {
-    /// Hand this to a member, if it is still the same start of it.
+    /// Delivers an input, unless the member has restarted since.
     Input {
         node: usize,
-        start: u32,
+        epoch: u32,
         input: Input,
     },
     /// A handshake arrives at an address.
     Dial {
         from: usize,
-        start: u32,
+        epoch: u32,
         peer: Option<MemberKey>,
         address: SocketAddr,
     },
@@ -44,13 +44,14 @@ pub(super) struct Node {
     key: MemberKey,
     pub(super) record: MemberRecord,
     pub(super) events: Vec<(Moment, Event)>,
-    /// Outcomes of its active verifications.
+    /// The token and outcome of each [`Input::ProbeNow`].
     pub(super) probed: Vec<(u64, ProbeOutcome)>,
-    /// Frames it sent, by no means all of which arrived.
+    /// The number of frames sent, including lost ones.
     pub(super) sent: u64,
     alive: bool,
     frozen: bool,
-    start: u32,
+    /// The number of restarts, which identifies the current process.
+    epoch: u32,
     inbox: Vec<Input>,
     wake: Option<Moment>,
 }
@@ -58,26 +59,26 @@ pub(super) struct Node {
 pub(super) struct Net {
     pub(super) now: Moment,
     pub(super) nodes: Vec<Node>,
-    /// Share of datagrams lost.
+    /// The probability that a datagram is lost.
     pub(super) loss: f64,
-    /// Datagrams and handshakes from the first to the second are lost.
-    pub(super) cut: BTreeSet<(usize, usize)>,
-    /// Datagrams from the first to the second are lost, and handshakes are not.
-    pub(super) mute: BTreeSet<(usize, usize)>,
-    /// Share of datagrams lost to and from each of these.
+    /// The `(from, to)` paths that drop datagrams and handshakes.
+    pub(super) blocked: BTreeSet<(usize, usize)>,
+    /// The `(from, to)` paths that drop datagrams only.
+    pub(super) datagrams_blocked: BTreeSet<(usize, usize)>,
+    /// The loss probability for datagrams to and from individual members.
     pub(super) lossy: BTreeMap<usize, f64>,
-    /// Members sent in answers to syncs.
+    /// The total number of members sent in sync responses.
     pub(super) synced: usize,
     /// The number of upcoming sync responses to empty, as the responder's rate limit does.
     pub(super) deferred_syncs: usize,
-    /// How long a datagram takes beside some milliseconds.
-    pub(super) distance: Duration,
+    /// One-way latency, added to a random 0.2 to 2 ms.
+    pub(super) latency: Duration,
     /// How long a handshake takes.
     pub(super) handshake: Duration,
-    /// Also says what every member did, if set.
+    /// If set, a hash of every member's outputs.
     pub(super) trace: Option<DefaultHasher>,
-    /// What whoever starts shares with the others, and knows.
-    placed: Option<Roster>,
+    /// If set, the table with which new members start.
+    roster: Option<Roster>,
     pub(super) seeds: Vec<SocketAddr>,
     keys: BTreeMap<MemberKey, usize>,
     queue: BTreeMap<(Moment, u64), Action>,
@@ -109,21 +110,21 @@ fn record(role: Role, i: usize) -> MemberRecord {
 }
 
 impl Net {
-    /// Nobody yet; whoever comes joins through the first `seeds` members.
+    /// Creates an empty network. New members join through the first `seeds` members.
     pub(super) fn with_seeds(seed: u64, seeds: usize) -> Self {
         Self {
             now: Moment::from_micros(1_000_000),
             nodes: Vec::new(),
             loss: 0.0,
-            cut: BTreeSet::new(),
-            mute: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            datagrams_blocked: BTreeSet::new(),
             lossy: BTreeMap::new(),
             synced: 0,
             deferred_syncs: 0,
-            distance: Duration::ZERO,
+            latency: Duration::ZERO,
             handshake: Duration::from_millis(5),
             trace: None,
-            placed: None,
+            roster: None,
             seeds: (0..seeds).map(address).collect(),
             keys: BTreeMap::new(),
             queue: BTreeMap::new(),
@@ -135,7 +136,8 @@ impl Net {
         }
     }
 
-    /// A mesh of `aggregators` and then `agents`, joined through the first member(s), at rest.
+    /// Creates a mesh and runs it to steady state. The aggregators have the lowest indexes and are
+    /// the seeds; without any, member 0 is the seed.
     pub(super) fn formed(seed: u64, aggregators: usize, agents: usize) -> Self {
         let mut net = Self::with_seeds(seed, aggregators.max(1));
         for i in 0..aggregators + agents {
@@ -150,8 +152,8 @@ impl Net {
         net
     }
 
-    /// The same mesh, of members that share names and know each other from the start.
-    pub(super) fn placed(seed: u64, aggregators: usize, agents: usize) -> Self {
+    /// Like [`Self::formed`], but the members start from a shared [`Roster`], and no time passes.
+    pub(super) fn from_roster(seed: u64, aggregators: usize, agents: usize) -> Self {
         let mut net = Self::with_seeds(seed, aggregators.max(1));
         let role = |i| {
             if i < aggregators {
@@ -163,7 +165,7 @@ impl Net {
         let all = 0..aggregators + agents;
         let records: Vec<_> = all.map(|i| Arc::new(record(role(i), i))).collect();
         let roster = Roster::new(&cluster(), &Commons::default(), records.iter().cloned());
-        net.placed = Some(roster);
+        net.roster = Some(roster);
         for record in records {
             net.add(record.role);
         }
@@ -190,7 +192,7 @@ impl Net {
             sent: 0,
             alive: true,
             frozen: false,
-            start: 0,
+            epoch: 0,
             inbox: Vec::new(),
             wake: None,
         });
@@ -199,7 +201,7 @@ impl Net {
         i
     }
 
-    /// A counter of all members together.
+    /// Sums a counter over all members.
     pub(super) fn sum(&self, of: fn(&Stats) -> u64) -> u64 {
         self.nodes.iter().map(|node| of(&node.mesh.stats())).sum()
     }
@@ -208,14 +210,14 @@ impl Net {
         self.nodes[node].key
     }
 
-    /// Everybody but the dead.
+    /// Returns the members that have not been killed.
     pub(super) fn living(&self) -> Vec<usize> {
         (0..self.nodes.len())
             .filter(|&i| self.nodes[i].alive)
             .collect()
     }
 
-    /// What `node` holds `about` to be.
+    /// Returns the state of `about` in the table of `node`.
     pub(super) fn state(&self, node: usize, about: usize) -> Option<MemberState> {
         self.nodes[node]
             .mesh
@@ -223,14 +225,14 @@ impl Net {
             .map(|member| member.state)
     }
 
-    /// Who of the living holds `about` to be something else than `state`.
-    pub(super) fn who_differs(&self, about: usize, state: MemberState) -> Vec<usize> {
+    /// Returns the running members in whose tables `about` is not in `state`.
+    pub(super) fn disagreeing(&self, about: usize, state: MemberState) -> Vec<usize> {
         let mut who = self.living();
         who.retain(|&i| i != about && self.state(i, about) != Some(state));
         who
     }
 
-    /// Claims the aggregators heard since `since`.
+    /// Returns the claims that the aggregators made or received from `since` on.
     pub(super) fn claims(&self, since: Moment) -> Vec<(Moment, Claim)> {
         self.events(since)
             .filter_map(|(at, _, event)| match event {
@@ -240,7 +242,7 @@ impl Net {
             .collect()
     }
 
-    /// Everything that happened since `since`: when, to whom, what.
+    /// Returns the events from `since` on, each with its time and the member that emitted it.
     pub(super) fn events(&self, since: Moment) -> impl Iterator<Item = (Moment, usize, &Event)> {
         self.nodes.iter().enumerate().flat_map(move |(i, node)| {
             let events = node.events.iter().filter(move |(at, _)| *at >= since);
@@ -248,13 +250,13 @@ impl Net {
         })
     }
 
-    /// Falls silent without a word.
+    /// Crashes a member: it neither leaves nor closes its links.
     pub(super) fn kill(&mut self, node: usize) {
         self.nodes[node].alive = false;
-        self.unwake(node);
+        self.cancel_wake(node);
     }
 
-    /// Starts again, as another process: its peers' links break.
+    /// Restarts a member with this generation, at the address of `host`. Its old links close.
     pub(super) fn restart(&mut self, node: usize, generation: Generation, host: usize) {
         let old: Vec<_> = self
             .links
@@ -267,7 +269,7 @@ impl Net {
             let peer = self.key(node);
             self.input_later(if a == node { b } else { a }, Input::LinkDown { peer }, 5);
         }
-        self.unwake(node);
+        self.cancel_wake(node);
         let mut record = self.nodes[node].record.clone();
         record.generation = generation;
         record.addresses = Bounded::fill(&mut std::iter::once(address(host)));
@@ -277,18 +279,18 @@ impl Net {
         it.mesh = mesh;
         it.alive = true;
         it.frozen = false;
-        it.start += 1;
+        it.epoch += 1;
         it.inbox.clear();
         self.drain(node);
     }
 
-    /// Runs no more, for now; what arrives waits.
+    /// Pauses a member's process. Its inputs queue up.
     pub(super) fn freeze(&mut self, node: usize) {
         self.nodes[node].frozen = true;
-        self.unwake(node);
+        self.cancel_wake(node);
     }
 
-    /// Runs again: reads what waited, then wakes.
+    /// Resumes a paused member, which handles its queued inputs before its timers.
     pub(super) fn thaw(&mut self, node: usize) {
         self.nodes[node].frozen = false;
         for input in std::mem::take(&mut self.nodes[node].inbox) {
@@ -297,31 +299,31 @@ impl Net {
         self.input(node, Input::Wake);
     }
 
-    /// Cuts the node off: nothing reaches it.
-    pub(super) fn deafen(&mut self, node: usize) {
-        self.cut
+    /// Drops all packets to a member. It can still send.
+    pub(super) fn block_ingress(&mut self, node: usize) {
+        self.blocked
             .extend((0..self.nodes.len()).map(|other| (other, node)));
     }
 
-    /// Loses every datagram between the two groups, both ways; handshakes succeed.
-    pub(super) fn silence(&mut self, left: &[usize], right: &[usize]) {
+    /// Drops all datagrams between two groups, in both directions. Handshakes still succeed.
+    pub(super) fn drop_datagrams(&mut self, left: &[usize], right: &[usize]) {
         for &a in left {
             for &b in right {
-                self.mute.extend([(a, b), (b, a)]);
+                self.datagrams_blocked.extend([(a, b), (b, a)]);
             }
         }
     }
 
-    /// Cuts the first from the second group, both ways.
-    pub(super) fn split(&mut self, left: &[usize], right: &[usize]) {
+    /// Drops all datagrams and handshakes between two groups, in both directions.
+    pub(super) fn partition(&mut self, left: &[usize], right: &[usize]) {
         for &a in left {
             for &b in right {
-                self.cut.extend([(a, b), (b, a)]);
+                self.blocked.extend([(a, b), (b, a)]);
             }
         }
     }
 
-    /// Hands something to a member, now.
+    /// Delivers an input now, or queues it if the member is paused.
     pub(super) fn input(&mut self, node: usize, input: Input) {
         let it = &mut self.nodes[node];
         if !it.alive {
@@ -335,16 +337,16 @@ impl Net {
         self.drain(node);
     }
 
-    /// Lets a member send a frame that it would not send by itself.
+    /// Sends an arbitrary frame in a member's name.
     pub(super) fn forge(&mut self, from: usize, to: usize, frame: Frame) {
         let key = self.key(to);
         self.output(from, Output::Send { to: key, frame });
     }
 
     /// Makes a member request a sync now, whether or not it has a link to the other.
-    pub(super) fn sync(&mut self, asking: usize, answering: usize) {
-        let (now, peer) = (self.now, self.key(answering));
-        let mesh = &mut self.nodes[asking].mesh;
+    pub(super) fn sync(&mut self, requester: usize, responder: usize) {
+        let (now, peer) = (self.now, self.key(responder));
+        let mesh = &mut self.nodes[requester].mesh;
         mesh.anti_entropy.sync(
             now,
             peer,
@@ -353,8 +355,8 @@ impl Net {
             &mesh.table,
             &mut mesh.rt,
         );
-        self.links.insert(pair(asking, answering));
-        self.drain(asking);
+        self.links.insert(pair(requester, responder));
+        self.drain(requester);
     }
 
     pub(super) fn digest(&self, node: usize) -> u64 {
@@ -366,7 +368,7 @@ impl Net {
         self.run_until(time, |_| false);
     }
 
-    /// Runs until `done`, for `time` at most; says whether it was done.
+    /// Runs until `done` is true, for at most `time`. Returns whether it became true.
     pub(super) fn run_until(&mut self, time: Duration, done: impl Fn(&Self) -> bool) -> bool {
         let end = self.now + time;
         while !done(self) {
@@ -399,13 +401,13 @@ impl Net {
             seeds: self.seeds.clone(),
             peers: Vec::new(),
         };
-        match &self.placed {
+        match &self.roster {
             None => Mesh::new(self.now, config),
             Some(all) => Mesh::with_members(self.now, config, all),
         }
     }
 
-    fn unwake(&mut self, node: usize) {
+    fn cancel_wake(&mut self, node: usize) {
         if let Some(at) = self.nodes[node].wake.take() {
             self.wakes.remove(&(at, node));
         }
@@ -418,7 +420,7 @@ impl Net {
             }
             self.output(node, output);
         }
-        self.unwake(node);
+        self.cancel_wake(node);
         let it = &mut self.nodes[node];
         if it.alive && !it.frozen {
             it.wake = it.mesh.next_wake();
@@ -432,7 +434,7 @@ impl Net {
             Output::Dial { peer, addresses } => {
                 let address = *addresses
                     .iter()
-                    .find(|&&address| self.at(address).is_some())
+                    .find(|&&address| self.listener_at(address).is_some())
                     .unwrap_or(&addresses[0]);
                 self.dial(node, Some(peer), address);
             }
@@ -442,7 +444,7 @@ impl Net {
                     && self.links.remove(&pair(node, other))
                 {
                     let peer = self.key(node);
-                    if self.nodes[node].alive && !self.cut.contains(&(node, other)) {
+                    if self.nodes[node].alive && !self.blocked.contains(&(node, other)) {
                         self.input_later(other, Input::LinkDown { peer }, 2);
                     }
                 }
@@ -453,7 +455,7 @@ impl Net {
                     self.serial += 1;
                     let token = self.serial;
                     self.streams
-                        .insert(token, (node, self.nodes[node].start, other));
+                        .insert(token, (node, self.nodes[node].epoch, other));
                     let from = self.nodes[node].identity.clone();
                     self.input_later(
                         other,
@@ -471,13 +473,13 @@ impl Net {
                     self.deferred_syncs -= 1;
                     parts = crate::anti_entropy::parts(Vec::new());
                 }
-                let (asking, start, answering) = self.streams.remove(&token).unwrap();
-                let from = self.key(answering);
+                let (requester, epoch, responder) = self.streams.remove(&token).unwrap();
+                let from = self.key(responder);
                 for part in parts {
                     self.synced += part.members.len();
                     let input = Input::SyncAnswered { from, part };
-                    if self.nodes[asking].start == start {
-                        self.input_later(asking, input, 3);
+                    if self.nodes[requester].epoch == epoch {
+                        self.input_later(requester, input, 3);
                     }
                 }
             }
@@ -491,30 +493,31 @@ impl Net {
         let bytes = encode_frame(&frame).expect("every frame fits a datagram");
         assert_eq!(decode_frame(&bytes).as_ref(), Ok(&frame));
         let Some(other) = self.find(to) else { return };
-        let pair_lost = self.cut.contains(&(node, other)) || self.mute.contains(&(node, other));
-        let worst = |i: &usize| self.lossy.get(i).copied().unwrap_or(0.0);
-        let loss = self.loss.max(worst(&node)).max(worst(&other));
+        let pair_lost = self.blocked.contains(&(node, other))
+            || self.datagrams_blocked.contains(&(node, other));
+        let loss_of = |i: &usize| self.lossy.get(i).copied().unwrap_or(0.0);
+        let loss = self.loss.max(loss_of(&node)).max(loss_of(&other));
         let lost = self.rng.random_bool(loss) || pair_lost;
         if !lost && self.links.contains(&pair(node, other)) {
             let from = self.key(node);
-            let latency = self.rng.random_range(200..2_000);
+            let jitter = self.rng.random_range(200..2_000);
             self.later(
                 other,
                 Input::Frame { from, frame },
-                self.distance + Duration::from_micros(latency),
+                self.latency + Duration::from_micros(jitter),
             );
         }
     }
 
     fn dial(&mut self, from: usize, peer: Option<MemberKey>, address: SocketAddr) {
-        let start = self.nodes[from].start;
+        let epoch = self.nodes[from].epoch;
         self.serial += 1;
         let at = self.now + self.handshake;
         self.queue.insert(
             (at, self.serial),
             Action::Dial {
                 from,
-                start,
+                epoch,
                 peer,
                 address,
             },
@@ -523,18 +526,18 @@ impl Net {
 
     fn act(&mut self, action: Action) {
         match action {
-            Action::Input { node, start, input } => {
-                if self.nodes[node].start == start {
+            Action::Input { node, epoch, input } => {
+                if self.nodes[node].epoch == epoch {
                     self.input(node, input);
                 }
             }
             Action::Dial {
                 from,
-                start,
+                epoch,
                 peer,
                 address,
             } => {
-                if self.nodes[from].start == start && self.nodes[from].alive {
+                if self.nodes[from].epoch == epoch && self.nodes[from].alive {
                     self.handshake(from, peer, address);
                 }
             }
@@ -542,9 +545,11 @@ impl Net {
     }
 
     fn handshake(&mut self, from: usize, peer: Option<MemberKey>, address: SocketAddr) {
-        let there = self.at(address).filter(|&other| self.is_open(from, other));
-        let wrong = there.is_some_and(|other| peer.is_some_and(|peer| peer != self.key(other)));
-        let Some(other) = there.filter(|_| !wrong) else {
+        let listener = self
+            .listener_at(address)
+            .filter(|&other| self.is_open(from, other));
+        let wrong = listener.is_some_and(|other| peer.is_some_and(|peer| peer != self.key(other)));
+        let Some(other) = listener.filter(|_| !wrong) else {
             let (input, wait) = match peer {
                 Some(peer) => (Input::DialFailed { peer }, if wrong { 5 } else { 3_000 }),
                 None => (Input::JoinFailed { address }, 3_000),
@@ -586,10 +591,10 @@ impl Net {
 
     fn later(&mut self, node: usize, input: Input, wait: Duration) {
         self.serial += 1;
-        let start = self.nodes[node].start;
+        let epoch = self.nodes[node].epoch;
         self.queue.insert(
             (self.now + wait, self.serial),
-            Action::Input { node, start, input },
+            Action::Input { node, epoch, input },
         );
     }
 
@@ -597,15 +602,15 @@ impl Net {
         self.keys.get(&key).copied()
     }
 
-    /// Who listens at an address.
-    fn at(&self, address: SocketAddr) -> Option<usize> {
+    /// Returns the running, unpaused member at an address.
+    fn listener_at(&self, address: SocketAddr) -> Option<usize> {
         self.living()
             .into_iter()
             .find(|&i| !self.nodes[i].frozen && self.nodes[i].record.addresses[0] == address)
     }
 
     fn is_open(&self, a: usize, b: usize) -> bool {
-        self.nodes[b].alive && !self.cut.contains(&(a, b)) && !self.cut.contains(&(b, a))
+        self.nodes[b].alive && !self.blocked.contains(&(a, b)) && !self.blocked.contains(&(b, a))
     }
 }
 

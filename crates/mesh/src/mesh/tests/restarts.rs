@@ -3,14 +3,14 @@
 use super::*;
 
 #[test]
-fn a_leave_is_no_accusation() {
+fn a_graceful_leave_causes_no_misses_or_claims() {
     let mut net = Net::formed(8, 3, 17);
     let since = net.now;
     net.input(6, Input::Leave);
     net.run(SECOND);
     net.kill(6);
     assert!(net.run_until(10 * SECOND, |net| {
-        net.who_differs(6, MemberState::Left).is_empty()
+        net.disagreeing(6, MemberState::Left).is_empty()
     }));
     net.run(30 * SECOND);
     assert_eq!(net.claims(since), []);
@@ -20,7 +20,8 @@ fn a_leave_is_no_accusation() {
     assert!(!missed);
 }
 
-/// Scenarios 9 and 11: under the same name, at another address, with an older clock.
+/// Scenarios 9 and 11: a member restarts under the same name, with an older clock, a new address or
+/// both.
 #[test]
 fn a_restart_with_its_clock_in_the_past_rejoins_within_seconds() {
     for (aggregators, agents) in [(3, 8), (3, 30)] {
@@ -34,7 +35,7 @@ fn a_restart_with_its_clock_in_the_past_rejoins_within_seconds() {
             let generation = Generation(generation);
             net.restart(5, generation, host);
             let key = net.key(5);
-            let back = net.run_until(10 * SECOND, |net| {
+            let recovered = net.run_until(10 * SECOND, |net| {
                 let mut others = net.living();
                 others.retain(|&i| i != 5);
                 others.iter().all(|&i| {
@@ -45,25 +46,26 @@ fn a_restart_with_its_clock_in_the_past_rejoins_within_seconds() {
                 })
             });
             assert!(
-                back,
+                recovered,
                 "{agents} agents, generation {generation:?} at host {host}"
             );
-            // Longer than what others repeat of the start before is taken for old.
+            // Run past `OVERRULED_FOR`, after which reports of the old generation are no longer
+            // ignored.
             net.run(60 * SECOND);
             let claims = net.claims(since);
             assert!(
                 claims.iter().all(|(_, claim)| claim.subject == key),
                 "{claims:?}"
             );
-            assert_eq!(net.who_differs(5, MemberState::Alive), [0; 0]);
+            assert_eq!(net.disagreeing(5, MemberState::Alive), [0; 0]);
         }
     }
 }
 
-/// An aggregator that was cut off while a member restarted tells of the earlier start. It
-/// was believed, and the later start taken for a clock that lied.
+/// An aggregator that was cut off while a member restarted still lists the old generation. Its sync
+/// response must not be mistaken for a restart with a clock in the past.
 #[test]
-fn an_aggregator_that_was_cut_off_does_not_bring_an_earlier_start_back() {
+fn a_stale_sync_response_does_not_restore_an_old_generation() {
     let mut net = Net::formed(18, 3, 27);
     let far = (3..30).find(|&i| i != 7 && !net.nodes[7].mesh.links.is_up(net.key(i)));
     let (aggregator, far) = (net.key(0), far.unwrap());
@@ -75,10 +77,10 @@ fn an_aggregator_that_was_cut_off_does_not_bring_an_earlier_start_back() {
     let mesh = &mut net.nodes[7].mesh;
     mesh.apply_record(net.now, aggregator, key, Arc::new(later), Incarnation(0));
     assert_eq!(mesh.member(key).unwrap().generation(), known);
-    let mut told = |asked, now, heard_s| {
-        let told = Response {
+    let mut generation_after = |requested_at, now, heard_s| {
+        let response = Response {
             from: aggregator,
-            requested_at: asked,
+            requested_at,
             is_recovery: false,
         };
         let member = SyncMember {
@@ -87,21 +89,21 @@ fn an_aggregator_that_was_cut_off_does_not_bring_an_earlier_start_back() {
             state: MemberState::Alive,
             heard_s,
         };
-        mesh.merge(now, told, key, member);
+        mesh.merge(now, response, key, member);
         mesh.member(key).unwrap().generation()
     };
     let later = net.now + 10 * SECOND;
-    assert_eq!(told(later, later, 20), known);
-    // Its answer may have been on its way since before the restart.
-    assert_eq!(told(net.now.before(SECOND), later, 0), known);
-    // What it heard of the member itself since then is true: its clock is in the past.
-    assert_eq!(told(later, later, 1), earlier.generation);
+    assert_eq!(generation_after(later, later, 20), known);
+    // The response may have been in flight since before the restart.
+    assert_eq!(generation_after(net.now.before(SECOND), later, 0), known);
+    // The aggregator heard the lower generation after the restart, so the clock did go backwards.
+    assert_eq!(generation_after(later, later, 1), earlier.generation);
 }
 
-/// An aggregator that is behind passes an earlier start on, and that it said goodbye. What all
-/// others know was then taken for a clock that lied, for as long as the member lived.
+/// A lagging aggregator reports a member's old generation, and that it left. The current generation
+/// must not be ignored for good as the product of a wrong clock.
 #[test]
-fn an_aggregator_that_is_behind_leaves_nobody_gone() {
+fn a_member_is_alive_again_after_a_lagging_aggregator_reports_it_left() {
     let mut net = Net::formed(18, 3, 27);
     let far = (3..30).find(|&i| i != 7 && !net.nodes[7].mesh.links.is_up(net.key(i)));
     let (aggregator, far) = (net.key(0), far.unwrap());
@@ -119,16 +121,16 @@ fn an_aggregator_that_is_behind_leaves_nobody_gone() {
     mesh.apply_record(net.now, aggregator, key, Arc::new(earlier), Incarnation(0));
     mesh.apply_state(net.now, aggregator, &left);
     assert_eq!(net.state(7, far), Some(MemberState::Left));
-    let back = net.run_until(60 * SECOND, |net| {
+    let recovered = net.run_until(60 * SECOND, |net| {
         net.state(7, far) == Some(MemberState::Alive)
     });
-    assert!(back);
+    assert!(recovered);
 }
 
-/// An aggregator that is behind was believed by others, and all of them dropped what the agents
-/// knew better for as long as the member lived.
+/// A lagging aggregator's old generation overrules the current one only for `OVERRULED_FOR`. After
+/// that, an agent's report restores it.
 #[test]
-fn an_earlier_start_gives_way_to_what_everybody_names() {
+fn an_overruled_generation_is_accepted_again_after_a_delay() {
     let mut net = Net::formed(18, 3, 27);
     let far = (4..30).find(|&i| i != 7 && !net.nodes[7].mesh.links.is_up(net.key(i)));
     let (aggregator, agent, far) = (net.key(0), net.key(3), far.unwrap());
@@ -138,25 +140,31 @@ fn an_earlier_start_gives_way_to_what_everybody_names() {
     earlier.generation.0 -= 1_000;
     let (now, earlier) = (net.now, Arc::new(earlier));
     let mesh = &mut net.nodes[7].mesh;
-    let mut told = |after, from, record: &Arc<swimlet_protocol::MemberRecord>| {
+    let mut generation_after = |after, from, record: &Arc<swimlet_protocol::MemberRecord>| {
         mesh.apply_record(now + after, from, key, record.clone(), Incarnation(0));
         mesh.member(key).unwrap().generation()
     };
     assert_eq!(
-        told(Duration::ZERO, aggregator, &earlier),
+        generation_after(Duration::ZERO, aggregator, &earlier),
         earlier.generation
     );
-    assert_eq!(told(10 * SECOND, agent, &known), earlier.generation);
-    assert_eq!(told(40 * SECOND, agent, &known), known.generation);
+    assert_eq!(
+        generation_after(10 * SECOND, agent, &known),
+        earlier.generation
+    );
+    assert_eq!(
+        generation_after(40 * SECOND, agent, &known),
+        known.generation
+    );
 }
 
-/// A member that comes back while its place on the rings was kept, as each one that a
-/// roll-out restarts does: its watches were dropped, and nobody's neighbours changed.
+/// In a rollout, a member returns while it is still on the rings. Its observers have stopped
+/// probing it, and no ring change prompts them to resume.
 #[test]
-fn who_comes_back_is_watched_again_and_its_next_death_is_claimed() {
+fn a_returning_member_is_probed_again_and_its_next_crash_is_reported() {
     for leaves in [false, true] {
         let mut net = Net::formed(27, 3, 20);
-        assert_eq!(watchers(&net, 6), OBSERVERS);
+        assert_eq!(observer_count(&net, 6), OBSERVERS);
         let gone = if leaves {
             net.input(6, Input::Leave);
             net.run(SECOND);
@@ -165,13 +173,13 @@ fn who_comes_back_is_watched_again_and_its_next_death_is_claimed() {
             MemberState::Down
         };
         net.kill(6);
-        assert!(net.run_until(20 * SECOND, |net| net.who_differs(6, gone).is_empty()));
+        assert!(net.run_until(20 * SECOND, |net| net.disagreeing(6, gone).is_empty()));
         net.run(2 * SECOND);
-        assert_eq!(watchers(&net, 6), 0, "leaves: {leaves}");
+        assert_eq!(observer_count(&net, 6), 0, "leaves: {leaves}");
         net.restart(6, Generation(1_800_000_000_000), 6);
         net.run(20 * SECOND);
-        assert_eq!(net.who_differs(6, MemberState::Alive), [0; 0]);
-        assert_eq!(watchers(&net, 6), OBSERVERS, "leaves: {leaves}");
+        assert_eq!(net.disagreeing(6, MemberState::Alive), [0; 0]);
+        assert_eq!(observer_count(&net, 6), OBSERVERS, "leaves: {leaves}");
         let (since, key) = (net.now, net.key(6));
         net.kill(6);
         let claimed = net.run_until(5 * SECOND, |net| {
@@ -184,10 +192,10 @@ fn who_comes_back_is_watched_again_and_its_next_death_is_claimed() {
     }
 }
 
-/// Scenario 31, of the agent alone: who is back at once after a crash, and was watched for
-/// long before, is not accused for what its observers knew of the start before.
+/// Scenario 31, for the agent only: a long-running member crashes and restarts at once. Its
+/// observers' probe state for the old generation must not count against the new one.
 #[test]
-fn who_restarts_after_a_crash_is_brought_down_by_nobody() {
+fn a_member_that_restarts_right_after_a_crash_is_not_suspected() {
     for seed in 40..46 {
         let mut net = Net::formed(seed, 3, 20);
         net.run(2 * NEVER_REACHED_AFTER);
@@ -198,13 +206,13 @@ fn who_restarts_after_a_crash_is_brought_down_by_nobody() {
             matches!(event, Event::StateChanged { key: about, to: MemberState::Suspect | MemberState::Down, .. } if *about == key)
         });
         assert!(down.is_none(), "seed {seed}: {down:?}");
-        assert_eq!(net.who_differs(6, MemberState::Alive), [0; 0]);
+        assert_eq!(net.disagreeing(6, MemberState::Alive), [0; 0]);
     }
 }
 
 /// Scenario 10.
 #[test]
-fn restarts_in_a_loop_leave_one_member() {
+fn a_crash_looping_member_has_one_table_entry() {
     let mut net = Net::formed(10, 3, 8);
     for i in 0..400_u64 {
         net.restart(6, Generation(1_700_000_100_000 + i), 6);
@@ -216,30 +224,30 @@ fn restarts_in_a_loop_leave_one_member() {
         assert_eq!((stats.members, stats.members_alive), (10, 10), "at {i}");
         assert!(stats.news_queue < 100);
     }
-    assert_eq!(net.who_differs(6, MemberState::Alive), [0; 0]);
+    assert_eq!(net.disagreeing(6, MemberState::Alive), [0; 0]);
 }
 
 /// Scenario 8.
 #[test]
-fn a_new_node_takes_over_a_dead_ones_address() {
+fn a_new_member_can_reuse_a_dead_members_address() {
     let mut net = Net::formed(11, 3, 8);
     net.kill(6);
     net.run(2 * SECOND);
-    let heir = net.add(Role::Agent);
-    let generation = net.nodes[heir].record.generation;
-    net.restart(heir, generation, 6);
+    let successor = net.add(Role::Agent);
+    let generation = net.nodes[successor].record.generation;
+    net.restart(successor, generation, 6);
     net.run(30 * SECOND);
-    assert_eq!(net.who_differs(6, MemberState::Down), [0; 0]);
-    assert_eq!(net.who_differs(heir, MemberState::Alive), [0; 0]);
-    let told = net
+    assert_eq!(net.disagreeing(6, MemberState::Down), [0; 0]);
+    assert_eq!(net.disagreeing(successor, MemberState::Alive), [0; 0]);
+    let conflict_reported = net
         .events(Moment::ORIGIN)
         .any(|(_, _, event)| matches!(event, Event::AddressConflict { .. }));
-    assert!(told);
+    assert!(conflict_reported);
 }
 
 /// Scenario 16.
 #[test]
-fn after_a_suspension_nobody_is_judged_by_timers_that_fired_late() {
+fn timers_that_expire_during_a_process_pause_cause_no_accusations() {
     for frozen in [0, 5] {
         let mut net = Net::formed(12, 3, 17);
         net.freeze(frozen);
@@ -262,9 +270,9 @@ fn after_a_suspension_nobody_is_judged_by_timers_that_fired_late() {
             .collect();
         assert!(wrong.is_empty(), "{wrong:?}");
         assert_eq!(
-            net.who_differs(frozen, MemberState::Alive),
+            net.disagreeing(frozen, MemberState::Alive),
             [0; 0],
-            "it is back"
+            "the resumed member is Alive"
         );
         assert_eq!(net.nodes[frozen].mesh.stats().suspensions, 1);
     }

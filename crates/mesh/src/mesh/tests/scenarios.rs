@@ -1,4 +1,4 @@
-//! Faults of many members at once, and what the parts that guard against them are for.
+//! Partitions, packet loss and mass failures, and what each safeguard prevents.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,13 +10,14 @@ use swimlet_protocol::frame::Finding;
 use swimlet_protocol::{Generation, MemberKey, MemberState, Moment, Role};
 
 use super::net::{Net, address};
-use super::{SECOND, watchers};
+use super::{SECOND, observer_count};
 use crate::constants::{ACCUSERS_MIN, DIAL_BURST, INBOUND_MIN, PLACE_KEPT};
 use crate::switches::Switches;
 use crate::{Event, Input};
 
-/// Who was held Down at somebody that is not in `except`, and is not in it either.
-pub(super) fn wronged(
+/// Returns each transition to Down: its time, the member that made it, and the subject. Those by or
+/// about the members in `except` are left out.
+pub(super) fn false_positives(
     net: &Net,
     since: Moment,
     except: &[usize],
@@ -42,8 +43,8 @@ pub(super) fn accusers(net: &Net, since: Moment, subject: usize) -> usize {
     accusers.len()
 }
 
-/// Everybody who lives holds who lives alive, and nobody else.
-fn is_one(net: &Net) -> bool {
+/// Returns whether each running member sees exactly the running members as Alive.
+fn has_converged(net: &Net) -> bool {
     let living = net.living();
     living.iter().all(|&i| {
         (0..net.nodes.len()).all(|about| {
@@ -54,7 +55,7 @@ fn is_one(net: &Net) -> bool {
 }
 
 #[test]
-fn scenario_2_a_member_that_loses_most_of_its_packets_brings_nobody_down() {
+fn scenario_2_a_member_with_heavy_packet_loss_causes_no_false_positives() {
     let mut net = Net::formed(51, 3, 40);
     let since = net.now;
     for round in 0..14 {
@@ -65,11 +66,11 @@ fn scenario_2_a_member_that_loses_most_of_its_packets_brings_nobody_down() {
         }
         net.run(20 * SECOND);
     }
-    assert_eq!(wronged(&net, since, &[9]), []);
+    assert_eq!(false_positives(&net, since, &[9]), []);
 }
 
 #[test]
-fn scenario_3_a_starved_member_brings_nobody_down() {
+fn scenario_3_a_cpu_starved_member_causes_no_false_positives() {
     let mut net = Net::formed(52, 3, 30);
     let since = net.now;
     for _ in 0..120 {
@@ -78,23 +79,23 @@ fn scenario_3_a_starved_member_brings_nobody_down() {
         net.thaw(7);
         net.run(Duration::from_millis(50));
     }
-    assert_eq!(wronged(&net, since, &[7]), []);
+    assert_eq!(false_positives(&net, since, &[7]), []);
     let key = net.key(7);
     let claims = net.claims(since);
-    let by_it = claims.iter().filter(|(_, claim)| claim.accuser == key);
-    assert_eq!(by_it.count(), 0);
+    let own_claims = claims.iter().filter(|(_, claim)| claim.accuser == key);
+    assert_eq!(own_claims.count(), 0);
 }
 
-/// One direction between two members is closed: others reach both.
+/// Datagrams are lost in one direction between pairs of members, and all others reach both.
 #[test]
-fn a_one_way_path_between_two_accuses_nobody() {
+fn one_way_loss_between_two_members_causes_no_false_positives() {
     let mut net = Net::formed(53, 3, 30);
     let since = net.now;
     for a in 3..13 {
-        net.mute.insert((a, a + 10));
+        net.datagrams_blocked.insert((a, a + 10));
     }
     net.run(120 * SECOND);
-    assert_eq!(wronged(&net, since, &[]), []);
+    assert_eq!(false_positives(&net, since, &[]), []);
 }
 
 #[test]
@@ -103,27 +104,27 @@ fn a_one_way_partition_heals() {
     let (left, right): (Vec<_>, Vec<_>) = (0..24).partition(|i| i % 3 == 0);
     for &a in &left {
         for &b in &right {
-            net.cut.insert((a, b));
+            net.blocked.insert((a, b));
         }
     }
     net.run(120 * SECOND);
-    net.cut.clear();
-    assert!(net.run_until(120 * SECOND, is_one));
+    net.blocked.clear();
+    assert!(net.run_until(120 * SECOND, has_converged));
 }
 
 #[test]
-fn halves_that_forgot_each_other_meet_again() {
+fn a_partition_heals_after_both_sides_have_forgotten_each_other() {
     let mut net = Net::formed(55, 3, 9);
     let (left, right): (Vec<_>, Vec<_>) = (0..12).partition(|i| i % 2 == 0);
-    net.split(&left, &right);
+    net.partition(&left, &right);
     net.run(45 * 60 * SECOND);
     assert_eq!(net.state(0, 1), None, "forgotten");
-    net.cut.clear();
-    assert!(net.run_until(900 * SECOND, is_one));
+    net.blocked.clear();
+    assert!(net.run_until(900 * SECOND, has_converged));
 }
 
 #[test]
-fn when_a_third_vanishes_everybody_stays_watched_and_news_spreads() {
+fn survivors_keep_observers_and_get_updates_after_a_third_crashes() {
     let mut net = Net::formed(56, 3, 87);
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(56);
     let mut dead: Vec<_> = (3..90).collect();
@@ -135,13 +136,13 @@ fn when_a_third_vanishes_everybody_stays_watched_and_news_spreads() {
     }
     assert!(net.run_until(40 * SECOND, |net| {
         dead.iter()
-            .all(|&i| net.who_differs(i, MemberState::Down).is_empty())
+            .all(|&i| net.disagreeing(i, MemberState::Down).is_empty())
     }));
-    assert_eq!(wronged(&net, since, &dead), []);
+    assert_eq!(false_positives(&net, since, &dead), []);
     for i in net.living() {
         assert!(
-            watchers(&net, i) >= ACCUSERS_MIN,
-            "{i} before the rings close"
+            observer_count(&net, i) >= ACCUSERS_MIN,
+            "{i}, while the dead are still on the rings"
         );
     }
     let dials = |net: &Net| -> Vec<_> {
@@ -158,31 +159,31 @@ fn when_a_third_vanishes_everybody_stays_watched_and_news_spreads() {
         assert!(after - before <= paced, "{} dials", after - before);
     }
     for i in net.living() {
-        assert!(watchers(&net, i) >= INBOUND_MIN, "{i}");
+        assert!(observer_count(&net, i) >= INBOUND_MIN, "{i}");
     }
-    let again = net.living()[20];
-    net.restart(again, Generation(1_800_000_000_000), again);
-    let key = net.key(again);
+    let restarted = net.living()[20];
+    net.restart(restarted, Generation(1_800_000_000_000), restarted);
+    let key = net.key(restarted);
     let known = net.run_until(5 * SECOND, |net| {
         let mut others = net.living();
-        others.retain(|&i| i != again);
+        others.retain(|&i| i != restarted);
         others.iter().all(|&i| {
             let member = net.nodes[i].mesh.member(key);
             member.is_some_and(|member| member.generation() == Generation(1_800_000_000_000))
         })
     });
-    assert!(known, "a few rounds of gossip");
+    assert!(known, "the restart spreads within a few gossip rounds");
 }
 
-/// Scenario 36: a policy closes some paths for good.
+/// Scenario 36: a network policy blocks some paths permanently.
 #[test]
-fn a_tenth_of_the_links_that_never_connect_costs_nobody_its_life() {
+fn blocking_a_tenth_of_the_paths_causes_no_false_positives_and_hides_no_crash() {
     let mut net = Net::with_seeds(57, 3);
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(57);
     for a in 3..50 {
         for b in a + 1..50 {
             if rng.random_bool(0.1) {
-                net.split(&[a], &[b]);
+                net.partition(&[a], &[b]);
             }
         }
     }
@@ -190,19 +191,19 @@ fn a_tenth_of_the_links_that_never_connect_costs_nobody_its_life() {
         net.add(if i < 3 { Role::Aggregator } else { Role::Agent });
     }
     net.run(240 * SECOND);
-    assert_eq!(wronged(&net, Moment::ORIGIN, &[]), []);
-    assert!(is_one(&net));
-    let death = net.now;
+    assert_eq!(false_positives(&net, Moment::ORIGIN, &[]), []);
+    assert!(has_converged(&net));
+    let crashed_at = net.now;
     net.kill(20);
     net.run(5 * SECOND);
-    assert!(accusers(&net, death, 20) >= ACCUSERS_MIN);
+    assert!(accusers(&net, crashed_at, 20) >= ACCUSERS_MIN);
     assert!(net.run_until(30 * SECOND, |net| {
-        net.who_differs(20, MemberState::Down).is_empty()
+        net.disagreeing(20, MemberState::Down).is_empty()
     }));
 }
 
 #[test]
-fn a_member_that_few_of_its_observers_reach_is_watched_by_others() {
+fn a_member_cut_off_from_its_observers_recruits_others() {
     for seed in 40..64 {
         // The size decides the new member's name, and with it its observers and its aggregator.
         cut_off_from_observers(seed, 36 + seed as usize % 8);
@@ -211,27 +212,27 @@ fn a_member_that_few_of_its_observers_reach_is_watched_by_others() {
 
 fn cut_off_from_observers(seed: u64, agents: usize) {
     let mut net = Net::formed(seed, 3, agents);
-    // The next one: its observers are those of its name.
-    let lonely = net.nodes.len();
+    // Add a member first to learn its observers, which depend on its name.
+    let isolated = net.nodes.len();
     let mut observers = {
-        let probe = net.add(Role::Agent);
-        assert_eq!(probe, lonely);
-        let key = net.key(lonely);
+        let added = net.add(Role::Agent);
+        assert_eq!(added, isolated);
+        let key = net.key(isolated);
         net.run(SECOND);
         net.nodes[0].mesh.observers_of(key)
     };
-    observers.retain(|&key| (3..lonely).any(|i| net.key(i) == key));
-    let observers: Vec<_> = (3..lonely)
+    observers.retain(|&key| (3..isolated).any(|i| net.key(i) == key));
+    let observers: Vec<_> = (3..isolated)
         .filter(|&i| observers.contains(&net.key(i)))
         .collect();
     assert!(observers.len() >= 7);
-    // It starts anew behind a policy that closes the paths of all of them.
-    net.split(&[lonely], &observers);
-    net.restart(lonely, Generation(1_800_000_000_000), lonely);
+    // It restarts behind a network policy that blocks all its agent observers.
+    net.partition(&[isolated], &observers);
+    net.restart(isolated, Generation(1_800_000_000_000), isolated);
     let since = net.now;
     net.run(150 * SECOND);
     let others = |net: &Net| {
-        let key = net.key(lonely);
+        let key = net.key(isolated);
         let mut living = net.living();
         living.retain(|i| !observers.contains(i));
         living.retain(|&i| net.nodes[i].mesh.subjects().contains(&key));
@@ -239,42 +240,45 @@ fn cut_off_from_observers(seed: u64, agents: usize) {
     };
     assert!(
         others(&net) >= INBOUND_MIN,
-        "seed {seed}: {} watch it",
+        "seed {seed}: {} recruited observers",
         others(&net)
     );
     net.run(60 * SECOND);
-    assert_eq!(wronged(&net, since, &[]), [], "seed {seed}");
-    let death = net.now;
-    net.kill(lonely);
-    // Whoever took an observer's place probes it as rarely as an observer: once in ten seconds.
+    assert_eq!(false_positives(&net, since, &[]), [], "seed {seed}");
+    let crashed_at = net.now;
+    net.kill(isolated);
+    // A recruited observer probes as rarely as an assigned one: once in ten seconds.
     net.run(11 * SECOND);
-    assert!(accusers(&net, death, lonely) >= ACCUSERS_MIN, "seed {seed}");
+    assert!(
+        accusers(&net, crashed_at, isolated) >= ACCUSERS_MIN,
+        "seed {seed}"
+    );
 }
 
 #[test]
-fn a_sync_brings_what_differs_and_little_else() {
+fn a_sync_transfers_little_more_than_the_missing_members() {
     let mut net = Net::formed(59, 3, 197);
     net.run(60 * SECOND);
     let digest = |net: &Net, i: usize| net.digest(i);
     assert!((0..200).all(|i| digest(&net, i) == digest(&net, 0)));
-    let (poor, rich) = (7, 0);
+    let (requester, responder) = (7, 0);
     let lost: Vec<_> = (150..153).map(|i| net.key(i)).collect();
     for &key in &lost {
-        net.nodes[poor].mesh.forget(key);
+        net.nodes[requester].mesh.forget(key);
     }
     let before = net.synced;
-    net.sync(poor, rich);
+    net.sync(requester, responder);
     net.run(Duration::from_millis(50));
     for &key in &lost {
-        assert!(net.nodes[poor].mesh.member(key).is_some());
+        assert!(net.nodes[requester].mesh.member(key).is_some());
     }
     let sent = net.synced - before;
     assert!(sent < 20, "{sent} of 200");
 }
 
-/// Deaths, restarts, goodbyes, splits and loss in any order: once it is over all views are one.
+/// Crashes, restarts, graceful leaves, partitions and packet loss occur in random order.
 #[test]
-fn no_ghost_stays_after_any_order_of_events() {
+fn tables_converge_after_random_faults() {
     for seed in 60..64 {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut net = Net::formed(seed, 3, 11);
@@ -294,45 +298,45 @@ fn no_ghost_stays_after_any_order_of_events() {
                     } else {
                         node
                     };
-                    let back = if rng.random_bool(0.2) {
+                    let clock = if rng.random_bool(0.2) {
                         0
                     } else {
                         1_800_000_000_000
                     };
-                    net.restart(node, Generation(back + step), host);
+                    net.restart(node, Generation(clock + step), host);
                 }
                 4 => {
                     let mut all: Vec<_> = (0..14).collect();
                     all.shuffle(&mut rng);
                     let (left, right) = all.split_at(rng.random_range(1..7));
-                    net.split(left, right);
+                    net.partition(left, right);
                 }
-                5 => net.cut.clear(),
+                5 => net.blocked.clear(),
                 6 => net.loss = rng.random_range(0.0..0.3),
                 _ => net.loss = 0.0,
             }
             let pause = rng.random_range(100..15_000);
             net.run(Duration::from_millis(pause));
         }
-        net.cut.clear();
+        net.blocked.clear();
         net.loss = 0.0;
-        let one = net.run_until(180 * SECOND, is_one);
+        let converged = net.run_until(180 * SECOND, has_converged);
         let living = net.living();
         let views: Vec<_> = living
             .iter()
             .map(|&i| (i, (0..14).map(|j| net.state(i, j)).collect::<Vec<_>>()))
             .collect();
-        assert!(one, "seed {seed}: {living:?} {views:#?}");
+        assert!(converged, "seed {seed}: {living:?} {views:#?}");
     }
 }
 
 #[test]
-fn without_local_health_a_deaf_member_accuses() {
+fn without_local_health_a_member_that_receives_nothing_accuses_others() {
     let accused = |switches| {
         let mut net = Net::formed(6, 3, 30);
         let (since, key) = (net.now, net.key(4));
         net.nodes[4].mesh.prober.set_switches(switches);
-        net.deafen(4);
+        net.block_ingress(4);
         net.run(60 * SECOND);
         let claims = net.claims(since);
         claims
@@ -349,7 +353,7 @@ fn without_local_health_a_deaf_member_accuses() {
 }
 
 #[test]
-fn without_distinct_accusers_one_claim_brings_a_member_down() {
+fn without_distinct_accusers_one_accuser_can_declare_a_member_down() {
     let down = |switches| {
         let mut net = Net::formed(66, 3, 17);
         net.nodes[0].mesh.suspicions.set_switches(switches);
@@ -373,10 +377,10 @@ fn without_distinct_accusers_one_claim_brings_a_member_down() {
     assert!(down(off));
 }
 
-/// The two that are left are too few to agree that the others are gone: they hold the
-/// aggregators where they were for suspect, and find them where the seeds say.
+/// The two surviving agents are too few to declare the others Down. They keep the aggregators as
+/// Suspect at their old addresses, and must find them through the new seeds.
 #[test]
-fn aggregators_that_all_come_back_elsewhere_are_found_by_the_few_that_stayed() {
+fn surviving_agents_find_aggregators_that_restart_at_new_addresses() {
     let mut net = Net::formed(59, 3, 5);
     let moved = 0..6;
     let elsewhere = |node| node + 100;
@@ -387,66 +391,67 @@ fn aggregators_that_all_come_back_elsewhere_are_found_by_the_few_that_stayed() {
     for node in moved {
         net.restart(node, Generation(1_800_000_000_000), elsewhere(node));
     }
-    for stayed in [6, 7] {
+    for survivor in [6, 7] {
         let seeds = Input::Seeds(net.seeds.clone());
-        net.input(stayed, seeds);
+        net.input(survivor, seeds);
     }
-    assert!(net.run_until(60 * SECOND, is_one));
+    assert!(net.run_until(60 * SECOND, has_converged));
 }
 
-/// Scenario 17: one member alone still gives others up after a split. Nobody accuses them any
-/// more, so they have nothing to refute, and it would try one of them now and then.
+/// Scenario 17: after a partition, only one member still has others as Down. They are no longer
+/// accused, so they have nothing to refute, and random probes would recheck them too slowly.
 #[test]
-fn deaths_that_nobody_else_believes_in_are_looked_into() {
+fn members_that_are_down_in_only_one_table_are_rechecked() {
     let mut net = Net::formed(60, 3, 40);
-    let doubter = 20;
+    let outlier = 20;
     let keys = (0..net.nodes.len()).map(|other| net.key(other));
-    let is_far = |key: &MemberKey| !net.nodes[doubter].mesh.links.is_up(*key);
+    let is_far = |key: &MemberKey| !net.nodes[outlier].mesh.links.is_up(*key);
     let far: Vec<_> = keys.filter(is_far).collect();
     assert!(far.len() > 9);
     let now = net.now;
-    let mesh = &mut net.nodes[doubter].mesh;
+    let mesh = &mut net.nodes[outlier].mesh;
     for subject in far {
         mesh.set_state(now, subject, MemberState::Down, None);
         mesh.gossip.remove(subject);
     }
     net.run(20 * SECOND);
-    assert!(!is_one(&net));
-    assert!(net.run_until(100 * SECOND, is_one));
+    assert!(!has_converged(&net));
+    assert!(net.run_until(100 * SECOND, has_converged));
 }
 
-/// The same where the link stands or came up since, and the one probe over it was lost.
+/// As above, but the link is up and the one probe over it was lost.
 #[test]
-fn deaths_are_looked_into_over_links_that_stand() {
+fn a_down_member_is_rechecked_over_an_existing_link() {
     let mut net = Net::formed(62, 3, 12);
-    let (doubter, subject) = (5, net.key(8));
-    assert!(net.nodes[doubter].mesh.links.is_up(subject));
+    let (outlier, subject) = (5, net.key(8));
+    assert!(net.nodes[outlier].mesh.links.is_up(subject));
     let now = net.now;
-    let mesh = &mut net.nodes[doubter].mesh;
+    let mesh = &mut net.nodes[outlier].mesh;
     mesh.set_state(now, subject, MemberState::Down, None);
     mesh.gossip.remove(subject);
     mesh.prober.remove(subject, &mut mesh.rt.timers);
-    assert!(!is_one(&net));
-    assert!(net.run_until(100 * SECOND, is_one));
+    assert!(!has_converged(&net));
+    assert!(net.run_until(100 * SECOND, has_converged));
 }
 
-/// A path that fails first is no silence of the member, as long as others reach it.
+/// If one observer's path fails before the member does, the time in between is not reported as
+/// silence.
 #[test]
-fn silence_counts_from_when_the_last_one_reached_the_member() {
+fn reported_silence_starts_at_the_last_successful_indirect_probe() {
     let mut net = Net::formed(61, 3, 12);
-    net.split(&[5], &[8]);
+    net.partition(&[5], &[8]);
     net.run(12 * SECOND);
-    let death = net.now;
+    let crashed_at = net.now;
     assert_eq!(net.claims(Moment::ORIGIN), []);
     net.kill(8);
     net.run(8 * SECOND);
     let accuser = net.key(5);
-    let claims = net.claims(death).into_iter();
+    let claims = net.claims(crashed_at).into_iter();
     let mut claims = claims.filter(|(_, claim)| claim.accuser == accuser);
     let (at, claim) = claims.next().unwrap();
     let Finding::Missed { silent_ms, .. } = claim.finding else {
         panic!("{claim:?}");
     };
     let since = at.before(Duration::from_millis(silent_ms.into()));
-    assert!(since + SECOND > death, "{silent_ms} ms");
+    assert!(since + SECOND > crashed_at, "{silent_ms} ms");
 }

@@ -2,9 +2,9 @@
 
 use super::*;
 
-/// Guards large meshes that start: each member is told of each other by an aggregator, and once.
+/// Guards the startup of a large mesh: each member learns of each join once, from an aggregator.
 #[test]
-fn agents_pass_on_who_joined_only_while_they_have_no_aggregator() {
+fn agents_gossip_joins_only_while_they_have_no_aggregator() {
     let mut net = Net::formed(61, 3, 60);
     let before = net.now;
     let waiting = |net: &Net| {
@@ -12,7 +12,7 @@ fn agents_pass_on_who_joined_only_while_they_have_no_aggregator() {
         agents.map(|node| node.mesh.stats().news_queue).sum::<u64>()
     };
     let all_know =
-        |newest: usize| move |net: &Net| net.who_differs(newest, MemberState::Alive).is_empty();
+        |newest: usize| move |net: &Net| net.disagreeing(newest, MemberState::Alive).is_empty();
     for _ in 0..60 {
         let newest = net.add(Role::Agent);
         assert!(net.run_until(2 * SECOND, all_know(newest)), "{newest}");
@@ -29,9 +29,9 @@ fn agents_pass_on_who_joined_only_while_they_have_no_aggregator() {
     assert!(net.run_until(5 * SECOND, all_know(newest)));
 }
 
-/// A large mesh that starts without aggregators: news of one more member has time, a refutation has none.
+/// While a mesh starts without aggregators, joins can wait for the rate limit. A refutation cannot.
 #[test]
-fn joins_without_end_are_told_seldom_and_what_has_haste_at_once() {
+fn continuous_joins_are_rate_limited_but_refutations_are_not() {
     let mut net = Net::formed(61, 0, 33);
     let joins = |net: &mut Net, count: usize| {
         for _ in 0..count {
@@ -45,7 +45,7 @@ fn joins_without_end_are_told_seldom_and_what_has_haste_at_once() {
     joins(&mut net, 40);
     let frames = sent(&net) - before;
     let each_second = frames / 30 / 10;
-    assert!(each_second < 10, "{each_second}; at the full pace 15");
+    assert!(each_second < 10, "{each_second}; the full rate is 15");
     let (now, key) = (net.now, net.key(5));
     net.nodes[5].mesh.refute(now, Incarnation(0));
     net.input(5, Input::Wake);
@@ -60,7 +60,7 @@ fn joins_without_end_are_told_seldom_and_what_has_haste_at_once() {
 }
 
 #[test]
-fn the_judges_word_reaches_everybody_and_the_member_takes_it_back() {
+fn a_down_verdict_and_its_reversal_reach_every_member() {
     let mut net = Net::formed(16, 3, 30);
     let (subject, generation) = (net.key(9), net.nodes[9].record.generation);
     let verdict = |down| Input::Verdict {
@@ -68,28 +68,29 @@ fn the_judges_word_reaches_everybody_and_the_member_takes_it_back() {
         generation,
         down,
     };
-    // An agent has no judge.
+    // Only aggregators accept verdicts.
     net.input(12, verdict(true));
     assert_eq!(net.nodes[12].mesh.stats().dropped_role, 1);
     net.kill(9);
     net.run(Duration::from_millis(3_500));
     net.input(0, verdict(true));
     let down = net.run_until(2 * SECOND, |net| {
-        net.who_differs(9, MemberState::Down).is_empty()
+        net.disagreeing(9, MemberState::Down).is_empty()
     });
-    assert!(down, "{:?}", net.who_differs(9, MemberState::Down));
+    assert!(down, "{:?}", net.disagreeing(9, MemberState::Down));
     net.run(SECOND);
     net.input(0, verdict(false));
     let alive = net.run_until(2 * SECOND, |net| {
-        net.who_differs(9, MemberState::Alive).is_empty()
+        net.disagreeing(9, MemberState::Alive).is_empty()
     });
     assert!(alive);
-    // Whom the judge takes back is watched again, and if it is dead missed again.
-    assert!(net.run_until(SECOND, |net| watchers(net, 9) == OBSERVERS));
+    // After the verdict is reversed the member is probed again, so a real failure is detected
+    // again.
+    assert!(net.run_until(SECOND, |net| observer_count(net, 9) == OBSERVERS));
 }
 
 #[test]
-fn a_living_member_refutes_its_death() {
+fn a_live_member_refutes_a_down_verdict() {
     let mut net = Net::formed(17, 3, 30);
     let (subject, generation) = (net.key(9), net.nodes[9].record.generation);
     net.input(
@@ -100,14 +101,14 @@ fn a_living_member_refutes_its_death() {
             down: true,
         },
     );
-    let back = net.run_until(60 * SECOND, |net| {
-        net.who_differs(9, MemberState::Alive).is_empty()
+    let recovered = net.run_until(60 * SECOND, |net| {
+        net.disagreeing(9, MemberState::Alive).is_empty()
             && net.nodes[0]
                 .mesh
                 .member(subject)
                 .is_some_and(|member| member.incarnation > Incarnation(0))
     });
-    assert!(back);
+    assert!(recovered);
     assert!(
         net.nodes[9]
             .events
@@ -133,14 +134,14 @@ fn anti_entropy_heals_a_lost_update() {
     let digest = |i: usize| net.digest(i);
     assert!(
         (0..30).all(|i| digest(i) == digest(0)),
-        "one table everywhere"
+        "all tables are equal"
     );
 }
 
-/// Of a member that news told of before the memory came a judge must know when it was heard,
-/// or it takes it for one that never had an agent.
+/// Gossip does not say when a member was last heard. The judge needs that from the recovery sync,
+/// or it concludes that the node never had an agent.
 #[test]
-fn restarted_aggregators_are_told_when_a_member_was_heard_that_news_told_of_first() {
+fn a_restarted_aggregator_learns_the_last_heard_time_of_a_gossiped_member() {
     let mut net = Net::formed(24, 3, 17);
     let (dead, key) = (9, net.key(9));
     for aggregator in 0..3 {
@@ -151,20 +152,20 @@ fn restarted_aggregators_are_told_when_a_member_was_heard_that_news_told_of_firs
     net.run(2 * SECOND);
     let restart = net.now;
     net.restart(0, Generation(1_800_000_000_000), 0);
-    // The first agent's news of it comes before any memory.
+    // The first linked agent gossips the member before any sync response arrives.
     let linked = |net: &Net| (3..20).find(|&i| net.nodes[0].mesh.links.is_up(net.key(i)));
     assert!(net.run_until(60 * SECOND, |net| linked(net).is_some()));
     assert_eq!(net.state(0, dead), None);
     let agent = linked(&net).unwrap();
     let from = net.key(agent);
-    // It introduces itself first, as it would.
+    // The agent's own record comes first, because an unknown peer may introduce only itself.
     let joined = [agent, dead].map(|i| Update::Joined {
         record: net.nodes[i].mesh.local.record().clone(),
         incarnation: Incarnation(0),
     });
-    let news = Frame::Gossip(Bounded::fill(&mut joined.into_iter()));
-    let heard = Input::Frame { from, frame: news };
-    net.nodes[0].mesh.handle(net.now, heard);
+    let frame = Frame::Gossip(Bounded::fill(&mut joined.into_iter()));
+    let input = Input::Frame { from, frame };
+    net.nodes[0].mesh.handle(net.now, input);
     assert_eq!(net.state(0, dead), Some(MemberState::Alive));
     assert!(net.run_until(60 * SECOND, |net| {
         let mut events = net.events(restart).filter(|&(_, i, _)| i == 0);
@@ -174,27 +175,26 @@ fn restarted_aggregators_are_told_when_a_member_was_heard_that_news_told_of_firs
     }));
 }
 
-/// A node dies while every aggregator is away: the next ones hear of it from those who stayed.
+/// A node fails while no aggregator is running. The new aggregators learn of it from the agents.
 #[test]
-fn restarted_aggregators_are_told_whom_the_mesh_gave_up_without_them() {
+fn restarted_aggregators_learn_of_members_declared_down_in_their_absence() {
     let mut net = Net::formed(24, 3, 17);
     let (dead, key) = (9, net.key(9));
     for aggregator in 0..3 {
         net.kill(aggregator);
     }
     net.kill(dead);
-    let death = net.now;
-    // Three aggregators and the dead one are gone for everybody who stayed.
+    let crashed_at = net.now;
     assert!(net.run_until(60 * SECOND, |net| {
         (3..20).all(|i| i == dead || net.state(i, dead) == Some(MemberState::Down))
     }));
     let restart = net.now;
     for aggregator in 0..3 {
-        // Their seeds are each other, so those who stayed come to them.
+        // The aggregators' only seeds are each other, so the agents have to find them.
         let generation = Generation(1_800_000_000_000);
         net.restart(aggregator, generation, aggregator);
     }
-    let told = |net: &Net, aggregator: usize, about: MemberKey| {
+    let first_remembered = |net: &Net, aggregator: usize, about: MemberKey| {
         let remembered = |event: &Event| match event {
             Event::Remembered {
                 key, state, heard, ..
@@ -202,21 +202,21 @@ fn restarted_aggregators_are_told_whom_the_mesh_gave_up_without_them() {
             _ => None,
         };
         let mut events = net.events(restart).filter(|&(_, i, _)| i == aggregator);
-        events.find_map(|(at, _, event)| remembered(event).map(|told| (at, told)))
+        events.find_map(|(at, _, event)| remembered(event).map(|found| (at, found)))
     };
     assert!(net.run_until(120 * SECOND, |net| {
-        (0..3).all(|aggregator| told(net, aggregator, key).is_some())
+        (0..3).all(|aggregator| first_remembered(net, aggregator, key).is_some())
     }));
     for aggregator in 0..3 {
-        let (at, (state, heard)) = told(&net, aggregator, key).unwrap();
+        let (at, (state, heard)) = first_remembered(&net, aggregator, key).unwrap();
         assert_eq!(state, MemberState::Down);
-        assert!(heard + SECOND >= at.since(death), "{heard:?}");
+        assert!(heard + SECOND >= at.since(crashed_at), "{heard:?}");
         assert_eq!(
             net.state(aggregator, dead),
             None,
-            "it does not enter tables"
+            "a gone member is not added to the table"
         );
-        // Of the living it is told beside their joining, and after it.
+        // For a live member, `Remembered` follows `Joined`.
         let events: Vec<_> = net.nodes[aggregator].events.iter().collect();
         for (i, (_, event)) in events.iter().enumerate() {
             if let Event::Remembered {
@@ -230,10 +230,10 @@ fn restarted_aggregators_are_told_whom_the_mesh_gave_up_without_them() {
             }
         }
     }
-    let agents_told = net
+    let agents_remembered = net
         .events(Moment::ORIGIN)
         .any(|(_, i, event)| i >= 3 && matches!(event, Event::Remembered { .. }));
-    assert!(!agents_told, "agents have no judge");
+    assert!(!agents_remembered, "agents have no judge");
 }
 
 /// Restarts an agent every half second, as a roll-out does, until `joiner` knows all members.
@@ -257,7 +257,8 @@ fn roll_until_caught_up(net: &mut Net, joiner: usize) -> Duration {
 fn an_agent_that_joins_through_a_new_agent_soon_gets_the_whole_table() {
     let catch_up = |seed, trusts_first_table| {
         let mut net = Net::formed(seed, 3, 100);
-        // The first agent's join is deferred, so it knows only an aggregator when the second asks.
+        // The first agent's join is deferred, so it knows only an aggregator when the second joins
+        // through it.
         net.deferred_syncs = 1;
         let first = net.add(Role::Agent);
         net.run(SECOND / 4);
@@ -296,7 +297,7 @@ fn an_agent_that_joins_through_an_aggregator_needs_no_second_sync() {
     let joiner = net.add(Role::Agent);
     for round in 0..60 {
         // It misses one restart, so its digest differs throughout.
-        net.mute = (0..63)
+        net.datagrams_blocked = (0..63)
             .filter(|_| round == 2)
             .map(|i| (i, joiner))
             .collect();

@@ -1,4 +1,4 @@
-//! What a mesh at rest does not spend.
+//! Bounds on links, probes and handshakes in steady state.
 
 use swimlet_protocol::Generation;
 use swimlet_protocol::frame::{Check, SelfReport};
@@ -8,18 +8,19 @@ use super::net::Net;
 use crate::Input;
 use crate::constants::{LOOKOUTS_MAX, RANDOM_FAR, RANDOM_INTERVAL, RESEED_INTERVAL};
 
-/// Guards the aggregators in a roll-out: they tell each join over each of their links.
+/// Guards aggregator load during a rollout, when each join is broadcast over every link.
 #[test]
-fn the_link_of_a_join_is_closed_when_it_has_served() {
+fn a_link_opened_only_for_a_join_is_closed_afterwards() {
     let net = Net::formed(71, 3, 150);
     let links: usize = net.nodes[..3].iter().map(|it| it.mesh.links.len()).sum();
-    // One for each agent, their own neighbours, and each other. Two of three agents joined elsewhere.
+    // One link per agent, plus the aggregators' ring neighbours and each other. Two thirds of the
+    // agents joined through an aggregator other than their home.
     assert!((150..200).contains(&links), "{links}");
 }
 
-/// Guards the aggregators at rest, most of whose packets are these.
+/// Guards aggregator load in steady state, when most packets are keepalives and self-reports.
 #[test]
-fn every_other_probe_of_an_aggregator_goes_with_a_report() {
+fn every_second_keepalive_is_sent_with_a_self_report() {
     let mut net = Net::formed(72, 1, 40);
     let home = net.key(0);
     let agent = (1..40).find(|&at| !net.nodes[at].mesh.subjects().contains(&home));
@@ -37,24 +38,27 @@ fn every_other_probe_of_an_aggregator_goes_with_a_report() {
         net.input(agent, Input::SelfReport(report.clone()));
         assert_eq!(probed(&net), Some(net.now));
         net.run(6 * SECOND);
-        // The checks themselves take a moment.
-        let left = 4 * SECOND + SECOND / 20;
-        assert!(!net.run_until(left, |net| probed(net).is_some()));
+        // The self-checks add a little to the 10 s between reports.
+        let remaining = 4 * SECOND + SECOND / 20;
+        assert!(!net.run_until(remaining, |net| probed(net).is_some()));
     }
 }
 
-/// Guards large meshes, in which handshakes would be a good part of all work.
+/// Without this limit, handshakes would be much of a large mesh's CPU time.
 #[test]
-fn a_large_mesh_looks_out_no_more_often_than_a_small_one() {
-    let mut net = Net::placed(73, 3, 3 * LOOKOUTS_MAX as usize - 3);
+fn total_random_dials_and_rejoins_do_not_grow_with_the_mesh() {
+    let mut net = Net::from_roster(73, 3, 3 * LOOKOUTS_MAX as usize - 3);
     net.run(40 * SECOND);
     let counts = |net: &Net| (net.sum(|it| it.dials), net.sum(|it| it.joins));
     let (before, time) = (counts(&net), RESEED_INTERVAL * 5 / 4);
     net.run(time);
     let after = counts(&net);
-    let lookouts = u64::from(LOOKOUTS_MAX);
-    let dials = lookouts * time.as_secs() / (RANDOM_INTERVAL * RANDOM_FAR).as_secs();
-    for (count, about) in [(after.0 - before.0, dials), (after.1 - before.1, lookouts)] {
-        assert!(count.abs_diff(about) < about / 3, "{count}, not {about}");
+    let searchers = u64::from(LOOKOUTS_MAX);
+    let dials = searchers * time.as_secs() / (RANDOM_INTERVAL * RANDOM_FAR).as_secs();
+    for (count, expected) in [(after.0 - before.0, dials), (after.1 - before.1, searchers)] {
+        assert!(
+            count.abs_diff(expected) < expected / 3,
+            "{count}, not {expected}"
+        );
     }
 }

@@ -1,31 +1,31 @@
-//! What a member that was taken over makes up: members that nobody can reach, and later starts of
-//! those that there are.
+//! Records forged by a compromised member: members that do not exist, and newer generations of real
+//! ones.
 
 use swimlet_protocol::frame::Update;
 use swimlet_protocol::{Bounded, Frame, Generation, Incarnation, MemberRecord, MemberState, Role};
 
 use super::net::{Net, address};
-use super::scenarios::{accusers, wronged};
-use super::{SECOND, watchers};
+use super::scenarios::{accusers, false_positives};
+use super::{SECOND, observer_count};
 use crate::constants::{ACCUSERS_MIN, INBOUND_MIN};
 
-/// Tells everybody of these records, in a liar's own frames.
-fn tell(net: &mut Net, liar: usize, records: &[MemberRecord]) {
-    for some in records.chunks(10) {
-        let joined = some.iter().map(|record| Update::Joined {
+/// Gossips these records from `liar` to all other running members.
+fn gossip_records(net: &mut Net, liar: usize, records: &[MemberRecord]) {
+    for batch in records.chunks(10) {
+        let joined = batch.iter().map(|record| Update::Joined {
             record: record.clone().into(),
             incarnation: Incarnation(0),
         });
-        let news = Frame::Gossip(Bounded::fill(&mut joined.into_iter()));
+        let frame = Frame::Gossip(Bounded::fill(&mut joined.into_iter()));
         for to in net.living().into_iter().filter(|&to| to != liar) {
-            net.forge(liar, to, news.clone());
+            net.forge(liar, to, frame.clone());
         }
     }
 }
 
-/// Everybody is believed over his own link, whatever others say of his next start.
+/// A member's own record, sent over its link, overrides a generation that a third party reports.
 #[test]
-fn invented_starts_of_others_do_no_harm() {
+fn forged_generations_do_not_replace_real_ones() {
     let mut net = Net::formed(61, 3, 20);
     let (since, liar) = (net.now, 9);
     for round in 1..=10 {
@@ -36,28 +36,28 @@ fn invented_starts_of_others_do_no_harm() {
             ..node.record.clone()
         });
         let later: Vec<_> = later.collect();
-        tell(&mut net, liar, &later);
+        gossip_records(&mut net, liar, &later);
         net.run(SECOND);
     }
     net.run(60 * SECOND);
-    assert_eq!(wronged(&net, since, &[]), []);
+    assert_eq!(false_positives(&net, since, &[]), []);
     for i in net.living() {
         for about in net.living().into_iter().filter(|&about| about != i) {
-            let held = net.nodes[i].mesh.member(net.key(about)).unwrap();
+            let member = net.nodes[i].mesh.member(net.key(about)).unwrap();
             let known = &net.nodes[about].record;
-            assert_eq!(held.record.generation, known.generation, "{about} at {i}");
-            assert_eq!(held.state, MemberState::Alive, "{about} at {i}");
+            assert_eq!(member.record.generation, known.generation, "{about} at {i}");
+            assert_eq!(member.state, MemberState::Alive, "{about} at {i}");
         }
     }
 }
 
-/// Ten times as many members as there are, none of which answers: the real ones are watched all the
-/// same, and the next death is noticed.
+/// Forged members outnumber real ones ten to one, and never answer. The real ones must keep enough
+/// observers for a crash to be detected.
 #[test]
-fn invented_members_blind_nobody() {
+fn forged_members_do_not_prevent_failure_detection() {
     let mut net = Net::formed(62, 3, 20);
     let (since, liar) = (net.now, 9);
-    let invented = (0..200).map(|i| MemberRecord {
+    let forged = (0..200).map(|i| MemberRecord {
         role: if i % 10 == 0 {
             Role::Aggregator
         } else {
@@ -67,17 +67,17 @@ fn invented_members_blind_nobody() {
         addresses: Bounded::fill(&mut [address(1_000 + i)].into_iter()),
         ..net.nodes[liar].record.clone()
     });
-    let invented: Vec<_> = invented.collect();
-    tell(&mut net, liar, &invented);
+    let forged: Vec<_> = forged.collect();
+    gossip_records(&mut net, liar, &forged);
     net.run(120 * SECOND);
     let real: Vec<_> = net.living().iter().map(|&i| net.key(i)).collect();
-    let downs = wronged(&net, since, &[]);
+    let downs = false_positives(&net, since, &[]);
     assert!(!downs.iter().any(|(_, _, key)| real.contains(key)));
     for i in net.living() {
-        assert!(watchers(&net, i) >= INBOUND_MIN, "{i}");
+        assert!(observer_count(&net, i) >= INBOUND_MIN, "{i}");
     }
     let since = net.now;
     net.kill(12);
-    let noticed = net.run_until(10 * SECOND, |net| accusers(net, since, 12) >= ACCUSERS_MIN);
-    assert!(noticed, "{} accusers", accusers(&net, since, 12));
+    let detected = net.run_until(10 * SECOND, |net| accusers(net, since, 12) >= ACCUSERS_MIN);
+    assert!(detected, "{} accusers", accusers(&net, since, 12));
 }
