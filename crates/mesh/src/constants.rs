@@ -142,9 +142,9 @@ pub const STATE_WORD_KEPT: Duration = Duration::from_secs(120);
 /// The part of the minimum suspicion timeout that does not grow with the mesh: two more probes by
 /// each observer. The rest is gossip propagation time: 2 · ⌈log₂(n + 1)⌉ · [`GOSSIP_INTERVAL`].
 pub const SUSPICION_PROBES: Duration = Duration::from_secs(2);
-/// The longest suspicion, without any confirmation beyond the first accuser, is this many
-/// times the shortest. Lifeguard's β is 6 (§V, table IV); observers here ask each other
-/// at once, so a suspicion that is right is confirmed within two probes.
+/// The ratio of the maximum suspicion timeout, with only one accuser, to the minimum. Lifeguard's β
+/// is 6 (§V, table IV). Observers here request indirect probes from each other at once, so a
+/// correct suspicion is confirmed within two probes.
 pub const SUSPICION_RATIO: u32 = 3;
 /// An answer at most this old overrides an aggregator's report that the member is Down.
 pub const CONTACT_FRESH: Duration = Duration::from_secs(3);

@@ -80,7 +80,7 @@ impl Gossip {
         if self.queue.len() > 0 {
             self.schedule(now, timers);
         }
-        self.queue.recent()
+        self.queue.initial_position()
     }
 
     /// Queues an update, to be sent at the full rate.

@@ -94,7 +94,8 @@ impl Joins {
         let mut addresses = self.candidates(local);
         addresses.shuffle(&mut rt.rng);
         let room = JOIN_PARALLEL.saturating_sub(self.attempts.len());
-        // Two aggregators that start together and join only through each other would form an island.
+        // Two aggregators that start together and join only through each other would form an
+        // island.
         let count = if local.is_aggregator() {
             room
         } else {

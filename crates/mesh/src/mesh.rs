@@ -326,7 +326,8 @@ impl Mesh {
         }
     }
 
-    /// Housekeeping: once a second while [anything is pending](Self::is_busy), and rarely otherwise.
+    /// Housekeeping: once a second while [anything is pending](Self::is_busy), and rarely
+    /// otherwise.
     fn sweep(&mut self, now: Moment) {
         for subject in self.suspicions.subjects() {
             self.evaluate(now, subject);
@@ -360,7 +361,8 @@ impl Mesh {
             || !self.prober.all_have_answered()
     }
 
-    /// Recovers from a process pause. Timeouts that expired during it are no evidence against peers.
+    /// Recovers from a process pause. Timeouts that expired during it are no evidence against
+    /// peers.
     fn resume(&mut self, now: Moment, pause: Duration) {
         self.rt.stats.suspensions += 1;
         self.rt.event(Event::Suspended { late: pause });

@@ -457,7 +457,8 @@ impl Prober {
         timers.cancel_probe(peer);
     }
 
-    /// Begins the recovery from a process pause. Returns the peers to [restart](Self::restart_probe).
+    /// Begins the recovery from a process pause. Returns the peers to
+    /// [restart](Self::restart_probe).
     pub(crate) fn resume(&mut self) -> Vec<MemberKey> {
         self.deferred_requests.clear();
         self.targets.keys().copied().collect()

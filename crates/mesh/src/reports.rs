@@ -133,7 +133,8 @@ impl Reports {
         }
     }
 
-    /// Checks an incoming claim, and passes a new one to the judge. Returns `None` if it is dropped.
+    /// Checks an incoming claim, and passes a new one to the judge. Returns `None` if it is
+    /// dropped.
     pub(crate) fn accept_claim(
         &mut self,
         now: Moment,

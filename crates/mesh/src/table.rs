@@ -96,7 +96,8 @@ impl Table {
         self.by_id(self.directory.index().id(key)?)
     }
 
-    /// Returns whether a member is known in this generation, and otherwise counts a dropped message.
+    /// Returns whether a member is known in this generation, and otherwise counts a dropped
+    /// message.
     pub(crate) fn check_generation(
         &self,
         key: MemberKey,

@@ -73,8 +73,8 @@ impl GossipQueue {
         self.dropped
     }
 
-    /// Returns the initial position of a new link.
-    pub(super) fn recent(&self) -> u64 {
+    /// Returns the position of a new link, which is offered the last [`RECENT`] updates.
+    pub(super) fn initial_position(&self) -> u64 {
         self.end().saturating_sub(RECENT)
     }
 
@@ -251,7 +251,7 @@ pub(super) mod tests {
         let mut queue = GossipQueue::default();
         push(&mut queue, 1, 0);
         push(&mut queue, 1, 7);
-        let mut position = queue.recent();
+        let mut position = queue.initial_position();
         let mut take =
             |queue: &mut GossipQueue| queue.take(MemberKey(0), &mut position, NEWS_BYTES, None);
         assert_eq!(*take(&mut queue), [update(1, 7)]);

@@ -61,9 +61,9 @@ impl Mesh {
 
     /// Spreads a join.
     ///
-    /// Every member joins through an aggregator and keeps a link to one, so a broadcast reaches each
-    /// member once. Gossip would deliver it several times, which matters while thousands join, so an
-    /// agent gossips a join only while its home aggregator does not answer.
+    /// Every member joins through an aggregator and keeps a link to one, so a broadcast reaches
+    /// each member once. Gossip would deliver it several times, which matters while thousands join,
+    /// so an agent gossips a join only while its home aggregator does not answer.
     pub(super) fn spread_join(&mut self, now: Moment, about: MemberKey, update: Update) {
         let answers = |home| self.links.is_up(home) && self.prober.is_responsive(home);
         if self.local.is_aggregator() {

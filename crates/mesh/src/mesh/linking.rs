@@ -147,7 +147,8 @@ impl Mesh {
         }
     }
 
-    /// Rechecks a random Down member, which heals partitions, and sometimes dials a random live one.
+    /// Rechecks a random Down member, which heals partitions, and sometimes dials a random live
+    /// one.
     pub(super) fn random_probe(&mut self, now: Moment) {
         let pause = self.rt.jittered(RANDOM_INTERVAL);
         self.rt.timers.set(Timer::Random, now + pause);

@@ -58,8 +58,8 @@ impl Mesh {
 
     /// Probes the agent on a silent aggregator's host, if it is a subject.
     ///
-    /// In a small cluster that aggregator is one of the agent's few observers. Its turn is lost when
-    /// the host fails, which would leave the agent unprobed for seconds.
+    /// In a small cluster that aggregator is one of the agent's few observers. Its turn is lost
+    /// when the host fails, which would leave the agent unprobed for seconds.
     fn probe_colocated_agent(&mut self, now: Moment, aggregator: MemberKey) {
         let Some(host) = self.table.record(aggregator) else {
             return;

@@ -127,7 +127,8 @@ impl Mesh {
                 return;
             }
         } else if !unknown {
-            // An unknown gone member stays out of the table, but the judge may have to mark its node.
+            // An unknown gone member stays out of the table, but the judge may have to mark its
+            // node.
             let update = Update::Changed {
                 subject: key,
                 generation: synced.record.generation,

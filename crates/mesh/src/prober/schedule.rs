@@ -15,8 +15,9 @@ impl Prober {
     /// Handles an incoming probe, and returns when the next one on that link is due. If this member
     /// observes the sender too, it takes that turn. `retry` says whether the probe repeats one.
     ///
-    /// An extra probe leaves the turn where it is. All observers send one at the same time when they
-    /// check a report, and turns that moved together would leave the member unprobed for seconds.
+    /// An extra probe leaves the turn where it is. All observers send one at the same time when
+    /// they check a report, and turns that moved together would leave the member unprobed for
+    /// seconds.
     pub(crate) fn take_turn(
         &mut self,
         now: Moment,

@@ -309,7 +309,7 @@ impl Target {
     fn count(&self, now: Moment, reached: bool) -> usize {
         self.reports
             .values()
-            .filter(|&&(outcome, at)| outcome == reached && now.since(at) <= REPORT_FRESH)
+            .filter(|&&(was_reached, at)| was_reached == reached && now.since(at) <= REPORT_FRESH)
             .count()
     }
 }

@@ -51,8 +51,8 @@ fn forged_generations_do_not_replace_real_ones() {
     }
 }
 
-/// Forged members outnumber real ones ten to one, and never answer. The real ones must keep enough
-/// observers for a crash to be detected.
+/// Forged members outnumber real ones about ten to one, and never answer. The real ones must keep
+/// enough observers for a crash to be detected.
 #[test]
 fn forged_members_do_not_prevent_failure_detection() {
     let mut net = Net::formed(62, 3, 20);
