@@ -6,19 +6,20 @@ use quinn::{Connection, Incoming};
 use swimlet_protocol::Identity;
 use tokio::time::timeout;
 
-use crate::admission::{Admit, Ticket};
-use crate::endpoint::Bound;
+use crate::admission::{Admit, Permit};
+use crate::endpoint::BoundEndpoint;
 use crate::enrol;
 use crate::event::{Refusal, RefusedReason};
 use crate::link;
 use crate::shared::Shared;
 use crate::tls;
 
-/// Between the closing of the endpoints and the end of their tasks, at a shutdown.
+/// How long after an endpoint closes the cancellation may arrive and still count as a shutdown.
 const SHUTDOWN_GRACE: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// Accepts on one endpoint until the transport stops. Its end stops the transport.
-pub(crate) async fn run(shared: Arc<Shared>, bound: Bound) {
+/// Accepts connections on one endpoint until the transport stops. If the endpoint fails, this stops
+/// the transport.
+pub(crate) async fn run(shared: Arc<Shared>, bound: BoundEndpoint) {
     loop {
         let incoming = tokio::select! {
             incoming = bound.endpoint.accept() => incoming,
@@ -40,21 +41,21 @@ pub(crate) async fn run(shared: Arc<Shared>, bound: Bound) {
 }
 
 fn admit(shared: &Arc<Shared>, incoming: Incoming) {
-    let proven = incoming.remote_address_validated();
+    let validated = incoming.remote_address_validated();
     let counters = &shared.counters;
     match shared
         .admission
-        .decide(incoming.remote_address().ip(), proven)
+        .decide(incoming.remote_address().ip(), validated)
     {
-        Admit::Begin(ticket) => {
+        Admit::Begin(permit) => {
             counters.handshakes_accepted.inc();
             shared
                 .tasks
-                .spawn(handshake(shared.clone(), incoming, ticket));
+                .spawn(handshake(shared.clone(), incoming, permit));
         }
         Admit::Retry => {
             counters.handshakes_retried.inc();
-            // An address that is not proven may always be asked to retry.
+            // `retry` fails only for an address that is already validated.
             let _ = incoming.retry();
         }
         Admit::Refuse => {
@@ -68,17 +69,17 @@ fn admit(shared: &Arc<Shared>, incoming: Incoming) {
     }
 }
 
-/// Who has come.
-enum Arrival {
-    /// A member, by its certificate.
+/// The client of a completed handshake.
+enum Client {
+    /// A member, identified by its certificate.
     Member(Identity, Connection),
-    /// A node that has none yet.
+    /// A node that is requesting its certificate.
     Enrolling(Connection),
 }
 
-async fn handshake(shared: Arc<Shared>, incoming: Incoming, ticket: Ticket) {
+async fn handshake(shared: Arc<Shared>, incoming: Incoming, permit: Permit) {
     let remote = incoming.remote_address();
-    let begun = async {
+    let accepting = async {
         let credentials = shared.store.current();
         let (crypto, outcome) =
             tls::server(&shared.config, &credentials).map_err(RefusedReason::Handshake)?;
@@ -91,22 +92,22 @@ async fn handshake(shared: Arc<Shared>, incoming: Incoming, ticket: Ticket) {
         let connecting = incoming.accept_with(Arc::new(config)).map_err(failed)?;
         let connection = connecting.await.map_err(failed)?;
         if tls::is_enrolment(&connection) {
-            return Ok(Arrival::Enrolling(connection));
+            return Ok(Client::Enrolling(connection));
         }
         match outcome.get() {
-            Some(Ok(identity)) => Ok(Arrival::Member(identity.clone(), connection)),
-            // A member has a certificate.
+            Some(Ok(identity)) => Ok(Client::Member(identity.clone(), connection)),
+            // Only enrolment is allowed without a client certificate.
             Some(Err(_)) | None => Err(RefusedReason::Handshake("no certificate".to_owned())),
         }
     };
-    let begun = tokio::select! {
-        begun = timeout(shared.config.handshake_timeout, begun) => begun,
+    let accepted = tokio::select! {
+        accepted = timeout(shared.config.handshake_timeout, accepting) => accepted,
         () = shared.cancel.cancelled() => return,
     };
-    drop(ticket);
-    let reason = match begun {
-        Ok(Ok(Arrival::Enrolling(connection))) => return enrol::serve(&shared, connection).await,
-        Ok(Ok(Arrival::Member(identity, connection))) => {
+    drop(permit);
+    let reason = match accepted {
+        Ok(Ok(Client::Enrolling(connection))) => return enrol::serve(&shared, connection).await,
+        Ok(Ok(Client::Member(identity, connection))) => {
             match link::establish(&shared, identity, connection, false).await {
                 Ok(()) => return,
                 Err(link::Full) => RefusedReason::LinksFull,
@@ -124,5 +125,5 @@ async fn handshake(shared: Arc<Shared>, incoming: Incoming, ticket: Ticket) {
             RefusedReason::Stalled
         }
     };
-    shared.refused(remote, reason);
+    shared.report_refusal(remote, reason);
 }

@@ -9,8 +9,8 @@ use crate::lock::lock;
 
 /// Decides which handshakes may begin.
 ///
-/// A handshake costs about 1 ms of CPU and, until it is done or given up, some
-/// 30 KB. Anyone who reaches the port can begin one, under any source address.
+/// A handshake costs about 1 ms of CPU, and holds about 30 KB until it completes or times out. Any
+/// host that reaches the port can start one, even from a spoofed source address.
 #[derive(Debug)]
 pub(crate) struct Admission {
     max: usize,
@@ -22,19 +22,19 @@ pub(crate) struct Admission {
 /// What to do with an incoming handshake.
 #[derive(Debug)]
 pub(crate) enum Admit {
-    /// Start the handshake, which holds the ticket until it ends.
-    Begin(Ticket),
+    /// Start the handshake, which holds the permit until it ends.
+    Begin(Permit),
     /// Send a QUIC Retry, which validates the address without keeping state.
     Retry,
     /// Refuse. The address is validated, so the reply cannot be used for reflection.
     Refuse,
-    /// Do not reply, because the address may be forged.
+    /// Do not reply, because the address may be spoofed.
     Ignore,
 }
 
 /// A slot for one handshake, released on drop.
 #[derive(Debug)]
-pub(crate) struct Ticket {
+pub(crate) struct Permit {
     in_progress: Arc<Mutex<InProgress>>,
     ip: Option<IpAddr>,
 }
@@ -42,7 +42,7 @@ pub(crate) struct Ticket {
 #[derive(Debug, Default)]
 struct InProgress {
     total: usize,
-    /// By proven address; bounded by `total`.
+    /// Handshakes per validated address; bounded by `total`.
     by_ip: BTreeMap<IpAddr, usize>,
 }
 
@@ -57,7 +57,7 @@ impl Admission {
     }
 
     /// Limits for connections whose addresses are already validated.
-    pub(crate) fn of_proven(max: usize, per_ip_max: usize) -> Self {
+    pub(crate) fn for_validated(max: usize, per_ip_max: usize) -> Self {
         Self {
             max,
             retry_above: max,
@@ -66,48 +66,51 @@ impl Admission {
         }
     }
 
-    /// Handshakes in progress.
     pub(crate) fn in_progress(&self) -> usize {
         lock(&self.in_progress).total
     }
 
-    /// Decides about a handshake from `ip`; `proven` if it showed that it
-    /// receives what is sent there.
+    /// Decides whether to admit a handshake from `ip`. `validated` means that the client has passed
+    /// QUIC address validation (RFC 9000, §8.1).
     ///
-    /// Only proven addresses are counted against the limit per address, or
-    /// forged ones could lock a member out. Unproven ones share the places below
-    /// the Retry mark, so forgers can fill no more than those.
-    pub(crate) fn decide(&self, ip: IpAddr, proven: bool) -> Admit {
+    /// Only validated addresses count against the per-address limit; otherwise spoofed packets
+    /// could lock a member out. Unvalidated addresses share the slots below the Retry threshold, so
+    /// spoofing cannot fill the others.
+    pub(crate) fn decide(&self, ip: IpAddr, validated: bool) -> Admit {
         let mut in_progress = lock(&self.in_progress);
         if in_progress.total >= self.max {
-            return if proven { Admit::Refuse } else { Admit::Ignore };
+            return if validated {
+                Admit::Refuse
+            } else {
+                Admit::Ignore
+            };
         }
-        if !proven && in_progress.total >= self.retry_above {
+        if !validated && in_progress.total >= self.retry_above {
             return Admit::Retry;
         }
-        if proven {
-            let of_ip = in_progress.by_ip.entry(ip).or_default();
-            if *of_ip >= self.per_ip_max {
+        if validated {
+            let count = in_progress.by_ip.entry(ip).or_default();
+            if *count >= self.per_ip_max {
                 return Admit::Refuse;
             }
-            *of_ip += 1;
+            *count += 1;
         }
         in_progress.total += 1;
-        Admit::Begin(Ticket {
+        Admit::Begin(Permit {
             in_progress: self.in_progress.clone(),
-            ip: proven.then_some(ip),
+            ip: validated.then_some(ip),
         })
     }
 }
 
-impl Drop for Ticket {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut in_progress = lock(&self.in_progress);
         in_progress.total = in_progress.total.saturating_sub(1);
         let Some(ip) = self.ip else { return };
-        if let Some(of_ip) = in_progress.by_ip.get_mut(&ip) {
-            *of_ip = of_ip.saturating_sub(1);
-            if *of_ip == 0 {
+        if let Some(count) = in_progress.by_ip.get_mut(&ip) {
+            *count = count.saturating_sub(1);
+            if *count == 0 {
                 in_progress.by_ip.remove(&ip);
             }
         }

@@ -16,13 +16,12 @@ use swimlet_protocol::{ClusterId, Identity};
 use crate::certificate::{provider, validity_of};
 use crate::credentials::Trust;
 
-/// How far a certificate's validity begins in the past, for clocks that lag: never more than a tenth
-/// of its life.
-const BACKDATED: Duration = Duration::from_secs(300);
-/// An authority's own life.
+/// How far `notBefore` is backdated to tolerate clock skew. A member's certificate is backdated by
+/// at most a tenth of its lifetime.
+const BACKDATE_MAX: Duration = Duration::from_secs(300);
 const AUTHORITY_VALIDITY: Duration = Duration::from_secs(10 * 365 * 86_400);
 
-/// The subject attribute `serialNumber` (X.520), which tells things of one name apart.
+/// The X.520 subject attribute `serialNumber`, which distinguishes subjects with the same name.
 const SERIAL_NUMBER_OID: [u64; 4] = [2, 5, 4, 5];
 
 /// A CA of one cluster, with its key in memory.
@@ -50,13 +49,11 @@ pub struct Issued {
     pub key_pem: String,
 }
 
-/// Why a certificate could not be made.
+/// The error for a certificate that could not be issued.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot issue a certificate for {subject}: {source}")]
 pub struct IssueError {
-    /// Whose certificate it was to be.
     subject: String,
-    /// What the X.509 library said.
     source: rcgen::Error,
 }
 
@@ -75,10 +72,10 @@ impl<'a> From<&'a Identity> for Subject<'a> {
 }
 
 impl Authority {
-    /// A new CA for `cluster`, with a fresh ECDSA P-256 key.
+    /// Creates a CA for `cluster` with a new ECDSA P-256 key.
     ///
     /// # Errors
-    /// If the system yields no randomness.
+    /// If the system's random number generator fails.
     pub fn new(cluster: &ClusterId) -> Result<Self, IssueError> {
         let subject = format!("swimlet CA of {cluster}");
         let mut params = CertificateParams::default();
@@ -86,9 +83,9 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let now = now();
-        set_validity(&mut params, now - BACKDATED, now + AUTHORITY_VALIDITY);
-        let key = KeyPair::generate().map_err(failed(&subject))?;
-        let certificate = params.self_signed(&key).map_err(failed(&subject))?;
+        set_validity(&mut params, now - BACKDATE_MAX, now + AUTHORITY_VALIDITY);
+        let key = KeyPair::generate().map_err(issue_error(&subject))?;
+        let certificate = params.self_signed(&key).map_err(issue_error(&subject))?;
         Ok(Self {
             certificate_pem: certificate.pem(),
             issuer: Issuer::new(params, key),
@@ -96,27 +93,27 @@ impl Authority {
         })
     }
 
-    /// The CA whose certificate is the first of `certificate_pem`, with its private key.
+    /// Loads a CA from the first certificate in `certificate_pem` and its private key.
     ///
     /// # Errors
-    /// If one of them is unusable, or the key is another's.
+    /// If the bundle or the key is invalid, the key does not match, or the certificate may not sign
+    /// other certificates.
     pub fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, AuthorityError> {
         let certificate =
-            CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(no_authority)?;
-        let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(no_authority)?;
-        // This also checks that they belong together.
-        CertifiedKey::from_der(vec![certificate.clone()], key, &provider())
-            .map_err(no_authority)?;
-        // Members read all of the bundle.
-        Trust::parse(certificate_pem.as_bytes()).map_err(no_authority)?;
-        let key = KeyPair::from_pem(key_pem).map_err(no_authority)?;
-        let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(no_authority)?;
+            CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(invalid_ca)?;
+        let key = PrivateKeyDer::from_pem_slice(key_pem.as_bytes()).map_err(invalid_ca)?;
+        // This also checks that the key matches the certificate.
+        CertifiedKey::from_der(vec![certificate.clone()], key, &provider()).map_err(invalid_ca)?;
+        // Members load the whole bundle, so every certificate in it must be valid.
+        Trust::parse(certificate_pem.as_bytes()).map_err(invalid_ca)?;
+        let key = KeyPair::from_pem(key_pem).map_err(invalid_ca)?;
+        let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(invalid_ca)?;
         if !issuer.key_usages().contains(&KeyUsagePurpose::KeyCertSign) {
-            return Err(no_authority(
+            return Err(invalid_ca(
                 "the certificate is not allowed to sign other certificates",
             ));
         }
-        let (_, expires) = validity_of(&certificate).map_err(no_authority)?;
+        let (_, expires) = validity_of(&certificate).map_err(invalid_ca)?;
         Ok(Self {
             certificate_pem: certificate_pem.to_owned(),
             issuer,
@@ -130,7 +127,7 @@ impl Authority {
         self.expires
     }
 
-    /// The CA's certificate as PEM; several of them one after the other are a bundle.
+    /// Returns the CA's certificate as PEM. Concatenate several to form a CA bundle.
     #[must_use]
     pub fn pem(&self) -> String {
         self.certificate_pem.clone()
@@ -142,20 +139,20 @@ impl Authority {
         self.issuer.key().serialize_pem()
     }
 
-    /// A certificate for `subject` that is valid from now for `validity`, with a fresh key.
+    /// Issues a certificate with a new key for `subject`, valid from now for `validity`.
     ///
     /// # Errors
-    /// If the system yields no randomness, or the UID is none that a certificate can hold.
+    /// If the system's random number generator fails, or the UID is not an ASN.1 `PrintableString`.
     pub fn issue<'a>(
         &self,
         subject: impl Into<Subject<'a>>,
         validity: Duration,
     ) -> Result<Issued, IssueError> {
         let now = now();
-        self.issue_between(subject, now - backdated(validity), now + validity)
+        self.issue_between(subject, now - backdate(validity), now + validity)
     }
 
-    /// A certificate with exactly this validity.
+    /// Like [`Self::issue`], but with an explicit validity period.
     ///
     /// # Errors
     /// As [`Self::issue`].
@@ -166,8 +163,8 @@ impl Authority {
         not_after: SystemTime,
     ) -> Result<Issued, IssueError> {
         let subject = subject.into();
-        let key = KeyPair::generate().map_err(failed(subject.identity))?;
-        let certificate = self.certify(subject, &key, not_before, not_after)?;
+        let key = KeyPair::generate().map_err(issue_error(subject.identity))?;
+        let certificate = self.sign_certificate(subject, &key, not_before, not_after)?;
         Ok(Issued {
             certificate_pem: certificate.pem(),
             key_pem: key.serialize_pem(),
@@ -178,7 +175,7 @@ impl Authority {
     /// valid from now for `validity`. Any names in the request are ignored.
     ///
     /// # Errors
-    /// If the request is malformed, or not signed by the key that it is about.
+    /// If the request is malformed or its signature is invalid.
     pub fn sign<'a>(
         &self,
         subject: impl Into<Subject<'a>>,
@@ -187,14 +184,15 @@ impl Authority {
     ) -> Result<String, IssueError> {
         let subject = subject.into();
         let request = CertificateSigningRequestParams::from_der(&request.into());
-        let request = request.map_err(failed(subject.identity))?;
+        let request = request.map_err(issue_error(subject.identity))?;
         let now = now();
         let key = &request.public_key;
-        let certificate = self.certify(subject, key, now - backdated(validity), now + validity)?;
+        let certificate =
+            self.sign_certificate(subject, key, now - backdate(validity), now + validity)?;
         Ok(certificate.pem())
     }
 
-    fn certify(
+    fn sign_certificate(
         &self,
         Subject { identity, node_uid }: Subject<'_>,
         key: &impl PublicKeyData,
@@ -204,14 +202,17 @@ impl Authority {
         let mut params = CertificateParams::default();
         params.distinguished_name = common_name(identity.name.as_str());
         if let Some(uid) = node_uid {
-            let uid = PrintableString::try_from(uid).map_err(failed(identity))?;
+            let uid = PrintableString::try_from(uid).map_err(issue_error(identity))?;
             let uid = DnValue::PrintableString(uid);
             params
                 .distinguished_name
                 .push(DnType::from_oid(&SERIAL_NUMBER_OID), uid);
         }
         params.subject_alt_names = vec![SanType::URI(
-            identity.to_string().try_into().map_err(failed(identity))?,
+            identity
+                .to_string()
+                .try_into()
+                .map_err(issue_error(identity))?,
         )];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![
@@ -221,28 +222,30 @@ impl Authority {
         set_validity(&mut params, not_before, not_after);
         params
             .signed_by(key, &self.issuer)
-            .map_err(failed(identity))
+            .map_err(issue_error(identity))
     }
 }
 
-/// A fresh private key as PEM, and the request (PKCS #10, DER) to have it signed for `identity`.
-pub(crate) fn request(identity: &Identity) -> Result<(String, Vec<u8>), IssueError> {
-    let key = KeyPair::generate().map_err(failed(identity))?;
+/// Returns a new private key (PEM) and a signing request (PKCS #10, DER) for `identity`.
+pub(crate) fn signing_request(identity: &Identity) -> Result<(String, Vec<u8>), IssueError> {
+    let key = KeyPair::generate().map_err(issue_error(identity))?;
     let mut params = CertificateParams::default();
     params.distinguished_name = common_name(identity.name.as_str());
-    let request = params.serialize_request(&key).map_err(failed(identity))?;
+    let request = params
+        .serialize_request(&key)
+        .map_err(issue_error(identity))?;
     Ok((key.serialize_pem(), request.der().to_vec()))
 }
 
-fn backdated(validity: Duration) -> Duration {
-    BACKDATED.min(validity / 10)
+fn backdate(validity: Duration) -> Duration {
+    BACKDATE_MAX.min(validity / 10)
 }
 
-fn no_authority(reason: impl std::fmt::Display) -> AuthorityError {
+fn invalid_ca(reason: impl std::fmt::Display) -> AuthorityError {
     AuthorityError(reason.to_string())
 }
 
-fn failed(subject: &impl ToString) -> impl Fn(rcgen::Error) -> IssueError {
+fn issue_error(subject: &impl ToString) -> impl Fn(rcgen::Error) -> IssueError {
     let subject = subject.to_string();
     move |source| IssueError {
         subject: subject.clone(),
@@ -250,7 +253,7 @@ fn failed(subject: &impl ToString) -> impl Fn(rcgen::Error) -> IssueError {
     }
 }
 
-/// A name for humans only; X.520 bounds it at 64 characters.
+/// The common name is only for display. X.520 limits it to 64 characters.
 fn common_name(text: &str) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(
@@ -276,7 +279,7 @@ pub(crate) fn now() -> SystemTime {
 }
 
 impl std::fmt::Debug for Issued {
-    /// Shows no key.
+    /// Omits the private key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Issued")
             .field("certificate_pem", &self.certificate_pem)

@@ -17,7 +17,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::event::Refusal;
 
-/// The one crypto provider, with AES-128-GCM first: the cheapest where the CPU has AES.
+/// The shared crypto provider. It prefers AES-128-GCM, the cheapest suite on CPUs with AES
+/// instructions.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: OnceLock<Arc<CryptoProvider>> = OnceLock::new();
     PROVIDER
@@ -34,7 +35,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
         .clone()
 }
 
-/// The member that a certificate names.
+/// Returns the member identity in a certificate's only URI SAN.
 pub(crate) fn identity_of(certificate: &CertificateDer<'_>) -> Result<Identity, Refusal> {
     let parsed = parse(certificate)?;
     let names = parsed
@@ -58,8 +59,8 @@ pub(crate) fn identity_of(certificate: &CertificateDer<'_>) -> Result<Identity, 
     }
 }
 
-/// The UID of the Node that a certificate was signed for: the `serialNumber` of its subject. Aggregators'
-/// and externally issued certificates have none, and cannot be revoked.
+/// Returns the hash of the Node UID in the subject's `serialNumber`. Aggregator certificates and
+/// externally issued ones have no UID, and cannot be revoked.
 pub(crate) fn node_uid(certificate: &CertificateDer<'_>) -> Result<Option<UidHash>, Refusal> {
     let parsed = parse(certificate)?;
     let mut found = parsed.subject().iter_by_oid(&OID_X509_SERIALNUMBER);
@@ -67,7 +68,7 @@ pub(crate) fn node_uid(certificate: &CertificateDer<'_>) -> Result<Option<UidHas
     Ok(uid.map(UidHash::of))
 }
 
-/// A certificate's validity, in seconds since 1970; times before that count as 0.
+/// Returns `notBefore` and `notAfter` in seconds since the Unix epoch, clamped to 0.
 pub(crate) fn validity_of(certificate: &CertificateDer<'_>) -> Result<(u64, u64), Refusal> {
     let parsed = parse(certificate)?;
     let seconds = |time: i64| u64::try_from(time).unwrap_or(0);
@@ -83,22 +84,21 @@ fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>,
         .map_err(|error| Refusal::Invalid(error.to_string()))
 }
 
-/// The time to verify at: now, but not before the chain begins to be valid.
+/// Returns the time at which to verify a chain: `now`, or its latest `notBefore` if that is later.
 ///
-/// A node whose clock restarted years in the past must be able to rejoin, and
-/// "not valid yet" protects nothing here: the CA did sign the certificate.
-/// Expiry counts all the same.
-pub(crate) fn not_before_ignored(
+/// A node whose clock was reset to years ago must be able to rejoin. Enforcing `notBefore` adds no
+/// security here, because the CA did sign the certificate. Expiry is still enforced.
+pub(crate) fn verification_time(
     now: UnixTime,
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
 ) -> Result<UnixTime, Refusal> {
-    let (mut begin, _) = validity_of(leaf)?;
+    let (mut not_before, _) = validity_of(leaf)?;
     for certificate in intermediates {
-        begin = begin.max(validity_of(certificate)?.0);
+        not_before = not_before.max(validity_of(certificate)?.0);
     }
     Ok(UnixTime::since_unix_epoch(Duration::from_secs(
-        now.as_secs().max(begin),
+        now.as_secs().max(not_before),
     )))
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn refusal_of(error: rustls::Error) -> Refusal {
         return Refusal::Invalid(error.to_string());
     };
     match error {
-        // A foreign CA with our CA's name shows as a bad signature.
+        // Another CA with the same subject name as ours causes a bad signature.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => Refusal::ForeignCa,
         CertificateError::Expired
         | CertificateError::ExpiredContext { .. }

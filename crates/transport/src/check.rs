@@ -36,33 +36,32 @@ pub use self::reply::Reply;
 use crate::certificate::provider;
 use crate::lock::lock;
 
-/// Bytes of an answer that decide: `HTTP/1.1 200`.
+/// The length of a status line up to the end of its code: `HTTP/1.1 200`.
 const STATUS_BYTES: usize = 12;
-/// Most bytes of an answer that are read.
-const ANSWER_BYTES_MAX: usize = 512;
-/// The most names that a [`Reply`] returns. A kubelet's own name is among the first few.
+/// The maximum number of response bytes that are read.
+const RESPONSE_BYTES_MAX: usize = 512;
+/// The maximum number of names in a [`Reply`]. A kubelet's own name is among the first few.
 const OTHER_NAMES_MAX: usize = 16;
-/// The server name sent to a kubelet. Its certificate is judged here, whatever it names.
+/// The SNI sent to a kubelet. The kubelet's certificate need not match it.
 const KUBELET_SERVER_NAME: &str = "kubelet.swimlet.internal";
 
-/// What the kubelet port at `address` does within `limit`.
+/// Checks how the kubelet port at `address` responds within `limit`.
 ///
-/// TLS is finished, taking any certificate, and `GET /healthz` is asked: any HTTP
-/// status is an answer, 401 and 403 too, since all that matters is that the
-/// kubelet's userland answers. A bare connect would be written into the kubelet's
-/// log each time.
+/// The check completes a TLS handshake, accepting any certificate, and sends `GET /healthz`. Any
+/// HTTP status, including 401 and 403, shows that the kubelet process is running. A bare TCP
+/// connect would make the kubelet log an error each time.
 ///
-/// | found | answer |
+/// | observation | result |
 /// | --- | --- |
-/// | TLS finished and an HTTP status line came | [`PortAnswer::Tls`] |
-/// | connected, and no such answer came in time or the connection broke | [`PortAnswer::Accepts`] |
+/// | the TLS handshake completed and an HTTP status line arrived | [`PortAnswer::Tls`] |
+/// | TCP connected, but TLS or HTTP failed or timed out | [`PortAnswer::Accepts`] |
 /// | a reset, an ICMP "port unreachable", or any ICMP error that `address` itself sent | [`PortAnswer::Refuses`] |
-/// | no answer in time, or an ICMP "no route" from a router or from our own neighbour lookup | [`PortAnswer::Silent`] |
+/// | no response in time, or an ICMP "no route" from a router or from our own neighbour lookup | [`PortAnswer::Silent`] |
 /// | an ICMP "prohibited" from another sender, or a local error such as `EMFILE` or `ENETUNREACH` | [`PortAnswer::Untried`] |
 ///
-/// The sender of an ICMP error is known on Linux 5.8 and later. Elsewhere `EHOSTUNREACH` is silence.
-/// `names_node` says that the certificate names `node` (as `system:node:NAME` in the common name,
-/// or as a DNS name or address) and that the server holds its key.
+/// The sender of an ICMP error is known on Linux 5.8 and later. Elsewhere `EHOSTUNREACH` counts as
+/// [`PortAnswer::Silent`]. `names_node` is true if the certificate names `node` (as
+/// `system:node:NAME` in the common name, or as a DNS or IP SAN) and the server holds its key.
 pub async fn kubelet_port<'a>(
     address: SocketAddr,
     node: impl Into<Option<&'a NodeName>>,
@@ -71,32 +70,32 @@ pub async fn kubelet_port<'a>(
     kubelet_port_until(address, node.into(), sleep(limit)).await
 }
 
-/// Like [`kubelet_port`], but times out when `time_is_up` completes.
+/// Like [`kubelet_port`], but times out when `deadline` completes.
 pub async fn kubelet_port_until(
     address: SocketAddr,
     node: Option<&NodeName>,
-    time_is_up: impl Future<Output = ()>,
+    deadline: impl Future<Output = ()>,
 ) -> PortAnswer {
-    kubelet_reply(address, node, time_is_up).await.answer
+    kubelet_reply(address, node, deadline).await.answer
 }
 
-/// Like [`kubelet_port_until`], but also returns who answered.
+/// Like [`kubelet_port_until`], but also returns what is known about the responder.
 pub async fn kubelet_reply(
     address: SocketAddr,
     node: Option<&NodeName>,
-    time_is_up: impl Future<Output = ()>,
+    deadline: impl Future<Output = ()>,
 ) -> Reply {
     let mut connected = false;
-    let tried = async {
+    let attempt = async {
         let stream = match connect(address).await {
             Ok(stream) => stream,
             Err(reply) => return reply,
         };
         connected = true;
-        let Some(seen) = ask_kubelet(stream).await else {
+        let Some(presented) = request_over_tls(stream).await else {
             return PortAnswer::Accepts.into();
         };
-        let names = seen.proven_names();
+        let names = presented.verified_names();
         let names_node = node.is_some_and(|node| names.contains(node));
         let mut reply = Reply::from(PortAnswer::Tls { names_node });
         if node.is_some() && !names_node {
@@ -106,9 +105,10 @@ pub async fn kubelet_reply(
     };
     tokio::select! {
         biased;
-        reply = tried => reply,
-        // A port that sends without end uses up this task's turn.
-        () = unconstrained(time_is_up) => if connected { PortAnswer::Accepts } else { PortAnswer::Silent }.into(),
+        reply = attempt => reply,
+        // A server that never stops sending exhausts Tokio's task budget, which would starve the
+        // timeout.
+        () = unconstrained(deadline) => if connected { PortAnswer::Accepts } else { PortAnswer::Silent }.into(),
     }
 }
 
@@ -118,7 +118,7 @@ pub async fn kubelet_reply(
 /// `ip_nonlocal_bind`. Listing the interfaces is slow with the thousands of addresses that IPVS adds.
 #[must_use]
 pub fn is_local(mut address: SocketAddr) -> bool {
-    /// Any port but 0 can be connected to.
+    /// Any port other than 0 would work.
     const DISCARD: u16 = 9;
     let from = match address {
         // IPv4 finds no route from an address that is not local.
@@ -134,64 +134,64 @@ pub fn is_local(mut address: SocketAddr) -> bool {
     source.is_ok_and(|source| source.ip() == address.ip())
 }
 
-/// Connects, or returns what the failure says about the host.
+/// Connects, or classifies the failure.
 #[cfg(not(target_os = "linux"))]
 async fn connect(address: SocketAddr) -> Result<TcpStream, Reply> {
     let connected = TcpStream::connect(address).await;
-    connected.map_err(|error| reply::of_failure(&error).into())
+    connected.map_err(|error| reply::classify_error(&error).into())
 }
 
 /// Whether `GET /healthz` over plain HTTP answers 200 within `limit`.
 pub async fn healthz(address: SocketAddr, limit: Duration) -> bool {
-    let tried = async {
+    let attempt = async {
         let stream = TcpStream::connect(address).await.ok()?;
-        status(stream, "/healthz").await
+        get_status(stream, "/healthz").await
     };
-    matches!(timeout(limit, tried).await, Ok(Some(200)))
+    matches!(timeout(limit, attempt).await, Ok(Some(200)))
 }
 
-/// Whether the host at `address` agrees to a TCP connection within `limit`.
+/// Whether the host at `address` answers a TCP SYN with a SYN-ACK within `limit`.
 ///
-/// A reset is sent in place of the handshake's last packet, as load balancers do it with their checks, so the
-/// program that listens there is not woken and has nothing to count or log. Only if this process is not run
-/// for a fifth of a second does the kernel finish the handshake by itself.
+/// Like a load balancer's half-open health check, this sends a RST instead of the final ACK, so the
+/// listening process never sees, counts or logs a connection. The kernel completes the handshake
+/// only if this process is not scheduled for 200 ms.
 pub async fn tcp(address: SocketAddr, limit: Duration) -> bool {
-    let tried = async {
+    let attempt = async {
         let socket = match address {
             SocketAddr::V4(_) => TcpSocket::new_v4()?,
             SocketAddr::V6(_) => TcpSocket::new_v6()?,
         };
-        // A kernel that refuses these makes a whole connection, which tells the same.
+        // If the kernel rejects these options, the handshake completes and the result is the same.
         #[cfg(target_os = "linux")]
         let _ = socket2::SockRef::from(&socket).set_tcp_quickack(false);
         let _ = socket.set_zero_linger();
         socket.connect(address).await
     };
-    matches!(timeout(limit, tried).await, Ok(Ok(_)))
+    matches!(timeout(limit, attempt).await, Ok(Ok(_)))
 }
 
-/// The certificate that a server showed.
+/// The certificate that a server presented, and whether its handshake signature was valid.
 #[derive(Debug, Default)]
-struct Seen {
+struct ServerCertificate {
     certificate: Mutex<Option<CertificateDer<'static>>>,
-    proven: OnceLock<bool>,
+    signature_valid: OnceLock<bool>,
 }
 
-/// Takes any certificate and remembers it.
+/// Accepts any certificate and records it.
 #[derive(Debug)]
-struct TakesAny(Arc<Seen>);
+struct AcceptAnyCertificate(Arc<ServerCertificate>);
 
-impl Seen {
+impl ServerCertificate {
     /// The names in the certificate, if the server holds its key.
-    fn proven_names(&self) -> Vec<NodeName> {
-        match (&*lock(&self.certificate), self.proven.get()) {
+    fn verified_names(&self) -> Vec<NodeName> {
+        match (&*lock(&self.certificate), self.signature_valid.get()) {
             (Some(certificate), Some(true)) => certificate_names(certificate),
             _ => Vec::new(),
         }
     }
 }
 
-impl ServerCertVerifier for TakesAny {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -213,7 +213,8 @@ impl ServerCertVerifier for TakesAny {
         Ok(HandshakeSignatureValid::assertion())
     }
 
-    /// A key of a kind that we cannot check still answers; it proves no name.
+    /// Accepts an invalid or unsupported signature too: the server is alive, but its names are not
+    /// trusted.
     fn verify_tls13_signature(
         &self,
         message: &[u8],
@@ -221,9 +222,9 @@ impl ServerCertVerifier for TakesAny {
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         let algorithms = provider().signature_verification_algorithms;
-        let proven = rustls::crypto::verify_tls13_signature(message, cert, dss, &algorithms);
+        let verified = rustls::crypto::verify_tls13_signature(message, cert, dss, &algorithms);
         // A connection verifies one signature, so the slot is empty.
-        let _ = self.0.proven.set(proven.is_ok());
+        let _ = self.0.signature_valid.set(verified.is_ok());
         Ok(HandshakeSignatureValid::assertion())
     }
 
@@ -234,48 +235,52 @@ impl ServerCertVerifier for TakesAny {
     }
 }
 
-/// TLS and one request; `None` if either fails.
-async fn ask_kubelet(stream: TcpStream) -> Option<Arc<Seen>> {
-    let seen = Arc::new(Seen::default());
-    let stream = handshake(stream, seen.clone()).await.ok()?;
-    status(stream, "/healthz").await?;
-    Some(seen)
+/// Performs the TLS handshake and one request. Returns `None` if either fails.
+async fn request_over_tls(stream: TcpStream) -> Option<Arc<ServerCertificate>> {
+    let presented = Arc::new(ServerCertificate::default());
+    let stream = handshake(stream, presented.clone()).await.ok()?;
+    get_status(stream, "/healthz").await?;
+    Some(presented)
 }
 
-/// Starts TLS with a kubelet. It accepts any certificate (ADR 11), and records it in `seen`.
-async fn handshake(stream: TcpStream, seen: Arc<Seen>) -> io::Result<TlsStream<TcpStream>> {
+/// Starts TLS with a kubelet. It accepts any certificate (ADR 11), and records it in `presented`.
+async fn handshake(
+    stream: TcpStream,
+    presented: Arc<ServerCertificate>,
+) -> io::Result<TlsStream<TcpStream>> {
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(io::Error::other)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(TakesAny(seen)))
+        .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(presented)))
         .with_no_client_auth();
     let name = ServerName::try_from(KUBELET_SERVER_NAME).map_err(io::Error::other)?;
     let connector = TlsConnector::from(Arc::new(config));
     connector.connect(name, stream).await
 }
 
-/// The HTTP status that answers `GET path`; `None` if no status line comes.
-async fn status(mut stream: impl AsyncRead + AsyncWrite + Unpin, path: &str) -> Option<u16> {
+/// Sends `GET path` and returns the status code, or `None` if no status line arrives.
+async fn get_status(mut stream: impl AsyncRead + AsyncWrite + Unpin, path: &str) -> Option<u16> {
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: localhost\r\nUser-Agent: swimlet\r\nConnection: close\r\n\r\n"
     );
     stream.write_all(request.as_bytes()).await.ok()?;
     stream.flush().await.ok()?;
-    let mut answer = Vec::with_capacity(ANSWER_BYTES_MAX);
-    let mut stream = stream.take(ANSWER_BYTES_MAX as u64);
-    // An error after the status line, such as a missing TLS goodbye, is no matter.
-    while answer.len() < STATUS_BYTES {
-        if stream.read_buf(&mut answer).await.ok()? == 0 {
+    let mut response = Vec::with_capacity(RESPONSE_BYTES_MAX);
+    let mut stream = stream.take(RESPONSE_BYTES_MAX as u64);
+    // Stop after the status code, so that later errors such as a missing TLS `close_notify` are
+    // ignored.
+    while response.len() < STATUS_BYTES {
+        if stream.read_buf(&mut response).await.ok()? == 0 {
             break;
         }
     }
-    parse_status(&answer)
+    parse_status(&response)
 }
 
-/// The status of `HTTP/1.x NNN`, once all of that has arrived.
-pub(crate) fn parse_status(answer: &[u8]) -> Option<u16> {
-    let line = answer.strip_prefix(b"HTTP/1.")?;
+/// Parses the status code of `HTTP/1.x NNN`. Returns `None` if it is incomplete or malformed.
+pub(crate) fn parse_status(response: &[u8]) -> Option<u16> {
+    let line = response.strip_prefix(b"HTTP/1.")?;
     let (_minor, line) = line.split_first()?;
     let digits = line.strip_prefix(b" ")?.get(..3)?;
     std::str::from_utf8(digits).ok()?.parse().ok()
@@ -297,14 +302,14 @@ pub(crate) fn certificate_names(certificate: &CertificateDer<'_>) -> Vec<NodeNam
         .flat_map(|names| &names.value.general_names)
         .filter_map(|name| match name {
             GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
-            GeneralName::IPAddress(bytes) => address_of(bytes),
+            GeneralName::IPAddress(bytes) => format_ip(bytes),
             _ => None,
         });
     let names = common.chain(alternative);
     names.filter_map(|name| name.parse().ok()).collect()
 }
 
-fn address_of(bytes: &[u8]) -> Option<String> {
+fn format_ip(bytes: &[u8]) -> Option<String> {
     if let Ok(bytes) = <[u8; 4]>::try_from(bytes) {
         return Some(std::net::Ipv4Addr::from(bytes).to_string());
     }

@@ -1,4 +1,4 @@
-//! What a transport is started with.
+//! The transport's configuration and startup errors.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,35 +31,34 @@ pub fn random_reset_seed() -> [u8; 32] {
 pub struct Config {
     /// This member's identity. The certificate must name it, including after each rotation.
     pub identity: Identity,
-    /// UDP addresses to bind, one socket each; one of either family for a
-    /// dual-stack host. An IPv6 socket takes no IPv4.
+    /// The UDP addresses to bind, one socket each. IPv6 sockets are IPv6-only, so a dual-stack host
+    /// needs one address per family.
     pub listen: Vec<SocketAddr>,
-    /// Secret from which the stateless-reset key is derived. Kept over restarts,
-    /// it lets peers notice a restart in one round trip instead of after the idle
-    /// timeout; so keep it in the state directory, and each member its own.
+    /// The secret from which the stateless reset key is derived. If it survives a restart, peers
+    /// notice the restart in one round trip instead of after the idle timeout. Store it in the
+    /// state directory, and do not share it between members.
     pub reset_seed: [u8; 32],
-    /// Most links; default 4,096 for an agent, which has about 20, and 20,000 for an
-    /// aggregator, which the last one of a large cluster needs: all agents go to it.
+    /// The maximum number of links; default 4,096 for an agent, which needs about 20, and 20,000
+    /// for an aggregator, because all agents connect to the last surviving one.
     pub links_max: usize,
-    /// Most incoming handshakes at once; default 64. At about 1 ms of CPU each
-    /// for both sides, they keep one core busy for 32 ms.
+    /// The maximum number of concurrent incoming handshakes; default 64. A handshake costs about 1
+    /// ms of CPU for both sides together, so these keep one core busy for 32 ms.
     pub handshakes_max: usize,
-    /// Incoming handshakes above which an unvalidated address must first answer
-    /// a Retry; default 16. Below it a dial is one round trip quicker.
+    /// The number of concurrent incoming handshakes from which an unvalidated address gets a QUIC
+    /// Retry; default 16. Below it, a dial saves one round trip.
     pub handshakes_retry_above: usize,
-    /// Most incoming handshakes at once from one IP address; default 16. A host
-    /// runs an agent and perhaps an aggregator, so this leaves room for restarts,
-    /// and one host cannot fill `handshakes_max`. Raise it where many members
-    /// share an address.
+    /// The maximum number of concurrent incoming handshakes from one IP address; default 16. A host
+    /// runs an agent and perhaps an aggregator, so this leaves room for restarts, and one host
+    /// cannot fill `handshakes_max`. Raise it if many members share an address.
     pub handshakes_per_ip_max: usize,
-    /// How long a handshake may take, in either role; default 5 s.
+    /// The timeout of an incoming or outgoing handshake; default 5 s.
     pub handshake_timeout: Duration,
     /// The maximum number of concurrent outgoing dials; default 32 for an agent and 1,024 for an
     /// aggregator. An aggregator must reach thousands of members when a zone is lost, and each dead
     /// one occupies a slot for [`Config::dial_attempt_timeout`] per address.
     pub dials_max: usize,
-    /// Most outgoing dials at once or waiting; default 1,024 for an agent and 4,096 for an
-    /// aggregator. One more fails at once.
+    /// The maximum number of dials that are queued or in progress; default 1,024 for an agent and
+    /// 4,096 for an aggregator. Further dials fail immediately.
     pub dials_queued_max: usize,
     /// How long a dial waits for any response at one address before it tries the next; default 1 s.
     /// A peer that responds has [`Config::handshake_timeout`], measured from the same start.
@@ -67,13 +66,13 @@ pub struct Config {
     /// The maximum number of concurrent syncs in each direction; default 16. A response with 5,000
     /// members is about 2 MB.
     pub syncs_max: usize,
-    /// How long one sync may take, in either role; default 10 s.
+    /// The timeout of a sync, as requester or responder; default 10 s.
     pub sync_timeout: Duration,
-    /// How long a link may carry nothing; default 60 s, at least. Probes come
-    /// each second or ten; QUIC's own keep-alive is off.
+    /// The QUIC idle timeout; default 60 s. QUIC keep-alives are off, because a link carries a
+    /// probe every 1 s or 10 s.
     pub idle_timeout: Duration,
-    /// Capacity of the event queue; default 8,192. Frames leave the last 1,024
-    /// places to link events and are dropped, counted, when the rest is full.
+    /// The capacity of the event queue; default 8,192. The last eighth is reserved for link events.
+    /// Frames that do not fit in the rest are dropped and counted.
     pub events_max: usize,
     /// The queue for certificate requests from enrolling nodes; default `None`, which rejects them.
     /// Only an aggregator that can sign certificates sets it.
@@ -108,7 +107,7 @@ pub enum StartError {
     /// The certificate cannot be used.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The certificate names another member.
+    /// The certificate was issued for another member.
     #[error("the certificate is not valid for {identity}: {reason}")]
     Identity {
         /// This member's configured identity.
@@ -122,7 +121,7 @@ pub enum StartError {
 }
 
 impl Config {
-    /// The defaults for `identity`, listening on `listen`.
+    /// Returns the default configuration for `identity`, listening on `listen`.
     #[must_use]
     pub fn new(identity: Identity, listen: Vec<SocketAddr>, reset_seed: [u8; 32]) -> Self {
         let (links_max, dials_max, dials_queued_max) = match identity.role {

@@ -14,17 +14,17 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use swimlet_protocol::Identity;
 
-use crate::certificate::{identity_of, not_before_ignored, provider, refusal_of, validity_of};
+use crate::certificate::{identity_of, provider, refusal_of, validity_of, verification_time};
 use crate::event::Refusal;
 use crate::lock::lock;
 
-/// Largest credential file in bytes: a bundle of some hundred CAs.
+/// The maximum size of a credential file, enough for a bundle of several hundred CAs.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The source of a member's certificate chain, private key and CA bundle.
 ///
-/// The CA bundle may hold several CAs: while a CA is replaced, members trust the
-/// old and the new one, and no link breaks.
+/// The bundle may contain several CAs. During a CA rotation members trust both the old and the new
+/// one, so no link breaks.
 #[derive(Clone, Debug)]
 pub struct Credentials {
     source: Source,
@@ -41,13 +41,13 @@ pub enum CredentialsError {
         /// The operating system's error.
         source: io::Error,
     },
-    /// A file is larger than any credential file.
+    /// A file is too large to be a credential file.
     #[error("credential file {} has more than {FILE_BYTES_MAX} bytes; is it the right file?", .path.display())]
     TooLarge {
         /// The path of the oversized file.
         path: PathBuf,
     },
-    /// A PEM text holds nothing usable.
+    /// The PEM data is malformed or lacks the expected item.
     #[error("the {what} is not valid PEM: {reason}")]
     Pem {
         /// The kind of credential: certificate chain, private key or CA bundle.
@@ -55,21 +55,21 @@ pub enum CredentialsError {
         /// The reason that the PEM text is unusable.
         reason: String,
     },
-    /// The private key is not the certificate's, or of an unknown kind.
+    /// The private key does not match the certificate, or its type is unsupported.
     #[error("the certificate does not match the private key: {0}")]
     KeyPair(String),
-    /// The certificate names no member, or another.
+    /// The certificate is malformed or has no valid member identity.
     #[error("this member's certificate is unusable: {0}")]
     Name(#[from] Refusal),
     /// No CA of the bundle signed the certificate, or it has expired.
     #[error("peers would reject this member's certificate: {0}")]
     Unusable(Refusal),
-    /// The certificate names another member than the one configured.
+    /// The certificate's identity differs from the configured one.
     #[error("this member's certificate was issued for {found}, expected {expected}")]
     OtherName {
-        /// The certificate's name.
+        /// The identity in the certificate.
         found: Box<Identity>,
-        /// The configured name.
+        /// The configured identity.
         expected: Box<Identity>,
     },
 }
@@ -91,19 +91,19 @@ struct Pem {
     authorities: Vec<u8>,
 }
 
-/// Credentials as parsed at one time; a handshake uses one of these to its end.
+/// One parsed version of the credentials. A handshake uses the same snapshot throughout.
 pub(crate) struct Snapshot {
-    pub(crate) own: Arc<SingleCertAndKey>,
+    pub(crate) cert_resolver: Arc<SingleCertAndKey>,
     pub(crate) trust: Arc<Trust>,
     pub(crate) validity: Validity,
     chain: Vec<CertificateDer<'static>>,
     pem: Pem,
 }
 
-/// The CAs from which a peer's certificate may come.
+/// The CAs that are trusted to issue peer certificates.
 pub(crate) struct Trust {
     pub(crate) roots: Arc<RootCertStore>,
-    pub(crate) clients: Arc<dyn ClientCertVerifier>,
+    pub(crate) client_verifier: Arc<dyn ClientCertVerifier>,
 }
 
 /// The validity period of a certificate chain.
@@ -128,21 +128,21 @@ pub(crate) struct Store {
     source: Source,
     expected: Identity,
     current: RwLock<Arc<Snapshot>>,
-    /// Held by a look at the files, so that an older look never undoes a newer one.
-    looking: Mutex<()>,
+    /// Serializes reloads, so that older file contents never overwrite newer ones.
+    reload_lock: Mutex<()>,
 }
 
-/// What a look at the files found.
+/// The result of a reload.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Reloaded {
     Unchanged,
-    Taken,
+    Updated,
 }
 
 impl Credentials {
-    /// PEM files: the certificate chain (leaf first), its private key, and the
-    /// bundle of trusted CAs. They are read at [`start`](crate::Transport::start)
-    /// and whenever they change later.
+    /// Creates credentials from PEM files: the certificate chain (leaf first), its private key and
+    /// the CA bundle. They are read at [`start`](crate::Transport::start), and reloaded when they
+    /// change.
     #[must_use]
     pub fn from_files(
         certificate: impl Into<PathBuf>,
@@ -171,14 +171,14 @@ impl Credentials {
         }
     }
 
-    /// The name in the certificate: how a member learns who it is.
+    /// Returns the identity in the certificate, from which a member learns its own name.
     ///
     /// # Errors
-    /// If the credentials cannot be read or used, or name no member.
+    /// If the credentials cannot be read or parsed, or contain no member identity.
     pub fn identity(&self) -> Result<Identity, CredentialsError> {
         let pem = self.source.read()?;
         let chain = certificates("certificate chain", &pem.certificate)?;
-        Ok(own_name(&chain)?)
+        Ok(leaf_identity(&chain)?)
     }
 
     /// Checks that other members would now accept these credentials as `expected`, and returns
@@ -207,7 +207,8 @@ impl Source {
             } => {
                 let chain = read(certificate)?;
                 Ok(Pem {
-                    // One file of both is read once, so that they belong together.
+                    // Read a combined file only once, so that a rotation cannot mismatch key and
+                    // certificate.
                     key: if key == certificate {
                         chain.clone()
                     } else {
@@ -225,7 +226,7 @@ impl Source {
 impl Snapshot {
     fn parse(pem: Pem, expected: &Identity) -> Result<Self, CredentialsError> {
         let chain = certificates("certificate chain", &pem.certificate)?;
-        let found = own_name(&chain)?;
+        let found = leaf_identity(&chain)?;
         if found != *expected {
             return Err(CredentialsError::OtherName {
                 found: Box::new(found),
@@ -238,12 +239,12 @@ impl Snapshot {
                 what: "private key",
                 reason: error.to_string(),
             })?;
-        // This also checks that the key is the certificate's: a rotation seen
-        // half-way fails here, and the next look finds both new.
-        let own = CertifiedKey::from_der(chain.clone(), key, &provider())
+        // This also checks that the key matches the certificate. A half-written rotation fails
+        // here, and the next reload picks up both files.
+        let certified_key = CertifiedKey::from_der(chain.clone(), key, &provider())
             .map_err(|error| CredentialsError::KeyPair(error.to_string()))?;
         Ok(Self {
-            own: Arc::new(SingleCertAndKey::from(own)),
+            cert_resolver: Arc::new(SingleCertAndKey::from(certified_key)),
             trust: Arc::new(Trust::parse(&pem.authorities)?),
             validity,
             chain,
@@ -253,7 +254,7 @@ impl Snapshot {
 }
 
 impl Trust {
-    /// The CAs of a PEM bundle.
+    /// Parses a PEM bundle of CAs.
     pub(crate) fn parse(authorities: &[u8]) -> Result<Self, CredentialsError> {
         let mut roots = RootCertStore::empty();
         for authority in certificates("CA bundle", authorities)? {
@@ -265,24 +266,30 @@ impl Trust {
                 })?;
         }
         let roots = Arc::new(roots);
-        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
-            .build()
-            .map_err(|error| CredentialsError::Pem {
-                what: "CA bundle",
-                reason: error.to_string(),
-            })?;
-        Ok(Self { roots, clients })
+        let client_verifier =
+            WebPkiClientVerifier::builder_with_provider(roots.clone(), provider())
+                .build()
+                .map_err(|error| CredentialsError::Pem {
+                    what: "CA bundle",
+                    reason: error.to_string(),
+                })?;
+        Ok(Self {
+            roots,
+            client_verifier,
+        })
     }
 }
 
-/// Whether others who trust the same CAs would accept this certificate now.
+/// Checks that a peer with the same CA bundle would accept this certificate now.
 pub(crate) fn would_be_accepted(
     trust: &Trust,
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
 ) -> Result<(), Refusal> {
-    let now = not_before_ignored(UnixTime::now(), leaf, intermediates)?;
-    let verified = trust.clients.verify_client_cert(leaf, intermediates, now);
+    let now = verification_time(UnixTime::now(), leaf, intermediates)?;
+    let verified = trust
+        .client_verifier
+        .verify_client_cert(leaf, intermediates, now);
     verified.map(|_| ()).map_err(refusal_of)
 }
 
@@ -297,7 +304,7 @@ impl Store {
             source: credentials.source,
             expected,
             current: RwLock::new(Arc::new(snapshot)),
-            looking: Mutex::new(()),
+            reload_lock: Mutex::new(()),
         })
     }
 
@@ -308,30 +315,31 @@ impl Store {
             .clone()
     }
 
-    /// Whether the credentials can change at all.
-    pub(crate) fn is_fixed(&self) -> bool {
+    /// Whether the credentials are in memory, and so never change.
+    pub(crate) fn is_static(&self) -> bool {
         matches!(self.source, Source::Memory(_))
     }
 
-    /// Looks at the files and takes them into use if their content changed.
+    /// Reads the files, and switches to them if their contents changed. On an error, the current
+    /// credentials stay in use.
     ///
-    /// Contents are compared instead of times: it is three small files, and a
-    /// projected volume's symlink swap shows in no time stamp of the old ones.
-    /// An error leaves what was in use in use. Reads files: not for async code.
+    /// This compares contents instead of modification times: the three files are small, and the
+    /// symlink swap of a projected volume changes no timestamp of the old files. It blocks on file
+    /// I/O, so async code must not call it directly.
     pub(crate) fn reload(&self) -> Result<Reloaded, CredentialsError> {
-        let _looking = lock(&self.looking);
+        let _guard = lock(&self.reload_lock);
         let pem = self.source.read()?;
         if pem == self.current().pem {
             return Ok(Reloaded::Unchanged);
         }
         let snapshot = Arc::new(Snapshot::parse(pem, &self.expected)?);
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = snapshot;
-        Ok(Reloaded::Taken)
+        Ok(Reloaded::Updated)
     }
 }
 
 impl std::fmt::Debug for Pem {
-    /// Shows no key.
+    /// Omits the private key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Pem").finish_non_exhaustive()
     }
@@ -375,14 +383,14 @@ fn certificates(
     Ok(found)
 }
 
-fn own_name(chain: &[CertificateDer<'_>]) -> Result<Identity, Refusal> {
+fn leaf_identity(chain: &[CertificateDer<'_>]) -> Result<Identity, Refusal> {
     match chain.first() {
         Some(leaf) => identity_of(leaf),
         None => Err(Refusal::NoIdentity("no certificate".to_owned())),
     }
 }
 
-/// When the first certificate of the chain expires, the chain is worth nothing.
+/// Returns the intersection of the validity periods of all certificates in the chain.
 fn validity(chain: &[CertificateDer<'_>]) -> Result<Validity, Refusal> {
     let (mut from, mut until) = (0, u64::MAX);
     for certificate in chain {

@@ -19,53 +19,55 @@ use crate::link;
 use crate::lock::lock;
 use crate::shared::Shared;
 use crate::sync;
-use crate::tls::{self, Expect, Outcome};
+use crate::tls::{self, Expect, VerifyOutcome};
 
-/// Pause before a peer that refused us as busy is tried again.
-const BUSY_PAUSE: Duration = Duration::from_millis(100);
-/// First and longest pause between looks for the handshake's confirmation.
-const CONFIRM_PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(64)];
+/// The delay before retrying a peer that refused the connection as busy.
+const BUSY_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The initial and maximum interval between polls for handshake confirmation.
+const CONFIRM_POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(64)];
 
-/// Dials `peer` at each address in turn, and tells what came of it.
+/// Dials `peer` at each address in turn, and emits `LinkUp` or `DialFailed`.
 pub(crate) async fn dial(
     shared: Arc<Shared>,
     peer: Identity,
     addresses: Vec<SocketAddr>,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) {
     let key = peer.key();
     let outcome = tokio::select! {
         outcome = dial_each(&shared, &peer, &addresses) => outcome,
         () = shared.cancel.cancelled() => Err(DialError::Stopping),
     };
-    // From here on a new dial to the same peer is a new one.
+    // Allow new dials to this peer before the owner learns of a failure.
     lock(&shared.dialling).remove(&key);
-    drop(place);
+    drop(permit);
     if let Err(reason) = outcome {
-        failed(&shared, &reason);
+        record_failure(&shared, &reason);
         tracing::debug!(%peer, %reason, "dial failed");
-        shared.tell(Event::DialFailed { peer: key, reason }).await;
+        shared.emit(Event::DialFailed { peer: key, reason }).await;
     }
 }
 
-/// Dials whoever is at `address`, and syncs with it.
+/// Connects to any member at `address`, and syncs with it.
 pub(crate) async fn join(
     shared: Arc<Shared>,
     address: SocketAddr,
     request: SyncRequest,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) {
-    let reached = connect(&shared, &Expect::AnyMember, address).await;
-    drop(place);
-    let reason = match reached {
-        Ok((peer, connection)) => match sync::ask(&shared, peer.key(), connection, request).await {
-            Ok(()) => return,
-            Err(error) => JoinError::Sync(error.to_string()),
-        },
+    let connected = connect(&shared, &Expect::AnyMember, address).await;
+    drop(permit);
+    let reason = match connected {
+        Ok((peer, connection)) => {
+            match sync::request_sync(&shared, peer.key(), connection, request).await {
+                Ok(()) => return,
+                Err(error) => JoinError::Sync(error.to_string()),
+            }
+        }
         Err(error) => JoinError::Dial(error),
     };
     tracing::debug!(%address, %reason, "join failed");
-    shared.tell(Event::JoinFailed { address, reason }).await;
+    shared.emit(Event::JoinFailed { address, reason }).await;
 }
 
 /// Establishes a link to the expected peer at one address.
@@ -74,8 +76,8 @@ pub(crate) async fn connect(
     expect: &Expect,
     address: SocketAddr,
 ) -> Result<(Identity, Connection), DialError> {
-    let reached = async {
-        let Ok(_under_way) = shared.dials.acquire().await else {
+    let connecting = async {
+        let Ok(_permit) = shared.dials.acquire().await else {
             return Err(DialError::Stopping);
         };
         shared.counters.dials.inc();
@@ -85,14 +87,14 @@ pub(crate) async fn connect(
             .map_err(|link::Full| DialError::LinksFull)?;
         Ok((peer, connection))
     };
-    let reached = tokio::select! {
-        reached = reached => reached,
+    let connected = tokio::select! {
+        connected = connecting => connected,
         () = shared.cancel.cancelled() => Err(DialError::Stopping),
     };
-    reached.inspect_err(|error| failed(shared, error))
+    connected.inspect_err(|error| record_failure(shared, error))
 }
 
-fn failed(shared: &Shared, reason: &DialError) {
+fn record_failure(shared: &Shared, reason: &DialError) {
     shared.counters.dials_failed.inc();
     match reason {
         DialError::LinksFull => {
@@ -110,7 +112,7 @@ async fn dial_each(
     peer: &Identity,
     addresses: &[SocketAddr],
 ) -> Result<(), DialError> {
-    let Ok(_under_way) = shared.dials.acquire().await else {
+    let Ok(_permit) = shared.dials.acquire().await else {
         return Err(DialError::Stopping);
     };
     {
@@ -125,7 +127,7 @@ async fn dial_each(
     }
     shared.counters.dials.inc();
     let expect = Expect::Exactly(peer.clone());
-    let mut last = DialError::NoAddress;
+    let mut last_error = DialError::NoAddress;
     for &address in addresses.iter().take(ADDRESSES_MAX) {
         match attempt(shared, &expect, address).await {
             Ok((peer, connection)) => {
@@ -133,19 +135,20 @@ async fn dial_each(
                     .await
                     .map_err(|link::Full| DialError::LinksFull);
             }
-            // A family that we do not listen on says nothing about the others.
+            // Skip an IP family that has no local socket, and keep the error of an address that was
+            // tried.
             Err(DialError::NoAddress) => {}
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
-/// Tries one address: for the attempt's timeout while nobody answers, and for a handshake's once
-/// somebody does.
+/// Tries one address. It waits `dial_attempt_timeout` for a first response, and `handshake_timeout`
+/// for the whole handshake.
 ///
-/// Where either side has little processor time, a handshake takes long. Given up halfway, all that both
-/// did would be in vain, and the next try no quicker: with 20 links to build, none would ever stand.
+/// Handshakes are slow if either side is starved of CPU. Aborting one wastes the work of both
+/// sides, and a retry is no faster, so a member that needs 20 links would never establish any.
 async fn attempt(
     shared: &Arc<Shared>,
     expect: &Expect,
@@ -158,7 +161,7 @@ async fn attempt(
                 Err(DialError::Busy) => {
                     busy = true;
                     shared.counters.dials_put_off.inc();
-                    tokio::time::sleep(BUSY_PAUSE).await;
+                    tokio::time::sleep(BUSY_RETRY_DELAY).await;
                 }
                 outcome => return outcome,
             }
@@ -191,20 +194,20 @@ async fn handshake(
         .connect_with(config, address, tls::SERVER_NAME)
         .map_err(|error| DialError::Failed(error.to_string()))?;
     let failed = |error: ConnectionError| {
-        if tls::disowns_us(&error, &outcome) {
-            shared.disowned.store(true, Ordering::Relaxed);
+        if tls::is_revoked_by_aggregator(&error, &outcome) {
+            shared.certificate_revoked.store(true, Ordering::Relaxed);
         }
-        error_of(error, &outcome)
+        dial_error(error, &outcome)
     };
-    let silence_max = shared.config.dial_attempt_timeout;
-    if timeout(silence_max, connecting.handshake_data())
+    let response_timeout = shared.config.dial_attempt_timeout;
+    if timeout(response_timeout, connecting.handshake_data())
         .await
         .is_err()
     {
         return Err(DialError::Timeout);
     }
     let connection = connecting.await.map_err(failed)?;
-    confirmed(&connection).await.map_err(failed)?;
+    wait_for_confirmation(&connection).await.map_err(failed)?;
     match outcome.get() {
         Some(Ok(identity)) => Ok((identity.clone(), connection)),
         // Every handshake that completes has verified the peer's certificate.
@@ -214,23 +217,24 @@ async fn handshake(
 
 /// Waits until the peer has accepted our certificate too.
 ///
-/// In TLS 1.3 the client is done before the server has seen the client's
-/// certificate; a link told up here would go down a round trip later at every
-/// foreign member. HANDSHAKE_DONE (RFC 9001, §4.1.2) ends the doubt, and quinn
-/// shows it in its statistics only.
-async fn confirmed(connection: &Connection) -> Result<(), ConnectionError> {
-    let [mut pause, longest] = CONFIRM_PAUSES;
+/// In TLS 1.3 the client finishes before the server has verified the client certificate. Without
+/// this wait, a link to a peer that rejects us would be reported up, and down one round trip later.
+/// HANDSHAKE_DONE (RFC 9001, §4.1.2) confirms the handshake, but quinn exposes it only in its
+/// statistics, so this polls them.
+async fn wait_for_confirmation(connection: &Connection) -> Result<(), ConnectionError> {
+    let [mut interval, interval_max] = CONFIRM_POLL_INTERVALS;
     while connection.stats().frame_rx.handshake_done == 0 {
         tokio::select! {
             error = connection.closed() => return Err(error),
-            () = tokio::time::sleep(pause) => pause = (pause * 2).min(longest),
+            () = tokio::time::sleep(interval) => interval = (interval * 2).min(interval_max),
         }
     }
     Ok(())
 }
 
-/// What a connection's failure means to who dialled.
-pub(crate) fn error_of(error: ConnectionError, outcome: &Outcome) -> DialError {
+/// Converts a connection error to a dial error. Our rejection of the peer's certificate takes
+/// precedence.
+pub(crate) fn dial_error(error: ConnectionError, outcome: &VerifyOutcome) -> DialError {
     match outcome.get() {
         Some(Err(Refusal::Ourselves)) => return DialError::Ourselves,
         Some(Err(refusal)) => return DialError::Certificate(refusal.clone()),

@@ -1,4 +1,4 @@
-//! QUIC endpoints: sockets, keys and the lean settings.
+//! QUIC endpoints: sockets, stateless reset keys, and settings that keep memory per link low.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -21,39 +21,39 @@ use crate::icmp_senders::IcmpSenders;
 #[cfg(feature = "test-hooks")]
 use crate::outage::{Outage, OutageSocket};
 use crate::runtime::EndpointRuntime;
-use crate::socket::{LeanSocket, UDP_PAYLOAD_MAX};
+use crate::socket::{SegmentingSocket, UDP_PAYLOAD_MAX};
 use crate::stats::Counters;
 use crate::tls;
 
-/// Window of a stream, of a link's streams together, and of what we send unacknowledged.
+/// The size of the stream receive window, the connection receive window and the send window.
 const WINDOW_BYTES: u32 = 16 * 1024;
-/// Datagram buffer of a link, in each direction: seven full frames.
+/// A link's datagram buffer in each direction: seven frames of maximum size.
 const DATAGRAM_BUFFER_BYTES: usize = 8 * 1024;
 /// A benchmark hook that limits the receive buffers of this process, as `net.core.rmem_max` does.
 #[cfg(feature = "test-hooks")]
 pub static RECEIVE_BUFFER_LIMIT: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
-/// What may wait in the socket. An aggregator hears thousands of agents at once, when it has told all of them
-/// something and when they all come back; the kernel counts 768 bytes for the smallest packet.
+/// The requested `SO_RCVBUF`. Thousands of agents send to an aggregator at once after a broadcast
+/// or when they all reconnect, and the kernel charges 768 bytes for even the smallest packet.
 const RECEIVE_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-/// Streams that a peer may have open towards us: syncs, of which one is usual.
+/// The maximum number of concurrent streams that a peer may open. One sync at a time is normal.
 const PEER_STREAMS_MAX: u8 = 2;
-/// Round trip assumed before one is measured. QUIC's 333 ms are the internet's:
-/// they put the first retransmission at 1 s, where a dial is given up.
+/// The RTT estimate before the first sample. QUIC's default of 333 ms would put the first
+/// retransmission at 1 s, which is when a dial attempt times out.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
-/// Handshakes that wait for the accept loop, as a multiple of those in progress.
-const WAITING_PER_HANDSHAKE: usize = 4;
-/// Bytes kept for one waiting handshake: more than its two or three packets.
-const WAITING_BYTES_MAX: u64 = 8 * 1024;
+/// The accept backlog, as a multiple of [`Config::handshakes_max`].
+const BACKLOG_FACTOR: usize = 4;
+/// The buffer for one handshake in the backlog, which has two or three packets.
+const BACKLOG_ENTRY_BYTES_MAX: u64 = 8 * 1024;
 
-/// Length of our connection ids.
+/// The length of the connection IDs that this endpoint issues.
 const CID_BYTES: usize = 8;
 
 /// A bound endpoint.
 #[derive(Clone)]
-pub(crate) struct Bound {
+pub(crate) struct BoundEndpoint {
     pub(crate) endpoint: Endpoint,
     pub(crate) address: SocketAddr,
-    /// The bytes that the kernel granted of [`RECEIVE_BUFFER_BYTES`].
+    /// The receive buffer size that the kernel granted, at most [`RECEIVE_BUFFER_BYTES`].
     pub(crate) receive_buffer: usize,
     pub(crate) icmp_senders: Arc<IcmpSenders>,
     #[cfg(feature = "test-hooks")]
@@ -61,28 +61,27 @@ pub(crate) struct Bound {
     runtime: Arc<EndpointRuntime>,
 }
 
-/// HMAC-SHA256 with a fixed key: makes the stateless-reset token of a connection id.
+/// An HMAC-SHA256 key, for stateless reset tokens and connection IDs.
 struct Key([u8; 32]);
 
-/// Makes connection ids: a keyed hash of a counter.
+/// Generates connection IDs as the HMAC of a counter.
 ///
-/// The key is fresh with each start. Were it kept, a restarted member would hand
-/// out the ids of its former life again, take packets of a former link for those
-/// of a new one, and not answer them with a reset.
+/// The key is random for each start. Otherwise a restarted member would reissue its old IDs, route
+/// packets of an old connection to a new one, and send no stateless reset.
 struct ConnectionIds {
     key: Key,
-    made: u64,
+    counter: u64,
 }
 
-impl Bound {
-    /// Gives the port back at once. Links that were closed would keep it for three times as long as they wait
-    /// for an acknowledgement (RFC 9000, §10.2), which is long after the machine was busy.
+impl BoundEndpoint {
+    /// Releases the port immediately. Closed connections would hold it for three probe timeouts
+    /// (RFC 9000, §10.2), which is long if CPU starvation has inflated their RTT.
     pub(crate) fn release(&self) {
-        self.runtime.end();
+        self.runtime.abort_all();
     }
 }
 
-/// The settings of all links.
+/// Returns the QUIC transport settings that all links share.
 pub(crate) fn transport_config(config: &Config) -> Result<Arc<TransportConfig>, StartError> {
     let idle = config.idle_timeout.try_into().map_err(|_| {
         StartError::Tls(format!(
@@ -105,26 +104,26 @@ pub(crate) fn transport_config(config: &Config) -> Result<Arc<TransportConfig>, 
     Ok(Arc::new(transport))
 }
 
-/// The server's settings that all incoming handshakes share; each brings its own TLS.
+/// Returns the server settings that all incoming handshakes share. Each handshake replaces the TLS
+/// configuration with its own.
 pub(crate) fn server_config(
     config: &Config,
     transport: Arc<TransportConfig>,
     credentials: Arc<Snapshot>,
 ) -> Result<ServerConfig, StartError> {
     let (crypto, _) = tls::server(config, &credentials).map_err(StartError::Tls)?;
-    let waiting = config.handshakes_max.saturating_mul(WAITING_PER_HANDSHAKE);
+    let backlog = config.handshakes_max.saturating_mul(BACKLOG_FACTOR);
     let mut server = ServerConfig::with_crypto(crypto);
     server
         .transport_config(transport)
-        // Members do not move: a link's address is where its peer is.
+        // A member's address never changes during a connection.
         .migration(false)
-        .max_incoming(waiting)
-        .incoming_buffer_size(WAITING_BYTES_MAX)
-        .incoming_buffer_size_total(WAITING_BYTES_MAX.saturating_mul(waiting as u64));
+        .max_incoming(backlog)
+        .incoming_buffer_size(BACKLOG_ENTRY_BYTES_MAX)
+        .incoming_buffer_size_total(BACKLOG_ENTRY_BYTES_MAX.saturating_mul(backlog as u64));
     Ok(server)
 }
 
-/// The client's settings of one dial.
 pub(crate) fn client_config(
     crypto: Arc<quinn::crypto::rustls::QuicClientConfig>,
     transport: Arc<TransportConfig>,
@@ -136,23 +135,22 @@ pub(crate) fn client_config(
     client
 }
 
-/// Binds `address`.
 pub(crate) fn bind(
     config: &Config,
     address: SocketAddr,
     server: ServerConfig,
     counters: Arc<Counters>,
-) -> Result<Bound, StartError> {
+) -> Result<BoundEndpoint, StartError> {
     let failed = |source| StartError::Bind { address, source };
     let runtime = Arc::new(EndpointRuntime::default());
     let socket = udp_socket(address).map_err(failed)?;
-    let receive_buffer = granted(&socket).map_err(failed)?;
+    let receive_buffer = receive_buffer_size(&socket).map_err(failed)?;
     let icmp_senders = Arc::new(IcmpSenders::default());
     #[cfg(target_os = "linux")]
     let socket = crate::udp::register(&*runtime, socket, icmp_senders.clone()).map_err(failed)?;
     #[cfg(not(target_os = "linux"))]
     let socket = quinn::Runtime::wrap_udp_socket(&*runtime, socket).map_err(failed)?;
-    let socket = LeanSocket::new(socket, counters);
+    let socket = SegmentingSocket::new(socket, counters);
     #[cfg(feature = "test-hooks")]
     let outage = Arc::new(Outage::default());
     #[cfg(feature = "test-hooks")]
@@ -165,7 +163,7 @@ pub(crate) fn bind(
         runtime.clone(),
     )
     .map_err(failed)?;
-    Ok(Bound {
+    Ok(BoundEndpoint {
         endpoint,
         address: bound,
         receive_buffer,
@@ -186,27 +184,27 @@ fn udp_socket(address: SocketAddr) -> io::Result<UdpSocket> {
         // Each family has its own socket, and both may use the same port.
         socket.set_only_v6(true)?;
     }
-    // Linux grants what `net.core.rmem_max` allows, and says nothing of the rest.
-    let wanted = RECEIVE_BUFFER_BYTES;
+    // Linux silently caps the size at `net.core.rmem_max`.
+    let requested = RECEIVE_BUFFER_BYTES;
     #[cfg(feature = "test-hooks")]
-    let wanted = RECEIVE_BUFFER_LIMIT
+    let requested = RECEIVE_BUFFER_LIMIT
         .get()
-        .map_or(wanted, |limit| wanted.min(*limit));
-    socket.set_recv_buffer_size(wanted)?;
+        .map_or(requested, |limit| requested.min(*limit));
+    socket.set_recv_buffer_size(requested)?;
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
 
 /// The size of the receive buffer, in the unit of `net.core.rmem_max`.
-fn granted(socket: &UdpSocket) -> io::Result<usize> {
+fn receive_buffer_size(socket: &UdpSocket) -> io::Result<usize> {
     // Linux doubles the granted size to cover its own overhead, and reports the result: socket(7).
     let factor = if cfg!(target_os = "linux") { 2 } else { 1 };
     Ok(SockRef::from(socket).recv_buffer_size()? / factor)
 }
 
-/// A peer notices our restart at its next packet, if we can still make the reset
-/// token that we gave it. That takes the same token key, and a connection-id
-/// generator that disowns no id it does not remember, as quinn's own would.
+/// A peer detects our restart with its next packet if we can reproduce the stateless reset token
+/// that we issued. That needs the same reset key, and a connection ID generator that accepts IDs
+/// from before the restart, which quinn's default does not.
 fn endpoint_config(seed: &[u8; 32]) -> Result<EndpointConfig, StartError> {
     let reset_key = Key(Key(*seed).hmac(b"swimlet stateless reset"));
     let mut cid_key = [0; 32];
@@ -219,10 +217,10 @@ fn endpoint_config(seed: &[u8; 32]) -> Result<EndpointConfig, StartError> {
         .cid_generator(move || {
             Box::new(ConnectionIds {
                 key: Key(cid_key),
-                made: 0,
+                counter: 0,
             })
         })
-        // The socket tells QUIC from garbage by the fixed bit.
+        // `SegmentingSocket` uses the fixed bit to drop packets that are not QUIC.
         .grease_quic_bit(false);
     config
         .max_udp_payload_size(UDP_PAYLOAD_MAX as u16)
@@ -255,14 +253,14 @@ impl HmacKey for Key {
 
     fn verify(&self, data: &[u8], signature: &[u8]) -> Result<(), CryptoError> {
         let expected = self.hmac(data);
-        // All bytes are looked at, so the time tells nothing.
-        let differ = expected
+        // Compare in constant time.
+        let difference = expected
             .iter()
             .zip(signature)
-            .fold(expected.len() ^ signature.len(), |differ, (a, b)| {
-                differ | usize::from(a ^ b)
+            .fold(expected.len() ^ signature.len(), |difference, (a, b)| {
+                difference | usize::from(a ^ b)
             });
-        if differ == 0 {
+        if difference == 0 {
             Ok(())
         } else {
             Err(CryptoError)
@@ -272,8 +270,8 @@ impl HmacKey for Key {
 
 impl ConnectionIdGenerator for ConnectionIds {
     fn generate_cid(&mut self) -> ConnectionId {
-        self.made += 1;
-        let hash = self.key.hmac(&self.made.to_le_bytes());
+        self.counter += 1;
+        let hash = self.key.hmac(&self.counter.to_le_bytes());
         ConnectionId::new(hash.get(..CID_BYTES).unwrap_or_default())
     }
 
@@ -300,7 +298,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_hours(1);
 
-    /// Guards the advice of `doctor`: the size is what the host allows, not what was requested.
+    /// `doctor` needs the size that the kernel granted, not the size that was requested.
     #[cfg(target_os = "linux")]
     #[test]
     fn the_granted_receive_buffer_is_read_back() {
@@ -309,13 +307,13 @@ mod tests {
         let small = 20_000;
         let resized = SockRef::from(&socket).set_recv_buffer_size(small);
         resized.expect("a smaller buffer");
-        assert_eq!(granted(&socket).expect("a size"), small);
+        assert_eq!(receive_buffer_size(&socket).expect("a size"), small);
     }
 
-    /// Guards a member that starts again at once: links of its former life may take long to end, after round
-    /// trips that took long.
+    /// A member must be able to restart immediately, although connections with a high RTT take long
+    /// to drain.
     #[tokio::test]
-    async fn a_port_is_given_back_while_a_link_is_left() {
+    async fn release_frees_the_port_while_a_connection_is_draining() {
         let identity: Identity = "spiffe://test/node/a".parse().expect("an identity");
         let authority = Authority::new(&identity.cluster).expect("an authority");
         let issued = authority.issue(&identity, HOUR).expect("a certificate");
@@ -330,14 +328,14 @@ mod tests {
         let server = server_config(&config, transport.clone(), store.current()).expect("a server");
         let bound = bind(&config, any, server, Arc::default()).expect("a port");
 
-        let nobody = UdpSocket::bind(any).expect("a port that answers nothing");
+        let unresponsive = UdpSocket::bind(any).expect("a socket that never responds");
         let (crypto, _) =
             tls::client(&config, Expect::AnyMember, store.current()).expect("a client");
-        let (client, address) = (client_config(crypto, transport), nobody.local_addr());
+        let (client, address) = (client_config(crypto, transport), unresponsive.local_addr());
         let link = bound
             .endpoint
             .connect_with(client, address.expect("bound"), tls::SERVER_NAME);
-        drop(link.expect("a link under way"));
+        drop(link.expect("a pending connection"));
         bound.release();
         let address = bound.address;
         drop(bound);
@@ -346,7 +344,7 @@ mod tests {
                 sleep(Duration::from_millis(10)).await;
             }
         };
-        let given_back = timeout(Duration::from_secs(30), free).await;
-        given_back.expect("the port is free");
+        let released = timeout(Duration::from_secs(30), free).await;
+        released.expect("the port is free");
     }
 }

@@ -20,33 +20,34 @@ use crate::admission::Admit;
 use crate::ca::{self, IssueError, Issued};
 use crate::code;
 use crate::credentials::{CredentialsError, Trust};
-use crate::dial::error_of;
+use crate::dial::dial_error;
 use crate::endpoint::client_config;
 pub use crate::enrol_request::{Enrolment, Proof};
 use crate::event::DialError;
 use crate::shared::Shared;
 use crate::tls;
 
-/// Enrolments that an aggregator has under way: each holds some 20 KB, and waits for the API server.
-pub(crate) const AT_ONCE: usize = 64;
-/// The same from one address: a node needs one, and no pod may take the places of all nodes.
-pub(crate) const AT_ONCE_FROM_ONE_IP: usize = 2;
-/// What those are told for whom there is no place.
-const LATER: &str = "too many concurrent enrolments; try again";
-/// How long a node may take to ask, once it is connected.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long an aggregator has to answer at all: the next one may be alive.
+/// The maximum number of concurrent enrolments. Each holds about 20 KB while it waits for the API
+/// server.
+pub(crate) const CONCURRENT_MAX: usize = 64;
+/// The limit per source address. A node needs only one, and a single pod must not use up all slots.
+pub(crate) const CONCURRENT_PER_IP_MAX: usize = 2;
+/// The refusal reason when the owner's queue is full or the owner drops the request.
+const BUSY_REASON: &str = "too many concurrent enrolments; try again";
+/// How long a connected node has to send its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The handshake timeout. It is short because another aggregator may be reachable.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long one may take, a handshake and a question to the API server included.
+/// The timeout of a whole enrolment, including the handshake and the API request.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why a node got no certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum EnrolError {
-    /// The CA bundle by which aggregators are known cannot be used.
+    /// The CA bundle that authenticates aggregators is invalid.
     #[error(transparent)]
     Authorities(#[from] CredentialsError),
-    /// No key or no signing request could be made.
+    /// The key or the signing request could not be generated.
     #[error(transparent)]
     Request(#[from] IssueError),
     /// The token is too long, or is not valid UTF-8.
@@ -63,25 +64,25 @@ pub enum EnrolError {
     Broken(String),
 }
 
-/// Asks the aggregator at `seed` for a certificate of `who`, whose proof is `token`. The private
-/// key is made here and stays here.
+/// Requests a certificate for `identity` from the aggregator at `seed`, authenticating with
+/// `token`. The private key is generated locally and never sent.
 ///
 /// # Errors
-/// See [`EnrolError`]. It takes 15 s at most.
+/// See [`EnrolError`]. The call times out after 15 s.
 pub async fn enrol(
-    who: &Identity,
+    identity: &Identity,
     authorities_pem: &[u8],
     seed: SocketAddr,
     token: &str,
 ) -> Result<Issued, EnrolError> {
     let trust = Arc::new(Trust::parse(authorities_pem)?);
-    let (key_pem, csr) = ca::request(who)?;
-    let question = EnrolMessage::Request {
-        token: Bounded::try_from(token.as_bytes().to_vec()).map_err(too_long)?,
-        csr: Bounded::try_from(csr).map_err(too_long)?,
+    let (key_pem, csr) = ca::signing_request(identity)?;
+    let request = EnrolMessage::Request {
+        token: Bounded::try_from(token.as_bytes().to_vec()).map_err(invalid_token)?,
+        csr: Bounded::try_from(csr).map_err(invalid_token)?,
     };
-    let answer = timeout(TIMEOUT, ask(who, trust, seed, &question)).await;
-    match answer.map_err(|_| DialError::Timeout)?? {
+    let response = timeout(TIMEOUT, send_request(identity, trust, seed, &request)).await;
+    match response.map_err(|_| DialError::Timeout)?? {
         EnrolMessage::Signed { chain } => Ok(Issued {
             certificate_pem: text(&chain),
             key_pem,
@@ -93,21 +94,21 @@ pub async fn enrol(
     }
 }
 
-async fn ask(
-    who: &Identity,
+async fn send_request(
+    identity: &Identity,
     trust: Arc<Trust>,
     seed: SocketAddr,
-    question: &EnrolMessage,
+    request: &EnrolMessage,
 ) -> Result<EnrolMessage, EnrolError> {
-    let (crypto, outcome) = tls::enrolling_client(who, trust).map_err(DialError::Failed)?;
+    let (crypto, outcome) = tls::enrolling_client(identity, trust).map_err(DialError::Failed)?;
     let any: IpAddr = if seed.is_ipv6() {
         Ipv6Addr::UNSPECIFIED.into()
     } else {
         Ipv4Addr::UNSPECIFIED.into()
     };
-    let endpoint = Endpoint::client(SocketAddr::new(any, 0)).map_err(unstarted)?;
+    let endpoint = Endpoint::client(SocketAddr::new(any, 0)).map_err(dial_failed)?;
     let mut transport = TransportConfig::default();
-    // Members take no larger packets than they announce.
+    // Members drop packets above their advertised maximum UDP payload size.
     transport.mtu_discovery_config(None);
     let connecting = endpoint
         .connect_with(
@@ -115,31 +116,34 @@ async fn ask(
             seed,
             tls::SERVER_NAME,
         )
-        .map_err(unstarted)?;
+        .map_err(dial_failed)?;
     let connection = timeout(CONNECT_TIMEOUT, connecting)
         .await
         .map_err(|_| DialError::Timeout)?
-        .map_err(|error| error_of(error, &outcome))?;
-    let (mut send, mut receive) = connection.open_bi().await.map_err(broke)?;
-    let bytes = encode_enrol(question).map_err(broke)?;
-    send.write_all(&bytes).await.map_err(broke)?;
-    send.finish().map_err(broke)?;
-    let bytes = receive.read_to_end(ENROL_BYTES_MAX).await.map_err(broke)?;
-    connection.close(code::UNWANTED, b"");
+        .map_err(|error| dial_error(error, &outcome))?;
+    let (mut send, mut receive) = connection.open_bi().await.map_err(exchange_failed)?;
+    let bytes = encode_enrol(request).map_err(exchange_failed)?;
+    send.write_all(&bytes).await.map_err(exchange_failed)?;
+    send.finish().map_err(exchange_failed)?;
+    let bytes = receive
+        .read_to_end(ENROL_BYTES_MAX)
+        .await
+        .map_err(exchange_failed)?;
+    connection.close(code::NOT_NEEDED, b"");
     endpoint.wait_idle().await;
-    decode_enrol(&bytes).map_err(broke)
+    decode_enrol(&bytes).map_err(exchange_failed)
 }
 
-/// Serves a node that has come to enrol.
+/// Serves one enrolment connection.
 pub(crate) async fn serve(shared: &Shared, connection: Connection) {
     let counters = &shared.counters;
     let ip = connection.remote_address().ip();
-    let Admit::Begin(_place) = shared.enrolling.decide(ip, true) else {
+    let Admit::Begin(_permit) = shared.enrolling.decide(ip, true) else {
         counters.enrolments_over_limit.inc();
         return connection.close(code::BUSY, b"too many concurrent enrolments");
     };
     let served = tokio::select! {
-        served = timeout(TIMEOUT, answer(shared, &connection)) => served,
+        served = timeout(TIMEOUT, respond(shared, &connection)) => served,
         () = shared.cancel.cancelled() => return,
     };
     let error = match served {
@@ -153,11 +157,12 @@ pub(crate) async fn serve(shared: &Shared, connection: Connection) {
     connection.close(code::PROTOCOL, b"");
 }
 
-/// Reads the question, has it answered, and says whether it was with a certificate.
-async fn answer(shared: &Shared, connection: &Connection) -> Result<bool, EnrolError> {
-    let asked = timeout(QUESTION_TIMEOUT, question(connection)).await;
-    let (mut send, proof) = asked.map_err(|_| broke("no request received"))??;
-    let (sender, answered) = oneshot::channel();
+/// Passes the request to the owner and sends its response. Returns whether a certificate was
+/// issued.
+async fn respond(shared: &Shared, connection: &Connection) -> Result<bool, EnrolError> {
+    let received = timeout(REQUEST_TIMEOUT, read_request(connection)).await;
+    let (mut send, proof) = received.map_err(|_| exchange_failed("no request received"))??;
+    let (sender, response) = oneshot::channel();
     let enrolment = Enrolment {
         remote: connection.remote_address(),
         proof,
@@ -165,34 +170,41 @@ async fn answer(shared: &Shared, connection: &Connection) -> Result<bool, EnrolE
     };
     let enrolments = shared.config.enrolments.as_ref();
     let outcome = match enrolments.map(|queue| queue.try_send(enrolment)) {
-        Some(Ok(())) => answered.await.unwrap_or_else(|_| Err(LATER.to_owned())),
+        Some(Ok(())) => response
+            .await
+            .unwrap_or_else(|_| Err(BUSY_REASON.to_owned())),
         Some(Err(_)) | None => {
             shared.counters.enrolments_over_limit.inc();
-            Err(LATER.to_owned())
+            Err(BUSY_REASON.to_owned())
         }
     };
     let is_signed = outcome.is_ok();
     let message = match outcome {
         Ok(chain) => EnrolMessage::Signed {
-            chain: Bounded::<_, CHAIN_BYTES_MAX>::try_from(chain.into_bytes()).map_err(broke)?,
+            chain: Bounded::<_, CHAIN_BYTES_MAX>::try_from(chain.into_bytes())
+                .map_err(exchange_failed)?,
         },
         Err(reason) => EnrolMessage::Refused {
             reason: Bounded::<_, REASON_BYTES_MAX>::fill(&mut reason.into_bytes().into_iter()),
         },
     };
-    let bytes = encode_enrol(&message).map_err(broke)?;
-    send.write_all(&bytes).await.map_err(broke)?;
-    send.finish().map_err(broke)?;
-    // Until the node has all of it.
-    send.stopped().await.map_err(broke)?;
+    let bytes = encode_enrol(&message).map_err(exchange_failed)?;
+    send.write_all(&bytes).await.map_err(exchange_failed)?;
+    send.finish().map_err(exchange_failed)?;
+    // Wait until the node has acknowledged the whole response.
+    send.stopped().await.map_err(exchange_failed)?;
     Ok(is_signed)
 }
 
-async fn question(connection: &Connection) -> Result<(SendStream, Proof), EnrolError> {
-    let (send, mut receive) = connection.accept_bi().await.map_err(broke)?;
-    let bytes = receive.read_to_end(ENROL_BYTES_MAX).await.map_err(broke)?;
-    let EnrolMessage::Request { token, csr } = decode_enrol(&bytes).map_err(broke)? else {
-        return Err(broke("received a response instead of a request"));
+async fn read_request(connection: &Connection) -> Result<(SendStream, Proof), EnrolError> {
+    let (send, mut receive) = connection.accept_bi().await.map_err(exchange_failed)?;
+    let bytes = receive
+        .read_to_end(ENROL_BYTES_MAX)
+        .await
+        .map_err(exchange_failed)?;
+    let EnrolMessage::Request { token, csr } = decode_enrol(&bytes).map_err(exchange_failed)?
+    else {
+        return Err(exchange_failed("received a response instead of a request"));
     };
     let token = String::from_utf8(token.into_vec())
         .map_err(|_| EnrolError::Token("not valid UTF-8".to_owned()))?;
@@ -200,15 +212,15 @@ async fn question(connection: &Connection) -> Result<(SendStream, Proof), EnrolE
     Ok((send, Proof { token, csr }))
 }
 
-fn too_long(error: impl std::fmt::Display) -> EnrolError {
+fn invalid_token(error: impl std::fmt::Display) -> EnrolError {
     EnrolError::Token(error.to_string())
 }
 
-fn unstarted(error: impl std::fmt::Display) -> DialError {
+fn dial_failed(error: impl std::fmt::Display) -> DialError {
     DialError::Failed(error.to_string())
 }
 
-fn broke(error: impl std::fmt::Display) -> EnrolError {
+fn exchange_failed(error: impl std::fmt::Display) -> EnrolError {
     EnrolError::Broken(error.to_string())
 }
 

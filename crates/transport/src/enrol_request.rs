@@ -24,13 +24,13 @@ pub struct Proof {
 }
 
 impl Enrolment {
-    /// Whether the node still waits for an answer.
+    /// Whether the node is still waiting for the response.
     #[must_use]
     pub fn is_awaited(&self) -> bool {
         !self.answer.is_closed()
     }
 
-    /// Answers with a certificate as PEM.
+    /// Responds with a PEM certificate chain.
     pub fn signed(self, chain: String) {
         // The requester may have disconnected.
         let _ = self.answer.send(Ok(chain));
@@ -43,7 +43,7 @@ impl Enrolment {
 }
 
 impl std::fmt::Debug for Proof {
-    /// Shows no token.
+    /// Omits the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Proof").finish_non_exhaustive()
     }

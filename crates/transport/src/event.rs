@@ -1,4 +1,4 @@
-//! What the transport tells its owner.
+//! The events and errors that the transport reports to its owner.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -12,9 +12,8 @@ pub type EventReceiver = mpsc::Receiver<Event>;
 
 /// An event from the transport.
 ///
-/// For one peer, `LinkUp` and `LinkDown` alternate, and its frames come between
-/// them. A second connection of the same peer, as after simultaneous dials, is
-/// settled silently.
+/// For each peer, `LinkUp` and `LinkDown` alternate, and its frames arrive between them. A
+/// duplicate connection, as after simultaneous dials, is resolved without an event.
 #[derive(Clone, Debug)]
 pub enum Event {
     /// A link to a peer is up.
@@ -26,7 +25,7 @@ pub enum Event {
         /// Whether we dialled.
         dialled: bool,
     },
-    /// The last connection to a peer is gone.
+    /// The last connection to a peer has closed.
     LinkDown {
         /// The peer whose link closed.
         peer: MemberKey,
@@ -42,23 +41,23 @@ pub enum Event {
     },
     /// A datagram from a peer.
     Frame {
-        /// The sender, by its certificate.
+        /// The sender, as authenticated by its certificate.
         from: MemberKey,
         /// The decoded frame.
         frame: Frame,
     },
-    /// A peer asks for a sync; answer with [`reply`](crate::Transport::reply).
+    /// A peer requests a sync. Respond with [`reply`](crate::Transport::reply).
     SyncRequested {
-        /// The asking peer, by its certificate; `request.record` belongs to it.
+        /// The requester, as authenticated by its certificate. `request.record` is its own record.
         from: Identity,
         /// The request's ID, to be passed with the reply.
         token: u64,
         /// The sync request that the peer sent.
         request: SyncRequest,
     },
-    /// A part of the answer to our sync.
+    /// One part of the response to our sync request.
     SyncAnswered {
-        /// The answering peer, by its certificate.
+        /// The responder, as authenticated by its certificate.
         from: MemberKey,
         /// One part of the response; `more` says whether another follows.
         part: SyncPart,
@@ -86,11 +85,11 @@ pub enum LinkLoss {
     ClosedHere,
     /// The peer closed the link.
     ClosedByPeer,
-    /// The peer does not know the link any more: it restarted.
+    /// The peer sent a stateless reset, which means that it restarted.
     Reset,
-    /// Nothing was heard for the idle timeout.
+    /// No packet arrived within the idle timeout.
     Idle,
-    /// The peer sent more malformed datagrams than a member ever would.
+    /// The peer sent too many malformed datagrams.
     Malformed,
     /// The Node named in the peer's certificate was deleted.
     Revoked,
@@ -112,19 +111,19 @@ impl fmt::Display for LinkLoss {
     }
 }
 
-/// What is wrong with a peer's certificate.
+/// The reason that a certificate was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// No chain to a CA of this cluster.
+    /// The certificate does not chain to a trusted CA.
     #[error("the certificate was not issued by this cluster's CA")]
     ForeignCa,
-    /// Outside its validity period.
+    /// The certificate has expired.
     #[error("the certificate has expired according to this host's clock")]
     Expired,
     /// The certificate names a Node that was deleted.
     #[error("the certificate belongs to a deleted Node")]
     Revoked,
-    /// Its extended key usage does not cover this role in TLS.
+    /// The extended key usage lacks client or server authentication.
     #[error("the certificate's extended key usage lacks client or server authentication")]
     Usage,
     /// The certificate names no member, or more than one.
@@ -133,7 +132,7 @@ pub enum Refusal {
     /// The certificate names a member of another cluster.
     #[error("the certificate belongs to cluster {found}")]
     WrongCluster {
-        /// The other cluster's id.
+        /// The other cluster's ID.
         found: String,
     },
     /// The certificate names a different member than the one that was dialled.
@@ -145,7 +144,7 @@ pub enum Refusal {
     /// The certificate names this member itself.
     #[error("the certificate has this member's own name")]
     Ourselves,
-    /// Anything else that X.509 verification finds.
+    /// Any other X.509 verification error.
     #[error("the certificate is invalid: {0}")]
     Invalid(String),
 }
@@ -168,7 +167,7 @@ pub enum RefusedReason {
     /// The peer sent a message under another member's identity.
     #[error("{peer} sent a message under another member's identity")]
     Impersonation {
-        /// The certificate's name.
+        /// The identity in the peer's certificate.
         peer: Box<Identity>,
     },
     /// The peer has the same name as a live peer at another address. The two keep replacing each
@@ -188,19 +187,19 @@ pub enum DialError {
     /// No usable address was given.
     #[error("the peer has no address in an IP family that this member listens on")]
     NoAddress,
-    /// Nothing came back in time.
+    /// The peer did not respond or complete the handshake in time.
     #[error("timed out")]
     Timeout,
-    /// The peer's certificate was refused by us.
+    /// This member rejected the peer's certificate.
     #[error(transparent)]
     Certificate(#[from] Refusal),
     /// The peer refused our certificate, or closed during the handshake.
     #[error("rejected: {0}")]
     TurnedAway(String),
-    /// The peer takes no more handshakes for now.
+    /// The peer has reached its limit of concurrent handshakes.
     #[error("the peer is busy with other handshakes")]
     Busy,
-    /// Too many dials of ours are waiting.
+    /// The dial queue is full.
     #[error("too many pending connection attempts")]
     QueueFull,
     /// Our link table is full.
@@ -220,11 +219,11 @@ pub enum DialError {
 /// Why a join failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
-    /// The seed was not reached; [`DialError::Ourselves`] if it is this member,
-    /// as happens with a seed name that resolves to every member.
+    /// The connection to the seed failed. The error is [`DialError::Ourselves`] if the seed is this
+    /// member, which happens when a seed name resolves to every member.
     #[error(transparent)]
     Dial(#[from] DialError),
-    /// The seed was reached, but did not answer the sync; the link stays.
+    /// The seed is connected but did not respond to the sync. The link stays up.
     #[error("the seed did not respond to the state sync: {0}")]
     Sync(String),
 }

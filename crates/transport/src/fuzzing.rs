@@ -21,14 +21,17 @@ pub fn certificate(der: &[u8]) {
     let _ = validity_of(&certificate);
     let _ = check::certificate_names(&certificate);
     if let Some(trust) = &*TRUST {
-        let strange = would_be_accepted(trust, &certificate, &[]);
-        assert!(strange.is_err(), "the key of this CA was made just now");
+        let verified = would_be_accepted(trust, &certificate, &[]);
+        assert!(
+            verified.is_err(),
+            "a newly generated CA cannot have signed the input"
+        );
     }
 }
 
 /// Fuzzes the parsing of the first bytes of a response from a kubelet port.
-pub fn status_line(answer: &[u8]) {
-    let _ = check::parse_status(answer);
+pub fn status_line(response: &[u8]) {
+    let _ = check::parse_status(response);
 }
 
 static TRUST: LazyLock<Option<Trust>> = LazyLock::new(|| {

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use crate::lock::lock;
 
-/// One address of each member of the largest mesh. Further hosts are not recorded.
+/// Enough for one address per member of the largest mesh. Further hosts are not recorded.
 const HOSTS_MAX: usize = 20_000;
-/// How long a host is kept at least: several port checks.
+/// The minimum time that an entry is kept, which spans several port checks.
 const RETENTION: Duration = Duration::from_secs(10);
 
 /// The time of each host's last ICMP error.

@@ -1,4 +1,4 @@
-//! One connection of a peer, from its handshake to its end.
+//! The lifecycle of one established connection to a peer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,29 +14,29 @@ use crate::pool::{Inserted, Link, LinkId, Removed};
 use crate::shared::Shared;
 use crate::{sync, tls};
 
-/// How long two connections of a peer stay side by side. By then the peer has
-/// both too, and a live older one has acknowledged our ping: initial round trip
-/// estimates and two probe timeouts stay below this.
-const SETTLE_AFTER: Duration = Duration::from_secs(1);
-/// Malformed datagrams, less the well-formed ones, at which a link is closed.
-/// A member that runs our code sends none, and QUIC leaves no bit error through,
-/// so this only bounds the work that a hostile member can make.
+/// How long duplicate connections coexist before one is closed. By then the peer has both too, and
+/// a live older connection has acknowledged our ping: the initial RTT estimate and two probe
+/// timeouts are shorter than this.
+const DUPLICATE_GRACE: Duration = Duration::from_secs(1);
+/// The number of strikes at which a link is closed. A malformed datagram adds a strike and a valid
+/// one removes one. Correct members send none and QUIC detects corruption, so this only limits the
+/// work that a malicious member can cause.
 const STRIKES_MAX: u32 = 32;
 
 /// The link table is full.
 #[derive(Debug)]
 pub(crate) struct Full;
 
-/// Takes a connection into the pool, tells of it, and reads it in a task.
+/// Adds a connection to the pool, emits its link events, and spawns its reader task.
 pub(crate) async fn establish(
     shared: &Arc<Shared>,
     identity: Identity,
     connection: Connection,
     dialled: bool,
 ) -> Result<(), Full> {
-    // Places for the events come first, so that the pool's change and its word
-    // are one step and the order of events is that of the changes.
-    let Ok(mut places) = shared.events.reserve_many(2).await else {
+    // Reserve queue capacity first, so that the events are sent under the pool's lock and keep the
+    // order of the pool's changes.
+    let Ok(mut permits) = shared.events.reserve_many(2).await else {
         shared.cancel.cancel();
         return Err(Full);
     };
@@ -46,34 +46,34 @@ pub(crate) async fn establish(
         remote: connection.remote_address(),
         dialled,
     };
-    let mut tell = |event| {
-        if let Some(place) = places.next() {
-            place.send(event);
+    let mut emit = |event| {
+        if let Some(permit) = permits.next() {
+            permit.send(event);
         }
     };
     let mut pool = shared.pool();
     let id = match pool.insert(&identity, connection.clone(), dialled) {
         Inserted::Up(id) => {
-            tell(up);
+            emit(up);
             shared.counters.links_up.inc();
             id
         }
-        Inserted::Again { id, dead } => {
-            tell(Event::LinkDown {
+        Inserted::Replaced { id, dead } => {
+            emit(Event::LinkDown {
                 peer: key,
-                reason: loss(dead.close_reason()),
+                reason: loss_reason(dead.close_reason()),
             });
-            tell(up);
+            emit(up);
             shared.counters.links_down.inc();
             shared.counters.links_up.inc();
             id
         }
-        Inserted::Doubled { id, older, evicted } => {
+        Inserted::Duplicate { id, older, evicted } => {
             if let Some(evicted) = evicted {
-                evicted.close(code::DOUBLED, b"");
+                evicted.close(code::DUPLICATE, b"");
             }
             shared.counters.links_doubled.inc();
-            shared.tasks.spawn(settle(
+            shared.tasks.spawn(resolve_duplicate(
                 shared.clone(),
                 identity.clone(),
                 older,
@@ -95,8 +95,7 @@ pub(crate) async fn establish(
     Ok(())
 }
 
-/// What the end of a connection means to its owner.
-fn loss(error: Option<ConnectionError>) -> LinkLoss {
+fn loss_reason(error: Option<ConnectionError>) -> LinkLoss {
     match error {
         None | Some(ConnectionError::LocallyClosed) => LinkLoss::ClosedHere,
         Some(ConnectionError::ApplicationClosed(_) | ConnectionError::ConnectionClosed(_)) => {
@@ -113,21 +112,21 @@ async fn run(shared: Arc<Shared>, identity: Identity, id: LinkId, connection: Co
     let node_uid = tls::node_uid_of(&connection);
     let reason = tokio::select! {
         reason = read(&shared, &identity, &connection) => reason,
-        () = shared.config.revocations.revoked(node_uid) => {
+        () = shared.config.revocations.wait_until_revoked(node_uid) => {
             connection.close(code::REVOKED, b"the Node of this certificate was deleted");
             shared.counters.links_closed_revoked.inc();
-            shared.refused(connection.remote_address(), Refusal::Revoked.into());
+            shared.report_refusal(connection.remote_address(), Refusal::Revoked.into());
             LinkLoss::Revoked
         }
         () = shared.cancel.cancelled() => return,
     };
     tracing::debug!(peer = %identity, %reason, "connection ended");
-    let Ok(place) = shared.events.reserve().await else {
+    let Ok(permit) = shared.events.reserve().await else {
         return shared.cancel.cancel();
     };
     let mut pool = shared.pool();
     if pool.remove(key, id) == Removed::Last {
-        place.send(Event::LinkDown { peer: key, reason });
+        permit.send(Event::LinkDown { peer: key, reason });
         shared.counters.links_down.inc();
     }
 }
@@ -139,23 +138,23 @@ async fn read(shared: &Arc<Shared>, identity: &Identity, connection: &Connection
     loop {
         tokio::select! {
             datagram = connection.read_datagram() => match datagram {
-                // A ping: see `settle`.
+                // An empty datagram is a ping from `resolve_duplicate`.
                 Ok(bytes) if bytes.is_empty() => {}
                 Ok(bytes) => match &shared.opaque {
                     Some(queue) => count_received(shared, queue.try_send((key, bytes)).is_ok()),
-                    None => strikes = judge(shared, key, &bytes, strikes),
+                    None => strikes = handle_datagram(shared, key, &bytes, strikes),
                 },
-                Err(error) => return loss(Some(error)),
+                Err(error) => return loss_reason(Some(error)),
             },
             stream = connection.accept_bi() => match stream {
                 Ok((send, receive)) => sync::serve(shared, identity, connection, send, receive),
-                Err(error) => return loss(Some(error)),
+                Err(error) => return loss_reason(Some(error)),
             },
         }
         if strikes >= STRIKES_MAX {
             connection.close(code::PROTOCOL, b"malformed datagrams");
             shared.counters.links_closed_malformed.inc();
-            shared.refused(
+            shared.report_refusal(
                 connection.remote_address(),
                 RefusedReason::Handshake(format!("{identity} sent malformed datagrams")),
             );
@@ -172,15 +171,14 @@ fn count_received(shared: &Shared, is_queued: bool) {
     }
 }
 
-/// Turns a datagram into an event, or into a strike.
-fn judge(shared: &Shared, from: MemberKey, bytes: &[u8], strikes: u32) -> u32 {
+/// Decodes a datagram and queues its frame. Returns the new number of strikes.
+fn handle_datagram(shared: &Shared, from: MemberKey, bytes: &[u8], strikes: u32) -> u32 {
     match decode_frame(bytes) {
         Ok(frame) => {
-            count_received(shared, shared.offer(Event::Frame { from, frame }));
+            count_received(shared, shared.emit_lossy(Event::Frame { from, frame }));
             strikes.saturating_sub(1)
         }
-        // A member of another release is no enemy, and its link must not flap
-        // while a cluster is upgraded.
+        // Version skew is no strike, because links must not flap during a rolling upgrade.
         Err(DecodeError::Version { .. } | DecodeError::Unknown { .. }) => {
             shared.counters.frames_other_version.inc();
             strikes
@@ -192,38 +190,41 @@ fn judge(shared: &Shared, from: MemberKey, bytes: &[u8], strikes: u32) -> u32 {
     }
 }
 
-/// Chooses between two connections of one peer, once both sides have both.
+/// Closes one of two connections to a peer, once both sides have both.
 ///
-/// The older one is pinged. If its other end is gone, as after a restart, nothing
-/// comes back, or a reset: then the newer one stays, whoever dialled it.
-async fn settle(
+/// It pings the older connection. If that gets no response or a stateless reset, as after a restart
+/// of the peer, the newer one is kept regardless of which side dialled it.
+async fn resolve_duplicate(
     shared: Arc<Shared>,
     peer: Identity,
     older: Link<Connection>,
     newer: LinkId,
-    newer_wire: Connection,
+    newer_connection: Connection,
 ) {
-    let heard = |connection: &Connection| connection.stats().udp_rx.datagrams;
-    let before = heard(&older.wire);
-    // If it cannot be sent, the older one is closed, and there is nothing to settle.
-    let _ = older.wire.send_datagram(Bytes::new());
-    let both_stayed = tokio::select! {
-        () = tokio::time::sleep(SETTLE_AFTER) => true,
-        _ = older.wire.closed() => false,
-        _ = newer_wire.closed() => false,
+    let datagrams_received = |connection: &Connection| connection.stats().udp_rx.datagrams;
+    let before = datagrams_received(&older.connection);
+    // A failed send means that the older connection is closed, which the `select!` handles.
+    let _ = older.connection.send_datagram(Bytes::new());
+    let both_open = tokio::select! {
+        () = tokio::time::sleep(DUPLICATE_GRACE) => true,
+        _ = older.connection.closed() => false,
+        _ = newer_connection.closed() => false,
         () = shared.cancel.cancelled() => return,
     };
-    if both_stayed {
-        let lives = heard(&older.wire) > before;
-        let loser = shared.pool().settle(peer.key(), older.id, newer, lives);
+    if both_open {
+        let older_is_alive = datagrams_received(&older.connection) > before;
+        let loser = shared
+            .pool()
+            .resolve_duplicate(peer.key(), older.id, newer, older_is_alive);
         if let Some(loser) = loser {
-            loser.close(code::DOUBLED, b"");
+            loser.close(code::DUPLICATE, b"");
         }
-        let [first, second] = [&older.wire, &newer_wire].map(Connection::remote_address);
-        if lives && first.ip() != second.ip() {
+        let [first, second] =
+            [&older.connection, &newer_connection].map(Connection::remote_address);
+        if older_is_alive && first.ip() != second.ip() {
             shared.counters.links_of_namesakes.inc();
             let (peer, elsewhere) = (Box::new(peer), first.ip());
-            shared.refused(second, RefusedReason::Namesake { peer, elsewhere });
+            shared.report_refusal(second, RefusedReason::Namesake { peer, elsewhere });
         }
     }
     shared.counters.links_settled.inc();

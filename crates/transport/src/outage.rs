@@ -13,7 +13,8 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use crate::lock::lock;
 use crate::socket::fill;
 
-/// Delayed packets in each direction: a minute of an agent's, 5 MB. The oldest are dropped first.
+/// The limit on delayed packets per direction: one minute of an agent's traffic, or 5 MB. The
+/// oldest are dropped first.
 const DELAYED_MAX: usize = 4_096;
 
 /// The faults that are injected into one socket.
@@ -25,9 +26,9 @@ struct State {
     drops_incoming: bool,
     drops_outgoing: bool,
     /// Packets from and to these hosts are dropped.
-    parted: BTreeSet<IpAddr>,
+    blocked: BTreeSet<IpAddr>,
     /// Whether packets are delayed, in both directions.
-    held: bool,
+    delaying: bool,
     outgoing: VecDeque<DelayedSend>,
     incoming: VecDeque<(RecvMeta, Vec<u8>)>,
     /// The task that reads the socket, to be woken on release.
@@ -50,22 +51,22 @@ pub(crate) struct OutageSocket {
 
 impl Outage {
     /// Sets the directions in which all packets are dropped.
-    pub(crate) fn lose_all(&self, incoming: bool, outgoing: bool) {
+    pub(crate) fn set_dropping(&self, incoming: bool, outgoing: bool) {
         let mut state = lock(&self.0);
         (state.drops_incoming, state.drops_outgoing) = (incoming, outgoing);
     }
 
     /// Delays all packets until [`release`](Self::release).
-    pub(crate) fn hold(&self) {
-        lock(&self.0).held = true;
+    pub(crate) fn start_delaying(&self) {
+        lock(&self.0).delaying = true;
     }
 
     /// Delivers the delayed packets.
     pub(crate) fn release(&self) {
         let mut state = lock(&self.0);
-        state.held = false;
+        state.delaying = false;
         for delayed in state.outgoing.drain(..) {
-            // A full socket loses the packet, as any network may.
+            // A full send buffer counts as packet loss.
             let _ = delayed.socket.try_send(&Transmit {
                 contents: &delayed.contents,
                 ..delayed.header
@@ -77,12 +78,12 @@ impl Outage {
     }
 
     /// Replaces the set of hosts whose packets are dropped.
-    pub(crate) fn part_from(&self, hosts: BTreeSet<IpAddr>) {
-        lock(&self.0).parted = hosts;
+    pub(crate) fn set_blocked(&self, hosts: BTreeSet<IpAddr>) {
+        lock(&self.0).blocked = hosts;
     }
 
-    pub(crate) fn is_parted_from(&self, host: IpAddr) -> bool {
-        lock(&self.0).parted.contains(&host)
+    pub(crate) fn is_blocked(&self, host: IpAddr) -> bool {
+        lock(&self.0).blocked.contains(&host)
     }
 }
 
@@ -92,12 +93,12 @@ impl State {
         let mut passed = 0;
         for index in 0..metas.len() {
             let meta = metas[index];
-            if self.drops_incoming || self.parted.contains(&meta.addr.ip()) {
+            if self.drops_incoming || self.blocked.contains(&meta.addr.ip()) {
                 continue;
             }
             let (earlier, rest) = bufs.split_at_mut(index);
             let datagram = &rest[0][..meta.len];
-            if self.held {
+            if self.delaying {
                 delay(&mut self.incoming, (meta, datagram.to_vec()));
                 continue;
             }
@@ -123,10 +124,10 @@ impl AsyncUdpSocket for OutageSocket {
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let mut state = lock(&self.outage.0);
-        if state.drops_outgoing || state.parted.contains(&transmit.destination.ip()) {
+        if state.drops_outgoing || state.blocked.contains(&transmit.destination.ip()) {
             return Ok(());
         }
-        if !state.held {
+        if !state.delaying {
             drop(state);
             return self.inner.try_send(transmit);
         }
@@ -152,7 +153,7 @@ impl AsyncUdpSocket for OutageSocket {
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         let mut state = lock(&self.outage.0);
-        if state.held {
+        if state.delaying {
             state.receiver = Some(cx.waker().clone());
         } else if let Some((meta, datagram)) = state.incoming.pop_front() {
             fill(&mut bufs[0], &mut metas[0], meta, &datagram);

@@ -1,82 +1,80 @@
-//! Which connection is the link to a peer: pure bookkeeping.
+//! Tracks which connection is the link to each peer. It does no I/O.
 //!
-//! A peer has one link, but may for a moment have two connections: both sides
-//! dialled at once, or it restarted and dialled before the old connection was
-//! known to be dead. The newer one, which has just proven alive, carries what we
-//! send until the two are settled. That is silent: `LinkUp` and `LinkDown` are
-//! about the first and the last connection of a peer.
+//! A peer has one link, but can briefly have two connections: both sides dialled at once, or the
+//! peer restarted and dialled before the old connection was found dead. Until the duplicate is
+//! resolved, frames use the newer connection, which is known to work. Duplicates emit no events:
+//! `LinkUp` and `LinkDown` refer to a peer's first and last connection.
 
 use std::collections::BTreeMap;
 
 use swimlet_protocol::{Identity, MemberKey, Role};
 
-/// Most connections of one peer: the settled one and its challenger.
+/// The established connection and one duplicate.
 const PER_PEER_MAX: usize = 2;
 
-/// What the pool must know of a connection.
-pub(crate) trait Wire: Clone {
-    /// Whether it is not closed, as far as we know.
+/// A connection as the pool sees it, so that tests can use a fake.
+pub(crate) trait PooledConnection: Clone {
+    /// Whether the connection is not known to be closed.
     fn is_open(&self) -> bool;
 }
 
 /// All connections by peer.
 #[derive(Debug)]
-pub(crate) struct Pool<W> {
+pub(crate) struct Pool<C> {
     own: MemberKey,
-    peers: BTreeMap<MemberKey, Peer<W>>,
+    peers: BTreeMap<MemberKey, Peer<C>>,
     peers_max: usize,
     next_id: u64,
 }
 
 /// One connection in the pool.
 #[derive(Clone, Debug)]
-pub(crate) struct Link<W> {
+pub(crate) struct Link<C> {
     pub(crate) id: LinkId,
-    pub(crate) wire: W,
+    pub(crate) connection: C,
     /// Whether we dialled it.
     pub(crate) dialled: bool,
 }
 
-/// Names a connection for as long as the process runs.
+/// Identifies a connection. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LinkId(pub(crate) u64);
 
-/// What came of a new connection.
+/// The result of adding a connection.
 #[derive(Debug)]
-pub(crate) enum Inserted<W> {
-    /// The peer's first.
+pub(crate) enum Inserted<C> {
+    /// This is the peer's only connection: emit `LinkUp`.
     Up(LinkId),
-    /// The peer's former one was closed already, which was not told yet: tell
-    /// that it is down, then that this one is up.
-    Again { id: LinkId, dead: W },
-    /// The peer has an open one: settle between the two. The pool let go of
-    /// `evicted`, a third one.
-    Doubled {
+    /// The previous connection is closed but was not reported yet: emit `LinkDown`, then `LinkUp`.
+    Replaced { id: LinkId, dead: C },
+    /// The peer already has an open connection, so the caller must resolve the duplicate. It must
+    /// also close `evicted`, a third connection that the pool has dropped.
+    Duplicate {
         id: LinkId,
-        older: Link<W>,
-        evicted: Option<W>,
+        older: Link<C>,
+        evicted: Option<C>,
     },
-    /// No place; nothing was kept.
+    /// The pool has no room, and did not keep the connection.
     Full,
 }
 
-/// What the end of a connection means.
+/// The result of removing a connection.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Removed {
-    /// The peer has none left: tell that its link is down.
+    /// It was the peer's last connection: emit `LinkDown`.
     Last,
-    /// Nothing to tell.
-    Silent,
+    /// The peer has another connection, or this one was already removed.
+    NoEvent,
 }
 
 #[derive(Debug)]
-struct Peer<W> {
+struct Peer<C> {
     identity: Identity,
-    /// In order of arrival, one or two.
-    links: Vec<Link<W>>,
+    /// One or two connections, oldest first.
+    links: Vec<Link<C>>,
 }
 
-impl<W: Wire> Pool<W> {
+impl<C: PooledConnection> Pool<C> {
     pub(crate) fn new(own: MemberKey, peers_max: usize) -> Self {
         Self {
             own,
@@ -86,7 +84,7 @@ impl<W: Wire> Pool<W> {
         }
     }
 
-    /// Peers with a link.
+    /// The number of peers with a link.
     pub(crate) fn len(&self) -> usize {
         self.peers.len()
     }
@@ -95,45 +93,62 @@ impl<W: Wire> Pool<W> {
         self.peers.len() >= self.peers_max
     }
 
-    /// The connection to send to `peer` over.
-    pub(crate) fn current(&self, peer: MemberKey) -> Option<&W> {
-        self.peers.get(&peer)?.current().map(|link| &link.wire)
+    /// The connection for sending to `peer`: its newest open one.
+    pub(crate) fn current(&self, peer: MemberKey) -> Option<&C> {
+        self.peers
+            .get(&peer)?
+            .current()
+            .map(|link| &link.connection)
     }
 
     /// The connections to all peers of that role.
-    pub(crate) fn linked(&self, role: Role) -> Vec<W> {
+    pub(crate) fn with_role(&self, role: Role) -> Vec<C> {
         let peers = self.peers.values();
         let peers = peers.filter(|peer| peer.identity.role == role);
-        let links = peers.filter_map(|peer| Some(peer.current()?.wire.clone()));
+        let links = peers.filter_map(|peer| Some(peer.current()?.connection.clone()));
         links.collect()
     }
 
-    /// The connections to so many peers at most.
-    pub(crate) fn some(&self, max: usize) -> Vec<W> {
+    /// The current connections of at most `max` peers.
+    pub(crate) fn sample(&self, max: usize) -> Vec<C> {
         let peers = self.peers.values().take(max);
-        let links = peers.filter_map(|peer| Some(peer.current()?.wire.clone()));
+        let links = peers.filter_map(|peer| Some(peer.current()?.connection.clone()));
         links.collect()
     }
 
     /// Every peer with its current connection.
-    pub(crate) fn links(&self) -> Vec<(Identity, Link<W>)> {
-        let link = |peer: &Peer<W>| Some((peer.identity.clone(), peer.current()?.clone()));
+    pub(crate) fn links(&self) -> Vec<(Identity, Link<C>)> {
+        let link = |peer: &Peer<C>| Some((peer.identity.clone(), peer.current()?.clone()));
         self.peers.values().filter_map(link).collect()
     }
 
     /// Every connection of `peer`.
-    pub(crate) fn all(&self, peer: MemberKey) -> Vec<W> {
+    pub(crate) fn all(&self, peer: MemberKey) -> Vec<C> {
         self.peers
             .get(&peer)
-            .map(|peer| peer.links.iter().map(|link| link.wire.clone()).collect())
+            .map(|peer| {
+                peer.links
+                    .iter()
+                    .map(|link| link.connection.clone())
+                    .collect()
+            })
             .unwrap_or_default()
     }
 
-    pub(crate) fn insert(&mut self, identity: &Identity, wire: W, dialled: bool) -> Inserted<W> {
+    pub(crate) fn insert(
+        &mut self,
+        identity: &Identity,
+        connection: C,
+        dialled: bool,
+    ) -> Inserted<C> {
         let key = identity.key();
         let full = self.is_full();
         let id = LinkId(self.next_id);
-        let link = Link { id, wire, dialled };
+        let link = Link {
+            id,
+            connection,
+            dialled,
+        };
         let Some(peer) = self.peers.get_mut(&key) else {
             if full {
                 return Inserted::Full;
@@ -146,31 +161,30 @@ impl<W: Wire> Pool<W> {
             self.peers.insert(key, peer);
             return Inserted::Up(id);
         };
-        // Two names with one key: the later one finds no place.
+        // Two identities hash to the same key: reject the later one.
         if peer.identity != *identity {
             return Inserted::Full;
         }
         self.next_id += 1;
         let Some(older) = peer.current().cloned() else {
-            let dead = peer.links.pop().map(|link| link.wire);
+            let dead = peer.links.pop().map(|link| link.connection);
             peer.links = vec![link];
             return match dead {
-                Some(dead) => Inserted::Again { id, dead },
+                Some(dead) => Inserted::Replaced { id, dead },
                 None => Inserted::Up(id),
             };
         };
         let evicted = (peer.links.len() >= PER_PEER_MAX)
             .then(|| peer.links.iter().position(|other| other.id != older.id))
             .flatten()
-            .map(|index| peer.links.remove(index).wire);
+            .map(|index| peer.links.remove(index).connection);
         peer.links.push(link);
-        Inserted::Doubled { id, older, evicted }
+        Inserted::Duplicate { id, older, evicted }
     }
 
-    /// Forgets a connection that ended.
     pub(crate) fn remove(&mut self, key: MemberKey, id: LinkId) -> Removed {
         let Some(peer) = self.peers.get_mut(&key) else {
-            return Removed::Silent;
+            return Removed::NoEvent;
         };
         let before = peer.links.len();
         peer.links.retain(|link| link.id != id);
@@ -178,46 +192,49 @@ impl<W: Wire> Pool<W> {
             self.peers.remove(&key);
             return Removed::Last;
         }
-        Removed::Silent
+        Removed::NoEvent
     }
 
-    /// Chooses between two connections of a peer; the loser is to be closed.
+    /// Removes one of two open connections to a peer, and returns it for the caller to close.
     ///
-    /// `older_lives`: whether the older one brought a packet since the newer came.
-    /// Both sides choose alike: of two live ones they keep the one that the member
-    /// with the smaller key dialled, or the newer one if one side dialled both.
-    pub(crate) fn settle(
+    /// `older_is_alive` says whether the older connection has received a packet since the newer one
+    /// was added. If both are alive, both sides make the same choice: they keep the one dialled by
+    /// the member with the smaller key, or the newer one if the same side dialled both.
+    pub(crate) fn resolve_duplicate(
         &mut self,
         key: MemberKey,
         older: LinkId,
         newer: LinkId,
-        older_lives: bool,
-    ) -> Option<W> {
+        older_is_alive: bool,
+    ) -> Option<C> {
         let own = self.own;
         let peer = self.peers.get_mut(&key)?;
-        let dialled_by = |link: &Link<W>| if link.dialled { own } else { key };
+        let dialled_by = |link: &Link<C>| if link.dialled { own } else { key };
         let find = |id| {
             peer.links
                 .iter()
-                .position(|link| link.id == id && link.wire.is_open())
+                .position(|link| link.id == id && link.connection.is_open())
         };
         let (older, newer) = (find(older)?, find(newer)?);
         let (by_older, by_newer) = (
             dialled_by(peer.links.get(older)?),
             dialled_by(peer.links.get(newer)?),
         );
-        let loser = if older_lives && by_older < by_newer {
+        let loser = if older_is_alive && by_older < by_newer {
             newer
         } else {
             older
         };
-        Some(peer.links.remove(loser).wire)
+        Some(peer.links.remove(loser).connection)
     }
 }
 
-impl<W: Wire> Peer<W> {
-    fn current(&self) -> Option<&Link<W>> {
-        self.links.iter().rev().find(|link| link.wire.is_open())
+impl<C: PooledConnection> Peer<C> {
+    fn current(&self) -> Option<&Link<C>> {
+        self.links
+            .iter()
+            .rev()
+            .find(|link| link.connection.is_open())
     }
 }
 

@@ -1,9 +1,10 @@
-//! Certificates that are worth nothing any more, because their Node is gone.
+//! Revokes the certificates of deleted Nodes.
 //!
-//! An enrolled certificate names the UID of its Node. Aggregators watch the Nodes and say which are
-//! gone; every other member asks one of them, once a minute. Whoever does not know refuses nobody.
+//! An enrolled certificate contains the UID of its Node. Aggregators watch Nodes and record
+//! deletions, and every other member fetches that list from one of them once a minute. Revocation
+//! fails open: a member without the list rejects no certificate.
 
-mod known;
+mod list;
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,10 +17,11 @@ use tokio::time::sleep;
 
 use crate::ca;
 use crate::lock::lock;
-use known::Known;
+use list::RevocationList;
 
-/// Between two looks of one link: thousands of Nodes may go at once, and thousands of links look.
-const LOOK_PAUSE: Duration = Duration::from_secs(1);
+/// The delay before a link checks a changed list. It batches changes, because thousands of Nodes
+/// may be deleted at once and thousands of links check.
+const RECHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// The revocation list: the deleted Nodes whose certificates are rejected. Clones share their
 /// state.
@@ -31,9 +33,9 @@ pub struct Revocations(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    known: Mutex<Known>,
+    list: Mutex<RevocationList>,
     changed: watch::Sender<()>,
-    /// Whether an aggregator has learnt what the others know, so that its word is complete.
+    /// Whether this aggregator has caught up with the others, and so may serve its list.
     complete: AtomicBool,
 }
 
@@ -41,12 +43,12 @@ impl Revocations {
     /// Records that the Node with this UID exists, so its certificates are valid whatever other
     /// aggregators report.
     pub fn is_there(&self, uid: &str) {
-        lock(&self.0.known).is_there(UidHash::of(uid));
+        lock(&self.0.list).record_present(UidHash::of(uid));
     }
 
     /// Records that the Node with this UID was deleted, which revokes its certificates.
     pub fn revoke(&self, uid: &str) {
-        let is_new = lock(&self.0.known).revoke(UidHash::of(uid), this_hour());
+        let is_new = lock(&self.0.list).revoke(UidHash::of(uid), current_hour());
         if is_new {
             self.0.changed.send_replace(());
         }
@@ -54,62 +56,63 @@ impl Revocations {
 
     /// Records that the Node with this UID is no longer listed, although no deletion was observed.
     pub fn lost_sight(&self, uid: &str) {
-        lock(&self.0.known).lost_sight(UidHash::of(uid));
+        lock(&self.0.list).forget_present(UidHash::of(uid));
     }
 
     /// Returns the number of revoked Nodes.
     #[must_use]
     pub fn count(&self) -> usize {
-        lock(&self.0.known).len()
+        lock(&self.0.list).len()
     }
 
     /// Returns the number of revocations that were dropped early because the list was full.
     #[must_use]
     pub fn dropped(&self) -> u64 {
-        lock(&self.0.known).dropped()
+        lock(&self.0.list).dropped()
     }
 
-    pub(crate) fn includes(&self, uid: UidHash) -> bool {
-        lock(&self.0.known).includes(uid)
+    pub(crate) fn is_revoked(&self, uid: UidHash) -> bool {
+        lock(&self.0.list).is_revoked(uid)
     }
 
-    /// Returns when the certificate with this UID is worth nothing; never for one without.
-    pub(crate) async fn revoked(&self, uid: Option<UidHash>) {
+    /// Completes when `uid` is revoked, and never for `None`.
+    pub(crate) async fn wait_until_revoked(&self, uid: Option<UidHash>) {
         let Some(uid) = uid else {
             return pending().await;
         };
         let mut changes = self.0.changed.subscribe();
-        while !self.includes(uid) {
+        while !self.is_revoked(uid) {
             if changes.changed().await.is_err() {
                 return pending().await;
             }
-            sleep(LOOK_PAUSE).await;
+            sleep(RECHECK_DELAY).await;
             changes.mark_unchanged();
         }
     }
 
     pub(crate) fn digests(&self) -> Vec<HourDigest> {
-        lock(&self.0.known).digests()
+        lock(&self.0.list).digests()
     }
 
-    pub(crate) fn differing(&self, theirs: &[HourDigest]) -> Vec<RevokedHour> {
-        lock(&self.0.known).differing(theirs)
+    pub(crate) fn differing_hours(&self, peer_digests: &[HourDigest]) -> Vec<RevokedHour> {
+        lock(&self.0.list).differing_hours(peer_digests)
     }
 
-    /// Takes an aggregator's word: as one of them beside one's own, as an agent for all there is.
-    pub(crate) fn take(&self, hour: RevokedHour, as_aggregator: bool) {
-        let mut known = lock(&self.0.known);
+    /// Applies one hour of an aggregator's list. Another aggregator merges it with its own entries;
+    /// an agent replaces them.
+    pub(crate) fn apply(&self, hour: RevokedHour, as_aggregator: bool) {
+        let mut list = lock(&self.0.list);
         if as_aggregator {
-            known.merge(hour, this_hour());
+            list.merge(hour, current_hour());
         } else {
-            known.replace(hour);
+            list.replace(hour);
         }
-        drop(known);
+        drop(list);
         self.0.changed.send_replace(());
     }
 
-    pub(crate) fn forget_old(&self) {
-        lock(&self.0.known).forget_old(this_hour());
+    pub(crate) fn remove_expired(&self) {
+        lock(&self.0.list).remove_expired(current_hour());
     }
 
     pub(crate) fn is_complete(&self) -> bool {
@@ -121,8 +124,8 @@ impl Revocations {
     }
 }
 
-/// Hours since 1970.
-fn this_hour() -> u32 {
+/// Hours since the Unix epoch.
+fn current_hour() -> u32 {
     let since = ca::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u32::try_from(since.as_secs() / 3_600).unwrap_or(u32::MAX)
 }

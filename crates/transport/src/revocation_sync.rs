@@ -9,10 +9,10 @@ use swimlet_protocol::{Bounded, Role, StreamMessage};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::shared::Shared;
-use crate::stream::{SyncError, broke, read, write};
+use crate::stream::{SyncError, read, stream_failed, write};
 
-/// Most hours in one answer: all of ours and all of theirs.
-const ANSWERS_MAX: usize = 2 * REVOKED_HOURS_MAX;
+/// The maximum number of hours in a response: all of the requester's and all of the responder's.
+const RESPONSE_HOURS_MAX: usize = 2 * REVOKED_HOURS_MAX;
 
 /// Fetches the list periodically until the transport stops.
 pub(crate) async fn keep_current(shared: Arc<Shared>) {
@@ -23,25 +23,26 @@ pub(crate) async fn keep_current(shared: Arc<Shared>) {
 }
 
 async fn fetch_periodically(shared: &Shared) {
-    let begun = Instant::now();
+    let started = Instant::now();
     let interval = shared.config.revocation_interval;
     let revocations = &shared.config.revocations;
     loop {
-        let learnt = learn(shared).await;
-        // All aggregators may be new, or there is but one.
-        if learnt || begun.elapsed() >= interval / 2 {
+        let fetched = fetch(shared).await;
+        // Stop waiting eventually: all aggregators may have just started, or this may be the only
+        // one.
+        if fetched || started.elapsed() >= interval / 2 {
             revocations.set_complete();
         }
         if shared.config.identity.role == Role::Aggregator {
-            revocations.forget_old();
+            revocations.remove_expired();
         }
-        sleep(pause(interval, learnt, shared.own.0)).await;
+        sleep(next_delay(interval, fetched, shared.own.0)).await;
     }
 }
 
 /// The delay until the next fetch, spread out among members that started together.
-fn pause(interval: Duration, learnt: bool, key: u64) -> Duration {
-    if learnt {
+fn next_delay(interval: Duration, fetched: bool, key: u64) -> Duration {
+    if fetched {
         interval.mul_f64(0.5 + key as f64 / u64::MAX as f64)
     } else {
         interval / 15
@@ -50,33 +51,33 @@ fn pause(interval: Duration, learnt: bool, key: u64) -> Duration {
 
 /// Fetches from linked aggregators: an agent from one, an aggregator from all. Returns whether any
 /// answered.
-async fn learn(shared: &Shared) -> bool {
+async fn fetch(shared: &Shared) -> bool {
     let is_agent = shared.config.identity.role == Role::Agent;
-    let aggregators = shared.pool().linked(Role::Aggregator);
-    let mut learnt = false;
+    let aggregators = shared.pool().with_role(Role::Aggregator);
+    let mut fetched = false;
     for connection in aggregators {
-        let asked = timeout(shared.config.sync_timeout, ask(shared, &connection)).await;
-        match asked.unwrap_or(Err(SyncError::Timeout)) {
-            Ok(()) => learnt = true,
+        let result = timeout(shared.config.sync_timeout, fetch_from(shared, &connection)).await;
+        match result.unwrap_or(Err(SyncError::Timeout)) {
+            Ok(()) => fetched = true,
             Err(error) => tracing::debug!(%error, "cannot fetch revocations from an aggregator"),
         }
-        if learnt && is_agent {
+        if fetched && is_agent {
             break;
         }
     }
-    learnt
+    fetched
 }
 
-async fn ask(shared: &Shared, aggregator: &Connection) -> Result<(), SyncError> {
+async fn fetch_from(shared: &Shared, aggregator: &Connection) -> Result<(), SyncError> {
     let revocations = &shared.config.revocations;
     let is_aggregator = shared.config.identity.role == Role::Aggregator;
-    let known = Bounded::fill(&mut revocations.digests().into_iter());
-    let (mut send, mut receive) = aggregator.open_bi().await.map_err(broke)?;
-    write(&mut send, &StreamMessage::RevokedRequest(known)).await?;
-    send.finish().map_err(broke)?;
-    for _ in 0..=ANSWERS_MAX {
+    let digests = Bounded::fill(&mut revocations.digests().into_iter());
+    let (mut send, mut receive) = aggregator.open_bi().await.map_err(stream_failed)?;
+    write(&mut send, &StreamMessage::RevokedRequest(digests)).await?;
+    send.finish().map_err(stream_failed)?;
+    for _ in 0..=RESPONSE_HOURS_MAX {
         match read(&mut receive).await? {
-            StreamMessage::Revoked(Some(hour)) => revocations.take(hour, is_aggregator),
+            StreamMessage::Revoked(Some(hour)) => revocations.apply(hour, is_aggregator),
             StreamMessage::Revoked(None) => return Ok(()),
             _ => {
                 return Err(SyncError::Protocol(
@@ -91,9 +92,9 @@ async fn ask(shared: &Shared, aggregator: &Connection) -> Result<(), SyncError> 
 }
 
 /// Serves a member's request for the list.
-pub(crate) async fn answer(
+pub(crate) async fn respond(
     shared: &Shared,
-    theirs: &[HourDigest],
+    peer_digests: &[HourDigest],
     mut send: SendStream,
 ) -> Result<(), SyncError> {
     if shared.config.identity.role != Role::Aggregator {
@@ -104,12 +105,12 @@ pub(crate) async fn answer(
     let revocations = &shared.config.revocations;
     // A new aggregator's list is incomplete. An empty stream makes the member try another one.
     if revocations.is_complete() {
-        for hour in revocations.differing(theirs) {
+        for hour in revocations.differing_hours(peer_digests) {
             write(&mut send, &StreamMessage::Revoked(Some(hour))).await?;
         }
         write(&mut send, &StreamMessage::Revoked(None)).await?;
     }
-    send.finish().map_err(broke)?;
-    send.stopped().await.map_err(broke)?;
+    send.finish().map_err(stream_failed)?;
+    send.stopped().await.map_err(stream_failed)?;
     Ok(())
 }

@@ -36,7 +36,7 @@ pub(crate) struct EndpointRuntime {
 
 impl EndpointRuntime {
     /// Aborts the endpoint and its links.
-    pub(crate) fn end(&self) {
+    pub(crate) fn abort_all(&self) {
         lock(&self.drivers).abort_all();
     }
 }

@@ -1,4 +1,4 @@
-//! What all tasks of one transport share.
+//! The state that all tasks of one transport share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,10 +16,10 @@ use tokio_util::task::TaskTracker;
 use crate::admission::Admission;
 use crate::config::Config;
 use crate::credentials::Store;
-use crate::endpoint::Bound;
+use crate::endpoint::BoundEndpoint;
 use crate::event::Event;
 use crate::lock::lock;
-use crate::pool::{Pool, Wire};
+use crate::pool::{Pool, PooledConnection};
 use crate::stats::Counters;
 
 /// Shared by the handle and its tasks.
@@ -29,8 +29,8 @@ pub(crate) struct Shared {
     pub(crate) store: Store,
     pub(crate) transport: Arc<TransportConfig>,
     pub(crate) server: ServerConfig,
-    pub(crate) endpoints: Vec<Bound>,
-    /// Of `endpoints`, in their order.
+    pub(crate) endpoints: Vec<BoundEndpoint>,
+    /// The local addresses of `endpoints`, in the same order.
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) events: mpsc::Sender<Event>,
     /// Receives datagrams undecoded, in place of frame events.
@@ -38,23 +38,23 @@ pub(crate) struct Shared {
     pub(crate) counters: Arc<Counters>,
     pub(crate) pool: Mutex<Pool<Connection>>,
     pub(crate) admission: Admission,
-    /// Members that a dial is under way to; bounded by `dial_queue`.
+    /// The peers with a queued or running dial; bounded by `dial_queue`.
     pub(crate) dialling: Mutex<BTreeSet<MemberKey>>,
-    /// Places for dials, waiting or under way.
+    /// Limits dials that are queued or running.
     pub(crate) dial_queue: Arc<Semaphore>,
-    /// Places for dials under way.
+    /// Limits running dials.
     pub(crate) dials: Semaphore,
-    /// Places for syncs that we ask.
-    pub(crate) asking: Arc<Semaphore>,
-    /// Places for syncs that we answer.
-    pub(crate) answering: Arc<Semaphore>,
-    /// Places for enrolments.
+    /// Limits the syncs that this member requests.
+    pub(crate) outgoing_syncs: Arc<Semaphore>,
+    /// Limits the syncs that this member serves.
+    pub(crate) incoming_syncs: Arc<Semaphore>,
+    /// Limits concurrent enrolments.
     pub(crate) enrolling: Admission,
-    /// Syncs that wait for the owner's reply; bounded by `answering`.
+    /// Syncs that wait for the owner's reply; bounded by `incoming_syncs`.
     pub(crate) replies: Mutex<BTreeMap<u64, oneshot::Sender<Vec<SyncPart>>>>,
     pub(crate) next_token: AtomicU64,
-    /// Whether an aggregator refused our certificate because its Node is gone.
-    pub(crate) disowned: AtomicBool,
+    /// Whether an aggregator rejected our certificate because its Node was deleted.
+    pub(crate) certificate_revoked: AtomicBool,
     pub(crate) cancel: CancellationToken,
     pub(crate) tasks: TaskTracker,
 }
@@ -64,30 +64,30 @@ impl Shared {
         lock(&self.pool)
     }
 
-    /// Queues an event that may be dropped when the owner is slow: a frame, or
-    /// word of a stranger. The last places of the queue are not theirs.
-    pub(crate) fn offer(&self, event: Event) -> bool {
+    /// Queues a frame or a rejection, which may be dropped if the owner is slow. These events never
+    /// use the last eighth of the queue. Returns whether the event was queued.
+    pub(crate) fn emit_lossy(&self, event: Event) -> bool {
         let reserved = self.config.events_max / 8;
         self.events.capacity() > reserved && self.events.try_send(event).is_ok()
     }
 
-    /// Tells of a stranger that was turned away, if there is room.
-    pub(crate) fn refused(&self, remote: SocketAddr, reason: crate::event::RefusedReason) {
+    /// Logs a rejected peer, and reports it if the queue has room.
+    pub(crate) fn report_refusal(&self, remote: SocketAddr, reason: crate::event::RefusedReason) {
         tracing::debug!(%remote, %reason, "rejected a connection");
-        if !self.offer(Event::Refused { remote, reason }) {
+        if !self.emit_lossy(Event::Refused { remote, reason }) {
             self.counters.events_dropped_queue_full.inc();
         }
     }
 
-    /// Queues an event that must not be lost, waiting for a place.
-    pub(crate) async fn tell(&self, event: Event) {
+    /// Queues an event that must not be lost, and waits for capacity if necessary.
+    pub(crate) async fn emit(&self, event: Event) {
         if self.events.send(event).await.is_err() {
             self.cancel.cancel();
         }
     }
 
     /// The endpoint for addresses of the family of `remote`.
-    pub(crate) fn endpoint_for(&self, remote: SocketAddr) -> Option<&Bound> {
+    pub(crate) fn endpoint_for(&self, remote: SocketAddr) -> Option<&BoundEndpoint> {
         self.endpoints
             .iter()
             .find(|bound| bound.address.is_ipv6() == remote.is_ipv6())
@@ -100,7 +100,7 @@ impl Shared {
     }
 }
 
-impl Wire for Connection {
+impl PooledConnection for Connection {
     fn is_open(&self) -> bool {
         self.close_reason().is_none()
     }

@@ -15,55 +15,52 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use crate::lock::lock;
 use crate::stats::Counters;
 
-/// Largest UDP payload of a member in bytes: the smallest path MTU of QUIC
-/// (RFC 9000, §14), because MTU discovery is off on both sides.
+/// The largest UDP payload that a member sends. MTU discovery is off on both sides, so this is
+/// QUIC's minimum (RFC 9000, §14).
 pub(crate) const UDP_PAYLOAD_MAX: usize = 1_200;
-/// Smallest QUIC packet that an endpoint may have to look at: a stateless reset
-/// (RFC 9000, §10.3).
+/// The size of the smallest valid QUIC packet, a stateless reset (RFC 9000, §10.3).
 const UDP_PAYLOAD_MIN: usize = 21;
 /// The bit that every QUIC v1 packet has set (RFC 9000, §17.2 and §17.3); the
 /// extension that would clear it (RFC 9287) is off.
 const FIXED_BIT: u8 = 0x40;
-/// Largest burst that the kernel hands over at once (UDP GRO).
-const BURST_BYTES_MAX: usize = 65_536;
+/// The maximum size of a batch of datagrams that UDP generic receive offload (GRO) coalesces.
+const GRO_BATCH_BYTES_MAX: usize = 65_536;
 
-/// Bursts received at once. One place that stays free tells that nothing more is there.
-const BURSTS_AT_ONCE: usize = 2;
+/// The number of GRO batches per system call. An unused buffer shows that the socket is drained.
+const GRO_BATCHES_PER_RECV: usize = 2;
 
 thread_local! {
-    /// Where bursts are received, before they are taken apart.
-    static BURSTS: RefCell<[Vec<u8>; BURSTS_AT_ONCE]> =
-        RefCell::new(std::array::from_fn(|_| vec![0; BURST_BYTES_MAX]));
+    /// Receive buffers for GRO batches, shared by all sockets on this thread.
+    static GRO_BUFFERS: RefCell<[Vec<u8>; GRO_BATCHES_PER_RECV]> =
+        RefCell::new(std::array::from_fn(|_| vec![0; GRO_BATCH_BYTES_MAX]));
 }
 
-/// Wraps a socket so that QUIC sees single datagrams of a member's size.
+/// Wraps a socket so that quinn receives single datagrams of at most [`UDP_PAYLOAD_MAX`] bytes.
 ///
-/// quinn sizes each endpoint's buffer by what the socket says it may receive at
-/// once, which with the kernel's receive offload is 64 times what we need: 2 MB
-/// or more. This socket says one segment, receives bursts into buffers of the
-/// thread, and hands them on one by one. Without that last step a burst that the
-/// network card had merged would be cut off, since quinn's socket switches
-/// receive offload on whatever is said here.
-pub(crate) struct LeanSocket {
+/// quinn sizes an endpoint's receive buffer by the socket's maximum segment count. With GRO that is
+/// 64, which takes 2 MB or more. This socket reports one segment, receives GRO batches into
+/// thread-local buffers, and returns their datagrams one by one. It must split them itself because
+/// quinn's socket always enables GRO, and a coalesced batch would otherwise be truncated.
+pub(crate) struct SegmentingSocket {
     inner: Arc<dyn AsyncUdpSocket>,
     counters: Arc<Counters>,
-    /// Datagrams of bursts that found no buffer. At most the 64 segments of each
-    /// burst (the kernel's `UDP_GRO_CNT_MAX`), since nothing is received before
-    /// it is empty again.
-    surplus: Mutex<VecDeque<(RecvMeta, Vec<u8>)>>,
+    /// Datagrams that did not fit in the caller's buffers. It holds at most 64 per batch (the
+    /// kernel's `UDP_GRO_CNT_MAX`), because the socket is not read until this is empty.
+    overflow: Mutex<VecDeque<(RecvMeta, Vec<u8>)>>,
 }
 
-impl LeanSocket {
+impl SegmentingSocket {
     pub(crate) fn new(inner: Arc<dyn AsyncUdpSocket>, counters: Arc<Counters>) -> Self {
         Self {
             inner,
             counters,
-            surplus: Mutex::default(),
+            overflow: Mutex::default(),
         }
     }
 
-    /// Whether a member can have sent this; counts what it refuses.
-    fn admits(&self, datagram: &[u8]) -> bool {
+    /// Whether the size and the fixed bit are valid for a member's packet. Counts the rejected
+    /// ones.
+    fn is_acceptable(&self, datagram: &[u8]) -> bool {
         if datagram.len() > UDP_PAYLOAD_MAX {
             self.counters.udp_oversized.inc();
             return false;
@@ -76,19 +73,20 @@ impl LeanSocket {
         true
     }
 
-    /// Takes a burst apart into `bufs`, and the rest into `surplus`.
+    /// Splits a batch into `bufs`, and queues the rest in `overflow`. Returns the number of buffers
+    /// filled.
     fn split(
         &self,
-        burst: &[u8],
+        batch: &[u8],
         from: &RecvMeta,
-        surplus: &mut VecDeque<(RecvMeta, Vec<u8>)>,
+        overflow: &mut VecDeque<(RecvMeta, Vec<u8>)>,
         bufs: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
     ) -> usize {
         let mut slots = bufs.iter_mut().zip(metas.iter_mut());
         let mut filled = 0;
-        for datagram in burst.chunks(from.stride.max(1)) {
-            if !self.admits(datagram) {
+        for datagram in batch.chunks(from.stride.max(1)) {
+            if !self.is_acceptable(datagram) {
                 continue;
             }
             let meta = RecvMeta {
@@ -101,14 +99,14 @@ impl LeanSocket {
                     fill(buf, slot, meta, datagram);
                     filled += 1;
                 }
-                None => surplus.push_back((meta, datagram.to_vec())),
+                None => overflow.push_back((meta, datagram.to_vec())),
             }
         }
         filled
     }
 }
 
-impl AsyncUdpSocket for LeanSocket {
+impl AsyncUdpSocket for SegmentingSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         self.inner.clone().create_io_poller()
     }
@@ -116,9 +114,12 @@ impl AsyncUdpSocket for LeanSocket {
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         self.inner.try_send(transmit)?;
         let bytes = transmit.contents.len();
-        // Several datagrams may be handed over at once, all of one size but the last.
-        let each = transmit.segment_size.unwrap_or(bytes).max(1);
-        self.counters.udp_sent.add(bytes.div_ceil(each) as u64);
+        // With segmentation offload (GSO), one transmit holds several datagrams, all but the last
+        // of equal size.
+        let segment_size = transmit.segment_size.unwrap_or(bytes).max(1);
+        self.counters
+            .udp_sent
+            .add(bytes.div_ceil(segment_size) as u64);
         self.counters.udp_sent_bytes.add(bytes as u64);
         Ok(())
     }
@@ -129,10 +130,10 @@ impl AsyncUdpSocket for LeanSocket {
         bufs: &mut [IoSliceMut<'_>],
         metas: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let mut surplus = lock(&self.surplus);
+        let mut overflow = lock(&self.overflow);
         let mut filled = 0;
         for (buf, slot) in bufs.iter_mut().zip(metas.iter_mut()) {
-            let Some((meta, datagram)) = surplus.pop_front() else {
+            let Some((meta, datagram)) = overflow.pop_front() else {
                 break;
             };
             fill(buf, slot, meta, &datagram);
@@ -141,16 +142,16 @@ impl AsyncUdpSocket for LeanSocket {
         if filled > 0 {
             return Poll::Ready(Ok(filled));
         }
-        BURSTS.with_borrow_mut(|bursts| {
+        GRO_BUFFERS.with_borrow_mut(|batches| {
             loop {
-                let mut from = [RecvMeta::default(); BURSTS_AT_ONCE];
-                let mut places = bursts.each_mut().map(|burst| IoSliceMut::new(burst));
-                let received = ready!(self.inner.poll_recv(cx, &mut places, &mut from))?;
+                let mut from = [RecvMeta::default(); GRO_BATCHES_PER_RECV];
+                let mut slices = batches.each_mut().map(|batch| IoSliceMut::new(batch));
+                let received = ready!(self.inner.poll_recv(cx, &mut slices, &mut from))?;
                 let mut filled = 0;
-                for (burst, from) in bursts.iter().zip(&from).take(received) {
-                    let burst = burst.get(..from.len).unwrap_or_default();
+                for (batch, from) in batches.iter().zip(&from).take(received) {
+                    let batch = batch.get(..from.len).unwrap_or_default();
                     let (bufs, metas) = (&mut bufs[filled..], &mut metas[filled..]);
-                    filled += self.split(burst, from, &mut surplus, bufs, metas);
+                    filled += self.split(batch, from, &mut overflow, bufs, metas);
                 }
                 if filled > 0 {
                     return Poll::Ready(Ok(filled));
@@ -168,16 +169,16 @@ impl AsyncUdpSocket for LeanSocket {
     }
 }
 
-impl fmt::Debug for LeanSocket {
+impl fmt::Debug for SegmentingSocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LeanSocket")
+        f.debug_struct("SegmentingSocket")
             .field("inner", &self.inner)
             .finish_non_exhaustive()
     }
 }
 
-/// `datagram` has at most [`UDP_PAYLOAD_MAX`] bytes and quinn's buffers at least
-/// that, as the endpoint is configured; a smaller one would cut it off.
+/// Copies a datagram into a receive buffer. It is never truncated: it has at most
+/// [`UDP_PAYLOAD_MAX`] bytes, and the endpoint's buffers are configured to be at least that large.
 pub(crate) fn fill(buf: &mut IoSliceMut<'_>, slot: &mut RecvMeta, meta: RecvMeta, datagram: &[u8]) {
     let len = datagram.len().min(buf.len());
     if let (Some(to), Some(from)) = (buf.get_mut(..len), datagram.get(..len)) {

@@ -1,16 +1,16 @@
-//! Counters of everything that is dropped, refused or bounded.
+//! Counters of traffic, drops, rejections and exceeded limits.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 macro_rules! counters {
     ($($(#[$doc:meta])+ $name:ident,)+) => {
-        /// A snapshot of the counters, all since the start.
+        /// A snapshot of the counters, which are cumulative since the transport started.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
         pub struct Stats {
             $($(#[$doc])+ pub $name: u64,)+
         }
 
-        /// The counters themselves.
+        /// The live counters behind [`Stats`].
         #[derive(Debug, Default)]
         pub(crate) struct Counters {
             $(pub(crate) $name: Counter,)+
@@ -31,7 +31,6 @@ macro_rules! counters {
     };
 }
 
-/// One counter.
 #[derive(Debug, Default)]
 pub(crate) struct Counter(AtomicU64);
 
@@ -48,37 +47,37 @@ counters! {
     frames_received,
     /// Frames received and dropped, because the event queue was full.
     frames_dropped_queue_full,
-    /// Datagrams of a link that are no frame.
+    /// Received datagrams that could not be decoded as a frame.
     frames_malformed,
-    /// Datagrams of a link that only another release knows.
+    /// Received datagrams with an unknown wire version or frame type.
     frames_other_version,
     /// UDP datagrams sent.
     udp_sent,
     /// UDP payload bytes sent, excluding the IP and UDP headers (28 bytes for IPv4, 48 for IPv6).
     udp_sent_bytes,
-    /// UDP payloads that are no QUIC packet.
+    /// UDP payloads dropped because they are not QUIC packets.
     udp_garbage,
-    /// UDP payloads longer than any member sends.
+    /// UDP payloads dropped because they are larger than any member sends.
     udp_oversized,
-    /// Incoming handshakes that were begun.
+    /// Incoming handshakes that were admitted.
     handshakes_accepted,
-    /// Incoming handshakes sent back to prove their address.
+    /// Incoming handshakes answered with a QUIC Retry to validate their address.
     handshakes_retried,
-    /// Incoming handshakes refused: all places taken.
+    /// Incoming handshakes refused at the total or per-address limit.
     handshakes_refused,
-    /// Incoming handshakes ignored: all places taken and the address unproven.
+    /// Incoming handshakes from unvalidated addresses that were ignored at the total limit.
     handshakes_ignored,
-    /// Incoming handshakes given up after the timeout.
+    /// Incoming handshakes that timed out.
     handshakes_stalled,
-    /// Incoming handshakes that failed, by a refused certificate or otherwise.
+    /// Incoming handshakes that failed, including those with a rejected certificate.
     handshakes_failed,
-    /// Dials begun.
+    /// Dials started.
     dials,
     /// Dials that failed at every address.
     dials_failed,
-    /// Dials refused because too many were waiting.
+    /// Dials rejected because the dial queue was full.
     dials_queue_full,
-    /// Dials that a busy peer put off, and that were tried again.
+    /// Dial attempts that a busy peer refused, and that were retried.
     dials_put_off,
     /// Events about rejected peers or dials over the limit, dropped because the queue was full.
     events_dropped_queue_full,
@@ -92,7 +91,7 @@ counters! {
     links_doubled,
     /// Duplicate connections that were resolved, by closing one or because one ended.
     links_settled,
-    /// Second connections of a peer that lives at another address too: two hosts share its name.
+    /// Duplicate connections from another IP address than the live one: two hosts share a name.
     links_of_namesakes,
     /// Links closed for malformed datagrams.
     links_closed_malformed,
@@ -102,9 +101,9 @@ counters! {
     syncs_failed,
     /// Syncs answered.
     syncs_answered,
-    /// Syncs not begun or answered, because too many were in flight.
+    /// Incoming and outgoing syncs dropped at the concurrency limit.
     syncs_over_limit,
-    /// Sync streams of peers that broke the rules or timed out.
+    /// Incoming sync streams that violated the protocol or timed out.
     syncs_bad,
     /// Enrolment requests answered with a certificate.
     enrolments_signed,
@@ -114,11 +113,11 @@ counters! {
     enrolments_over_limit,
     /// Enrolments that violated the protocol or timed out.
     enrolments_failed,
-    /// Handshakes, in and out, with the certificate of a deleted Node.
+    /// Incoming and outgoing handshakes in which the peer's certificate was revoked.
     handshakes_revoked,
     /// Links closed because the Node of their certificate was deleted.
     links_closed_revoked,
-    /// Credential files taken into use while running.
+    /// Reloads that switched to new credentials.
     credentials_reloaded,
     /// Reloads that found changed but unusable credential files.
     credentials_rejected,

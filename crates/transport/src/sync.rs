@@ -1,4 +1,4 @@
-//! State syncs over streams: one request, then the parts of its answer.
+//! State syncs over streams: one request, followed by a response in several parts.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,29 +14,29 @@ use crate::event::{Event, RefusedReason};
 use crate::lock::lock;
 use crate::revocation_sync;
 use crate::shared::Shared;
-use crate::stream::{SyncError, broke, read, write};
+use crate::stream::{SyncError, read, stream_failed, write};
 
-/// Most parts of one answer: 64 parts of 512 members are 32,768 members, twice
-/// what the membership is capped at.
+/// The maximum number of parts in a response. 64 parts of 512 members hold 32,768, more than the
+/// member table's limit.
 const PARTS_MAX: usize = 64;
 
-/// Asks `peer` for a sync and queues the parts of its answer as events.
-pub(crate) async fn ask(
+/// Requests a sync from `peer`, and queues each part of the response as an event.
+pub(crate) async fn request_sync(
     shared: &Arc<Shared>,
     peer: MemberKey,
     connection: Connection,
     request: SyncRequest,
 ) -> Result<(), SyncError> {
-    let Ok(_place) = shared.asking.try_acquire() else {
+    let Ok(_permit) = shared.outgoing_syncs.try_acquire() else {
         shared.counters.syncs_over_limit.inc();
         return Err(SyncError::TooMany);
     };
     shared.counters.syncs_asked.inc();
     let remote = connection.remote_address();
-    let asked = async {
-        let (mut send, mut receive) = connection.open_bi().await.map_err(broke)?;
+    let exchange = async {
+        let (mut send, mut receive) = connection.open_bi().await.map_err(stream_failed)?;
         write(&mut send, &StreamMessage::SyncRequest(request)).await?;
-        send.finish().map_err(broke)?;
+        send.finish().map_err(stream_failed)?;
         for _ in 0..PARTS_MAX {
             let StreamMessage::SyncPart(part) = read(&mut receive).await? else {
                 return Err(SyncError::Protocol(
@@ -44,7 +44,7 @@ pub(crate) async fn ask(
                 ));
             };
             let more = part.more;
-            shared.tell(Event::SyncAnswered { from: peer, part }).await;
+            shared.emit(Event::SyncAnswered { from: peer, part }).await;
             if !more {
                 return Ok(());
             }
@@ -52,7 +52,7 @@ pub(crate) async fn ask(
         Err(SyncError::Protocol(format!("more than {PARTS_MAX} parts")))
     };
     let outcome = tokio::select! {
-        outcome = timeout(shared.config.sync_timeout, asked) => outcome,
+        outcome = timeout(shared.config.sync_timeout, exchange) => outcome,
         () = shared.cancel.cancelled() => return Err(SyncError::Stream("stopping".to_owned())),
     };
     let outcome = outcome.unwrap_or(Err(SyncError::Timeout));
@@ -63,7 +63,7 @@ pub(crate) async fn ask(
     outcome
 }
 
-/// Serves a stream that a peer opened, in a task.
+/// Spawns a task that serves a stream opened by a peer.
 pub(crate) fn serve(
     shared: &Arc<Shared>,
     identity: &Identity,
@@ -71,8 +71,8 @@ pub(crate) fn serve(
     send: SendStream,
     receive: RecvStream,
 ) {
-    // Dropping the streams tells the peer at once.
-    let Ok(place) = shared.answering.clone().try_acquire_owned() else {
+    // Dropping the streams makes the peer's request fail immediately.
+    let Ok(permit) = shared.incoming_syncs.clone().try_acquire_owned() else {
         return shared.counters.syncs_over_limit.inc();
     };
     let (shared, identity, connection) = (shared.clone(), identity.clone(), connection.clone());
@@ -80,7 +80,7 @@ pub(crate) fn serve(
         let served = tokio::select! {
             served = timeout(
                 shared.config.sync_timeout,
-                answer(&shared, &identity, send, receive, place),
+                respond(&shared, &identity, send, receive, permit),
             ) => served.unwrap_or(Err(SyncError::Timeout)),
             () = shared.cancel.cancelled() => return,
         };
@@ -91,7 +91,7 @@ pub(crate) fn serve(
         tracing::debug!(peer = %identity, %error, "cannot respond to a state sync");
         if matches!(error, SyncError::Impersonation) {
             connection.close(code::PROTOCOL, b"spoke as another member");
-            shared.refused(
+            shared.report_refusal(
                 connection.remote_address(),
                 RefusedReason::Impersonation {
                     peer: Box::new(identity),
@@ -101,29 +101,29 @@ pub(crate) fn serve(
     });
 }
 
-/// A request that waits for the owner's reply; forgotten when dropped.
-struct Waiting<'a> {
+/// Removes a request from `Shared::replies` when dropped.
+struct PendingReply<'a> {
     shared: &'a Shared,
     token: u64,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for PendingReply<'_> {
     fn drop(&mut self) {
         lock(&self.shared.replies).remove(&self.token);
     }
 }
 
-async fn answer(
+async fn respond(
     shared: &Shared,
     identity: &Identity,
     mut send: SendStream,
     mut receive: RecvStream,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 ) -> Result<(), SyncError> {
     let request = match read(&mut receive).await? {
         StreamMessage::SyncRequest(request) => request,
-        StreamMessage::RevokedRequest(theirs) => {
-            return revocation_sync::answer(shared, &theirs, send).await;
+        StreamMessage::RevokedRequest(digests) => {
+            return revocation_sync::respond(shared, &digests, send).await;
         }
         _ => {
             return Err(SyncError::Protocol(
@@ -131,33 +131,34 @@ async fn answer(
             ));
         }
     };
-    // The certificate's name is the only one a member may speak under.
+    // A member may send only the record of the identity in its certificate.
     if !request.record.belongs_to(identity) {
         return Err(SyncError::Impersonation);
     }
     let token = shared.next_token.fetch_add(1, Ordering::Relaxed);
     let (reply, replied) = oneshot::channel();
     lock(&shared.replies).insert(token, reply);
-    let _waiting = Waiting { shared, token };
+    let _pending = PendingReply { shared, token };
     shared
-        .tell(Event::SyncRequested {
+        .emit(Event::SyncRequested {
             from: identity.clone(),
             token,
             request,
         })
         .await;
     let parts = replied.await.map_err(|_| SyncError::NoReply)?;
-    for part in closed_by_last(parts) {
+    for part in with_more_flags(parts) {
         write(&mut send, &StreamMessage::SyncPart(part)).await?;
     }
-    send.finish().map_err(broke)?;
-    // Until the peer has all of it: a link closed before would cut it off.
-    send.stopped().await.map_err(broke)?;
+    send.finish().map_err(stream_failed)?;
+    // Wait for the acknowledgement, because closing the link earlier would truncate the response.
+    send.stopped().await.map_err(stream_failed)?;
     Ok(())
 }
 
-/// The parts with `more` as it is: set on all but the last. No parts are one empty part.
-fn closed_by_last(mut parts: Vec<SyncPart>) -> Vec<SyncPart> {
+/// Truncates to `PARTS_MAX` and sets `more` on all parts but the last. An empty response becomes
+/// one empty part.
+fn with_more_flags(mut parts: Vec<SyncPart>) -> Vec<SyncPart> {
     parts.truncate(PARTS_MAX);
     if parts.is_empty() {
         parts.push(SyncPart {

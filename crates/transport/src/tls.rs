@@ -1,12 +1,12 @@
 //! Mutual TLS by member identity.
 //!
-//! Chains are verified by rustls' webpki against the cluster's CAs. What is ours
-//! is the name: exactly one URI SAN, which must be the SPIFFE ID of a member of
-//! our cluster, and of the expected one where we dial. DNS names mean nothing.
+//! rustls and webpki verify the chain against the cluster's CAs, and this module verifies the name.
+//! A certificate must have exactly one URI SAN: the SPIFFE ID of a member of this cluster and, for
+//! a dial, of the expected member. DNS names are ignored.
 //!
-//! There is no session resumption, because a resumed session skips the verifiers,
-//! so that a replaced CA or a changed name would go unnoticed for a ticket's life.
-//! It would save about 0.4 ms of CPU for a link that lives for days.
+//! Session resumption is disabled because it skips the verifiers, so a replaced CA or a changed
+//! name would go unnoticed until the ticket expired. It would save only about 0.4 ms of CPU on a
+//! link that lasts for days.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -29,23 +29,23 @@ use rustls::{
 use swimlet_protocol::revocation::UidHash;
 use swimlet_protocol::{Identity, MemberKey, Role};
 
-use crate::certificate::{identity_of, node_uid, not_before_ignored, provider, refusal_of};
+use crate::certificate::{identity_of, node_uid, provider, refusal_of, verification_time};
 use crate::config::Config;
 use crate::credentials::{Snapshot, Trust};
 use crate::event::Refusal;
 use crate::revocation::Revocations;
 
-/// The application protocol; its number changes with the meaning of the streams.
+/// The ALPN protocol ID of the mesh. Its version changes when the meaning of the streams does.
 const ALPN: &[u8] = b"swimlet/1";
-/// The one under which a node without a certificate asks for one.
+/// The ALPN protocol ID for enrolment.
 const ENROL_ALPN: &[u8] = b"swimlet-enrol/1";
-/// The server name that every dial sends: a member is known by its URI SAN alone.
+/// The SNI of every dial. It is a constant, because only the URI SAN identifies a member.
 pub(crate) const SERVER_NAME: &str = "member.swimlet.internal";
 
-/// What the peer's certificate turned out to be; set once per handshake.
-pub(crate) type Outcome = Arc<OnceLock<Result<Identity, Refusal>>>;
+/// The result of verifying the peer's certificate, set once per handshake.
+pub(crate) type VerifyOutcome = Arc<OnceLock<Result<Identity, Refusal>>>;
 
-/// Whom a handshake accepts.
+/// The peers that a handshake accepts.
 #[derive(Clone, Debug)]
 pub(crate) enum Expect {
     /// This member only.
@@ -64,32 +64,33 @@ struct PeerVerifier {
     expect: Expect,
     trust: Arc<Trust>,
     revocations: Revocations,
-    /// Whether a client may come without a certificate, to enrol.
-    enrols: bool,
+    /// Whether a client may connect without a certificate in order to enrol.
+    allows_enrolment: bool,
     provider: Arc<CryptoProvider>,
-    outcome: Outcome,
+    outcome: VerifyOutcome,
 }
 
-/// The client's side of one dial.
+/// Returns the TLS configuration for one dial.
 pub(crate) fn client(
     config: &Config,
     expect: Expect,
     credentials: Arc<Snapshot>,
-) -> Result<(Arc<QuicClientConfig>, Outcome), String> {
+) -> Result<(Arc<QuicClientConfig>, VerifyOutcome), String> {
     let verifier = PeerVerifier {
         revocations: config.revocations.clone(),
         ..PeerVerifier::new(&config.identity, expect, credentials.trust.clone())
     };
     let outcome = verifier.outcome.clone();
-    let config = client_builder(verifier)?.with_client_cert_resolver(credentials.own.clone());
+    let config =
+        client_builder(verifier)?.with_client_cert_resolver(credentials.cert_resolver.clone());
     Ok((quic_client(config, ALPN)?, outcome))
 }
 
-/// The client's side of an enrolment: the aggregator shows a certificate, and `own` has none yet.
+/// Returns the TLS configuration for an enrolment, which authenticates only the aggregator.
 pub(crate) fn enrolling_client(
     own: &Identity,
     trust: Arc<Trust>,
-) -> Result<(Arc<QuicClientConfig>, Outcome), String> {
+) -> Result<(Arc<QuicClientConfig>, VerifyOutcome), String> {
     let verifier = PeerVerifier::new(own, Expect::AnyAggregator, trust);
     let outcome = verifier.outcome.clone();
     let config = client_builder(verifier)?.with_no_client_auth();
@@ -113,17 +114,17 @@ fn quic_client(mut config: ClientConfig, alpn: &[u8]) -> Result<Arc<QuicClientCo
     Ok(Arc::new(config))
 }
 
-/// The server's side of one incoming handshake; where nodes may enrol, a client may have no
-/// certificate.
+/// Returns the TLS configuration for one incoming handshake. The client certificate is optional if
+/// enrolment is enabled.
 pub(crate) fn server(
     config: &Config,
     credentials: &Snapshot,
-) -> Result<(Arc<QuicServerConfig>, Outcome), String> {
-    let enrols = config.enrolments.is_some();
+) -> Result<(Arc<QuicServerConfig>, VerifyOutcome), String> {
+    let allows_enrolment = config.enrolments.is_some();
     let trust = credentials.trust.clone();
     let verifier = PeerVerifier {
         revocations: config.revocations.clone(),
-        enrols,
+        allows_enrolment,
         ..PeerVerifier::new(&config.identity, Expect::AnyMember, trust)
     };
     let outcome = verifier.outcome.clone();
@@ -131,9 +132,9 @@ pub(crate) fn server(
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| error.to_string())?
         .with_client_cert_verifier(Arc::new(verifier))
-        .with_cert_resolver(credentials.own.clone());
+        .with_cert_resolver(credentials.cert_resolver.clone());
     server.alpn_protocols = vec![ALPN.to_vec()];
-    if enrols {
+    if allows_enrolment {
         server.alpn_protocols.push(ENROL_ALPN.to_vec());
     }
     server.session_storage = Arc::new(NoServerSessionStorage {});
@@ -142,7 +143,7 @@ pub(crate) fn server(
     Ok((Arc::new(server), outcome))
 }
 
-/// Whether a client has come to enrol.
+/// Whether the connection negotiated the enrolment protocol.
 pub(crate) fn is_enrolment(connection: &Connection) -> bool {
     let data = connection.handshake_data();
     let data = data.and_then(|data| data.downcast::<HandshakeData>().ok());
@@ -156,8 +157,8 @@ pub(crate) fn node_uid_of(connection: &Connection) -> Option<UidHash> {
     node_uid(chain.first()?).ok()?
 }
 
-/// Whether an aggregator closed the connection because the Node of our certificate is gone.
-pub(crate) fn disowns_us(error: &ConnectionError, peer: &Outcome) -> bool {
+/// Whether an aggregator closed the connection with the TLS alert `certificate_revoked`.
+pub(crate) fn is_revoked_by_aggregator(error: &ConnectionError, peer: &VerifyOutcome) -> bool {
     let revoked = TransportErrorCode::crypto(AlertDescription::CertificateRevoked.into());
     matches!(error, ConnectionError::ConnectionClosed(close) if close.error_code == revoked)
         && matches!(peer.get(), Some(Ok(peer)) if peer.role == Role::Aggregator)
@@ -170,37 +171,37 @@ impl PeerVerifier {
             expect,
             trust,
             revocations: Revocations::default(),
-            enrols: false,
+            allows_enrolment: false,
             provider: provider(),
-            outcome: Outcome::default(),
+            outcome: VerifyOutcome::default(),
         }
     }
 
-    fn judge(
+    fn verify_peer(
         &self,
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
-        chain: impl FnOnce(UnixTime) -> Result<(), rustls::Error>,
+        verify_chain: impl FnOnce(UnixTime) -> Result<(), rustls::Error>,
     ) -> Result<(), rustls::Error> {
-        let verdict = not_before_ignored(now, leaf, intermediates)
-            .and_then(|now| chain(now).map_err(refusal_of))
-            .and_then(|()| self.not_revoked(leaf))
-            .and_then(|()| self.name(leaf));
-        let answer = match &verdict {
+        let verified = verification_time(now, leaf, intermediates)
+            .and_then(|now| verify_chain(now).map_err(refusal_of))
+            .and_then(|()| self.check_revocation(leaf))
+            .and_then(|()| self.verify_name(leaf));
+        let result = match &verified {
             Ok(_) => Ok(()),
-            // The peer is told so by TLS, and may enrol anew.
+            // The `certificate_revoked` alert lets the peer know that it must enrol again.
             Err(Refusal::Revoked) => Err(CertificateError::Revoked.into()),
             Err(refusal) => {
                 Err(CertificateError::Other(OtherError(Arc::new(refusal.clone()))).into())
             }
         };
         // A handshake verifies one certificate, so the slot is empty.
-        let _ = self.outcome.set(verdict);
-        answer
+        let _ = self.outcome.set(verified);
+        result
     }
 
-    fn name(&self, leaf: &CertificateDer<'_>) -> Result<Identity, Refusal> {
+    fn verify_name(&self, leaf: &CertificateDer<'_>) -> Result<Identity, Refusal> {
         let found = identity_of(leaf)?;
         if found.cluster != self.own.cluster {
             return Err(Refusal::WrongCluster {
@@ -224,8 +225,8 @@ impl PeerVerifier {
         }
     }
 
-    fn not_revoked(&self, leaf: &CertificateDer<'_>) -> Result<(), Refusal> {
-        let is_revoked = node_uid(leaf)?.is_some_and(|uid| self.revocations.includes(uid));
+    fn check_revocation(&self, leaf: &CertificateDer<'_>) -> Result<(), Refusal> {
+        let is_revoked = node_uid(leaf)?.is_some_and(|uid| self.revocations.is_revoked(uid));
         if is_revoked {
             Err(Refusal::Revoked)
         } else {
@@ -233,7 +234,7 @@ impl PeerVerifier {
         }
     }
 
-    fn signature(
+    fn verify_signature(
         &self,
         message: &[u8],
         certificate: &CertificateDer<'_>,
@@ -263,7 +264,7 @@ impl ServerCertVerifier for PeerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.judge(end_entity, intermediates, now, |now| {
+        self.verify_peer(end_entity, intermediates, now, |now| {
             verify_server_cert_signed_by_trust_anchor(
                 &ParsedCertificate::try_from(end_entity)?,
                 &self.trust.roots,
@@ -290,7 +291,7 @@ impl ServerCertVerifier for PeerVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.signature(message, cert, dss)
+        self.verify_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -299,13 +300,14 @@ impl ServerCertVerifier for PeerVerifier {
 }
 
 impl ClientCertVerifier for PeerVerifier {
-    /// None: a member has one certificate, and the hints would cost bytes.
+    /// Sends no CA hints: a member has only one certificate, so they would only enlarge the
+    /// handshake.
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        !self.enrols
+        !self.allows_enrolment
     }
 
     fn verify_client_cert(
@@ -314,9 +316,9 @@ impl ClientCertVerifier for PeerVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
-        self.judge(end_entity, intermediates, now, |now| {
+        self.verify_peer(end_entity, intermediates, now, |now| {
             self.trust
-                .clients
+                .client_verifier
                 .verify_client_cert(end_entity, intermediates, now)
                 .map(|_| ())
         })?;
@@ -338,7 +340,7 @@ impl ClientCertVerifier for PeerVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.signature(message, cert, dss)
+        self.verify_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -1,4 +1,4 @@
-//! The handle.
+//! The public handle, [`Transport`].
 
 #[cfg(feature = "test-hooks")]
 mod hooks;
@@ -27,7 +27,7 @@ use crate::admission::Admission;
 use crate::code;
 use crate::config::{Config, StartError};
 use crate::credentials::{Credentials, CredentialsError, Reloaded, Store, Validity};
-use crate::endpoint::{self, Bound};
+use crate::endpoint::{self, BoundEndpoint};
 use crate::event::{DialError, Event, EventReceiver, JoinError, SendError};
 use crate::lock::lock;
 use crate::pool::Pool;
@@ -36,11 +36,12 @@ use crate::shared::Shared;
 use crate::stats::{Counters, Stats};
 use crate::{check, dial, enrol, revocation_sync, sync};
 
-/// How long a shutdown waits for its goodbyes to go out.
+/// How long a shutdown waits for its connections to close, and then again for its tasks.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(1);
-/// Links of which the mean round trip is made: all of an agent, and enough of an aggregator.
-const ROUND_TRIPS_MAX: usize = 256;
-/// Smallest event queue: room for frames beside the reserve of an eighth.
+/// The maximum number of links sampled for the mean RTT. It covers all links of an agent.
+const RTT_SAMPLES_MAX: usize = 256;
+/// The minimum capacity of the event queue, which leaves room for frames beside the reserved
+/// eighth.
 const EVENTS_MIN: usize = 16;
 
 /// A member's handle to its QUIC endpoints, its links and the tasks that serve them.
@@ -54,7 +55,7 @@ pub struct Transport {
 }
 
 impl Transport {
-    /// Reads the credentials, binds the addresses and begins to accept.
+    /// Loads the credentials, binds the addresses and starts accepting connections.
     ///
     /// # Errors
     /// See [`StartError`]; nothing is left bound.
@@ -83,7 +84,7 @@ impl Transport {
             let accept = accept::run(shared.clone(), bound.clone());
             shared.tasks.spawn(accept);
         }
-        if !shared.store.is_fixed() {
+        if !shared.store.is_static() {
             shared.tasks.spawn(watch_credentials(shared.clone()));
         }
         shared
@@ -117,12 +118,11 @@ impl Transport {
         &self.shared.config.identity
     }
 
-    /// Dials `peer` at these addresses, in order: the next one if nobody answers for
-    /// [`Config::dial_attempt_timeout`]. Whoever answers must be `peer` by its
-    /// certificate.
+    /// Dials `peer` at these addresses in order, and moves on from one that does not respond within
+    /// [`Config::dial_attempt_timeout`]. The responder's certificate must name `peer`.
     ///
-    /// Ends in [`Event::LinkUp`] or [`Event::DialFailed`]. Does nothing while
-    /// `peer` has an open link or a dial is under way. At most four addresses are tried.
+    /// Results in [`Event::LinkUp`] or [`Event::DialFailed`]. Does nothing if `peer` has an open
+    /// link or is already being dialled. At most four addresses are tried.
     pub fn dial(&self, peer: &Identity, addresses: &[SocketAddr]) {
         let shared = &self.shared;
         let key = peer.key();
@@ -132,39 +132,39 @@ impl Transport {
         if shared.pool().current(key).is_some() || !lock(&shared.dialling).insert(key) {
             return;
         }
-        let Ok(place) = shared.dial_queue.clone().try_acquire_owned() else {
+        let Ok(permit) = shared.dial_queue.clone().try_acquire_owned() else {
             lock(&shared.dialling).remove(&key);
             shared.counters.dials_queue_full.inc();
             return self.dial_failed(key, DialError::QueueFull);
         };
-        let dial = dial::dial(shared.clone(), peer.clone(), addresses.to_vec(), place);
+        let dial = dial::dial(shared.clone(), peer.clone(), addresses.to_vec(), permit);
         shared.tasks.spawn(dial);
     }
 
-    /// Dials whoever is at `address`, any member of our cluster, and syncs with it.
+    /// Connects to any member of this cluster at `address`, and syncs with it.
     ///
-    /// Ends in [`Event::LinkUp`] and [`Event::SyncAnswered`], or in [`Event::JoinFailed`].
+    /// Results in [`Event::LinkUp`] and [`Event::SyncAnswered`], or in [`Event::JoinFailed`].
     pub fn join(&self, address: SocketAddr, request: SyncRequest) {
         let shared = &self.shared;
-        let Ok(place) = shared.dial_queue.clone().try_acquire_owned() else {
+        let Ok(permit) = shared.dial_queue.clone().try_acquire_owned() else {
             shared.counters.dials_queue_full.inc();
             let reason = JoinError::Dial(DialError::QueueFull);
-            return self.tell_now(Event::JoinFailed { address, reason });
+            return self.try_emit(Event::JoinFailed { address, reason });
         };
-        let join = dial::join(shared.clone(), address, request, place);
+        let join = dial::join(shared.clone(), address, request, permit);
         shared.tasks.spawn(join);
     }
 
     /// Sends a frame over the link to `to`.
     ///
     /// # Errors
-    /// If it was certainly not sent. A frame that was may still be lost.
+    /// If the frame was not sent. A frame that was sent may still be lost.
     pub fn send(&self, to: MemberKey, frame: &Frame) -> Result<(), SendError> {
         let bytes = encode_frame(frame).map_err(|_| SendError::TooLarge);
-        self.counted(bytes.and_then(|bytes| self.send_bytes(to, bytes.into())))
+        self.count_send(bytes.and_then(|bytes| self.send_bytes(to, bytes.into())))
     }
 
-    fn counted(&self, sent: Result<(), SendError>) -> Result<(), SendError> {
+    fn count_send(&self, sent: Result<(), SendError>) -> Result<(), SendError> {
         let counters = &self.shared.counters;
         match sent {
             Ok(()) => counters.frames_sent.inc(),
@@ -184,29 +184,29 @@ impl Transport {
         let Some(connection) = shared.pool().current(to).cloned() else {
             return shared.counters.syncs_failed.inc();
         };
-        if shared.asking.available_permits() == 0 {
+        if shared.outgoing_syncs.available_permits() == 0 {
             return shared.counters.syncs_over_limit.inc();
         }
         self.shared.tasks.spawn(async move {
-            // The failure was counted and logged there.
-            let _ = sync::ask(&shared, to, connection, request).await;
+            // `request_sync` counts and logs failures.
+            let _ = sync::request_sync(&shared, to, connection, request).await;
         });
     }
 
-    /// Answers a sync request, or does nothing if it timed out meanwhile.
+    /// Responds to a sync request, or does nothing if the request has timed out.
     ///
-    /// `more` of the parts is set here. At most 64 parts are sent.
+    /// This sets `more` on each part, and sends at most 64 parts.
     pub fn reply(&self, token: u64, parts: Vec<SyncPart>) {
         if let Some(reply) = lock(&self.shared.replies).remove(&token) {
-            // The request may have timed out in this moment.
+            // The request may have just timed out.
             let _ = reply.send(parts);
         }
     }
 
-    /// Closes the link to `peer`; ends in [`Event::LinkDown`] if there was one.
+    /// Closes the link to `peer`, if there is one, which results in [`Event::LinkDown`].
     pub fn close(&self, peer: MemberKey) {
         for connection in self.shared.pool().all(peer) {
-            connection.close(code::UNWANTED, b"");
+            connection.close(code::NOT_NEEDED, b"");
         }
     }
 
@@ -216,10 +216,10 @@ impl Transport {
         self.shared.pool().len()
     }
 
-    /// The mean round trip over the links, of the first [`ROUND_TRIPS_MAX`]; `None` without a link.
+    /// Returns the mean RTT of the first 256 links, or `None` if there is no link.
     #[must_use]
     pub fn round_trip(&self) -> Option<Duration> {
-        let links = self.shared.pool().some(ROUND_TRIPS_MAX);
+        let links = self.shared.pool().sample(RTT_SAMPLES_MAX);
         let count = u32::try_from(links.len()).unwrap_or(u32::MAX);
         let sum: Duration = links.iter().map(quinn::Connection::rtt).sum();
         sum.checked_div(count)
@@ -230,14 +230,14 @@ impl Transport {
         &self,
         port: SocketAddr,
         node: Option<&NodeName>,
-        time_is_up: impl Future<Output = ()>,
+        deadline: impl Future<Output = ()>,
     ) -> check::Reply {
         #[cfg(feature = "test-hooks")]
         if self.is_parted_from(port.ip()) {
-            time_is_up.await;
+            deadline.await;
             return swimlet_protocol::frame::PortAnswer::Silent.into();
         }
-        check::kubelet_reply(port, node, time_is_up).await
+        check::kubelet_reply(port, node, deadline).await
     }
 
     /// Returns when `host` last answered a mesh packet with an ICMP error, which shows that its
@@ -249,7 +249,7 @@ impl Transport {
         endpoints.filter_map(|it| it.icmp_senders.last(host)).max()
     }
 
-    /// Incoming handshakes in progress.
+    /// Returns the number of incoming handshakes in progress.
     #[must_use]
     pub fn handshakes(&self) -> usize {
         self.shared.admission.in_progress()
@@ -277,7 +277,9 @@ impl Transport {
     /// because its Node was deleted. The member must then request a new one.
     #[must_use]
     pub fn was_disowned(&self) -> bool {
-        self.shared.disowned.swap(false, Ordering::Relaxed)
+        self.shared
+            .certificate_revoked
+            .swap(false, Ordering::Relaxed)
     }
 
     /// Checks the credential files now instead of within [`Config::reload_interval`], and returns
@@ -286,13 +288,13 @@ impl Transport {
     /// New handshakes use the new credentials. Links that are up stay up.
     ///
     /// # Errors
-    /// If changed files cannot be used; the former credentials stay in use.
+    /// If the changed files are unusable. The previous credentials stay in use.
     pub async fn reload(&self) -> Result<bool, CredentialsError> {
         reload(&self.shared).await
     }
 
     /// Completes when the transport has stopped: by [`shutdown`](Self::shutdown),
-    /// because the event receiver is gone, or because an endpoint failed.
+    /// because the event receiver was dropped, or because an endpoint failed.
     pub async fn stopped(&self) {
         self.shared.cancel.cancelled().await;
     }
@@ -315,15 +317,15 @@ impl Transport {
         if timeout(SHUTDOWN_WAIT, shared.tasks.wait()).await.is_err() {
             tracing::warn!("some transport tasks did not stop in time");
         }
-        shared.endpoints.iter().for_each(Bound::release);
+        shared.endpoints.iter().for_each(BoundEndpoint::release);
     }
 
     fn send_bytes(&self, to: MemberKey, bytes: Bytes) -> Result<(), SendError> {
         let Some(connection) = self.shared.pool().current(to).cloned() else {
             return Err(SendError::NoLink);
         };
-        // quinn would drop the oldest datagram instead, and say nothing. Two
-        // senders may both see the same space; then one old frame is lost so.
+        // quinn would silently drop the oldest datagram instead. That can still happen to one frame
+        // if two senders race on this check.
         if connection.datagram_send_buffer_space() < bytes.len() {
             return Err(SendError::Full);
         }
@@ -339,12 +341,12 @@ impl Transport {
 
     fn dial_failed(&self, peer: MemberKey, reason: DialError) {
         self.shared.counters.dials_failed.inc();
-        self.tell_now(Event::DialFailed { peer, reason });
+        self.try_emit(Event::DialFailed { peer, reason });
     }
 
-    /// Queues an event from code that cannot wait: lost, and counted, only if the
-    /// queue is full to the last of the places that frames leave free.
-    fn tell_now(&self, event: Event) {
+    /// Queues an event without waiting. It may use the reserved capacity, and is dropped and
+    /// counted only if the queue is completely full.
+    fn try_emit(&self, event: Event) {
         if self.shared.events.try_send(event).is_err() {
             self.shared.counters.events_dropped_queue_full.inc();
         }
@@ -362,7 +364,7 @@ fn shared(config: Config, store: Store, events: mpsc::Sender<Event>) -> Result<S
         .listen
         .iter()
         .map(|&address| endpoint::bind(&config, address, server.clone(), counters.clone()))
-        .collect::<Result<Vec<Bound>, StartError>>()?;
+        .collect::<Result<Vec<BoundEndpoint>, StartError>>()?;
     let own = config.identity.key();
     Ok(Shared {
         own,
@@ -378,12 +380,12 @@ fn shared(config: Config, store: Store, events: mpsc::Sender<Event>) -> Result<S
         dialling: Mutex::new(BTreeSet::new()),
         dial_queue: Arc::new(Semaphore::new(config.dials_queued_max)),
         dials: Semaphore::new(config.dials_max),
-        asking: Arc::new(Semaphore::new(config.syncs_max)),
-        answering: Arc::new(Semaphore::new(config.syncs_max)),
-        enrolling: Admission::of_proven(enrol::AT_ONCE, enrol::AT_ONCE_FROM_ONE_IP),
+        outgoing_syncs: Arc::new(Semaphore::new(config.syncs_max)),
+        incoming_syncs: Arc::new(Semaphore::new(config.syncs_max)),
+        enrolling: Admission::for_validated(enrol::CONCURRENT_MAX, enrol::CONCURRENT_PER_IP_MAX),
         replies: Mutex::new(BTreeMap::new()),
         next_token: AtomicU64::new(1),
-        disowned: AtomicBool::new(false),
+        certificate_revoked: AtomicBool::new(false),
         opaque: None,
         cancel: CancellationToken::new(),
         tasks: TaskTracker::new(),
@@ -400,7 +402,7 @@ async fn watch_credentials(shared: Arc<Shared>) {
             _ = ticks.tick() => {}
             () = shared.cancel.cancelled() => return,
         }
-        // The outcome was counted and logged there.
+        // `reload` counts and logs the outcome.
         let _ = reload(&shared).await;
     }
 }
@@ -409,12 +411,12 @@ async fn reload(shared: &Arc<Shared>) -> Result<bool, CredentialsError> {
     let reader = shared.clone();
     let reloaded = match tokio::task::spawn_blocking(move || reader.store.reload()).await {
         Ok(reloaded) => reloaded,
-        // Only when the runtime shuts down: then nothing is reloaded any more.
+        // This happens only while the runtime shuts down.
         Err(_) => return Ok(false),
     };
     match reloaded {
         Ok(Reloaded::Unchanged) => Ok(false),
-        Ok(Reloaded::Taken) => {
+        Ok(Reloaded::Updated) => {
             shared.counters.credentials_reloaded.inc();
             tracing::info!("loaded new TLS credentials");
             Ok(true)

@@ -32,11 +32,12 @@ struct Socket {
     full: AtomicBool,
 }
 
-/// Waits until a full socket has room again, which is seldom.
+/// Waits until a full send buffer has room again. The buffer is rarely full.
 #[derive(Debug)]
 struct SendPoller {
     socket: Arc<Socket>,
-    /// A second descriptor of the socket, while it is waited for.
+    /// A duplicate of the socket's descriptor, registered for write readiness only while a sender
+    /// waits.
     waiting: Option<AsyncFd<UdpSocket>>,
 }
 
@@ -55,7 +56,7 @@ pub(crate) fn register(
     deprecated,
     reason = "unsound for a type that may change its descriptor, which `UdpSocket` never does"
 )]
-fn watch(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>> {
+fn async_fd(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>> {
     AsyncFd::with_interest(socket, interest)
 }
 
@@ -65,12 +66,13 @@ impl Socket {
         queue_errors(&socket, socket.local_addr()?)?;
         Ok(Self {
             state: UdpSocketState::new((&socket).into())?,
-            io: watch(socket, Interest::READABLE | Interest::ERROR)?,
+            io: async_fd(socket, Interest::READABLE | Interest::ERROR)?,
             full: AtomicBool::new(false),
         })
     }
 
-    /// Records who sends ICMP errors. The queue must be drained, because it uses the receive buffer.
+    /// Records the senders of ICMP errors. The error queue must be drained, because it counts
+    /// against the receive buffer.
     async fn read_errors(self: Arc<Self>, senders: Arc<IcmpSenders>) {
         while let Ok(mut ready) = self.io.ready(Interest::ERROR).await {
             match IcmpError::read(&self.io) {
@@ -142,16 +144,16 @@ impl UdpPoller for SendPoller {
             Some(waiting) => waiting,
             None => {
                 let socket = self.socket.io.get_ref().try_clone()?;
-                watch(socket, Interest::WRITABLE)?
+                async_fd(socket, Interest::WRITABLE)?
             }
         };
-        let room = waiting.poll_write_ready(cx).map_ok(|_| ());
-        if room.is_pending() {
+        let writable = waiting.poll_write_ready(cx).map_ok(|_| ());
+        if writable.is_pending() {
             self.waiting = Some(waiting);
         } else {
             self.socket.full.store(false, Ordering::Release);
         }
-        room
+        writable
     }
 }
 
@@ -162,13 +164,13 @@ mod tests {
 
     use super::*;
 
-    /// Guards healthy peers' packets while another peer's port is closed.
+    /// One peer's closed port must not cause packet loss for healthy peers.
     #[tokio::test]
     async fn an_icmp_error_fails_neither_the_next_send_nor_the_next_receive() {
         let bind = || UdpSocket::bind("127.0.0.1:0").expect("a port");
         let (socket, peer) = (Socket::new(bind()).expect("a socket"), bind());
-        let patience = Some(std::time::Duration::from_secs(30));
-        peer.set_read_timeout(patience).expect("a timeout");
+        let read_timeout = Some(std::time::Duration::from_secs(30));
+        peer.set_read_timeout(read_timeout).expect("a timeout");
         // A socket that is connected elsewhere keeps its port, and the kernel rejects our packets.
         let (closed, healthy) = (bind(), peer.local_addr().expect("bound"));
         closed.connect(healthy).expect("connected");
@@ -198,38 +200,42 @@ mod tests {
         assert_eq!(&buffer[..4], b"pong");
     }
 
-    /// Guards links of a member whose socket was full: they go on as soon as it has room.
     #[tokio::test]
     async fn a_sender_is_woken_when_a_full_socket_has_room() {
-        // A UDP socket on loopback is never full: what it sends is received or lost at once. A pair of
-        // local sockets has the same descriptors, and is full until the other end reads.
+        // A UDP send buffer on loopback never fills, because packets are delivered or dropped
+        // immediately. A Unix datagram socket stays full until the other end reads, so it is used
+        // instead.
         let (full, reader) = UnixDatagram::pair().expect("a pair of sockets");
         full.set_nonblocking(true).expect("non-blocking");
         while full.send(&[0; 1_200]).is_ok() {}
         let full = UdpSocket::from(std::os::fd::OwnedFd::from(full));
-        let mut room = SendPoller {
+        let mut poller = SendPoller {
             socket: Arc::new(Socket {
                 state: UdpSocketState::new(
                     (&UdpSocket::bind("127.0.0.1:0").expect("bound")).into(),
                 )
                 .expect("a state"),
-                io: watch(full, Interest::READABLE).expect("watched"),
+                io: async_fd(full, Interest::READABLE).expect("registered"),
                 full: AtomicBool::new(true),
             }),
             waiting: None,
         };
-        let pending = poll_fn(|cx| Poll::Ready(Pin::new(&mut room).poll_writable(cx).is_pending()));
-        assert!(pending.await, "it is full");
+        let pending =
+            poll_fn(|cx| Poll::Ready(Pin::new(&mut poller).poll_writable(cx).is_pending()));
+        assert!(pending.await, "the send buffer is full");
         let reads = std::thread::spawn(move || {
             let mut packet = [0; 1_200];
             reader.set_nonblocking(true).expect("non-blocking");
             while reader.recv(&mut packet).is_ok() {}
             reader
         });
-        poll_fn(|cx| Pin::new(&mut room).poll_writable(cx))
+        poll_fn(|cx| Pin::new(&mut poller).poll_writable(cx))
             .await
-            .expect("it has room");
-        assert!(room.waiting.is_none(), "nobody waits any more");
+            .expect("the socket becomes writable");
+        assert!(
+            poller.waiting.is_none(),
+            "the duplicate descriptor is closed"
+        );
         drop(reads.join());
     }
 }

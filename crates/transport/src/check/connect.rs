@@ -1,8 +1,8 @@
 //! A TCP connect that reads who sent an ICMP error.
 //!
-//! The error number alone misleads. Linux reports a live host's "administratively prohibited" as
-//! `EHOSTUNREACH`, like a dead host, and a router's "no route" as `ENETUNREACH`, like a route that is
-//! missing here.
+//! The errno alone is ambiguous. Linux reports a live host's "administratively prohibited" as
+//! `EHOSTUNREACH`, the same as a dead host, and a router's "no route" as `ENETUNREACH`, the same as
+//! a missing local route.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -13,7 +13,7 @@ use swimlet_protocol::frame::PortAnswer;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use super::reply::{Reply, of_failure};
+use super::reply::{Reply, classify_error};
 use crate::icmp::{IcmpError, queue_errors};
 
 /// ICMP "destination unreachable", and its codes for filtered traffic (RFC 1812, section 5.2.7.1).
@@ -21,9 +21,9 @@ const PROHIBITED_V4: (u8, [u8; 3]) = (3, [9, 10, 13]);
 /// The same for ICMPv6 (RFC 4443, section 3.1).
 const PROHIBITED_V6: (u8, [u8; 3]) = (1, [1, 5, 6]);
 
-/// Connects, or returns what the failure says about the host.
+/// Connects, or classifies the failure.
 pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Reply> {
-    let failed = |error| Reply::from(of_failure(&error));
+    let failed = |error| Reply::from(classify_error(&error));
     let stream = send_syn(address).map_err(failed)?;
     let ready = stream.ready(Interest::WRITABLE | Interest::ERROR);
     ready.await.map_err(failed)?;
@@ -33,18 +33,19 @@ pub(super) async fn connect(address: SocketAddr) -> Result<TcpStream, Reply> {
     match (IcmpError::read(&stream).ok().flatten(), error) {
         (Some(icmp), _) => Err(Reply {
             rejected: icmp.sender == address.ip(),
-            ..says_about(&icmp, address.ip()).into()
+            ..classify_icmp(&icmp, address.ip()).into()
         }),
         (None, Some(error)) => Err(failed(error)),
         (None, None) => Ok(stream),
     }
 }
 
-/// Tokio's own connect closes a socket that fails, and its error queue with it.
+/// Starts a non-blocking connect. Tokio's `connect` would close the socket on failure, and lose its
+/// error queue.
 fn send_syn(address: SocketAddr) -> io::Result<TcpStream> {
     let kind = Type::STREAM.nonblocking();
     let socket = Socket::new(Domain::for_address(address), kind, None)?;
-    // A kernel that refuses the option still reports the error number.
+    // If the kernel rejects the option, the errno is still available.
     let _ = queue_errors(&socket, address);
     match socket.connect(&address.into()) {
         Err(error) if error.raw_os_error() != Some(EINPROGRESS) => Err(error),
@@ -52,7 +53,7 @@ fn send_syn(address: SocketAddr) -> io::Result<TcpStream> {
     }
 }
 
-fn says_about(icmp: &IcmpError, host: IpAddr) -> PortAnswer {
+fn classify_icmp(icmp: &IcmpError, host: IpAddr) -> PortAnswer {
     if icmp.sender == host {
         return PortAnswer::Refuses;
     }
@@ -67,6 +68,6 @@ fn says_about(icmp: &IcmpError, host: IpAddr) -> PortAnswer {
     let error = io::Error::from_raw_os_error(icmp.details.ee_errno.cast_signed());
     match error.kind() {
         ErrorKind::NetworkUnreachable => PortAnswer::Silent,
-        _ => of_failure(&error),
+        _ => classify_error(&error),
     }
 }

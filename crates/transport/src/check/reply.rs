@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use swimlet_protocol::NodeName;
 use swimlet_protocol::frame::PortAnswer;
 
-/// The result of a kubelet port check, with what is known about who answered.
+/// The result of a kubelet port check, with what is known about the responder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Reply {
@@ -28,9 +28,9 @@ impl From<PortAnswer> for Reply {
     }
 }
 
-/// What a connection that failed says of the host. Most reasons say nothing of it: no descriptor or
-/// port of ours was left, we have no route, or our own firewall forbids it.
-pub(super) fn of_failure(error: &io::Error) -> PortAnswer {
+/// Classifies a connect error. Most errors are local and are no evidence about the host: file
+/// descriptors or ports are exhausted, a route is missing, or the local firewall blocks the packet.
+pub(super) fn classify_error(error: &io::Error) -> PortAnswer {
     match error.kind() {
         ErrorKind::ConnectionRefused
         | ErrorKind::ConnectionReset

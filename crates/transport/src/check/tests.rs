@@ -8,7 +8,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::*;
 
-/// Generous where an answer comes; short where silence is the point.
+/// `LONG` is for checks that expect a response, and `SHORT` for those that expect a timeout.
 pub(super) const LONG: Duration = Duration::from_secs(30);
 pub(super) const SHORT: Duration = Duration::from_millis(300);
 
@@ -38,8 +38,8 @@ pub(super) fn certificate(
     (certificate.der().clone(), key)
 }
 
-/// Checks a port that finishes TLS with this certificate and then answers `answer`.
-async fn check_server(common_name: &str, names: &[&str], answer: &[u8]) -> PortAnswer {
+/// Checks a TLS server that has a certificate with these names, and sends `response`.
+async fn check_server(common_name: &str, names: &[&str], response: &[u8]) -> PortAnswer {
     let (certificate, key) = certificate(common_name, names);
     let config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -57,9 +57,9 @@ async fn check_server(common_name: &str, names: &[&str], answer: &[u8]) -> PortA
         let mut request = [0; 512];
         let len = stream.read(&mut request).await.unwrap();
         assert!(request[..len].starts_with(b"GET /healthz HTTP/1.1\r\n"));
-        stream.write_all(answer).await.unwrap();
+        stream.write_all(response).await.unwrap();
         stream.flush().await.unwrap();
-        // Like a kubelet, which need not close at once; a hung one never does.
+        // Keep the connection open: a kubelet may close it late, or never if it hangs.
         let _ = stream.read(&mut request).await;
     };
     let node = node();
@@ -67,24 +67,24 @@ async fn check_server(common_name: &str, names: &[&str], answer: &[u8]) -> PortA
     checked
 }
 
-/// A kubelet that wants authentication is a kubelet that lives.
+/// A kubelet that requires authentication is alive.
 #[tokio::test]
-async fn any_http_status_over_tls_is_an_answer() {
-    for answer in [
+async fn any_http_status_over_tls_counts_as_a_live_kubelet() {
+    for response in [
         &b"HTTP/1.1 401 Unauthorized\r\n\r\n"[..],
         b"HTTP/1.1 200 OK\r\n\r\nok",
         b"HTTP/1.0 503 no\r\n\r\n",
     ] {
         assert_eq!(
-            check_server("system:node:node-1", &[], answer).await,
+            check_server("system:node:node-1", &[], response).await,
             PortAnswer::Tls { names_node: true }
         );
     }
 }
 
-/// Scenario 34: the certificate tells whose kubelet it is.
+/// Scenario 34: the certificate identifies the node whose kubelet responded.
 #[tokio::test]
-async fn the_certificate_tells_whether_it_is_that_node() {
+async fn the_kubelet_certificate_is_matched_against_the_node_name() {
     let ok = b"HTTP/1.1 200 OK\r\n\r\n";
     for (common_name, names, names_node) in [
         ("node-1@1700000000", &["node-1"][..], true),
@@ -102,18 +102,19 @@ async fn the_certificate_tells_whether_it_is_that_node() {
     }
 }
 
-/// Scenario 34: the kubelet's self-signed certificate names its host, a requested one its Node.
+/// Scenario 34: a self-signed kubelet certificate has the host name as a SAN, and a CA-signed one
+/// has the Node name in its common name.
 #[test]
-fn a_certificate_names_nodes_by_common_name_and_alternative_names() {
+fn node_names_are_read_from_the_common_name_and_sans() {
     let (certificate, _) = certificate("system:node:a", &["B.example", "*.c", "10.0.0.1"]);
     let names = certificate_names(&certificate);
     let names: Vec<_> = names.iter().map(NodeName::as_str).collect();
     assert_eq!(names, ["a", "b.example", "10.0.0.1"]);
 }
 
-/// TLS without HTTP, and HTTP without TLS, are no kubelet.
+/// Neither TLS without HTTP nor HTTP without TLS counts as a kubelet.
 #[tokio::test]
-async fn what_speaks_no_http_over_tls_only_accepts() {
+async fn a_server_without_https_is_reported_as_accepting() {
     assert_eq!(
         check_server(
             "system:node:node-1",
@@ -132,9 +133,9 @@ async fn what_speaks_no_http_over_tls_only_accepts() {
     assert_eq!(checked, PortAnswer::Accepts);
 }
 
-/// A hung userland: the kernel accepts, and nobody reads.
+/// A hung process: the kernel accepts the connection, but the process never reads it.
 #[tokio::test]
-async fn a_port_that_accepts_and_says_nothing_accepts() {
+async fn a_hung_server_is_reported_as_accepting() {
     let (_listener, address) = listen().await;
     assert_eq!(
         kubelet_port(address, None, SHORT).await,
@@ -144,24 +145,28 @@ async fn a_port_that_accepts_and_says_nothing_accepts() {
     assert!(!healthz(address, SHORT).await);
 }
 
-/// Guards the API server, which every node checks: it would count each connection as a failed TLS handshake.
+/// Every node checks the API server, which would count each completed connection as a failed TLS
+/// handshake.
 #[tokio::test]
-async fn who_listens_does_not_hear_of_a_bare_check() {
+async fn a_tcp_check_does_not_complete_the_handshake() {
     const CHECKS: usize = 20;
     let (listener, address) = listen().await;
     for _ in 0..CHECKS {
         assert!(tcp(address, LONG).await);
     }
     let last = TcpStream::connect(address).await.unwrap();
-    let mut heard = 0;
+    let mut accepted = 0;
     while listener.accept().await.unwrap().1 != last.local_addr().unwrap() {
-        heard += 1;
+        accepted += 1;
     }
-    // Some come through on a machine that lets us wait.
-    assert!(heard < CHECKS / 2, "{heard} were whole connections");
+    // Some handshakes complete if a busy machine delays this process.
+    assert!(
+        accepted < CHECKS / 2,
+        "{accepted} checks completed the TCP handshake"
+    );
 }
 
-/// Scenario 31: a refusal is a packet of a living host.
+/// Scenario 31: a TCP reset shows that the host is alive.
 #[tokio::test]
 async fn a_closed_port_refuses() {
     let listener = StdListener::bind("127.0.0.1:0").unwrap();
@@ -171,8 +176,7 @@ async fn a_closed_port_refuses() {
     assert!(!tcp(address, LONG).await);
 }
 
-/// A host that drops packets is silent, which is not a refusal. A full accept
-/// queue makes the kernel drop.
+/// Dropped packets must not count as a refusal. A full accept queue makes the kernel drop SYNs.
 #[tokio::test]
 async fn a_port_that_drops_packets_is_silent() {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
@@ -180,18 +184,17 @@ async fn a_port_that_drops_packets_is_silent() {
     socket.bind(&any.into()).unwrap();
     socket.listen(0).unwrap();
     let address = socket.local_addr().unwrap().as_socket().unwrap();
-    let mut held = Vec::new();
+    let mut backlog = Vec::new();
     while let Ok(Ok(stream)) = timeout(SHORT, TcpStream::connect(address)).await {
-        held.push(stream);
+        backlog.push(stream);
     }
     assert_eq!(kubelet_port(address, None, SHORT).await, PortAnswer::Silent);
     assert!(!tcp(address, SHORT).await);
 }
 
-/// The kubelet's plain health port: 200 and nothing else is health.
 #[tokio::test]
-async fn healthz_is_200_and_nothing_else() {
-    for (answer, healthy) in [
+async fn healthz_passes_only_on_status_200() {
+    for (response, healthy) in [
         (&b"HTTP/1.1 200 OK\r\n\r\nok"[..], true),
         (b"HTTP/1.1 500 Internal Server Error\r\n\r\n", false),
         (b"HTTP/1.1 2", false),
@@ -201,22 +204,22 @@ async fn healthz_is_200_and_nothing_else() {
         let (listener, address) = listen().await;
         let serve = async {
             let (mut stream, _) = listener.accept().await.unwrap();
-            stream.write_all(answer).await.unwrap();
+            stream.write_all(response).await.unwrap();
         };
         let (found, ()) = tokio::join!(healthz(address, LONG), serve);
-        assert_eq!(found, healthy, "{}", String::from_utf8_lossy(answer));
+        assert_eq!(found, healthy, "{}", String::from_utf8_lossy(response));
     }
 }
 
-/// Guards that what this host lacks is never held against another one.
+/// A local failure must never count as evidence against another host.
 #[test]
-fn a_connection_that_was_never_tried_says_nothing() {
-    let answer = |errno| reply::of_failure(&io::Error::from_raw_os_error(errno));
+fn local_connect_errors_are_reported_as_untried() {
+    let classify = |errno| reply::classify_error(&io::Error::from_raw_os_error(errno));
     // Linux: EPERM, ENFILE, EMFILE, EADDRNOTAVAIL, ENETUNREACH, ENOBUFS.
-    for ours in [1, 23, 24, 99, 101, 105] {
-        assert_eq!(answer(ours), PortAnswer::Untried, "{ours}");
+    for errno in [1, 23, 24, 99, 101, 105] {
+        assert_eq!(classify(errno), PortAnswer::Untried, "{errno}");
     }
     // EHOSTUNREACH, ETIMEDOUT; ECONNREFUSED.
-    assert_eq!([answer(113), answer(110)], [PortAnswer::Silent; 2]);
-    assert_eq!(answer(111), PortAnswer::Refuses);
+    assert_eq!([classify(113), classify(110)], [PortAnswer::Silent; 2]);
+    assert_eq!(classify(111), PortAnswer::Refuses);
 }

@@ -14,7 +14,7 @@ impl Transport {
     /// the peer.
     pub fn fall_silent(&self) {
         self.outages()
-            .for_each(|outage| outage.lose_all(true, true));
+            .for_each(|outage| outage.set_dropping(true, true));
     }
 
     /// Like [`fall_silent`](Self::fall_silent), but permanent. The links close without notifying
@@ -28,20 +28,20 @@ impl Transport {
     /// tests and measurements.
     pub fn fall_deaf(&self) {
         self.outages()
-            .for_each(|outage| outage.lose_all(true, false));
+            .for_each(|outage| outage.set_dropping(true, false));
     }
 
     /// Delays all packets in both directions while timers keep running, like a process blocked on
     /// I/O (Lifeguard, arXiv 1707.00788 §V). For tests and measurements.
     pub fn hold(&self) {
-        self.outages().for_each(|outage| outage.hold());
+        self.outages().for_each(|outage| outage.start_delaying());
     }
 
     /// Ends [`fall_silent`](Self::fall_silent), [`fall_deaf`](Self::fall_deaf) and
     /// [`hold`](Self::hold), and releases the delayed packets.
     pub fn wake_up(&self) {
         self.outages()
-            .for_each(|outage| outage.lose_all(false, false));
+            .for_each(|outage| outage.set_dropping(false, false));
         self.outages().for_each(|outage| outage.release());
     }
 
@@ -50,14 +50,14 @@ impl Transport {
     pub fn part_from(&self, hosts: impl IntoIterator<Item = IpAddr>) {
         let hosts: BTreeSet<_> = hosts.into_iter().collect();
         self.outages()
-            .for_each(|outage| outage.part_from(hosts.clone()));
+            .for_each(|outage| outage.set_blocked(hosts.clone()));
     }
 
-    /// Whether packets to `host` are lost by [`part_from`](Self::part_from): for connections beside
-    /// the mesh's, which have sockets of their own.
+    /// Whether [`part_from`](Self::part_from) drops packets to `host`. Connections outside the mesh
+    /// have their own sockets, and use this to apply the same partition.
     #[must_use]
     pub fn is_parted_from(&self, host: IpAddr) -> bool {
-        self.outages().any(|outage| outage.is_parted_from(host))
+        self.outages().any(|outage| outage.is_blocked(host))
     }
 
     fn outages(&self) -> impl Iterator<Item = &Outage> {

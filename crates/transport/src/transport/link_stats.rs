@@ -1,4 +1,4 @@
-//! What QUIC measures on each link.
+//! Per-link QUIC statistics.
 
 use std::time::Duration;
 
@@ -27,10 +27,10 @@ impl Transport {
     /// Returns the counters of every open link. This sends nothing.
     #[must_use]
     pub fn link_stats(&self) -> Vec<LinkStats> {
-        // A copy, so that the pool is not locked while each connection is.
+        // Copy the links, so that the pool's lock is not held while each connection is locked.
         let links = self.shared.pool().links();
         let stats = links.into_iter().map(|(peer, link)| {
-            let stats = link.wire.stats();
+            let stats = link.connection.stats();
             LinkStats {
                 peer,
                 connection: link.id.0,

@@ -14,14 +14,14 @@ use crate::dial;
 use crate::event::{DialError, Event, EventReceiver, SendError};
 use crate::tls::Expect;
 
-/// What an [`OpaqueReceiver`] yields.
+/// An event from an [`OpaqueReceiver`].
 #[derive(Clone, Debug)]
 pub enum OpaqueEvent {
     /// Any event but [`Event::Frame`].
     Link(Event),
     /// A datagram, as its sender passed it to [`Transport::send_opaque`].
     Datagram {
-        /// The sender, by its certificate.
+        /// The sender, as authenticated by its certificate.
         from: MemberKey,
         /// The payload.
         bytes: Bytes,
@@ -34,10 +34,10 @@ pub enum OpaqueEvent {
 pub struct OpaqueReceiver {
     events: EventReceiver,
     datagrams: mpsc::Receiver<(MemberKey, Bytes)>,
-    /// Datagrams that were taken from their queue to look for those of a closed link.
-    taken: VecDeque<(MemberKey, Bytes)>,
-    /// A `LinkDown` that waits for its peer's datagrams.
-    closed: Option<(MemberKey, Event)>,
+    /// Datagrams drained from their queue, so that those of a closed link can be delivered first.
+    buffered: VecDeque<(MemberKey, Bytes)>,
+    /// A `LinkDown` that is deferred until its peer's buffered datagrams have been delivered.
+    pending_down: Option<(MemberKey, Event)>,
 }
 
 impl OpaqueReceiver {
@@ -45,16 +45,19 @@ impl OpaqueReceiver {
     pub async fn recv(&mut self) -> Option<OpaqueEvent> {
         let datagram = |(from, bytes)| OpaqueEvent::Datagram { from, bytes };
         loop {
-            if let Some((peer, _)) = &self.closed {
-                let next = self.taken.iter().position(|(from, _)| from == peer);
+            if let Some((peer, _)) = &self.pending_down {
+                let next = self.buffered.iter().position(|(from, _)| from == peer);
                 return match next {
-                    Some(index) => self.taken.remove(index).map(datagram),
-                    None => self.closed.take().map(|(_, it)| OpaqueEvent::Link(it)),
+                    Some(index) => self.buffered.remove(index).map(datagram),
+                    None => self
+                        .pending_down
+                        .take()
+                        .map(|(_, it)| OpaqueEvent::Link(it)),
                 };
             }
             // Link events go first, so a datagram never overtakes its LinkUp.
             if self.events.is_empty()
-                && let Some(next) = self.taken.pop_front()
+                && let Some(next) = self.buffered.pop_front()
             {
                 return Some(datagram(next));
             }
@@ -63,12 +66,12 @@ impl OpaqueReceiver {
                 event = self.events.recv() => match event? {
                     event @ Event::LinkDown { peer, .. } => {
                         let queued = std::iter::from_fn(|| self.datagrams.try_recv().ok());
-                        self.taken.extend(queued);
-                        self.closed = Some((peer, event));
+                        self.buffered.extend(queued);
+                        self.pending_down = Some((peer, event));
                     }
                     event => return Some(OpaqueEvent::Link(event)),
                 },
-                next = self.datagrams.recv() => self.taken.push_back(next?),
+                next = self.datagrams.recv() => self.buffered.push_back(next?),
             }
         }
     }
@@ -88,8 +91,8 @@ impl Transport {
         let receiver = OpaqueReceiver {
             events,
             datagrams,
-            taken: VecDeque::new(),
-            closed: None,
+            buffered: VecDeque::new(),
+            pending_down: None,
         };
         Ok((transport, receiver))
     }
@@ -99,7 +102,7 @@ impl Transport {
     /// # Errors
     /// As for [`send`](Self::send).
     pub fn send_opaque(&self, to: MemberKey, bytes: Bytes) -> Result<(), SendError> {
-        self.counted(self.send_bytes(to, bytes))
+        self.count_send(self.send_bytes(to, bytes))
     }
 
     /// Connects to the member with this key at `address`, unless it has a link already. Success is

@@ -1,4 +1,4 @@
-//! Which Nodes are gone: pure bookkeeping, by the hour in which they went.
+//! The UIDs of deleted Nodes, grouped by the hour of deletion. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,20 +7,19 @@ use swimlet_protocol::revocation::{
     HourDigest, REVOKED_HOURS_MAX, REVOKED_PER_HOUR_MAX, RevokedHour, UidHash, digest_of,
 };
 
-/// Most Nodes that are held gone: some 21,000 a day over three days, in under 1 MB. Beyond it the
-/// oldest hour is forgotten, whose certificates expire first.
+/// The maximum number of revocations: about 21,000 a day for three days, in under 1 MB. On overflow
+/// the oldest hour is evicted, because its certificates expire first.
 const REVOKED_MAX: usize = 65_536;
 
-/// See the module.
 #[derive(Debug, Default)]
-pub(super) struct Known {
+pub(super) struct RevocationList {
     hours: BTreeMap<u32, BTreeSet<UidHash>>,
-    /// On an aggregator the Nodes of its watch, which bounds them. None of them is held gone.
-    there: BTreeSet<UidHash>,
+    /// The Nodes in an aggregator's watch cache, which bounds this set. None of them is revoked.
+    present: BTreeSet<UidHash>,
     dropped: u64,
 }
 
-impl Known {
+impl RevocationList {
     pub(super) fn len(&self) -> usize {
         self.hours.values().map(BTreeSet::len).sum()
     }
@@ -29,25 +28,26 @@ impl Known {
         self.dropped
     }
 
-    pub(super) fn includes(&self, uid: UidHash) -> bool {
+    pub(super) fn is_revoked(&self, uid: UidHash) -> bool {
         self.hour_of(uid).is_some()
     }
 
-    pub(super) fn is_there(&mut self, uid: UidHash) {
-        // Nodes are told again with each of their changes, and few were ever held gone.
-        if self.there.insert(uid) {
+    pub(super) fn record_present(&mut self, uid: UidHash) {
+        // This is called for every Node update, so search the revocations only when a Node first
+        // appears.
+        if self.present.insert(uid) {
             self.remove(uid);
         }
     }
 
-    pub(super) fn lost_sight(&mut self, uid: UidHash) {
-        self.there.remove(&uid);
+    pub(super) fn forget_present(&mut self, uid: UidHash) {
+        self.present.remove(&uid);
     }
 
-    /// Whether that is news.
+    /// Returns whether the UID was not revoked before.
     pub(super) fn revoke(&mut self, uid: UidHash, now: u32) -> bool {
-        self.there.remove(&uid);
-        let is_new = !self.includes(uid);
+        self.present.remove(&uid);
+        let is_new = !self.is_revoked(uid);
         if is_new {
             self.add(uid, now);
         }
@@ -63,14 +63,14 @@ impl Known {
         digests.collect()
     }
 
-    /// The hours in which we hold others gone than whoever has these digests.
-    pub(super) fn differing(&self, theirs: &[HourDigest]) -> Vec<RevokedHour> {
+    /// Returns our entries for each hour in which they differ from `peer_digests`.
+    pub(super) fn differing_hours(&self, peer_digests: &[HourDigest]) -> Vec<RevokedHour> {
         let mut digests: BTreeMap<u32, u64> = BTreeMap::new();
-        digests.extend(theirs.iter().map(|theirs| (theirs.hour, theirs.digest)));
+        digests.extend(peer_digests.iter().map(|entry| (entry.hour, entry.digest)));
         let all: BTreeSet<u32> = digests.keys().chain(self.hours.keys()).copied().collect();
-        let none = BTreeSet::new();
+        let empty = BTreeSet::new();
         let ours = all.into_iter().map(|hour| {
-            let uids = self.hours.get(&hour).unwrap_or(&none);
+            let uids = self.hours.get(&hour).unwrap_or(&empty);
             (hour, uids)
         });
         ours.filter(|(hour, uids)| digests.get(hour) != Some(&digest_of(*uids)))
@@ -81,35 +81,37 @@ impl Known {
             .collect()
     }
 
-    /// Takes this for the truth about that hour.
+    /// Replaces all entries of that hour.
     pub(super) fn replace(&mut self, RevokedHour { hour, uids }: RevokedHour) {
         if uids.is_empty() {
             self.hours.remove(&hour);
         } else {
             self.hours.insert(hour, uids.into_iter().collect());
         }
-        self.make_room();
+        self.evict_overflow();
     }
 
-    /// Adds what another aggregator holds gone, but for Nodes that are there.
+    /// Adds another aggregator's revocations, except for Nodes that are present.
     pub(super) fn merge(&mut self, RevokedHour { hour, uids }: RevokedHour, now: u32) {
-        // Its clock may be ahead.
+        // The other aggregator's clock may be ahead.
         let hour = hour.min(now);
-        if is_old(hour, now) {
+        if is_expired(hour, now) {
             return;
         }
         for uid in uids {
-            // Where two noticed in different hours, all go on with the later one.
-            if !self.there.contains(&uid) && self.hour_of(uid).is_none_or(|known| known < hour) {
+            // If two aggregators recorded different hours, all converge on the later one.
+            if !self.present.contains(&uid)
+                && self.hour_of(uid).is_none_or(|recorded| recorded < hour)
+            {
                 self.remove(uid);
                 self.add(uid, hour);
             }
         }
     }
 
-    /// Forgets those whose certificates have expired.
-    pub(super) fn forget_old(&mut self, now: u32) {
-        self.hours.retain(|&hour, _| !is_old(hour, now));
+    /// Removes the revocations whose certificates have expired.
+    pub(super) fn remove_expired(&mut self, now: u32) {
+        self.hours.retain(|&hour, _| !is_expired(hour, now));
     }
 
     fn hour_of(&self, uid: UidHash) -> Option<u32> {
@@ -126,16 +128,16 @@ impl Known {
     }
 
     fn add(&mut self, uid: UidHash, hour: u32) {
-        let of_hour = self.hours.entry(hour).or_default();
-        if of_hour.len() < REVOKED_PER_HOUR_MAX {
-            of_hour.insert(uid);
+        let uids = self.hours.entry(hour).or_default();
+        if uids.len() < REVOKED_PER_HOUR_MAX {
+            uids.insert(uid);
         } else {
             self.dropped += 1;
         }
-        self.make_room();
+        self.evict_overflow();
     }
 
-    fn make_room(&mut self) {
+    fn evict_overflow(&mut self) {
         while self.hours.len() > REVOKED_HOURS_MAX || self.len() > REVOKED_MAX {
             let Some((_, oldest)) = self.hours.pop_first() else {
                 return;
@@ -145,7 +147,7 @@ impl Known {
     }
 }
 
-fn is_old(hour: u32, now: u32) -> bool {
+fn is_expired(hour: u32, now: u32) -> bool {
     now.saturating_sub(hour) as usize >= REVOKED_HOURS_MAX
 }
 
