@@ -1,4 +1,4 @@
-//! How a node without a certificate gets one.
+//! Enrolment: a node exchanges its token for a certificate.
 
 #![allow(
     clippy::panic,
@@ -16,33 +16,32 @@ use swimlet_transport::enrol::{EnrolError, enrol};
 use swimlet_transport::{Config, Credentials, DialError, Enrolment, Refusal};
 use tokio::sync::mpsc;
 
-/// An aggregator where nodes may enrol, and those who ask.
+/// Starts an aggregator that accepts enrolments, and returns its request queue.
 async fn hub(authority: &Authority) -> (Member, mpsc::Receiver<Enrolment>) {
     Member::enrolling(authority, identity("spiffe://test/aggregator/hub")).await
 }
 
-/// Guards the way into the mesh: a token against a certificate, with which a link comes up.
 #[tokio::test]
-async fn a_node_gets_a_certificate_and_links() {
+async fn a_node_enrols_and_connects_with_its_new_certificate() {
     let authority = authority();
-    let (mut hub, mut asked) = hub(&authority).await;
+    let (mut hub, mut requests) = hub(&authority).await;
     let (name, bundle) = (agent("new"), authority.pem());
-    let asking = enrol(&name, bundle.as_bytes(), hub.address(), "my token");
-    let answering = async {
-        let enrolment = asked.recv().await.unwrap();
+    let client = enrol(&name, bundle.as_bytes(), hub.address(), "my token");
+    let server = async {
+        let enrolment = requests.recv().await.unwrap();
         assert_eq!(enrolment.proof.token, "my token");
-        // The name is the answering side's to give.
+        // The aggregator chooses the identity, not the requester.
         let chain = authority.sign(&agent("new"), &enrolment.proof.csr, VALIDITY);
         enrolment.signed(chain.unwrap());
     };
-    let (issued, ()) = tokio::join!(asking, answering);
+    let (issued, ()) = tokio::join!(client, server);
     let issued = issued.unwrap();
     let credentials =
         Credentials::from_pem(&issued.certificate_pem, &issued.key_pem, &authority.pem());
     let validity = credentials.examine(&name).unwrap();
     #[expect(
         clippy::disallowed_methods,
-        reason = "certificates are about wall-clock time"
+        reason = "X.509 validity is wall-clock time"
     )]
     let now = SystemTime::now();
     assert!(validity.from < now && validity.until > now);
@@ -52,13 +51,12 @@ async fn a_node_gets_a_certificate_and_links() {
     hub.link_up(&name).await;
 }
 
-/// Guards the token: it is shown to an aggregator of this cluster alone.
 #[tokio::test]
-async fn a_token_goes_to_aggregators_alone() {
+async fn the_token_is_sent_only_to_an_aggregator_of_this_cluster() {
     let (ours, foreign) = (authority(), authority());
     let bundle = ours.pem();
     let (name, token) = (agent("new"), "my token");
-    let (impostor, mut asked) = hub(&foreign).await;
+    let (impostor, mut requests) = hub(&foreign).await;
     let refused = enrol(&name, bundle.as_bytes(), impostor.address(), token).await;
     assert!(
         matches!(
@@ -67,9 +65,9 @@ async fn a_token_goes_to_aggregators_alone() {
         ),
         "{refused:?}"
     );
-    assert!(asked.try_recv().is_err());
-    // An agent that was taken over has a certificate of the same CA.
-    let (peer, mut asked) = Member::enrolling(&ours, agent("peer")).await;
+    assert!(requests.try_recv().is_err());
+    // A compromised agent has a certificate from the same CA.
+    let (peer, mut requests) = Member::enrolling(&ours, agent("peer")).await;
     let refused = enrol(&name, bundle.as_bytes(), peer.address(), token).await;
     assert!(
         matches!(
@@ -80,62 +78,64 @@ async fn a_token_goes_to_aggregators_alone() {
         ),
         "{refused:?}"
     );
-    assert!(asked.try_recv().is_err());
+    assert!(requests.try_recv().is_err());
 }
 
-/// Guards nodes whose clock is years off. One that is behind enrols like any other; one that is ahead
-/// holds everybody's certificate for expired, keeps its token, and says that it is about clocks.
+/// A node whose clock is years behind enrols normally. One whose clock is years ahead sees every
+/// certificate as expired: it does not send its token, and its error mentions the clock.
 #[tokio::test]
-async fn a_clock_that_is_years_off_at_enrolment() {
+async fn enrolment_works_with_a_clock_behind_and_fails_with_one_ahead() {
     let authority = authority();
     let (name, bundle) = (agent("new"), authority.pem());
     let hub = identity("spiffe://test/aggregator/hub");
-    let by_a_clock = async |from_s| {
-        let (enrolments, asked) = mpsc::channel(1);
+    let hub_valid_from = async |from_s| {
+        let (enrolments, requests) = mpsc::channel(1);
         let config = Config {
             enrolments: Some(enrolments),
             ..config(&hub)
         };
         let credentials = dated(&authority, &hub, from_s, from_s + 60);
-        (Member::with(config, credentials).await, asked)
+        (Member::with(config, credentials).await, requests)
     };
-    let (ahead, mut asked) = by_a_clock(PAST_S).await;
+    let (ahead, mut requests) = hub_valid_from(PAST_S).await;
     let refused = enrol(&name, bundle.as_bytes(), ahead.address(), "my token").await;
     let text = refused.unwrap_err().to_string();
     assert!(text.contains("according to this host's clock"), "{text}");
-    assert!(asked.try_recv().is_err());
+    assert!(requests.try_recv().is_err());
 
-    let (behind, mut asked) = by_a_clock(FUTURE_S).await;
-    let asking = enrol(&name, bundle.as_bytes(), behind.address(), "my token");
-    let answering = async {
-        let enrolment = asked.recv().await.unwrap();
+    let (behind, mut requests) = hub_valid_from(FUTURE_S).await;
+    let client = enrol(&name, bundle.as_bytes(), behind.address(), "my token");
+    let server = async {
+        let enrolment = requests.recv().await.unwrap();
         let chain = authority.sign(&name, &enrolment.proof.csr, VALIDITY);
         enrolment.signed(chain.unwrap());
     };
-    let (issued, ()) = tokio::join!(asking, answering);
+    let (issued, ()) = tokio::join!(client, server);
     issued.unwrap();
     let early = dated(&authority, &name, FUTURE_S, FUTURE_S + 60);
     early.examine(&name).unwrap();
 }
 
-/// Guards people who look for the reason, and the place of a node whom nobody answers.
+/// Operators need the reason. A request that the owner drops is refused with "try again".
 #[tokio::test]
-async fn a_refusal_tells_why() {
+async fn a_refused_enrolment_returns_the_reason() {
     let authority = authority();
-    let (hub, mut asked) = hub(&authority).await;
+    let (hub, mut requests) = hub(&authority).await;
     let (name, bundle) = (agent("new"), authority.pem());
     for reason in ["the token is bound to no pod", ""] {
-        let asking = enrol(&name, bundle.as_bytes(), hub.address(), "my token");
-        let answering = async {
-            let enrolment = asked.recv().await.unwrap();
+        let client = enrol(&name, bundle.as_bytes(), hub.address(), "my token");
+        let server = async {
+            let enrolment = requests.recv().await.unwrap();
             if !reason.is_empty() {
                 enrolment.refused(reason);
             }
         };
-        let (refused, ()) = tokio::join!(asking, answering);
+        let (refused, ()) = tokio::join!(client, server);
         match refused {
-            Err(EnrolError::Refused(told)) if !reason.is_empty() => assert_eq!(told, reason),
-            Err(EnrolError::Refused(told)) => assert!(told.contains("try again"), "{told}"),
+            Err(EnrolError::Refused(message)) if !reason.is_empty() => assert_eq!(message, reason),
+            Err(EnrolError::Refused(message)) => {
+                assert!(message.contains("try again"), "{message}")
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -143,22 +143,22 @@ async fn a_refusal_tells_why() {
     assert_eq!((stats.enrolments_refused, stats.enrolments_failed), (2, 0));
 }
 
-/// Guards a CA that is kept in a Secret: what was edited to garbage signs nothing.
+/// The CA is stored in a Secret, and a corrupted one must not be used for signing.
 #[test]
-fn an_authority_comes_back_from_its_texts_alone() {
+fn a_ca_loads_from_valid_pem_and_rejects_invalid_pem() {
     let (one, other) = (authority(), authority());
-    let back = Authority::from_pem(&one.pem(), &one.key_pem()).unwrap();
-    let issued = back.issue(&agent("a"), VALIDITY).unwrap();
-    let trusting = |bundle: &str| {
+    let loaded = Authority::from_pem(&one.pem(), &one.key_pem()).unwrap();
+    let issued = loaded.issue(&agent("a"), VALIDITY).unwrap();
+    let examine_with = |bundle: &str| {
         Credentials::from_pem(&issued.certificate_pem, &issued.key_pem, bundle).examine(&agent("a"))
     };
-    trusting(&one.pem()).unwrap();
-    trusting(&other.pem()).unwrap_err();
+    examine_with(&one.pem()).unwrap();
+    examine_with(&other.pem()).unwrap_err();
     for (certificate, key) in [
         (one.pem(), other.key_pem()),
         (issued.certificate_pem.clone(), issued.key_pem.clone()),
         ("garbage".to_owned(), one.key_pem()),
-        // Whoever replaces the CA pastes a second one.
+        // An operator appended a corrupted second CA during a rotation.
         (one.pem() + &other.pem().replace('M', "m"), one.key_pem()),
         (one.pem(), String::new()),
     ] {

@@ -1,4 +1,4 @@
-//! Who may link, and under which name.
+//! Peer authentication and certificate rotation.
 
 #![allow(
     clippy::panic,
@@ -40,35 +40,35 @@ async fn refusal(member: &mut Member) -> RefusedReason {
         .await
 }
 
-/// Scenario 26: a foreign cluster's member is refused by the one who is dialled,
-/// and the foreigner never takes the link for up.
+/// Scenario 26: the server rejects a member of another cluster, and that member never reports the
+/// link as up.
 #[tokio::test]
 async fn a_foreign_ca_is_refused() {
     let (ours, foreign) = (authority(), authority());
     let mut a = Member::start(&ours, &agent("a")).await;
     // It trusts us; we do not trust it.
-    let mut stranger = Member::with(
+    let mut outsider = Member::with(
         config(&agent("b")),
         credentials(&foreign, &agent("b"), &[&ours, &foreign]),
     )
     .await;
-    stranger.dial(&a);
+    outsider.dial(&a);
     assert_eq!(
         refusal(&mut a).await,
         RefusedReason::Certificate(Refusal::ForeignCa)
     );
-    let reason = dial_error(&mut stranger).await;
+    let reason = dial_error(&mut outsider).await;
     assert!(matches!(reason, DialError::TurnedAway(_)), "{reason}");
-    assert_eq!(stranger.transport.stats().links_up, 0);
-    // The other way round the dialler refuses.
-    a.dial(&stranger);
+    assert_eq!(outsider.transport.stats().links_up, 0);
+    // In the other direction, the client rejects the server.
+    a.dial(&outsider);
     assert_eq!(
         dial_error(&mut a).await,
         DialError::Certificate(Refusal::ForeignCa)
     );
 }
 
-/// Scenario 26: even if both clusters share a CA, the cluster in the name counts.
+/// Scenario 26: the cluster in the SPIFFE ID is checked even if both clusters share a CA.
 #[tokio::test]
 async fn another_cluster_under_the_same_ca_is_refused() {
     let authority = authority();
@@ -92,9 +92,9 @@ async fn another_cluster_under_the_same_ca_is_refused() {
     assert_eq!((a.transport.links(), b.transport.links()), (0, 0));
 }
 
-/// Scenario 27 and 8: whoever answers at a member's address must be that member.
+/// Scenario 27 and 8: the server's certificate must name the member that was dialled.
 #[tokio::test]
-async fn another_members_answer_is_refused() {
+async fn a_different_member_at_the_dialled_address_is_refused() {
     let authority = authority();
     let mut a = Member::start(&authority, &agent("a")).await;
     let b = Member::start(&authority, &agent("b")).await;
@@ -107,7 +107,8 @@ async fn another_members_answer_is_refused() {
     );
 }
 
-/// Scenario 27: the role is part of the name: an agent is no aggregator of that name.
+/// Scenario 27: the role is part of the identity, so an agent cannot pose as an aggregator of the
+/// same name.
 #[tokio::test]
 async fn another_role_is_refused() {
     let authority = authority();
@@ -123,14 +124,14 @@ async fn another_role_is_refused() {
     );
 }
 
-/// Scenario 27: a record of another member is not passed on, and ends the link.
+/// Scenario 27: a sync request with another member's record is not delivered, and closes the link.
 #[tokio::test]
-async fn a_record_in_anothers_name_is_refused() {
+async fn a_sync_with_another_members_record_is_refused() {
     let (mut a, mut b) = linked().await;
     a.transport.sync(b.key(), request(&agent("victim")));
     let reason = b
         .wait(|event| match event {
-            Event::SyncRequested { from, .. } => panic!("taken from {from}"),
+            Event::SyncRequested { from, .. } => panic!("accepted a sync request from {from}"),
             Event::Refused { reason, .. } => Some(reason),
             _ => None,
         })
@@ -150,45 +151,45 @@ async fn a_record_in_anothers_name_is_refused() {
     assert_eq!(lost, LinkLoss::ClosedByPeer);
 }
 
-/// An expired certificate opens no link.
 #[tokio::test]
 async fn an_expired_certificate_is_refused() {
     let authority = authority();
     let mut a = Member::start(&authority, &agent("a")).await;
     let b = agent("b");
-    let late = Member::with(config(&b), dated(&authority, &b, PAST_S, PAST_S + 60)).await;
-    late.dial(&a);
+    let expired = Member::with(config(&b), dated(&authority, &b, PAST_S, PAST_S + 60)).await;
+    expired.dial(&a);
     assert_eq!(
         refusal(&mut a).await,
         RefusedReason::Certificate(Refusal::Expired)
     );
-    a.dial(&late);
+    a.dial(&expired);
     assert_eq!(
         dial_error(&mut a).await,
         DialError::Certificate(Refusal::Expired)
     );
 }
 
-/// Scenario 11: to a member whose clock is years in the past every certificate is
-/// not valid yet; it must be able to rejoin.
+/// Scenario 11: a member whose clock is years behind sees every certificate as not yet valid, and
+/// must still be able to rejoin.
 #[tokio::test]
-async fn a_certificate_of_the_future_is_taken() {
+async fn a_not_yet_valid_certificate_is_accepted() {
     let authority = authority();
     let mut a = Member::start(&authority, &agent("a")).await;
     let b = agent("b");
-    let early = Member::with(config(&b), dated(&authority, &b, FUTURE_S, FUTURE_S + 60)).await;
-    early.dial(&a);
+    let not_yet_valid =
+        Member::with(config(&b), dated(&authority, &b, FUTURE_S, FUTURE_S + 60)).await;
+    not_yet_valid.dial(&a);
     a.link_up(&b).await;
 }
 
-/// A start with another member's certificate fails and names both.
+/// The error names both identities.
 #[tokio::test]
-async fn a_start_with_anothers_certificate_fails() {
+async fn startup_fails_with_another_members_certificate() {
     let authority = authority();
     let foreign = credentials(&authority, &agent("b"), &[&authority]);
     assert_eq!(foreign.identity().unwrap(), agent("b"));
     let Err(error) = Transport::start(config(&agent("a")), foreign).await else {
-        panic!("started under another's name");
+        panic!("started with another member's certificate");
     };
     let text = error.to_string();
     assert!(text.contains("node/a") && text.contains("node/b"), "{text}");
@@ -198,19 +199,19 @@ async fn a_start_with_anothers_certificate_fails() {
     ));
 }
 
-/// Credential files of one member, removed at the end.
+/// A temporary directory with one member's credential files.
 struct Files(PathBuf);
 
 impl Files {
     fn new(name: &str) -> Self {
-        let folder =
+        let directory =
             std::env::temp_dir().join(format!("swimlet-transport-{}-{name}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        Self(folder)
+        std::fs::create_dir_all(&directory).unwrap();
+        Self(directory)
     }
 
     fn write(&self, file: &str, text: &str) {
-        // As a projected volume does: the new file takes the old one's place at once.
+        // Replace the file atomically, as a projected volume does.
         let new = self.0.join("new");
         std::fs::write(&new, text).unwrap();
         std::fs::rename(new, self.0.join(file)).unwrap();
@@ -239,8 +240,8 @@ impl Drop for Files {
     }
 }
 
-/// Scenario 25: the CA is replaced with overlap, then the certificate; new
-/// handshakes use them without a restart, and the link that was up stays up.
+/// Scenario 25: the CA is rotated with an overlap, and then the certificate. New handshakes use
+/// them without a restart, and the existing link stays up.
 #[tokio::test]
 async fn certificates_and_cas_are_rotated_under_live_links() {
     let (old, new) = (authority(), authority());
@@ -253,7 +254,7 @@ async fn certificates_and_cas_are_rotated_under_live_links() {
     a.link_up(&agent("b")).await;
     b.link_up(&agent("a")).await;
 
-    // A member of the new CA is a stranger until the bundle holds both.
+    // A certificate from the new CA is rejected until the bundle contains that CA.
     let c = Member::with(
         config(&agent("c")),
         credentials(&new, &agent("c"), &[&old, &new]),
@@ -272,7 +273,7 @@ async fn certificates_and_cas_are_rotated_under_live_links() {
     a.dial(&c);
     a.link_up(&agent("c")).await;
 
-    // A member that trusts the new CA alone takes us once our certificate is new.
+    // A member that trusts only the new CA accepts the reissued certificate.
     files.issue(&new, &agent("a"));
     assert!(a.transport.reload().await.unwrap());
     assert!(!a.transport.reload().await.unwrap());
@@ -313,18 +314,18 @@ async fn a_broken_rotation_keeps_the_former_credentials() {
     assert!(a.transport.certificate_validity().until > expiry);
 }
 
-/// Scenario 25: changed files are found without being asked to look.
+/// Scenario 25: the transport polls the files, without a call to `reload`.
 #[tokio::test]
-async fn changed_files_are_found_by_themselves() {
+async fn changed_credential_files_are_reloaded_automatically() {
     let authority = authority();
     let files = Files::new("watch");
     files.issue(&authority, &agent("a"));
     files.trust(&[&authority]);
-    let often = Config {
+    let fast_reload = Config {
         reload_interval: Duration::from_millis(20),
         ..config(&agent("a"))
     };
-    let a = Member::with(often, files.credentials()).await;
+    let a = Member::with(fast_reload, files.credentials()).await;
     files.trust(&[&authority, &Authority::new(&cluster("next")).unwrap()]);
     until("the new bundle is in use", || {
         a.transport.stats().credentials_reloaded == 1

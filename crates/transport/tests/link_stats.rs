@@ -5,7 +5,7 @@ use swimlet_fixtures::transport::{
 };
 use tokio::net::UdpSocket;
 
-/// Guards the host network's table: packets that the peer never got count as lost.
+/// The loss statistics for the host network must include packets that never reached the peer.
 #[tokio::test]
 async fn dropped_packets_count_as_lost_when_the_link_recovers() {
     let (a, mut b) = linked().await;
@@ -16,10 +16,13 @@ async fn dropped_packets_count_as_lost_when_the_link_recovers() {
 
     a.transport.part_from([b.address().ip()]);
     a.transport.send(b.key(), &frame(2)).unwrap();
-    until("three packets", || stats().sent >= before.sent + 3).await;
+    until("three packets are sent", || stats().sent >= before.sent + 3).await;
     a.transport.part_from([]);
     a.reaches(&mut b, 3).await;
-    until("the loss", || stats().lost >= before.lost + 3).await;
+    until("the packets are declared lost", || {
+        stats().lost >= before.lost + 3
+    })
+    .await;
     let after = stats();
     assert_eq!(after.connection, before.connection);
     assert!(after.received > before.received && after.sent > after.lost);

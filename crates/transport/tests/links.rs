@@ -22,16 +22,15 @@ use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// Frames go both ways over one link and are attributed to the certificate's name.
 #[tokio::test]
-async fn a_link_carries_frames_under_the_certificates_name() {
+async fn frames_are_attributed_to_the_certificate_identity() {
     let (mut a, mut b) = linked().await;
     a.reaches(&mut b, 1).await;
     b.reaches(&mut a, 2).await;
     assert_eq!((a.transport.links(), b.transport.links()), (1, 1));
 }
 
-/// The role is the certificate's, and so is what an aggregator may do.
+/// The role decides what a peer may do, so it must be authenticated.
 #[tokio::test]
 async fn an_aggregators_role_comes_from_its_certificate() {
     let authority = authority();
@@ -50,9 +49,8 @@ async fn an_aggregators_role_comes_from_its_certificate() {
     assert!(!dialled);
 }
 
-/// Without a link nothing is sent, and that is said and counted.
 #[tokio::test]
-async fn a_frame_without_a_link_is_refused() {
+async fn sending_without_a_link_fails_and_is_counted() {
     let a = Member::start(&authority(), &agent("a")).await;
     assert_eq!(
         a.transport.send(agent("b").key(), &frame(1)),
@@ -61,15 +59,15 @@ async fn a_frame_without_a_link_is_refused() {
     assert_eq!(a.transport.stats().frames_unsent_no_link, 1);
 }
 
-/// A member that does not know the others joins by address alone.
+/// A new member needs only the seed's address.
 #[tokio::test]
-async fn a_join_learns_the_seeds_name_and_its_table() {
+async fn a_join_returns_the_seeds_identity_and_member_table() {
     let authority = authority();
     let mut seed = Member::start(&authority, &agent("seed")).await;
     let mut new = Member::start(&authority, &agent("new")).await;
     new.transport.join(seed.address(), request(&agent("new")));
 
-    let (from, token, asked) = seed
+    let (from, token, received) = seed
         .wait(|event| match event {
             Event::SyncRequested {
                 from,
@@ -80,7 +78,7 @@ async fn a_join_learns_the_seeds_name_and_its_table() {
         })
         .await;
     assert_eq!(from, agent("new"));
-    assert_eq!(asked, request(&agent("new")));
+    assert_eq!(received, request(&agent("new")));
     seed.transport.reply(token, table(1_200));
 
     new.link_up(&agent("seed")).await;
@@ -99,13 +97,13 @@ async fn a_join_learns_the_seeds_name_and_its_table() {
         }
     }
     assert_eq!(members, 1_200);
-    until("the answer is counted", || {
+    until("the response is counted", || {
         seed.transport.stats().syncs_answered == 1
     })
     .await;
 }
 
-/// `count` members in parts, each part as if it were the last: the transport sets `more`.
+/// A member table of `count` entries. `more` is false on every part, because the transport sets it.
 fn table(count: usize) -> Vec<SyncPart> {
     let members: Vec<SyncMember> = (0..count)
         .map(|n| SyncMember {
@@ -124,9 +122,9 @@ fn table(count: usize) -> Vec<SyncPart> {
         .collect()
 }
 
-/// A headless Service resolves to every member, so to oneself too.
+/// A headless Service resolves to every member, including the caller.
 #[tokio::test]
-async fn joining_oneself_is_told_apart() {
+async fn joining_itself_fails_with_a_distinct_error() {
     let mut a = Member::start(&authority(), &agent("a")).await;
     a.transport.join(a.address(), request(&agent("a")));
     let reason = a
@@ -139,7 +137,7 @@ async fn joining_oneself_is_told_apart() {
     assert_eq!(a.transport.links(), 0);
 }
 
-/// Both dial at once: one link stays, told up once and never down, and it carries frames.
+/// Each side emits one `LinkUp` and no `LinkDown`, and the remaining connection carries frames.
 #[tokio::test]
 async fn simultaneous_dials_leave_one_link_without_a_flap() {
     let authority = authority();
@@ -149,7 +147,7 @@ async fn simultaneous_dials_leave_one_link_without_a_flap() {
     b.dial(&a);
     a.link_up(&agent("b")).await;
     b.link_up(&agent("a")).await;
-    until("both dials are done and settled on both sides", || {
+    until("both sides have resolved the duplicate", || {
         [&a, &b].into_iter().all(|member| {
             let stats = member.transport.stats();
             stats.links_doubled == 1 && stats.links_settled == 1
@@ -165,9 +163,10 @@ async fn simultaneous_dials_leave_one_link_without_a_flap() {
     }
 }
 
-/// Two machines of one name, as after a copied disk: whoever has links with both says where they are.
+/// Two hosts can share an identity after a disk is cloned. A member that both connect to reports
+/// their addresses.
 #[tokio::test]
-async fn two_hosts_of_one_name_are_told_of() {
+async fn two_hosts_with_the_same_identity_are_reported() {
     let authority = authority();
     let mut a = Member::start(&authority, &agent("a")).await;
     let twin = agent("b");
@@ -178,18 +177,19 @@ async fn two_hosts_of_one_name_are_told_of() {
     first.dial(&a);
     a.link_up(&twin).await;
     second.dial(&a);
-    let told = a.wait(|event| match event {
+    let refusal = a.wait(|event| match event {
         Event::Refused { remote, reason } => Some((remote, reason)),
         _ => None,
     });
-    let (remote, reason) = told.await;
+    let (remote, reason) = refusal.await;
     assert_eq!(remote, second.address());
     let (peer, elsewhere) = (Box::new(twin), first.address().ip());
     assert_eq!(reason, RefusedReason::Namesake { peer, elsewhere });
     assert_eq!(a.transport.stats().links_of_namesakes, 1);
 }
 
-/// A restarted member cannot know its former links; its reset says so at the next packet.
+/// A restarted member has no state for its old connections, and answers their next packet with a
+/// stateless reset.
 #[tokio::test]
 async fn a_restarted_peer_is_noticed_by_its_stateless_reset() {
     let authority = authority();
@@ -199,15 +199,15 @@ async fn a_restarted_peer_is_noticed_by_its_stateless_reset() {
     a.link_up(&agent("b")).await;
     b.link_up(&agent("a")).await;
 
-    // Dies without a word, and starts again on the same port with the same seed.
+    // Crash without closing the link, and restart on the same port with the same reset seed.
     let address = b.address();
     b.transport.fall_silent();
     b.transport.shutdown().await;
-    let again = Config {
+    let restarted = Config {
         listen: vec![address],
         ..config(&agent("b"))
     };
-    let _b = start_on(again, &authority).await;
+    let _b = start_on(restarted, &authority).await;
 
     let _ = a.transport.send(agent("b").key(), &frame(1));
     let reason = a
@@ -219,7 +219,7 @@ async fn a_restarted_peer_is_noticed_by_its_stateless_reset() {
     assert_eq!(reason, LinkLoss::Reset);
 }
 
-/// The former socket is released by a task; binding may have to wait for it.
+/// Retries until the port is free, because a task releases the old socket asynchronously.
 async fn start_on(config: Config, authority: &swimlet_transport::ca::Authority) -> Member {
     loop {
         let credentials = credentials(authority, &config.identity, &[authority]);
@@ -237,14 +237,13 @@ async fn start_on(config: Config, authority: &swimlet_transport::ca::Authority) 
     }
 }
 
-/// A restarted member that dials anew is linked, though the other side still
-/// holds the former connection and would prefer it.
+/// The other side still has the old connection, and the tie-break would prefer it.
 #[tokio::test]
 async fn a_restarted_peer_that_dials_replaces_its_dead_link() {
     let authority = authority();
     let mut a = Member::start(&authority, &agent("a")).await;
     let mut b = Member::start(&authority, &agent("b")).await;
-    // Dialled by the smaller key, so preferred while it lives.
+    // The connection that the smaller key dialled wins the tie-break while it is alive.
     let (smaller, larger) = if a.key() < b.key() {
         (&mut a, &mut b)
     } else {
@@ -256,7 +255,7 @@ async fn a_restarted_peer_that_dials_replaces_its_dead_link() {
 
     larger.transport.fall_silent();
     let restarted = Config {
-        // Another seed: the former life's resets cannot be made any more.
+        // With another seed, it cannot send valid stateless resets for the old connection.
         reset_seed: [8; 32],
         ..config(&larger.identity)
     };
@@ -267,7 +266,7 @@ async fn a_restarted_peer_that_dials_replaces_its_dead_link() {
     .await;
     larger.dial(smaller);
     larger.link_up(&smaller.identity).await;
-    until("the two are settled", || {
+    until("the duplicate is resolved", || {
         smaller.transport.stats().links_settled == 1
     })
     .await;
@@ -277,7 +276,6 @@ async fn a_restarted_peer_that_dials_replaces_its_dead_link() {
     assert_eq!(smaller.transport.stats().links_down, 0);
 }
 
-/// Closing is told on both sides, and the peer can be dialled again at once.
 #[tokio::test]
 async fn a_closed_link_goes_down_on_both_sides_and_can_be_dialled_again() {
     let (mut a, mut b) = linked().await;
@@ -305,18 +303,19 @@ async fn a_closed_link_goes_down_on_both_sides_and_can_be_dialled_again() {
     b.link_up(&agent("a")).await;
 }
 
-/// A simulated death is silence: no goodbye, no refusal. After it the link goes on.
+/// A simulated crash sends neither a connection close nor a refusal, and the link works again
+/// afterwards.
 #[tokio::test]
-async fn a_silent_member_says_nothing_and_wakes_up_with_its_links() {
+async fn a_simulated_crash_drops_all_packets_and_keeps_the_links() {
     let (mut a, mut b) = linked().await;
     let authority = authority();
-    let mut stranger = Member::start(&authority, &agent("c")).await;
+    let mut outsider = Member::start(&authority, &agent("c")).await;
     b.transport.fall_silent();
     let before = b.transport.stats().frames_received;
     assert_eq!(a.transport.send(b.key(), &frame(1)), Ok(()));
-    // A dial into the silence ends by its own timeout, not by a refusal.
-    stranger.dial(&b);
-    let reason = stranger
+    // The dial times out instead of being refused.
+    outsider.dial(&b);
+    let reason = outsider
         .wait(|event| match event {
             Event::DialFailed { reason, .. } => Some(reason),
             _ => None,
@@ -331,9 +330,8 @@ async fn a_silent_member_says_nothing_and_wakes_up_with_its_links() {
     b.reaches(&mut a, 3).await;
 }
 
-/// Where a network falls apart, each side goes on among itself.
 #[tokio::test]
-async fn a_parted_member_reaches_its_own_side_alone() {
+async fn a_partitioned_member_reaches_only_its_own_side() {
     let authority = authority();
     let mut members = Vec::new();
     for (name, host) in [("a", 1), ("b", 2), ("c", 3)] {
@@ -373,9 +371,9 @@ async fn a_parted_member_reaches_its_own_side_alone() {
     b.reaches(a, 5).await;
 }
 
-/// A deaf member hears nothing, and is heard: what it sends is counted, and arrives.
+/// The packets that it sends are also counted.
 #[tokio::test]
-async fn a_deaf_member_is_still_heard() {
+async fn a_member_that_drops_incoming_packets_can_still_send() {
     let (mut a, mut b) = linked().await;
     b.transport.fall_deaf();
     let before = b.transport.stats();
@@ -390,18 +388,19 @@ async fn a_deaf_member_is_still_heard() {
     a.reaches(&mut b, 3).await;
 }
 
-/// What a held member sends and is sent arrives late, and not before: QUIC does not repeat frames.
+/// Frames are delayed in both directions. QUIC does not retransmit datagrams, so their arrival
+/// shows that they were not dropped.
 #[tokio::test]
-async fn a_held_members_packets_arrive_late() {
+async fn delayed_packets_arrive_after_release() {
     let (mut a, mut b) = linked().await;
-    let mut stranger = Member::start(&authority(), &agent("c")).await;
+    let mut outsider = Member::start(&authority(), &agent("c")).await;
     b.transport.hold();
     assert_eq!(a.transport.send(b.key(), &frame(1)), Ok(()));
     assert_eq!(b.transport.send(a.key(), &frame(2)), Ok(()));
-    // Nobody answers, for as long as a dial waits.
-    stranger.dial(&b);
-    let is_over = |event| matches!(event, Event::DialFailed { .. }).then_some(());
-    stranger.wait(is_over).await;
+    // Use a dial timeout to let time pass while packets are delayed.
+    outsider.dial(&b);
+    let is_dial_failure = |event| matches!(event, Event::DialFailed { .. }).then_some(());
+    outsider.wait(is_dial_failure).await;
     let is_frame = |event: &Event| matches!(event, Event::Frame { .. });
     assert!(!a.queued().iter().chain(&b.queued()).any(is_frame));
 
@@ -411,9 +410,9 @@ async fn a_held_members_packets_arrive_late() {
     a.reaches(&mut b, 3).await;
 }
 
-/// A port in use is said by its address, and nothing stays bound.
+/// The error names the address, and the other socket is released.
 #[tokio::test]
-async fn a_port_in_use_is_named() {
+async fn startup_fails_if_a_port_is_in_use() {
     let authority = authority();
     let first = Member::start(&authority, &agent("a")).await;
     let free = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
@@ -425,7 +424,7 @@ async fn a_port_in_use_is_named() {
     };
     let credentials = credentials(&authority, &agent("b"), &[&authority]);
     let Err(error) = Transport::start(second, credentials).await else {
-        panic!("a taken port was bound");
+        panic!("bound a port that is in use");
     };
     let text = error.to_string();
     assert!(text.contains(&first.address().to_string()), "{text}");
@@ -436,8 +435,8 @@ async fn a_port_in_use_is_named() {
     .await;
 }
 
-/// Both families: each address is dialled from the socket of its family, and the
-/// first that answers is taken.
+/// Each address is dialled from the socket of its IP family, and the first one that responds is
+/// used.
 #[tokio::test]
 async fn a_dual_stack_member_dials_either_family() {
     let authority = authority();
@@ -454,9 +453,9 @@ async fn a_dual_stack_member_dials_either_family() {
     };
     let mut a = start("a").await;
     let b = start("b").await;
-    let nobody = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let unresponsive = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let addresses = [
-        nobody.local_addr().unwrap(),
+        unresponsive.local_addr().unwrap(),
         b.transport.local_addresses()[1],
     ];
     a.transport.dial(&agent("b"), &addresses);
@@ -469,7 +468,7 @@ async fn a_dual_stack_member_dials_either_family() {
     assert_eq!(remote, addresses[1]);
 }
 
-/// A link beyond the limit is refused; those that are up stay.
+/// A link over the limit is refused, and existing links stay up.
 #[tokio::test]
 async fn links_are_bounded() {
     let authority = authority();
@@ -483,7 +482,7 @@ async fn links_are_bounded() {
     a.dial(&hub);
     hub.link_up(&agent("a")).await;
     b.dial(&hub);
-    until("the second is refused", || {
+    until("the second link is refused", || {
         hub.transport.stats().links_refused_full == 1
     })
     .await;
@@ -491,9 +490,9 @@ async fn links_are_bounded() {
     a.reaches(&mut hub, 1).await;
 }
 
-/// A shutdown says goodbye: peers need no timeout to know.
+/// Peers learn of a graceful shutdown without waiting for a timeout.
 #[tokio::test]
-async fn a_shutdown_closes_links_with_a_goodbye() {
+async fn a_shutdown_closes_links_gracefully() {
     let (mut a, b) = linked().await;
     b.transport.shutdown().await;
     let reason = a
@@ -505,9 +504,8 @@ async fn a_shutdown_closes_links_with_a_goodbye() {
     assert_eq!(reason, LinkLoss::ClosedByPeer);
 }
 
-/// An owner that does not read events loses frames, counted, but no word of links.
 #[tokio::test]
-async fn a_slow_owner_loses_frames_and_no_link_events() {
+async fn a_full_event_queue_drops_frames_but_not_link_events() {
     let authority = authority();
     let small = Config {
         events_max: 16,
@@ -538,58 +536,63 @@ async fn a_slow_owner_loses_frames_and_no_link_events() {
     assert_eq!(links, ["up", "down"]);
 }
 
-/// Guards members with little processor time, whose handshakes are slow: a peer that has begun to
-/// answer is not given up.
+/// CPU starvation slows handshakes. The dial attempt timeout must not abort one after the peer has
+/// responded.
 #[tokio::test]
-async fn a_slow_handshake_is_finished() {
+async fn a_slow_handshake_outlasts_the_dial_attempt_timeout() {
     let authority = authority();
     let b = Member::start(&authority, &agent("b")).await;
-    let here = UdpSocket::bind("127.0.0.1:0").await.unwrap();
-    let way = here.local_addr().unwrap();
+    let downstream = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let relay_address = downstream.local_addr().unwrap();
     let mut tasks = JoinSet::new();
-    // An answer comes after a second, and the handshake ends after two.
-    tasks.spawn(detour(here, b.address(), Duration::from_millis(500)));
-    let impatient = Config {
+    // The first response arrives after 1 s, and the handshake completes after 2 s.
+    tasks.spawn(delaying_relay(
+        downstream,
+        b.address(),
+        Duration::from_millis(500),
+    ));
+    let short_timeout = Config {
         dial_attempt_timeout: Duration::from_millis(1_700),
         ..config(&agent("a"))
     };
     let credentials = credentials(&authority, &agent("a"), &[&authority]);
-    let a = Member::with(impatient, credentials).await;
-    until("they are linked", || {
-        a.transport.dial(&b.identity, &[way]);
+    let a = Member::with(short_timeout, credentials).await;
+    until("the link is up", || {
+        a.transport.dial(&b.identity, &[relay_address]);
         a.transport.links() == 1
     })
     .await;
 }
 
-/// Passes on what comes `here` to `to`, and back what is answered, all of it late.
-async fn detour(here: UdpSocket, to: SocketAddr, late: Duration) {
-    let there = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
-    let (here, mut from) = (Arc::new(here), to);
-    let (mut asked, mut answered) = ([0; 2_048], [0; 2_048]);
-    let mut under_way = JoinSet::new();
+/// Relays UDP packets between `downstream` and `to`, and delays each one by `delay`.
+async fn delaying_relay(downstream: UdpSocket, to: SocketAddr, delay: Duration) {
+    let upstream = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
+    let (downstream, mut from) = (Arc::new(downstream), to);
+    let (mut from_client, mut from_server) = ([0; 2_048], [0; 2_048]);
+    let mut in_flight = JoinSet::new();
     loop {
         let (socket, packet, to) = tokio::select! {
-            Ok((len, who)) = here.recv_from(&mut asked) => {
-                from = who;
-                (there.clone(), asked[..len].to_vec(), to)
+            Ok((len, client)) = downstream.recv_from(&mut from_client) => {
+                from = client;
+                (upstream.clone(), from_client[..len].to_vec(), to)
             }
-            Ok((len, _)) = there.recv_from(&mut answered) => {
-                (here.clone(), answered[..len].to_vec(), from)
+            Ok((len, _)) = upstream.recv_from(&mut from_server) => {
+                (downstream.clone(), from_server[..len].to_vec(), from)
             }
         };
-        under_way.spawn(async move {
-            sleep(late).await;
+        in_flight.spawn(async move {
+            sleep(delay).await;
             socket.send_to(&packet, to).await.unwrap();
         });
     }
 }
 
-/// Scenario 19: after the loss of a zone an aggregator dials the living among thousands of dead.
+/// Scenario 19: after a zone outage, an aggregator must reach live members while it dials thousands
+/// of dead ones.
 #[tokio::test]
-async fn a_thousand_dead_do_not_keep_an_aggregator_from_the_living() {
+async fn dials_to_a_thousand_dead_members_do_not_block_a_live_one() {
     let authority = authority();
-    let living = Member::start(&authority, &agent("living")).await;
+    let alive = Member::start(&authority, &agent("living")).await;
     let aggregator = identity("spiffe://test/aggregator/agg-0");
     let config = Config {
         dial_attempt_timeout: swimlet_fixtures::transport::DEADLINE,
@@ -597,13 +600,15 @@ async fn a_thousand_dead_do_not_keep_an_aggregator_from_the_living() {
     };
     let credentials = credentials(&authority, &aggregator, &[&authority]);
     let mut leader = Member::with(config, credentials).await;
-    // Nobody reads what arrives there.
-    let grave = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    // This socket is never read.
+    let unresponsive = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     for dead in 0..1_000 {
         let dead = agent(&format!("dead-{dead}"));
-        leader.transport.dial(&dead, &[grave.local_addr().unwrap()]);
+        leader
+            .transport
+            .dial(&dead, &[unresponsive.local_addr().unwrap()]);
     }
-    leader.dial(&living);
+    leader.dial(&alive);
     let first = leader
         .wait(|event| match event {
             Event::LinkUp { peer, .. } => Some(Ok(peer)),
@@ -611,5 +616,5 @@ async fn a_thousand_dead_do_not_keep_an_aggregator_from_the_living() {
             _ => None,
         })
         .await;
-    assert_eq!(first, Ok(living.identity.clone()));
+    assert_eq!(first, Ok(alive.identity.clone()));
 }

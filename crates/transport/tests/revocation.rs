@@ -1,4 +1,4 @@
-//! Certificates of deleted Nodes are worth nothing.
+//! Revocation of the certificates of deleted Nodes.
 
 #![allow(
     clippy::panic,
@@ -13,12 +13,12 @@ use swimlet_protocol::Identity;
 use swimlet_transport::ca::{Authority, Subject};
 use swimlet_transport::{Config, Credentials, DialError, Event, LinkLoss, Refusal, RefusedReason};
 
-/// A member that asks for revocations all the time; its certificate names a Node's UID, if any.
+/// Starts a member that fetches revocations frequently, with `node_uid` in its certificate.
 async fn member(authority: &Authority, identity: &Identity, node_uid: Option<&str>) -> Member {
-    asking_every(Duration::from_millis(300), authority, identity, node_uid).await
+    fetching_every(Duration::from_millis(300), authority, identity, node_uid).await
 }
 
-async fn asking_every(
+async fn fetching_every(
     interval: Duration,
     authority: &Authority,
     identity: &Identity,
@@ -46,7 +46,7 @@ async fn link(from: &mut Member, to: &mut Member) {
     to.link_up(&from.identity).await;
 }
 
-async fn loses(member: &mut Member, peer: &Member) -> LinkLoss {
+async fn link_down(member: &mut Member, peer: &Member) -> LinkLoss {
     let key = peer.key();
     let down = |event| match event {
         Event::LinkDown { peer, reason } if peer == key => Some(reason),
@@ -55,7 +55,7 @@ async fn loses(member: &mut Member, peer: &Member) -> LinkLoss {
     member.wait(down).await
 }
 
-async fn fails_to_dial(member: &mut Member, peer: &Member) -> DialError {
+async fn dial_error(member: &mut Member, peer: &Member) -> DialError {
     member.dial(peer);
     let failed = |event| match event {
         Event::DialFailed { reason, .. } => Some(reason),
@@ -65,35 +65,36 @@ async fn fails_to_dial(member: &mut Member, peer: &Member) -> DialError {
     member.wait(failed).await
 }
 
-/// Guards the mesh from a machine that outlives its Node: all members part from it, whoever dials.
+/// A machine may outlive its Node. All members close their links to it, and reject new ones in both
+/// directions.
 #[tokio::test]
 async fn a_deleted_nodes_certificate_is_refused_by_all() {
     let authority = authority();
     let mut hub = aggregator(&authority, "hub").await;
-    let mut gone = member(&authority, &agent("a"), Some("first")).await;
+    let mut deleted = member(&authority, &agent("a"), Some("first")).await;
     let mut peer = member(&authority, &agent("b"), Some("other")).await;
-    link(&mut gone, &mut peer).await;
-    link(&mut gone, &mut hub).await;
+    link(&mut deleted, &mut peer).await;
+    link(&mut deleted, &mut hub).await;
     link(&mut peer, &mut hub).await;
 
     hub.transport.revocations().revoke("first");
-    assert_eq!(loses(&mut hub, &gone).await, LinkLoss::Revoked);
-    assert_eq!(loses(&mut peer, &gone).await, LinkLoss::Revoked);
-    until("it has no link", || gone.transport.links() == 0).await;
+    assert_eq!(link_down(&mut hub, &deleted).await, LinkLoss::Revoked);
+    assert_eq!(link_down(&mut peer, &deleted).await, LinkLoss::Revoked);
+    until("the revoked member has no link", || {
+        deleted.transport.links() == 0
+    })
+    .await;
     let refused = Refusal::Revoked;
     assert_eq!(
-        fails_to_dial(&mut peer, &gone).await,
+        dial_error(&mut peer, &deleted).await,
         DialError::Certificate(refused.clone())
     );
-    // No agent's word makes it ask for another certificate.
-    let turned_away = fails_to_dial(&mut gone, &peer).await;
-    assert!(
-        matches!(turned_away, DialError::TurnedAway(_)),
-        "{turned_away}"
-    );
-    assert!(!gone.transport.was_disowned());
-    fails_to_dial(&mut gone, &hub).await;
-    assert!(gone.transport.was_disowned() && !gone.transport.was_disowned());
+    // Only a rejection by an aggregator makes it request a new certificate.
+    let rejected = dial_error(&mut deleted, &peer).await;
+    assert!(matches!(rejected, DialError::TurnedAway(_)), "{rejected}");
+    assert!(!deleted.transport.was_disowned());
+    dial_error(&mut deleted, &hub).await;
+    assert!(deleted.transport.was_disowned() && !deleted.transport.was_disowned());
     hub.wait(|event| match event {
         Event::Refused { reason, .. } => {
             assert_eq!(reason, RefusedReason::Certificate(refused.clone()));
@@ -109,15 +110,16 @@ async fn a_deleted_nodes_certificate_is_refused_by_all() {
     })
     .await;
 
-    // The Node was made again: the same name, and another certificate.
-    let mut again = member(&authority, &agent("a"), Some("second")).await;
-    link(&mut again, &mut hub).await;
-    link(&mut again, &mut peer).await;
+    // The Node is recreated with the same name and a new UID.
+    let mut recreated = member(&authority, &agent("a"), Some("second")).await;
+    link(&mut recreated, &mut hub).await;
+    link(&mut recreated, &mut peer).await;
 }
 
-/// Guards living nodes: an agent's word revokes nobody, and an aggregator that errs is corrected.
+/// A compromised agent must not revoke live Nodes, and an aggregator's correction must reach the
+/// agents.
 #[tokio::test]
-async fn only_aggregators_are_believed_and_what_is_there_counts_again() {
+async fn agents_accept_revocations_and_corrections_only_from_aggregators() {
     let authority = authority();
     let mut hub = aggregator(&authority, "hub").await;
     let mut liar = member(&authority, &agent("liar"), None).await;
@@ -127,34 +129,34 @@ async fn only_aggregators_are_believed_and_what_is_there_counts_again() {
     liar.transport.revocations().revoke("alive too");
     hub.transport.revocations().revoke("gone");
     link(&mut peer, &mut hub).await;
-    until("the agent has learnt", || {
+    until("the agent has fetched the list", || {
         peer.transport.revocations().count() > 0
     })
     .await;
     assert_eq!(peer.transport.revocations().count(), 1);
     hub.transport.revocations().is_there("gone");
-    until("the agent has learnt", || {
+    until("the agent has dropped the revocation", || {
         peer.transport.revocations().count() == 0
     })
     .await;
 }
 
-/// Guards what was learnt from the restart of an aggregator: it asks the others, and its silence is
-/// taken for no word before it has their answer.
+/// A restarted aggregator fetches the list from the others. Until then it serves no list, so that
+/// agents keep theirs.
 #[tokio::test]
-async fn an_aggregator_that_restarts_learns_from_the_others() {
+async fn a_restarted_aggregator_fetches_revocations_before_serving_them() {
     let authority = authority();
     let mut old = aggregator(&authority, "old").await;
     let mut peer = member(&authority, &agent("b"), None).await;
     old.transport.revocations().revoke("gone");
     link(&mut peer, &mut old).await;
-    until("the agent has learnt", || {
+    until("the agent has fetched the list", || {
         peer.transport.revocations().count() == 1
     })
     .await;
     let mut new = aggregator(&authority, "new").await;
     link(&mut new, &mut old).await;
-    until("the new aggregator has learnt", || {
+    until("the new aggregator has fetched the list", || {
         new.transport.revocations().count() == 1
     })
     .await;
@@ -165,9 +167,9 @@ async fn an_aggregator_that_restarts_learns_from_the_others() {
     })
     .await;
     let (hour, alone) = (Duration::from_secs(3_600), "spiffe://test/aggregator/alone");
-    let mut alone = asking_every(hour, &authority, &identity(alone), None).await;
+    let mut alone = fetching_every(hour, &authority, &identity(alone), None).await;
     link(&mut peer, &mut alone).await;
-    until("the agent has asked", || {
+    until("the agent has requested the list", || {
         alone.transport.stats().syncs_answered > 1
     })
     .await;
