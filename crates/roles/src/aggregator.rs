@@ -13,8 +13,8 @@ use swimlet_protocol::frame::{Verify, View};
 use swimlet_protocol::member::ADDRESSES_MAX;
 use swimlet_protocol::{Bounded, Frame, MemberKey, MemberRecord, Moment, NodeName};
 use swimlet_verdict::{
-    Ask, Decision, HeartbeatRequest, Input as News, Judge, NodeRef, NodeSeen, Notice,
-    Output as Wish, Policy, SeenShare, StepDownReason, Verdict, WriteOutcome,
+    Ask, Decision, HeartbeatRequest, Input as JudgeInput, Judge, NodeRef, NodeSeen, Notice,
+    Output as JudgeOutput, Policy, SeenShare, StepDownReason, Verdict, WriteOutcome,
 };
 
 use crate::baseline::KubeletPort;
@@ -29,9 +29,8 @@ pub const PAUSED: Duration = Duration::from_secs(1);
 pub const VIEW_EVERY: Duration = Duration::from_secs(5);
 /// The maximum delay before the next view after Nodes were added, removed or readdressed.
 pub const VIEW_SOON: Duration = Duration::from_secs(1);
-/// Outputs waiting to be polled, beside the judge's own: views for the other aggregators,
-/// and what one wish of the judge leads to. Whoever drives the machine drains it after
-/// each input.
+/// The capacity of the output queue, which holds the views for the other aggregators and the
+/// expansion of one judge output. The caller drains it after each input.
 const OUTPUTS_MAX: usize = 16_384;
 
 /// The state machine that owns the [`Judge`]. It takes evidence from the mesh and the API server,
@@ -41,22 +40,22 @@ pub struct Aggregator {
     me: MemberKey,
     host: Option<NodeName>,
     judge: Judge,
-    /// Every Node of the watch, which bounds them.
+    /// The watched Nodes; bounded by the Node watch.
     nodes: BTreeMap<NodeName, NodeSeen>,
-    /// Every aggregator that the mesh knows, gone ones too: it may come back. The mesh
-    /// bounds its members, and says which it forgets.
+    /// Every aggregator that the mesh knows, including those that are down or left, which may
+    /// return. The mesh bounds its members, and reports those that it forgets.
     aggregators: BTreeMap<MemberKey, Known>,
     /// The addresses of every agent that the mesh knows.
     advertised: BTreeMap<MemberKey, Vec<IpAddr>>,
-    /// Nodes that are to be written as unreachable, with the episode and the agent's key;
-    /// the mesh is told when it is done. One entry a Node at most, because a decision that
-    /// the writer replaced or dropped is never reported.
+    /// Unreachable nodes that wait to be marked, with the episode and the agent's key. The verdict
+    /// is gossiped once the node is marked. Keyed by Node to bound the map, because the writer
+    /// never reports a decision that it replaced or dropped.
     unreachable: BTreeMap<NodeName, (u64, MemberKey)>,
     nodes_changed: bool,
     view_due: Moment,
     relay: ProofRelay,
     outputs: VecDeque<Output>,
-    /// What this process did itself since the last call.
+    /// The CPU time reported through [`Self::worked`] since the last input.
     worked: Duration,
     stats: Stats,
 }
@@ -78,7 +77,7 @@ pub enum Input {
     /// An event from this aggregator's own mesh member.
     Member(Event),
     /// An input from the Kubernetes client: Nodes, heartbeats, leadership or write outcomes.
-    Edge(News),
+    Edge(JudgeInput),
     /// Time passed. Due at [`Aggregator::next_wake`].
     Wake,
 }
@@ -90,11 +89,11 @@ pub enum Output {
     /// verdict to gossip or the ports to sweep.
     Member(member::Input),
     /// A node's verdict changed. Mark the node if the verdict requires it, and report the outcome
-    /// with [`News::Written`].
+    /// with [`JudgeInput::Written`].
     Decide(Box<Decision>),
-    /// Read this node's Lease live: [`News::Lease`].
+    /// Read this node's Lease live: [`JudgeInput::Lease`].
     ReadLease(NodeRef),
-    /// Patch this agent pod. Report a failure with [`News::RequestFailed`].
+    /// Patch this agent pod. Report a failure with [`JudgeInput::RequestFailed`].
     RequestHeartbeat(HeartbeatRequest),
     /// Release the election's Lease.
     StepDown(StepDownReason),
@@ -158,7 +157,7 @@ impl Aggregator {
             worked: Duration::ZERO,
             stats: Stats::default(),
         };
-        aggregator.note_member(now, aggregator.me, &config.record, None);
+        aggregator.on_member_joined(now, aggregator.me, &config.record, None);
         aggregator
     }
 
@@ -170,11 +169,11 @@ impl Aggregator {
         self.detect_pause(now);
         match input {
             Input::Member(event) => self.on_event(now, event),
-            Input::Edge(news) => self.on_edge(now, news),
-            Input::Wake => self.feed(now, News::Wake),
+            Input::Edge(input) => self.on_cluster_input(now, input),
+            Input::Wake => self.feed_judge(now, JudgeInput::Wake),
         }
         if now >= self.view_due {
-            self.show(now);
+            self.publish(now);
         }
         if let Some(frame) = self.relay.take(now) {
             self.send_to_others(&frame);
@@ -191,8 +190,8 @@ impl Aggregator {
     fn detect_pause(&mut self, now: Moment) {
         if self.is_late(now) {
             self.stats.pauses += 1;
-            let missed = self.missed(now);
-            self.feed(now, News::Suspended { missed });
+            let missed = self.lateness(now);
+            self.feed_judge(now, JudgeInput::Suspended { missed });
         }
         self.worked = Duration::ZERO;
     }
@@ -203,8 +202,8 @@ impl Aggregator {
             if let Some(output) = self.outputs.pop_front() {
                 return Some(output);
             }
-            let wish = self.judge.poll()?;
-            self.grant(wish);
+            let output = self.judge.poll()?;
+            self.on_judge_output(output);
         }
     }
 
@@ -220,7 +219,7 @@ impl Aggregator {
     /// kernel has queued, before any other input.
     #[must_use]
     pub fn is_late(&self, now: Moment) -> bool {
-        self.missed(now) > PAUSED
+        self.lateness(now) > PAUSED
     }
 
     /// Reports the CPU time spent on the last call and its outputs, like [`Judge::worked`]. Call it
@@ -230,8 +229,8 @@ impl Aggregator {
         self.judge.worked(took);
     }
 
-    /// For how long this process did not run when it should have, if it calls now.
-    fn missed(&self, now: Moment) -> Duration {
+    /// Returns how late a call at `now` is, excluding this process's own work.
+    fn lateness(&self, now: Moment) -> Duration {
         now.since(self.next_wake()).saturating_sub(self.worked)
     }
 
@@ -241,15 +240,15 @@ impl Aggregator {
         &self.judge
     }
 
-    /// Every Node of the watch.
+    /// Returns the watched Nodes.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeSeen> {
         self.nodes.values()
     }
 
-    /// The aggregators of the mesh that are not gone, this one included.
+    /// Returns the aggregators that are not down and have not left, including this one.
     pub fn aggregators(&self) -> impl Iterator<Item = MemberKey> + '_ {
-        let here = self.aggregators.iter().filter(|(_, known)| !known.gone);
-        here.map(|(key, _)| *key)
+        let present = self.aggregators.iter().filter(|(_, known)| !known.gone);
+        present.map(|(key, _)| *key)
     }
 
     /// Returns a snapshot of the aggregator's counters.
@@ -258,43 +257,43 @@ impl Aggregator {
         self.stats
     }
 
-    fn feed(&mut self, now: Moment, news: News) {
-        self.judge.handle(now, news);
+    fn feed_judge(&mut self, now: Moment, input: JudgeInput) {
+        self.judge.handle(now, input);
     }
 
-    fn on_edge(&mut self, now: Moment, mut news: News) {
-        if let News::Node(node) = &mut news {
+    fn on_cluster_input(&mut self, now: Moment, mut input: JudgeInput) {
+        if let JudgeInput::Node(node) = &mut input {
             self.order_addresses(node);
         }
-        match &news {
-            News::Node(node) => self.see_node(node),
-            // A late word about an older object of that name is none about this one.
-            News::NodeGone(node) if self.is_current(node) => {
+        match &input {
+            JudgeInput::Node(node) => self.cache_node(node),
+            // Ignores the late deletion of an older Node with the same name.
+            JudgeInput::NodeGone(node) if self.is_current(node) => {
                 self.nodes.remove(&node.name);
                 self.unreachable.remove(&node.name);
                 self.nodes_changed = true;
             }
-            News::Written {
+            JudgeInput::Written {
                 node,
                 episode,
                 outcome,
-            } => self.tell_mesh(&node.name, *episode, *outcome),
+            } => self.gossip_if_marked(&node.name, *episode, *outcome),
             _ => {}
         }
         if self.nodes_changed {
-            // Nodes come by the thousand when the watch starts: what follows from all of
-            // them is worked out once for many.
+            // The initial list delivers thousands of Nodes, so the derived state is updated in
+            // batches.
             self.view_due = self.view_due.min(now + VIEW_SOON);
         }
-        self.feed(now, news);
+        self.feed_judge(now, input);
     }
 
     fn is_current(&self, node: &NodeRef) -> bool {
-        let seen = self.nodes.get(&node.name);
-        seen.is_some_and(|seen| seen.node == *node)
+        let cached = self.nodes.get(&node.name);
+        cached.is_some_and(|cached| cached.node == *node)
     }
 
-    fn see_node(&mut self, node: &NodeSeen) {
+    fn cache_node(&mut self, node: &NodeSeen) {
         let old = self.nodes.insert(node.node.name.clone(), node.clone());
         self.nodes_changed |= old.is_none_or(|old| {
             old.addresses != node.addresses
@@ -303,45 +302,50 @@ impl Aggregator {
         });
     }
 
-    /// Lets the mesh drop its links to a node once it is written, and not before: an
-    /// attempt that has to be repeated needs them for its evidence.
-    fn tell_mesh(&mut self, node: &NodeName, episode: u64, outcome: WriteOutcome) {
+    /// Gossips a node's failure once it is marked. The mesh then drops its links to the node, and a
+    /// retry of a failed write would need them for evidence.
+    fn gossip_if_marked(&mut self, node: &NodeName, episode: u64, outcome: WriteOutcome) {
         let decided = self.unreachable.get(node).copied();
         let Some((_, subject)) = decided.filter(|(decided, _)| *decided == episode) else {
             return;
         };
         self.unreachable.remove(node);
         if matches!(outcome, WriteOutcome::Written | WriteOutcome::WouldWrite) {
-            self.order(member::Input::Verdict {
+            self.send_to_member(member::Input::Verdict {
                 subject,
                 down: true,
             });
         }
     }
 
-    /// Turns one wish of the judge into orders.
-    fn grant(&mut self, wish: Wish) {
-        match wish {
-            Wish::Decide(decision) => self.decide(decision),
-            Wish::Observe { subject } => self.order(member::Input::Observers { subject }),
-            Wish::Verify { round, asks } => {
-                // A request about nobody asks for a sign of life alone.
+    fn on_judge_output(&mut self, output: JudgeOutput) {
+        match output {
+            JudgeOutput::Decide(decision) => self.decide(decision),
+            JudgeOutput::Observe { subject } => {
+                self.send_to_member(member::Input::Observers { subject })
+            }
+            JudgeOutput::Verify { round, asks } => {
+                // A request without subjects is only a quorum check.
                 if asks.iter().any(|ask| !ask.subjects.is_empty()) {
-                    self.put(round_of(&asks));
+                    self.push_output(round_summary(&asks));
                 }
                 for ask in asks {
-                    self.ask(round, ask);
+                    self.send_request(round, ask);
                 }
             }
-            Wish::RequestProof(to) => {
+            JudgeOutput::RequestProof(to) => {
                 let frame = Frame::ProofRequest;
-                self.order(member::Input::SendIfLinked { to, frame });
+                self.send_to_member(member::Input::SendIfLinked { to, frame });
             }
-            Wish::ReadLease(node) => self.put(Output::ReadLease(node)),
-            Wish::RequestHeartbeat(request) => self.put(Output::RequestHeartbeat(request)),
-            Wish::StepDown { reason } => self.put(Output::StepDown(reason)),
-            Wish::SilentHosts(hosts) => self.put(Output::Suspects(self.aggregators_on(&hosts))),
-            Wish::Notice(notice) => self.put(Output::Notice(notice)),
+            JudgeOutput::ReadLease(node) => self.push_output(Output::ReadLease(node)),
+            JudgeOutput::RequestHeartbeat(request) => {
+                self.push_output(Output::RequestHeartbeat(request))
+            }
+            JudgeOutput::StepDown { reason } => self.push_output(Output::StepDown(reason)),
+            JudgeOutput::SilentHosts(hosts) => {
+                self.push_output(Output::Suspects(self.aggregators_on(&hosts)))
+            }
+            JudgeOutput::Notice(notice) => self.push_output(Output::Notice(notice)),
         }
     }
 
@@ -352,17 +356,17 @@ impl Aggregator {
             let entry = (decision.episode, key);
             self.unreachable.insert(name.clone(), entry);
         } else {
-            // Whatever is written from here on does not say that no peer reaches the host,
-            // and a write that is under way is of no use to the mesh any more.
+            // This decision supersedes any `Unreachable` one, so the outcome of a write in flight
+            // must not be gossiped.
             self.unreachable.remove(name);
         }
-        self.put(Output::Decide(decision));
+        self.push_output(Output::Decide(decision));
     }
 
-    fn ask(&mut self, round: u32, ask: Ask) {
+    fn send_request(&mut self, round: u32, ask: Ask) {
         let subjects = Bounded::fill(&mut ask.subjects.into_iter());
         let request = Verify { round, subjects };
-        self.order(if ask.verifier == self.me {
+        self.send_to_member(if ask.verifier == self.me {
             member::Input::Verify(request)
         } else {
             member::Input::Send {
@@ -372,14 +376,15 @@ impl Aggregator {
         });
     }
 
-    /// Brings the ports of the sweep, the other aggregators and the election up to date.
-    fn show(&mut self, now: Moment) {
+    /// The periodic update of the sweep's ports, the election candidacy, and the view sent to the
+    /// other aggregators.
+    fn publish(&mut self, now: Moment) {
         self.view_due = now + VIEW_EVERY;
         if std::mem::take(&mut self.nodes_changed) {
-            self.place_aggregators(now);
-            self.order(member::Input::Sweep(self.ports()));
+            self.update_aggregator_hosts(now);
+            self.send_to_member(member::Input::Sweep(self.kubelet_ports()));
         }
-        self.put(Output::Stand(self.judge.may_stand()));
+        self.push_output(Output::Stand(self.judge.may_stand()));
         let SeenShare { alive, of } = self.judge.seen();
         self.send_to_others(&Frame::View(View { alive, of }));
     }
@@ -388,14 +393,14 @@ impl Aggregator {
         let others: Vec<_> = self.aggregators().filter(|key| *key != self.me).collect();
         for to in others {
             let frame = frame.clone();
-            self.order(member::Input::Send { to, frame });
+            self.send_to_member(member::Input::Send { to, frame });
         }
     }
 
-    /// Every kubelet port there is.
-    fn ports(&self) -> Vec<KubeletPort> {
-        let served = |node: &&NodeSeen| node.kubelet_port != 0 && !node.agentless;
-        let of = |node: &NodeSeen| {
+    /// Returns the kubelet ports to sweep: at most [`ADDRESSES_MAX`] per Node that runs an agent.
+    fn kubelet_ports(&self) -> Vec<KubeletPort> {
+        let has_port = |node: &&NodeSeen| node.kubelet_port != 0 && !node.agentless;
+        let ports_of = |node: &NodeSeen| {
             let (name, port) = (node.node.name.clone(), node.kubelet_port);
             let addresses = node.addresses.clone().into_iter().take(ADDRESSES_MAX);
             addresses.map(move |ip| KubeletPort {
@@ -403,14 +408,18 @@ impl Aggregator {
                 node: name.clone(),
             })
         };
-        self.nodes.values().filter(served).flat_map(of).collect()
+        self.nodes
+            .values()
+            .filter(has_port)
+            .flat_map(ports_of)
+            .collect()
     }
 
-    fn order(&mut self, order: member::Input) {
-        self.put(Output::Member(order));
+    fn send_to_member(&mut self, input: member::Input) {
+        self.push_output(Output::Member(input));
     }
 
-    fn put(&mut self, output: Output) {
+    fn push_output(&mut self, output: Output) {
         if self.outputs.len() < OUTPUTS_MAX {
             self.outputs.push_back(output);
         } else {
@@ -419,7 +428,7 @@ impl Aggregator {
     }
 }
 
-fn round_of(asks: &[Ask]) -> Output {
+fn round_summary(asks: &[Ask]) -> Output {
     let subjects: BTreeSet<_> = asks
         .iter()
         .flat_map(|ask| &ask.subjects)

@@ -12,7 +12,7 @@ use swimlet_protocol::{MemberRecord, Moment, NodeName, Role};
 
 /// How long a successful check keeps a kubelet port in the baseline.
 pub const WINDOW: Duration = Duration::from_secs(25 * 60);
-/// Most ports remembered: every address of every node of the largest cluster.
+/// The maximum number of ports in the baseline: every address of every node of the largest cluster.
 pub const PORTS_MAX: usize = 40_000;
 /// The interval between an observer's checks of its subjects' ports, one port at a time, once each
 /// has been checked. It shortens if a full pass would take longer than [`TURN`].
@@ -23,10 +23,11 @@ pub const TURN: Duration = Duration::from_secs(600);
 /// The interval between checks while a subject's port is still unchecked: ten subjects within five
 /// seconds of startup. Each kubelet receives ten such checks, once.
 pub const START_INTERVAL: Duration = Duration::from_millis(500);
-/// A port that fails a check is tried again after this, and after twice as long each time …
+/// The delay before the first retry of a failed port. It doubles with each failure.
 const RETRY_FIRST: Duration = Duration::from_secs(10);
-/// … so often, which takes two minutes and a half; from then on only in its turn. One lost
-/// packet, or a kubelet that starts, must not cost a node its witnesses for a whole turn.
+/// The number of retries, which take 150 s in total; afterwards the port is checked only
+/// round-robin. One lost packet or a starting kubelet must not leave a node without witnesses for a
+/// whole [`TURN`].
 const RETRIES_MAX: u32 = 4;
 
 /// A kubelet endpoint of a Node.
@@ -111,23 +112,23 @@ pub(crate) const fn is_reached(answer: PortAnswer) -> bool {
     matches!(answer, PortAnswer::Tls { .. })
 }
 
-/// When a port is tried again, out of its turn, that has failed so many checks in a row.
+/// Returns the backoff after `failures` consecutive failures; `None` if no retry is left.
 pub(crate) fn retry_after(failures: u32) -> Option<Duration> {
     let before = failures.checked_sub(1)?;
     (before < RETRIES_MAX).then(|| RETRY_FIRST * 2_u32.pow(before))
 }
 
-/// Whose turn it is among the ports of an observer's subjects: one at a time.
+/// Schedules an observer's checks of its subjects' ports: round-robin, one at a time.
 #[derive(Clone, Debug)]
 pub(crate) struct Turns {
-    /// When each subject's port was tried last; subjects are few by the rings' design,
-    /// and all members in a mesh so small that everyone watches everyone.
+    /// When each port was last checked. An observer has few subjects: the rings limit them, and
+    /// only in a small mesh does it probe every member.
     tried: BTreeMap<SocketAddr, Moment>,
-    /// How many of its latest checks each of them failed, if any.
+    /// The number of consecutive failures of each failing port.
     failed: BTreeMap<SocketAddr, u32>,
-    /// When to look at the subjects again.
+    /// When to request the subject list and call [`Self::next`].
     pub(crate) due: Moment,
-    /// Whether a try is under way.
+    /// Whether a check is in flight.
     pub(crate) busy: bool,
 }
 
@@ -141,18 +142,17 @@ impl Turns {
         }
     }
 
-    /// The subjects are others than at the last look.
-    pub(crate) fn look_soon(&mut self, now: Moment) {
+    /// Brings the next call of [`Self::next`] forward, so that a new subject is checked soon.
+    pub(crate) fn on_subjects_changed(&mut self, now: Moment) {
         self.due = self.due.min(now + START_INTERVAL);
     }
 
-    /// The subjects are being looked up.
-    pub(crate) fn put_off(&mut self, now: Moment) {
+    /// Delays the next wake-up while the subject list is being requested.
+    pub(crate) fn postpone(&mut self, now: Moment) {
         self.due = now + START_INTERVAL;
     }
 
-    /// A try is over.
-    pub(crate) fn over(&mut self, port: SocketAddr, reached: bool) {
+    pub(crate) fn record_result(&mut self, port: SocketAddr, reached: bool) {
         self.busy = false;
         if reached {
             self.failed.remove(&port);
@@ -162,16 +162,15 @@ impl Turns {
         }
     }
 
-    /// When a port that failed is tried again out of its turn.
     fn retry_at(&self, port: SocketAddr) -> Option<Moment> {
         let after = retry_after(*self.failed.get(&port)?)?;
         Some(*self.tried.get(&port)? + after)
     }
 
-    /// The port to be tried now, if any is due, of all that are watched. Without one the next
-    /// look is when the first of them will be.
+    /// Returns the one of `ports` to check now: an unchecked one, a due retry, or the least
+    /// recently checked. If none is due, sets `due` to when the first will be.
     pub(crate) fn next(&mut self, now: Moment, ports: &[KubeletPort]) -> Option<KubeletPort> {
-        self.put_off(now);
+        self.postpone(now);
         if self.busy {
             return None;
         }
@@ -182,11 +181,11 @@ impl Turns {
         self.tried
             .retain(|tried, _| ports.iter().any(|port| port.address == *tried));
         self.failed.retain(|port, _| self.tried.contains_key(port));
-        let untried = |port: &&KubeletPort| !self.tried.contains_key(&port.address);
+        let unchecked = |port: &&KubeletPort| !self.tried.contains_key(&port.address);
         let retry_at = |port: &KubeletPort| self.retry_at(port.address);
-        let retried = |port: &&KubeletPort| retry_at(port).is_some_and(|at| at <= now);
-        let due = ports.iter().find(untried);
-        let due = match due.or_else(|| ports.iter().find(retried)) {
+        let retry_due = |port: &&KubeletPort| retry_at(port).is_some_and(|at| at <= now);
+        let due = ports.iter().find(unchecked);
+        let due = match due.or_else(|| ports.iter().find(retry_due)) {
             Some(port) => port,
             None => {
                 let last = self.tried.values().max().copied();
@@ -206,7 +205,7 @@ impl Turns {
     }
 }
 
-/// How long after one try the next one follows, of so many subjects.
+/// Returns the interval between checks, so that one pass takes at most [`TURN`].
 fn interval(subjects: usize) -> Duration {
     let turns = u32::try_from(subjects.max(1)).unwrap_or(u32::MAX);
     INTERVAL.min(TURN / turns)
@@ -216,9 +215,9 @@ fn interval(subjects: usize) -> Duration {
 mod tests {
     use super::*;
 
-    /// Scenario 36: a path that never worked, or not for long, has no say.
+    /// Scenario 36: a failed check is no evidence if the port was never reached, or not recently.
     #[test]
-    fn only_a_recent_success_makes_a_baseline() {
+    fn only_a_recent_success_puts_a_port_in_the_baseline() {
         let port: SocketAddr = "10.0.0.1:10250".parse().unwrap();
         let start = Moment::from_micros(1_000_000);
         let mut baseline = Baseline::default();
@@ -245,8 +244,14 @@ mod tests {
         (0..count).map(port).collect()
     }
 
-    /// What an observer tries from `from` on, for `time`, each try being over at once.
-    fn tried(turns: &mut Turns, ports: &[KubeletPort], from: Moment, time: Duration) -> Vec<u8> {
+    /// Runs the schedule for `time`, and returns the indices of the checked ports. Checks finish
+    /// immediately.
+    fn run_schedule(
+        turns: &mut Turns,
+        ports: &[KubeletPort],
+        from: Moment,
+        time: Duration,
+    ) -> Vec<u8> {
         let mut tried = Vec::new();
         while turns.due <= from + time {
             let now = turns.due;
@@ -260,79 +265,83 @@ mod tests {
     }
 
     #[test]
-    fn every_subject_is_tried_soon_and_then_one_a_minute_in_turn() {
+    fn new_subjects_are_checked_at_once_and_then_one_per_minute() {
         let start = Moment::ORIGIN;
         let mut turns = Turns::new(start);
         let mut watched = ports(3);
-        let first = tried(&mut turns, &watched, start, Duration::from_secs(3));
+        let first = run_schedule(&mut turns, &watched, start, Duration::from_secs(3));
         assert_eq!(first, [0, 1, 2]);
         let now = turns.due;
-        let then = tried(&mut turns, &watched, now, Duration::from_secs(170));
-        assert_eq!(then, [0, 1, 2]);
+        let second = run_schedule(&mut turns, &watched, now, Duration::from_secs(170));
+        assert_eq!(second, [0, 1, 2]);
         watched = ports(4);
-        turns.look_soon(now);
+        turns.on_subjects_changed(now);
         let now = turns.due;
-        let new = tried(&mut turns, &watched, now, Duration::from_secs(10));
-        assert_eq!(new, [3], "a new one does not wait for its turn");
+        let new = run_schedule(&mut turns, &watched, now, Duration::from_secs(10));
+        assert_eq!(new, [3], "a new subject is checked at once");
     }
 
-    /// Scenario 36: a member that watches many, as in a mesh where everyone watches
-    /// everyone, has tried each within the window.
+    /// Scenario 36: an observer with many subjects, as in a small mesh where all members probe each
+    /// other, checks each within the baseline window.
     #[test]
-    fn many_subjects_are_all_tried_within_a_turn() {
+    fn sixty_subjects_are_all_checked_within_one_pass() {
         let start = Moment::ORIGIN;
         let mut turns = Turns::new(start);
         let watched = ports(60);
-        let first = tried(&mut turns, &watched, start, Duration::from_secs(31));
+        let first = run_schedule(&mut turns, &watched, start, Duration::from_secs(31));
         assert_eq!(first.len(), 60);
         let now = turns.due;
-        let mut then = tried(&mut turns, &watched, now, TURN + TURN / 4);
-        then.sort_unstable();
-        then.dedup();
-        assert_eq!(then.len(), 60);
+        let mut second = run_schedule(&mut turns, &watched, now, TURN + TURN / 4);
+        second.sort_unstable();
+        second.dedup();
+        assert_eq!(second.len(), 60);
     }
 
-    /// A kubelet that is not up yet when its node is first watched, or a lost packet, leaves
-    /// the path without a baseline for some seconds and not for a whole turn.
+    /// A kubelet that is still starting, or a lost packet, must keep a port out of the baseline
+    /// only for seconds, not for a whole pass.
     #[test]
-    fn a_port_that_failed_is_tried_again_soon_and_not_for_ever() {
+    fn a_failed_port_is_retried_soon_and_a_limited_number_of_times() {
         let start = Moment::ORIGIN;
         let mut turns = Turns::new(start);
         let watched = ports(10);
         let failing = watched[3].address;
-        let mut tries = Vec::new();
+        let mut attempts = Vec::new();
         while turns.due <= start + TURN {
             let now = turns.due;
             if let Some(port) = turns.next(now, &watched) {
-                turns.over(port.address, port.address != failing);
+                turns.record_result(port.address, port.address != failing);
                 if port.address == failing {
-                    tries.push(now);
+                    attempts.push(now);
                 }
             }
         }
-        assert!(tries[1].since(tries[0]) <= 2 * RETRY_FIRST, "{tries:?}");
-        let soon = tries.iter().filter(|at| at.since(tries[0]) <= TURN / 3);
-        assert_eq!(soon.count(), 1 + RETRIES_MAX as usize, "{tries:?}");
-        assert!(tries.len() <= 3 + RETRIES_MAX as usize, "{tries:?}");
+        assert!(
+            attempts[1].since(attempts[0]) <= 2 * RETRY_FIRST,
+            "{attempts:?}"
+        );
+        let soon = attempts
+            .iter()
+            .filter(|at| at.since(attempts[0]) <= TURN / 3);
+        assert_eq!(soon.count(), 1 + RETRIES_MAX as usize, "{attempts:?}");
+        assert!(attempts.len() <= 3 + RETRIES_MAX as usize, "{attempts:?}");
     }
 
-    /// Who watches the same subjects as before looks at them when one is due, and no sooner.
     #[test]
-    fn a_rest_ends_with_the_next_turn_or_with_other_subjects() {
+    fn the_schedule_sleeps_until_a_check_is_due_or_the_subjects_change() {
         let mut turns = Turns::new(Moment::ORIGIN);
         let mut watched = ports(3);
-        tried(&mut turns, &watched, Moment::ORIGIN, Duration::from_secs(2));
+        run_schedule(&mut turns, &watched, Moment::ORIGIN, Duration::from_secs(2));
         let now = Moment::ORIGIN + Duration::from_secs(3);
         assert_eq!(turns.next(now, &watched), None);
         assert!(turns.due.since(now) > INTERVAL / 2);
         watched = ports(4);
-        turns.look_soon(now);
+        turns.on_subjects_changed(now);
         assert_eq!(turns.due, now + START_INTERVAL);
         assert_eq!(turns.next(turns.due, &watched), Some(watched[3].clone()));
     }
 
     #[test]
-    fn one_try_at_a_time() {
+    fn only_one_check_is_in_flight_at_a_time() {
         let mut turns = Turns::new(Moment::ORIGIN);
         let watched = ports(2);
         assert!(turns.next(turns.due, &watched).is_some());

@@ -9,7 +9,7 @@ use swimlet_protocol::{Generation, MemberKey, Moment};
 /// The interval between self-check reports. They also show the aggregators that this agent is
 /// alive.
 pub const INTERVAL: Duration = Duration::from_secs(10);
-// A report comes before the second probe of the aggregator is due, and takes it along.
+// A report is due before the second keep-alive probe to the aggregator, so they are sent together.
 const _: () = assert!(INTERVAL.as_millis() < 2 * KEEP_INTERVAL.as_millis());
 /// The interval between reports while a check fails, so that a recovery is seen soon.
 pub const INTERVAL_FAILING: Duration = Duration::from_secs(2);
@@ -35,9 +35,9 @@ pub struct SelfChecks {
     healthz: Standing,
     port: Standing,
     api: Standing,
-    /// Glances that come before the next look at everything.
+    /// The number of partial rounds ([`Output::Glance`]) left before the next full round.
     glances: u32,
-    /// When to look next; `None` while a look is under way.
+    /// When the next round is due; `None` while one is in progress.
     due: Option<Moment>,
     output: Option<Output>,
 }
@@ -86,11 +86,10 @@ pub struct Looked {
     pub api: Option<bool>,
 }
 
-/// One check over time.
+/// The history of one check.
 #[derive(Clone, Copy, Debug, Default)]
 struct Standing {
     ever_worked: bool,
-    /// What it came to last.
     last: Check,
 }
 
@@ -112,30 +111,30 @@ impl SelfChecks {
     /// Handles one input.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
-            Input::Looked(looked) => {
-                self.healthz.note(looked.healthz);
+            Input::Looked(results) => {
+                self.healthz.record(results.healthz);
                 self.port
-                    .note(matches!(looked.port, PortAnswer::Tls { .. }));
-                if let Some(works) = looked.api {
-                    self.api.note(works);
+                    .record(matches!(results.port, PortAnswer::Tls { .. }));
+                if let Some(passed) = results.api {
+                    self.api.record(passed);
                 }
-                self.glances = match (looked.healthz, self.port.last) {
+                self.glances = match (results.healthz, self.port.last) {
                     (false, _) => 0,
                     (true, Check::Passing) => LOOKS_PER_PORT - 1,
-                    // Its failure counts only once it has worked, so that is not to be missed for long.
+                    // A failure counts only after a success, so check often until the first one.
                     (true, _) => LOOKS_PER_API - 1,
                 };
                 self.report(now);
             }
             Input::Glanced { healthz: true, api } => {
-                self.healthz.note(true);
-                if let Some(works) = api {
-                    self.api.note(works);
+                self.healthz.record(true);
+                if let Some(passed) = api {
+                    self.api.record(passed);
                 }
                 self.glances = self.glances.saturating_sub(1);
                 self.report(now);
             }
-            // Only a look at everything tells what that means.
+            // A failed health endpoint is ambiguous without the port check, so run a full round.
             Input::Glanced { healthz: false, .. } => self.output = Some(Output::Look),
             Input::Wake => {
                 if self.due.is_some_and(|due| due <= now) {
@@ -162,15 +161,15 @@ impl SelfChecks {
         self.due
     }
 
-    /// Whether something is wrong that the judge should hear of soon. A kubelet whose port works and
-    /// whose `:10248` no longer answers was given a configuration without it.
+    /// Whether a check is failing, so that reports must be frequent. A failed `:10248` does not
+    /// count while the serving port works: the kubelet was reconfigured without that endpoint.
     fn is_failing(&self) -> bool {
         let checks = [self.port.last, self.api.last];
         let healthz = self.healthz.last == Check::Failing;
         checks.contains(&Check::Failing) || healthz && self.port.last != Check::Passing
     }
 
-    /// Reports how the checks stand. While one fails, all are made soon again.
+    /// Emits a report and schedules the next round: a full, early one if a check is failing.
     fn report(&mut self, now: Moment) {
         let interval = if self.is_failing() {
             self.glances = 0;
@@ -181,7 +180,7 @@ impl SelfChecks {
         self.due = Some(now + interval);
         self.output = Some(Output::Report(SelfReport {
             node: self.me,
-            // The mesh fills in its own.
+            // The mesh sets the generation.
             generation: Generation::default(),
             age_ms: 0,
             kubelet_healthz: self.healthz.last,
@@ -192,9 +191,9 @@ impl SelfChecks {
 }
 
 impl Standing {
-    fn note(&mut self, works: bool) {
-        self.ever_worked |= works;
-        self.last = match (works, self.ever_worked) {
+    fn record(&mut self, passed: bool) {
+        self.ever_worked |= passed;
+        self.last = match (passed, self.ever_worked) {
             (true, _) => Check::Passing,
             (false, true) => Check::Failing,
             (false, false) => Check::NeverWorked,
@@ -206,63 +205,69 @@ impl Standing {
 mod tests {
     use super::*;
 
-    const WELL: PortAnswer = PortAnswer::Tls { names_node: true };
+    const HEALTHY: PortAnswer = PortAnswer::Tls { names_node: true };
 
     fn checks() -> SelfChecks {
         SelfChecks::new(Moment::ORIGIN, MemberKey(1))
     }
 
-    /// The next look or glance, and what it leads to.
-    fn next(
+    /// Like [`run_round`], without an API server check.
+    fn run_kubelet_round(
         checks: &mut SelfChecks,
         healthz: bool,
         port: PortAnswer,
     ) -> (Output, SelfReport, Duration) {
         let api = None;
-        find(checks, Looked { healthz, port, api })
+        run_round(checks, Looked { healthz, port, api })
     }
 
-    fn find(checks: &mut SelfChecks, looked: Looked) -> (Output, SelfReport, Duration) {
+    /// Answers the next round with `results`. Returns the first request, the report, and the
+    /// interval until the following round.
+    fn run_round(checks: &mut SelfChecks, results: Looked) -> (Output, SelfReport, Duration) {
         let now = checks.next_wake().unwrap();
         checks.handle(now, Input::Wake);
-        let wanted = checks.poll().expect("a look is due");
-        assert_eq!(checks.next_wake(), None, "one look at a time");
-        if let Output::Glance { api } = wanted {
-            let (healthz, api) = (looked.healthz, looked.api.filter(|_| api));
+        let requested = checks.poll().expect("a round is due");
+        assert_eq!(checks.next_wake(), None, "one round at a time");
+        if let Output::Glance { api } = requested {
+            let (healthz, api) = (results.healthz, results.api.filter(|_| api));
             checks.handle(now, Input::Glanced { healthz, api });
             if !healthz {
-                assert_eq!(checks.poll(), Some(Output::Look), "to see what that means");
-                checks.handle(now, Input::Looked(looked));
+                assert_eq!(checks.poll(), Some(Output::Look), "a full round follows");
+                checks.handle(now, Input::Looked(results));
             }
         } else {
-            checks.handle(now, Input::Looked(looked));
+            checks.handle(now, Input::Looked(results));
         }
         let Some(Output::Report(report)) = checks.poll() else {
-            panic!("a look makes a report");
+            panic!("a round must end with a report");
         };
-        (wanted, report, checks.next_wake().unwrap().since(now))
+        (requested, report, checks.next_wake().unwrap().since(now))
     }
 
-    /// Scenario 14 and its counterpart: a kubelet that never served `:10248` is no failing one.
+    /// Scenario 14 and its counterpart: a kubelet that never served `:10248` is not failing.
     #[test]
-    fn what_never_worked_does_not_fail() {
+    fn a_check_that_never_passed_is_not_reported_as_failing() {
         let mut checks = checks();
         for _ in 0..3 {
-            let (wanted, report, pause) = next(&mut checks, false, WELL);
-            assert_eq!(wanted, Output::Look, "nothing else tells of this kubelet");
+            let (requested, report, interval) = run_kubelet_round(&mut checks, false, HEALTHY);
+            assert_eq!(
+                requested,
+                Output::Look,
+                "only the port check covers this kubelet"
+            );
             assert_eq!(report.kubelet_healthz, Check::NeverWorked);
             assert_eq!(report.kubelet_port, Check::Passing);
             assert_eq!(report.api, Check::Unknown);
-            assert_eq!(pause, INTERVAL);
+            assert_eq!(interval, INTERVAL);
         }
-        let (_, report, _) = next(&mut checks, true, WELL);
+        let (_, report, _) = run_kubelet_round(&mut checks, true, HEALTHY);
         assert_eq!(report.kubelet_healthz, Check::Passing);
     }
 
     #[test]
-    fn what_fails_is_looked_at_again_soon() {
+    fn a_failing_check_shortens_the_interval() {
         let mut checks = checks();
-        next(&mut checks, true, WELL);
+        run_kubelet_round(&mut checks, true, HEALTHY);
         let mut first = Output::Glance { api: false };
         for failure in [
             PortAnswer::Accepts,
@@ -270,35 +275,35 @@ mod tests {
             PortAnswer::Silent,
             PortAnswer::Untried,
         ] {
-            let (wanted, report, pause) = next(&mut checks, false, failure);
-            assert_eq!(wanted, std::mem::replace(&mut first, Output::Look));
+            let (requested, report, interval) = run_kubelet_round(&mut checks, false, failure);
+            assert_eq!(requested, std::mem::replace(&mut first, Output::Look));
             assert_eq!(report.kubelet_healthz, Check::Failing);
             assert_eq!(report.kubelet_port, Check::Failing, "{failure:?}");
-            assert_eq!(pause, INTERVAL_FAILING);
+            assert_eq!(interval, INTERVAL_FAILING);
         }
     }
 
-    /// Guards what an agent costs at rest, and a kubelet that gets its serving certificate late.
+    /// Guards the agent's steady-state cost, and a kubelet that gets its serving certificate late.
     #[test]
-    fn a_port_is_tried_seldom_once_it_has_worked() {
+    fn the_port_is_checked_rarely_once_it_has_passed() {
         let mut checks = checks();
-        let mut looks = |count, port| -> Vec<u32> {
-            let is_look = |_: &u32| next(&mut checks, true, port).0 == Output::Look;
-            (0..count).filter(is_look).collect()
+        let mut full_rounds = |count, port| -> Vec<u32> {
+            let is_full = |_: &u32| run_kubelet_round(&mut checks, true, port).0 == Output::Look;
+            (0..count).filter(is_full).collect()
         };
-        assert_eq!(looks(6, PortAnswer::Accepts), [0, 3]);
-        assert_eq!(looks(31, WELL), [0, 30]);
-        assert_eq!(looks(32, PortAnswer::Refuses), [29, 30, 31]);
+        assert_eq!(full_rounds(6, PortAnswer::Accepts), [0, 3]);
+        assert_eq!(full_rounds(31, HEALTHY), [0, 30]);
+        assert_eq!(full_rounds(32, PortAnswer::Refuses), [29, 30, 31]);
     }
 
-    /// Guards a port that fails while the kubelet says that it is well.
+    /// Guards a port that fails while the kubelet reports healthy.
     #[test]
-    fn a_port_passes_until_it_is_tried_and_fails() {
+    fn a_port_failure_is_reported_at_the_next_full_round() {
         let mut checks = checks();
-        next(&mut checks, true, WELL);
+        run_kubelet_round(&mut checks, true, HEALTHY);
         let mut refusing = || {
-            let (_, report, pause) = next(&mut checks, true, PortAnswer::Refuses);
-            (report.kubelet_port, pause)
+            let (_, report, interval) = run_kubelet_round(&mut checks, true, PortAnswer::Refuses);
+            (report.kubelet_port, interval)
         };
         for _ in 1..LOOKS_PER_PORT {
             assert_eq!(refusing(), (Check::Passing, INTERVAL));
@@ -308,21 +313,24 @@ mod tests {
 
     /// Guards a node that is cut off from the API server, whenever that happens.
     #[test]
-    fn the_api_server_is_missed_with_the_third_look_at_the_latest() {
-        let looked = |api| Looked {
+    fn an_unreachable_api_server_is_reported_within_three_rounds() {
+        let results = |api| Looked {
             healthz: true,
-            port: WELL,
+            port: HEALTHY,
             api: Some(api),
         };
-        for well in 1..2 * LOOKS_PER_PORT {
+        for healthy_rounds in 1..2 * LOOKS_PER_PORT {
             let mut checks = checks();
-            for _ in 0..well {
-                find(&mut checks, looked(true));
+            for _ in 0..healthy_rounds {
+                run_round(&mut checks, results(true));
             }
-            let mut cut_off = || find(&mut checks, looked(false));
-            assert!((0..3).any(|_| cut_off().1.api == Check::Failing), "{well}");
-            let (wanted, _, pause) = cut_off();
-            assert_eq!((wanted, pause), (Output::Look, INTERVAL_FAILING));
+            let mut cut_off = || run_round(&mut checks, results(false));
+            assert!(
+                (0..3).any(|_| cut_off().1.api == Check::Failing),
+                "{healthy_rounds}"
+            );
+            let (requested, _, interval) = cut_off();
+            assert_eq!((requested, interval), (Output::Look, INTERVAL_FAILING));
         }
     }
 }

@@ -17,11 +17,11 @@ pub use messages::{Event, Input, Output, Stats};
 use unsent::Unsent;
 pub use unsent::{UNSENT_AGE_MAX, UNSENT_MAX};
 
-/// Probes for verification under way: one of each subject of all requests that an
-/// aggregator works on at once.
+/// The maximum number of verification probes in flight: one per subject of each concurrent request
+/// on an aggregator.
 const PROBES_MAX: usize = verifier::REQUESTS_MAX_AGGREGATOR * swimlet_protocol::frame::SUBJECTS_MAX;
-/// Outputs waiting to be polled. Whoever drives the machine drains it after each input, to
-/// which the mesh answers with a few hundred at most.
+/// The capacity of the output queue. The caller drains it after each input, and one input makes the
+/// mesh emit a few hundred outputs at most.
 const OUTPUTS_MAX: usize = 65_536;
 
 /// A mesh member with its verifier, for an agent or an aggregator. The roles differ in what the
@@ -113,11 +113,11 @@ impl Member {
     /// Handles one input. `now` must not go backwards.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
-            Input::Mesh(input) => self.take(now, input),
+            Input::Mesh(input) => self.on_mesh_input(now, input),
             Input::Send { to, frame } => self.send_or_dial(now, to, frame),
             Input::SendIfLinked { to, frame } => {
                 if self.links.contains_key(&to) {
-                    self.put(Output::Send { to, frame });
+                    self.push_output(Output::Send { to, frame });
                 }
             }
             Input::Verdict { subject, down } => {
@@ -137,13 +137,13 @@ impl Member {
             }
             Input::Verify(request) => {
                 let by = self.key();
-                let asked = verifier::Input::Asked { by, request };
-                self.verify(now, asked);
+                let input = verifier::Input::Asked { by, request };
+                self.feed_verifier(now, input);
             }
-            Input::Sweep(ports) => self.verify(now, verifier::Input::Sweep(ports)),
+            Input::Sweep(ports) => self.feed_verifier(now, verifier::Input::Sweep(ports)),
             Input::Checked { token, answer } => {
                 let checked = verifier::Input::Checked { token, answer };
-                self.verify(now, checked);
+                self.feed_verifier(now, checked);
             }
             Input::Wake => self.wake(now),
         }
@@ -154,7 +154,7 @@ impl Member {
     pub fn poll(&mut self) -> Option<Output> {
         let output = self.outputs.pop_front();
         if output.is_none() && self.outputs.capacity() > 0 {
-            // As in the mesh's core: it would not be in the cache when it is needed again.
+            // Frees the buffer, as the mesh does: it would be out of the CPU cache by its next use.
             self.outputs = VecDeque::new();
         }
         output
@@ -201,7 +201,7 @@ impl Member {
         }
     }
 
-    fn take(&mut self, now: Moment, input: MeshInput) {
+    fn on_mesh_input(&mut self, now: Moment, input: MeshInput) {
         match input {
             MeshInput::Frame { from, frame } => self.on_frame(now, from, frame),
             MeshInput::LinkUp {
@@ -229,40 +229,40 @@ impl Member {
             addresses_seen,
         };
         self.mesh.handle(now, up);
-        // The core introduces us first.
+        // The mesh's introduction must precede the queued frame.
         self.drain(now);
         if let Some(frame) = self.unsent.take(now, key) {
-            self.put(Output::Send { to: key, frame });
+            self.push_output(Output::Send { to: key, frame });
         }
     }
 
     fn on_frame(&mut self, now: Moment, from: MemberKey, frame: Frame) {
         let by = from;
-        // By the certificate of the link that the frame came over.
-        let by_aggregator = || self.links.get(&from) == Some(&Role::Aggregator);
+        // The role comes from the certificate of the link that delivered the frame.
+        let from_aggregator = || self.links.get(&from) == Some(&Role::Aggregator);
         match frame {
-            Frame::Verify(request) if by_aggregator() => {
-                let asked = verifier::Input::Asked { by, request };
-                self.verify(now, asked);
+            Frame::Verify(request) if from_aggregator() => {
+                let input = verifier::Input::Asked { by, request };
+                self.feed_verifier(now, input);
             }
             Frame::Verify(_) => self.emit(Event::Refused { by }),
             Frame::Verified(answers) => self.emit(Event::Verified { by, answers }),
             Frame::View(view) => {
-                if by_aggregator() {
+                if from_aggregator() {
                     self.emit(Event::View { by, view });
                 }
             }
-            Frame::ProofRequest if by_aggregator() => self.emit(Event::ProofRequested { by }),
+            Frame::ProofRequest if from_aggregator() => self.emit(Event::ProofRequested { by }),
             Frame::ProofRequest => self.emit(Event::Refused { by }),
             Frame::Proof(proof) => self.emit(Event::Proof { by, proof }),
             Frame::Proofs(proofs) => {
-                if by_aggregator() {
+                if from_aggregator() {
                     self.emit(Event::ProofsRelayed(proofs.into_vec()));
                 }
             }
             frame => {
-                let answers = matches!(frame, Frame::Ack(_) | Frame::Probe(_));
-                if answers && self.role == Role::Aggregator {
+                let is_probe_or_ack = matches!(frame, Frame::Ack(_) | Frame::Probe(_));
+                if is_probe_or_ack && self.role == Role::Aggregator {
                     self.emit(Event::Heard(from));
                 }
                 self.mesh.handle(now, MeshInput::Frame { from, frame });
@@ -277,17 +277,17 @@ impl Member {
             self.drain(now);
             let version = self.mesh.subjects_version();
             if std::mem::replace(&mut self.subjects_version, version) != version {
-                self.verify(now, verifier::Input::OtherSubjects);
+                self.feed_verifier(now, verifier::Input::OtherSubjects);
             }
         }
         if self.verifier_due() <= now {
-            self.verify(now, verifier::Input::Wake);
+            self.feed_verifier(now, verifier::Input::Wake);
         }
     }
 
     fn send_or_dial(&mut self, now: Moment, to: MemberKey, frame: Frame) {
         if self.links.contains_key(&to) {
-            self.put(Output::Send { to, frame });
+            self.push_output(Output::Send { to, frame });
             return;
         }
         let Some(known) = self.mesh.member(to) else {
@@ -296,7 +296,7 @@ impl Member {
         if self.unsent.queue(now, to, frame) {
             let peer = self.identity(&known.record);
             let addresses = known.record.addresses.to_vec();
-            self.put(Output::Dial { peer, addresses });
+            self.push_output(Output::Dial { peer, addresses });
         }
     }
 
@@ -321,7 +321,7 @@ impl Member {
         }
     }
 
-    fn verify(&mut self, now: Moment, input: verifier::Input) {
+    fn feed_verifier(&mut self, now: Moment, input: verifier::Input) {
         self.verifier_wake = None;
         self.verifier.handle(now, input);
     }
@@ -359,22 +359,22 @@ impl Member {
             MeshOutput::SyncReply { token, parts } => Output::SyncReply { token, parts },
             MeshOutput::Probed { token, outcome, .. } => {
                 let contact_before = self.contacts.remove(&token).flatten();
-                self.probed(now, token, outcome, contact_before);
+                self.on_probe_result(now, token, outcome, contact_before);
                 return;
             }
             MeshOutput::Event(event) => Output::Event(Event::Mesh(event)),
         };
-        self.put(output);
+        self.push_output(output);
     }
 
     fn on_verifier_output(&mut self, now: Moment, output: verifier::Output) {
         match output {
             verifier::Output::ProbeAgent { token, subject } => {
                 if self.mesh.member(subject).is_none() {
-                    self.probed(now, token, ProbeOutcome::NoStatement, None);
+                    self.on_probe_result(now, token, ProbeOutcome::NoStatement, None);
                     return;
                 }
-                // The oldest is the one that the mesh never answered.
+                // Evicts the oldest entry, whose probe the mesh never completed.
                 if self.contacts.len() >= PROBES_MAX {
                     self.contacts.pop_first();
                 }
@@ -398,14 +398,14 @@ impl Member {
                         {
                             self.stats.ports_refused += 1;
                             let answer = PortAnswer::Untried;
-                            self.verify(now, verifier::Input::Checked { token, answer });
+                            self.feed_verifier(now, verifier::Input::Checked { token, answer });
                             return;
                         }
                         known.map(|it| it.record.name.clone())
                     }
                     Subject::Node(name) => Some(name),
                 };
-                self.put(Output::CheckPort {
+                self.push_output(Output::CheckPort {
                     token,
                     port,
                     node,
@@ -417,7 +417,7 @@ impl Member {
                 let known = subjects.filter_map(|key| self.mesh.member(key));
                 let ports = known.flat_map(|known| KubeletPort::all_of(&known.record));
                 let subjects = verifier::Input::Subjects(ports.collect());
-                self.verify(now, subjects);
+                self.feed_verifier(now, subjects);
             }
             verifier::Output::Answer { to, round, answers } => {
                 let health = self.mesh.health();
@@ -435,7 +435,7 @@ impl Member {
         }
     }
 
-    fn probed(
+    fn on_probe_result(
         &mut self,
         now: Moment,
         token: u64,
@@ -447,14 +447,14 @@ impl Member {
             outcome,
             contact_before,
         };
-        self.verify(now, probed);
+        self.feed_verifier(now, probed);
     }
 
     fn emit(&mut self, event: Event) {
-        self.put(Output::Event(event));
+        self.push_output(Output::Event(event));
     }
 
-    fn put(&mut self, output: Output) {
+    fn push_output(&mut self, output: Output) {
         if self.outputs.len() < OUTPUTS_MAX {
             self.outputs.push_back(output);
         } else {

@@ -1,4 +1,4 @@
-//! The aggregators' baseline: every node's kubelet port, reached in turn.
+//! Schedules an aggregator's baseline checks: every node's kubelet port, round-robin.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -8,30 +8,31 @@ use swimlet_protocol::Moment;
 
 use crate::baseline::{KubeletPort, retry_after};
 
-/// Within this time of a start, or of a node's appearance, each port has been tried.
+/// Every port is checked within this time of startup, or of its node's creation.
 const FIRST_SWEEP: Duration = Duration::from_secs(60);
-/// Each port is tried again within this time: well within the baseline's window,
-/// so that one failed try does not end it.
+/// The maximum time for one pass over all ports. It is well within the baseline window, so one
+/// failed check does not drop a port from the baseline.
 const SWEEP: Duration = Duration::from_secs(600);
-/// No pause is longer, so that a new node does not wait.
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// No pause is shorter: a connect and a TLS handshake cost both sides about a millisecond.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
+/// The maximum interval between checks, so that a new node is checked soon.
+const INTERVAL_MAX: Duration = Duration::from_millis(500);
+/// The minimum interval between checks. A TCP and TLS handshake costs both sides about 1 ms.
+const INTERVAL_MIN: Duration = Duration::from_millis(5);
 
-/// The ports in the order of their turns: untried ones first, then the one whose try
-/// lies farthest back. As many as the Nodes that are watched have addresses.
+/// The check schedule. Its size is bounded by the number of addresses of the watched Nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sweep {
+    /// The queue of ports: unchecked ones first, then the least recently checked.
     turns: VecDeque<Turn>,
-    /// Ports that were untried when the first of them came: their pace. 0 once all were tried.
+    /// The peak number of unchecked ports, which sets the rate of their first checks. It returns to
+    /// 0 once all are checked.
     batch: usize,
-    /// When the next try is due; never while there is no port.
+    /// When the next check is due; `None` if there are no ports.
     due: Option<Moment>,
-    /// Tries that are not over: as many as there is room for.
+    /// The checks in flight. The caller limits their number.
     trying: BTreeMap<SocketAddr, KubeletPort>,
-    /// How many of its latest tries each port failed, if any.
+    /// The number of consecutive failures of each failing port.
     failed: BTreeMap<SocketAddr, u32>,
-    /// Those of them that are tried again before their turn, and when.
+    /// The scheduled retries of failed ports, earliest first.
     again: BTreeSet<(Moment, KubeletPort)>,
 }
 
@@ -42,42 +43,42 @@ struct Turn {
 }
 
 impl Sweep {
-    /// When [`Self::next`] is to be asked.
+    /// Returns when to call [`Self::next`].
     pub(crate) const fn due(&self) -> Option<Moment> {
         self.due
     }
 
-    /// Drops ports that are gone, and puts new ones first.
-    pub(crate) fn take_in(&mut self, now: Moment, ports: Vec<KubeletPort>) {
-        let mut fresh: BTreeSet<_> = ports.into_iter().collect();
-        self.again.retain(|(_, port)| fresh.contains(port));
-        let watched: BTreeSet<_> = fresh.iter().map(|port| port.address).collect();
+    /// Replaces the set of ports. New ones go to the front of the queue.
+    pub(crate) fn set_ports(&mut self, now: Moment, ports: Vec<KubeletPort>) {
+        let mut current: BTreeSet<_> = ports.into_iter().collect();
+        self.again.retain(|(_, port)| current.contains(port));
+        let watched: BTreeSet<_> = current.iter().map(|port| port.address).collect();
         self.failed.retain(|port, _| watched.contains(port));
-        self.turns.retain(|turn| fresh.remove(&turn.port));
-        for port in fresh {
+        self.turns.retain(|turn| current.remove(&turn.port));
+        for port in current {
             self.turns.push_front(Turn { port, tried: None });
         }
-        let untried = self.turns.iter().take_while(|turn| turn.tried.is_none());
-        let untried = untried.count();
-        self.batch = self.batch.max(untried);
+        let unchecked = self.turns.iter().take_while(|turn| turn.tried.is_none());
+        let unchecked = unchecked.count();
+        self.batch = self.batch.max(unchecked);
         let due = self.due.unwrap_or(now);
-        let due = if untried > 0 { due.min(now) } else { due };
+        let due = if unchecked > 0 { due.min(now) } else { due };
         self.due = (!self.turns.is_empty()).then_some(due);
     }
 
-    /// The port whose turn it is; at most twice a sweep for each. `room` says whether
-    /// another check may be started.
-    pub(crate) fn next(&mut self, now: Moment, room: bool) -> Option<KubeletPort> {
-        let port = if room { self.choose(now) } else { None };
+    /// Returns the port to check now, if any. Apart from retries, each is checked at most twice per
+    /// [`SWEEP`]. `has_capacity` is whether the caller can start another check.
+    pub(crate) fn next(&mut self, now: Moment, has_capacity: bool) -> Option<KubeletPort> {
+        let port = if has_capacity { self.choose(now) } else { None };
         if let Some(port) = &port {
             self.trying.insert(port.address, port.clone());
         }
-        self.plan(now);
+        self.schedule_next(now);
         port
     }
 
-    /// A try is over. A port that fails is tried again before its turn.
-    pub(crate) fn over(&mut self, now: Moment, port: SocketAddr, reached: bool) {
+    /// Records the result of a check, and schedules a retry if it failed.
+    pub(crate) fn record_result(&mut self, now: Moment, port: SocketAddr, reached: bool) {
         let tried = self.trying.remove(&port);
         if reached {
             self.failed.remove(&port);
@@ -95,28 +96,28 @@ impl Sweep {
         }
     }
 
-    /// Untried ports first, then those that failed, then whose turn it is.
+    /// Prefers unchecked ports, then due retries, then the round-robin order.
     fn choose(&mut self, now: Moment) -> Option<KubeletPort> {
-        let untried = self.turns.front().is_some_and(|turn| turn.tried.is_none());
-        let failed = self.again.first().is_some_and(|(due, _)| *due <= now);
-        if failed && !untried {
+        let unchecked = self.turns.front().is_some_and(|turn| turn.tried.is_none());
+        let retry_due = self.again.first().is_some_and(|(due, _)| *due <= now);
+        if retry_due && !unchecked {
             return self.again.pop_first().map(|(_, port)| port);
         }
-        self.turn(now)
+        self.rotate(now)
     }
 
-    /// When to choose next: what failed is paced like what was never tried.
-    fn plan(&mut self, now: Moment) {
+    /// Sets the time of the next check. Retries run at the same rate as first checks.
+    fn schedule_next(&mut self, now: Moment) {
         let batch = self.batch.max(self.again.len());
-        let soonest = now + pause(batch, self.turns.len());
-        let rests_until = |turn: &Turn| turn.rests_until().unwrap_or(soonest);
-        let again = self.again.first().map(|(due, _)| *due);
-        let turn = self.turns.front().map(rests_until);
-        let due = turn.map(|turn| again.map_or(turn, |again| again.min(turn)));
+        let soonest = now + interval(batch, self.turns.len());
+        let eligible_at = |turn: &Turn| turn.eligible_at().unwrap_or(soonest);
+        let retry = self.again.first().map(|(due, _)| *due);
+        let turn = self.turns.front().map(eligible_at);
+        let due = turn.map(|turn| retry.map_or(turn, |retry| retry.min(turn)));
         self.due = due.map(|due| due.max(soonest));
     }
 
-    fn turn(&mut self, now: Moment) -> Option<KubeletPort> {
+    fn rotate(&mut self, now: Moment) -> Option<KubeletPort> {
         let turn = self.turns.front_mut()?;
         if turn.tried.is_some() {
             self.batch = 0;
@@ -132,26 +133,26 @@ impl Sweep {
 }
 
 impl Turn {
-    fn rests_until(&self) -> Option<Moment> {
+    fn eligible_at(&self) -> Option<Moment> {
         self.tried.map(|tried| tried + SWEEP / 2)
     }
 }
 
-/// Between two tries: so that a batch of untried ports is through within the first
-/// sweep's time, and all ports within a sweep's.
-fn pause(batch: usize, ports: usize) -> Duration {
+/// Returns the interval between checks at which `batch` unchecked ports take at most
+/// [`FIRST_SWEEP`], and all `ports` at most [`SWEEP`].
+fn interval(batch: usize, ports: usize) -> Duration {
     let share = |time: Duration, count: usize| {
-        // A little faster than needed, for what each turn costs beside the pause.
+        // Leaves a quarter of the time for the overhead of each check.
         let count = u32::try_from(count.max(1)).unwrap_or(u32::MAX);
         time * 3 / 4 / count
     };
     let steady = share(SWEEP, ports);
-    let pause = if batch > 0 {
+    let interval = if batch > 0 {
         steady.min(share(FIRST_SWEEP, batch))
     } else {
         steady
     };
-    pause.clamp(PAUSE_MIN, PAUSE_MAX)
+    interval.clamp(INTERVAL_MIN, INTERVAL_MAX)
 }
 
 #[cfg(test)]
@@ -169,61 +170,61 @@ mod tests {
     }
 
     #[test]
-    fn new_ports_come_first_and_gone_ones_never() {
+    fn new_ports_are_checked_first_and_removed_ports_are_dropped() {
         let start = Moment::from_micros(1);
         let mut sweep = Sweep::default();
         assert_eq!(sweep.due(), None);
-        sweep.take_in(start, ports(&["a", "b"]));
+        sweep.set_ports(start, ports(&["a", "b"]));
         assert_eq!((sweep.batch, sweep.due()), (2, Some(start)));
         let first: Vec<_> = (0..2).filter_map(|_| sweep.next(start, true)).collect();
         assert_eq!(first.len(), 2);
-        assert_eq!(sweep.next(start, true), None, "none is due so soon");
+        assert_eq!(sweep.next(start, true), None, "no port is due yet");
         assert_eq!(sweep.due(), Some(start + SWEEP / 2));
-        sweep.take_in(start, ports(&["a", "b", "c"]));
-        assert_eq!(sweep.due(), Some(start), "a new port does not wait");
-        assert_eq!(sweep.next(start, false), None, "there is no room");
+        sweep.set_ports(start, ports(&["a", "b", "c"]));
+        assert_eq!(sweep.due(), Some(start), "a new port is due at once");
+        assert_eq!(sweep.next(start, false), None, "no capacity for a check");
         assert_eq!(sweep.next(start, true).unwrap().node.as_str(), "c");
-        sweep.take_in(start, ports(&["a"]));
+        sweep.set_ports(start, ports(&["a"]));
         assert_eq!(sweep.next(start + SWEEP, true).unwrap().node.as_str(), "a");
         assert_eq!((sweep.turns.len(), sweep.batch), (1, 0));
-        sweep.take_in(start, Vec::new());
+        sweep.set_ports(start, Vec::new());
         assert_eq!(sweep.due(), None);
     }
 
-    /// A kubelet that starts while its port is tried is a witness' path some seconds later,
-    /// and a port that is closed for good costs a few tries more, once.
+    /// A kubelet that was still starting must enter the baseline within seconds. A permanently
+    /// closed port costs only a few extra checks.
     #[test]
-    fn a_port_that_failed_is_tried_again_soon_and_not_for_ever() {
+    fn a_failed_port_is_retried_soon_and_a_limited_number_of_times() {
         let start = Moment::from_micros(1);
         let mut sweep = Sweep::default();
-        sweep.take_in(start, ports(&["a", "b", "c"]));
-        let mut tries = Vec::new();
+        sweep.set_ports(start, ports(&["a", "b", "c"]));
+        let mut attempts = Vec::new();
         while let Some(now) = sweep.due().filter(|due| *due <= start + 2 * SWEEP) {
             if let Some(port) = sweep.next(now, true) {
                 let fails = port.node.as_str() == "b";
-                sweep.over(now, port.address, !fails);
+                sweep.record_result(now, port.address, !fails);
                 if fails {
-                    tries.push(now);
+                    attempts.push(now);
                 }
             }
         }
-        let after = |index: usize| tries[index].since(tries[0]);
-        assert!(after(1) <= Duration::from_secs(11), "{tries:?}");
-        assert!(after(4) <= SWEEP / 2, "{tries:?}");
-        assert!(tries.len() <= 4 + 5, "{tries:?}");
+        let after = |index: usize| attempts[index].since(attempts[0]);
+        assert!(after(1) <= Duration::from_secs(11), "{attempts:?}");
+        assert!(after(4) <= SWEEP / 2, "{attempts:?}");
+        assert!(attempts.len() <= 4 + 5, "{attempts:?}");
         assert!(sweep.again.is_empty() && sweep.trying.is_empty());
     }
 
-    /// Scenario 36: a baseline must not lapse because a cluster is large.
+    /// Scenario 36: baseline entries must not expire because the cluster is large.
     #[test]
-    fn every_port_is_tried_in_time_at_every_size() {
+    fn a_sweep_finishes_in_time_at_every_cluster_size() {
         for ports in [1, 12, 300, 5_000, 15_000, 30_000] {
-            let turns = u32::try_from(ports).unwrap();
+            let count = u32::try_from(ports).unwrap();
             assert!(
-                pause(ports, ports) * turns <= FIRST_SWEEP.max(PAUSE_MIN * turns),
+                interval(ports, ports) * count <= FIRST_SWEEP.max(INTERVAL_MIN * count),
                 "{ports}"
             );
-            assert!(pause(0, ports) * turns <= SWEEP, "{ports}");
+            assert!(interval(0, ports) * count <= SWEEP, "{ports}");
         }
     }
 }

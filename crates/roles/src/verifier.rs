@@ -33,11 +33,11 @@ pub const CHECKS_MAX: usize = 2_048;
 /// The maximum number of concurrent port checks for the baseline, in addition to those for
 /// verification.
 pub const BASELINE_CHECKS_MAX: usize = 32;
-/// A port check that has waited this long for its turn is not made: an answer that comes
-/// too late is none.
+/// The maximum time that a port check is queued. It is then skipped, because its result would
+/// arrive too late.
 const WAIT_MAX: Duration = Duration::from_millis(400);
-/// Outputs waiting to be polled: more than all requests at once lead to. Whoever drives
-/// the machine drains it after each input.
+/// The capacity of the output queue: more than the maximum number of requests can produce. The
+/// caller drains it after each input.
 const OUTPUTS_MAX: usize = 4 * REQUESTS_MAX_AGGREGATOR * SUBJECTS_MAX;
 
 /// The state machine that checks nodes on request and keeps the baseline that decides whether a
@@ -51,13 +51,14 @@ pub struct Verifier {
     baseline: Baseline,
     turns: Turns,
     sweep: Sweep,
+    /// The next token or request ID.
     next: u64,
     /// At most `requests_max`.
     requests: BTreeMap<u64, Request>,
-    /// By token, and so in the order in which they began. At most two of each subject
-    /// of a request, and those for the baseline.
+    /// The probes and checks in flight, by token and thus oldest first. At most two per subject of
+    /// a request, plus the baseline checks.
     tries: BTreeMap<u64, Try>,
-    /// Port checks that wait for their turn; at most one of each subject of a request.
+    /// Port checks queued because of [`CHECKS_MAX`]; at most one per subject of a request.
     waiting: VecDeque<Waiting>,
     checks: usize,
     baseline_checks: usize,
@@ -151,7 +152,7 @@ pub enum Subject {
 pub struct Stats {
     /// Requests refused because too many were in progress.
     pub requests_refused: u64,
-    /// Port checks that were not made, because too many were under way.
+    /// Port checks that were skipped because too many were in flight.
     pub checks_untried: u64,
     /// Reached ports that were not recorded because the baseline was full.
     pub baseline_overflow: u64,
@@ -159,7 +160,7 @@ pub struct Stats {
     pub outputs_overflow: u64,
 }
 
-/// Something under way, answered by its token.
+/// A probe or port check in flight.
 #[derive(Clone, Debug)]
 struct Try {
     at: Moment,
@@ -168,17 +169,17 @@ struct Try {
 
 #[derive(Clone, Copy, Debug)]
 enum What {
-    /// An agent's probe for a request.
+    /// An agent probe for a verification request.
     Agent { request: u64, index: usize },
-    /// A port's check for a request.
+    /// A port check for a verification request.
     Port {
         request: u64,
         index: usize,
         port: SocketAddr,
     },
-    /// A check of one of our subjects' ports.
+    /// A baseline check of the port of one of this member's subjects.
     Turn { port: SocketAddr },
-    /// A check of any node's port, on an aggregator.
+    /// On aggregators: a baseline check of any node's port.
     Sweep { port: SocketAddr },
 }
 
@@ -209,21 +210,21 @@ impl Verifier {
     /// Handles one input. `now` must not go backwards.
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
-            Input::Asked { by, request } => self.asked(now, by, request),
+            Input::Asked { by, request } => self.on_request(now, by, request),
             Input::Probed {
                 token,
                 outcome,
                 contact_before,
-            } => self.probed(now, token, outcome, contact_before),
-            Input::Checked { token, answer } => self.checked(now, token, answer),
+            } => self.on_probe_result(now, token, outcome, contact_before),
+            Input::Checked { token, answer } => self.on_check_result(now, token, answer),
             Input::Subjects(ports) => {
                 if let Some(port) = self.turns.next(now, &ports) {
                     let what = What::Turn { port: port.address };
                     self.check_baseline(now, port, what);
                 }
             }
-            Input::OtherSubjects => self.turns.look_soon(now),
-            Input::Sweep(ports) => self.sweep.take_in(now, ports),
+            Input::OtherSubjects => self.turns.on_subjects_changed(now),
+            Input::Sweep(ports) => self.sweep.set_ports(now, ports),
             Input::Wake => self.wake(now),
         }
     }
@@ -237,7 +238,7 @@ impl Verifier {
     #[must_use]
     pub fn next_wake(&self) -> Moment {
         let overdue = self.tries.first_key_value();
-        let overdue = overdue.map(|(_, begun)| begun.at + AGENT_TIMEOUT);
+        let overdue = overdue.map(|(_, in_flight)| in_flight.at + AGENT_TIMEOUT);
         let waited = self.waiting.front().map(|first| first.asked + WAIT_MAX);
         let due = [overdue, waited, self.sweep.due()].into_iter().flatten();
         due.fold(self.turns.due, Moment::min)
@@ -267,12 +268,12 @@ impl Verifier {
     fn wake(&mut self, now: Moment) {
         self.expire(now);
         if self.turns.due <= now {
-            self.turns.put_off(now);
-            self.put(Output::Subjects);
+            self.turns.postpone(now);
+            self.push_output(Output::Subjects);
         }
         if self.sweep.due().is_some_and(|due| due <= now) {
-            let room = self.baseline_checks < BASELINE_CHECKS_MAX;
-            if let Some(port) = self.sweep.next(now, room) {
+            let has_capacity = self.baseline_checks < BASELINE_CHECKS_MAX;
+            if let Some(port) = self.sweep.next(now, has_capacity) {
                 let what = What::Sweep { port: port.address };
                 self.check_baseline(now, port, what);
             }
@@ -281,8 +282,8 @@ impl Verifier {
 
     fn check_baseline(&mut self, now: Moment, port: KubeletPort, what: What) {
         self.baseline_checks += 1;
-        let token = self.begin(now, what);
-        self.put(Output::CheckPort {
+        let token = self.register(now, what);
+        self.push_output(Output::CheckPort {
             token,
             port: port.address,
             of: Subject::Node(port.node),
@@ -290,12 +291,12 @@ impl Verifier {
         });
     }
 
-    fn checked(&mut self, now: Moment, token: u64, answer: PortAnswer) {
-        let Some(begun) = self.tries.remove(&token) else {
-            // Its time was over.
+    fn on_check_result(&mut self, now: Moment, token: u64, answer: PortAnswer) {
+        let Some(in_flight) = self.tries.remove(&token) else {
+            // The check has already timed out.
             return;
         };
-        match begun.what {
+        match in_flight.what {
             What::Port {
                 request,
                 index,
@@ -303,52 +304,54 @@ impl Verifier {
             } => {
                 self.baseline.note(now, port, answer);
                 self.checks = self.checks.saturating_sub(1);
-                self.fill(request, |found| found[index].port = answer);
-                self.take_turns(now);
+                self.record_result(request, |answers| answers[index].port = answer);
+                self.start_queued_checks(now);
             }
             What::Turn { port } => {
-                self.turns.over(port, is_reached(answer));
-                self.note_baseline(now, port, answer);
+                self.turns.record_result(port, is_reached(answer));
+                self.finish_baseline_check(now, port, answer);
             }
             What::Sweep { port } => {
-                self.sweep.over(now, port, is_reached(answer));
-                self.note_baseline(now, port, answer);
+                self.sweep.record_result(now, port, is_reached(answer));
+                self.finish_baseline_check(now, port, answer);
             }
-            // No answer to a probe.
-            What::Agent { .. } => drop(self.tries.insert(token, begun)),
+            // The token belongs to a probe, which stays in flight.
+            What::Agent { .. } => drop(self.tries.insert(token, in_flight)),
         }
     }
 
-    fn note_baseline(&mut self, now: Moment, port: SocketAddr, answer: PortAnswer) {
+    fn finish_baseline_check(&mut self, now: Moment, port: SocketAddr, answer: PortAnswer) {
         self.baseline.note(now, port, answer);
         self.baseline_checks = self.baseline_checks.saturating_sub(1);
     }
 
-    /// Gives up what nobody answered: this member is slower than its own timeouts allow,
-    /// and it is the one that is sick.
+    /// Ends overdue probes and checks as untried. They have their own timeouts, so a missing result
+    /// means that this member is degraded, and is no evidence about the subject.
     fn expire(&mut self, now: Moment) {
         while let Some(first) = self.tries.first_entry()
             && now.since(first.get().at) >= AGENT_TIMEOUT
         {
             let (token, what) = (*first.key(), first.get().what);
             match what {
-                What::Agent { .. } => self.probed(now, token, ProbeOutcome::NoStatement, None),
+                What::Agent { .. } => {
+                    self.on_probe_result(now, token, ProbeOutcome::NoStatement, None)
+                }
                 What::Port { .. } | What::Turn { .. } | What::Sweep { .. } => {
-                    self.checked(now, token, PortAnswer::Untried);
+                    self.on_check_result(now, token, PortAnswer::Untried);
                 }
             }
         }
-        self.take_turns(now);
+        self.start_queued_checks(now);
     }
 
-    fn begin(&mut self, now: Moment, what: What) -> u64 {
+    fn register(&mut self, now: Moment, what: What) -> u64 {
         let token = self.next;
         self.next += 1;
         self.tries.insert(token, Try { at: now, what });
         token
     }
 
-    fn put(&mut self, output: Output) {
+    fn push_output(&mut self, output: Output) {
         if self.outputs.len() < OUTPUTS_MAX {
             self.outputs.push_back(output);
         } else {

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use swimlet_protocol::member::ADDRESSES_MAX;
 use swimlet_protocol::{MemberKey, MemberRecord, Moment};
-use swimlet_verdict::{Input as News, NodeSeen};
+use swimlet_verdict::{Input as JudgeInput, NodeSeen};
 
 use super::Aggregator;
 
@@ -22,7 +22,7 @@ impl Aggregator {
     }
 
     /// Records an agent's addresses, and reorders those of its Node.
-    pub(super) fn note_addresses(&mut self, now: Moment, key: MemberKey, agent: &MemberRecord) {
+    pub(super) fn record_addresses(&mut self, now: Moment, key: MemberKey, agent: &MemberRecord) {
         let advertised = agent.addresses.iter().map(SocketAddr::ip).collect();
         self.advertised.insert(key, advertised);
         let Some(old) = self.nodes.get(&agent.name) else {
@@ -31,7 +31,7 @@ impl Aggregator {
         let mut node = old.clone();
         self.order_addresses(&mut node);
         if node.addresses != old.addresses {
-            self.on_edge(now, News::Node(node));
+            self.on_cluster_input(now, JudgeInput::Node(node));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the mesh tells: who is a member, who is an aggregator, and on which Node.
+//! Passes member events to the judge, and tracks the aggregators and their hosts.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use swimlet_mesh::Event as MeshEvent;
 use swimlet_protocol::{MemberKey, MemberRecord, MemberState, Moment, NodeName, Role};
-use swimlet_verdict::{Input as News, MemberChange, NodeSeen, SeenShare};
+use swimlet_verdict::{Input as JudgeInput, MemberChange, NodeSeen, SeenShare};
 
 use super::{Aggregator, wire};
 use crate::member::Event;
 
-/// An aggregator of the mesh, this one included.
+/// An aggregator in the mesh, which may be this one.
 #[derive(Clone, Debug)]
 pub(super) struct Known {
     record: MemberRecord,
     pub(super) host: Option<NodeName>,
+    /// Whether it is down or has left.
     pub(super) gone: bool,
 }
 
@@ -25,29 +26,29 @@ impl Aggregator {
         match event {
             Event::Heard(node) => {
                 let age = Duration::ZERO;
-                self.feed(now, News::Heard { node, age });
+                self.feed_judge(now, JudgeInput::Heard { node, age });
             }
-            Event::Verified { by, answers } => self.feed(now, wire::verified(by, answers)),
+            Event::Verified { by, answers } => self.feed_judge(now, wire::verified(by, answers)),
             Event::View { by, view } => {
                 let seen = SeenShare {
                     alive: view.alive,
                     of: view.of,
                 };
                 let aggregator = by;
-                self.feed(now, News::PeerView { aggregator, seen });
+                self.feed_judge(now, JudgeInput::PeerView { aggregator, seen });
             }
             Event::Observers { subject, observers } => {
-                self.feed(now, News::Observers { subject, observers });
+                self.feed_judge(now, JudgeInput::Observers { subject, observers });
             }
             Event::Mesh(event) => self.on_mesh(now, event),
             Event::Members(members) => self.rebuild(now, &members),
             Event::Proof { by, proof } => {
                 self.relay.push(now, by, proof);
-                self.feed(now, wire::proof(by, proof));
+                self.feed_judge(now, wire::proof(by, proof));
             }
             Event::ProofsRelayed(proofs) => {
                 for (agent, proof) in proofs {
-                    self.feed(now, wire::proof(agent, proof));
+                    self.feed_judge(now, wire::proof(agent, proof));
                 }
             }
             Event::Refused { .. } | Event::ProofRequested { .. } => {}
@@ -56,25 +57,25 @@ impl Aggregator {
 
     fn on_mesh(&mut self, now: Moment, event: MeshEvent) {
         match event {
-            // That a member joined says nothing of when it was heard.
-            MeshEvent::Joined { key, record } => self.note_member(now, key, &record, None),
+            // A join does not show when the member was last heard from.
+            MeshEvent::Joined { key, record } => self.on_member_joined(now, key, &record, None),
             MeshEvent::Remembered {
                 key,
                 record,
                 state,
                 heard,
             } => {
-                self.note_member(now, key, &record, Some(heard));
-                self.note_state(now, key, state);
+                self.on_member_joined(now, key, &record, Some(heard));
+                self.on_member_state(now, key, state);
             }
-            MeshEvent::Left { key } => self.note_gone(now, key, MemberChange::Left),
+            MeshEvent::Left { key } => self.on_member_gone(now, key, MemberChange::Left),
             MeshEvent::StateChanged {
                 key,
                 to: MemberState::Down,
                 ..
-            } => self.note_gone(now, key, MemberChange::Gone),
+            } => self.on_member_gone(now, key, MemberChange::Gone),
             MeshEvent::Forgotten { key } => {
-                self.note_gone(now, key, MemberChange::Gone);
+                self.on_member_gone(now, key, MemberChange::Gone);
                 self.aggregators.remove(&key);
                 self.advertised.remove(&key);
             }
@@ -83,49 +84,51 @@ impl Aggregator {
                 from: MemberState::Down | MemberState::Left,
                 to: MemberState::Alive,
                 ..
-            } => self.note_return(now, key),
-            MeshEvent::Suspended { late } => self.feed(now, News::Suspended { missed: late }),
-            MeshEvent::Claim(claim) => self.feed(now, wire::claimed(&claim)),
-            MeshEvent::Report(report) => self.feed(now, wire::reported(&report)),
+            } => self.on_member_returned(now, key),
+            MeshEvent::Suspended { late } => {
+                self.feed_judge(now, JudgeInput::Suspended { missed: late })
+            }
+            MeshEvent::Claim(claim) => self.feed_judge(now, wire::claim(&claim)),
+            MeshEvent::Report(report) => self.feed_judge(now, wire::report(&report)),
             _ => {}
         }
     }
 
-    /// Events were lost: every member there is makes up for them.
+    /// Resynchronizes from a snapshot of all members, after events were lost.
     ///
-    /// There may have been answers among them, as in a pause of this process: so what was
-    /// found before may not ripen by their absence, and open cases begin anew.
+    /// The lost events may include signs of life. The judge therefore treats the loss like a pause
+    /// of this process: open cases restart, so the gap does not count as silence.
     fn rebuild(&mut self, now: Moment, members: &[(Arc<MemberRecord>, MemberKey, MemberState)]) {
         self.stats.rebuilt += 1;
         let missed = Duration::ZERO;
-        self.feed(now, News::Suspended { missed });
+        self.feed_judge(now, JudgeInput::Suspended { missed });
         let known: BTreeSet<MemberKey> = members.iter().map(|(_, key, _)| *key).collect();
         self.advertised.retain(|key, _| known.contains(key));
         let forgotten = |key: &&MemberKey| **key != self.me && !known.contains(*key);
         let forgotten: Vec<_> = self.aggregators.keys().filter(forgotten).copied().collect();
         for key in forgotten {
-            self.note_gone(now, key, MemberChange::Gone);
+            self.on_member_gone(now, key, MemberChange::Gone);
             self.aggregators.remove(&key);
         }
         for (record, key, state) in members {
-            let here = matches!(state, MemberState::Alive | MemberState::Suspect);
-            // An agent that is away has not come back meanwhile.
-            if here || record.role == Role::Aggregator {
-                self.note_member(now, *key, record, None);
+            let is_present = matches!(state, MemberState::Alive | MemberState::Suspect);
+            // An agent that is down or has left must not be reported as joined.
+            if is_present || record.role == Role::Aggregator {
+                self.on_member_joined(now, *key, record, None);
             }
-            self.note_state(now, *key, *state);
+            self.on_member_state(now, *key, *state);
         }
     }
 
-    fn note_state(&mut self, now: Moment, key: MemberKey, state: MemberState) {
+    fn on_member_state(&mut self, now: Moment, key: MemberKey, state: MemberState) {
         match state {
             MemberState::Alive | MemberState::Suspect => {}
-            MemberState::Down => self.note_gone(now, key, MemberChange::Gone),
-            MemberState::Left => self.note_gone(now, key, MemberChange::Left),
+            MemberState::Down => self.on_member_gone(now, key, MemberChange::Gone),
+            MemberState::Left => self.on_member_gone(now, key, MemberChange::Left),
         }
     }
 
-    pub(super) fn note_member(
+    pub(super) fn on_member_joined(
         &mut self,
         now: Moment,
         key: MemberKey,
@@ -142,11 +145,11 @@ impl Aggregator {
             };
             self.aggregators.insert(key, known);
         } else {
-            self.note_addresses(now, key, record);
+            self.record_addresses(now, key, record);
         }
-        self.feed(
+        self.feed_judge(
             now,
-            News::Member {
+            JudgeInput::Member {
                 key,
                 change: MemberChange::Joined,
                 aggregator,
@@ -156,16 +159,16 @@ impl Aggregator {
         );
     }
 
-    /// A member is there again in the generation that we knew.
-    fn note_return(&mut self, now: Moment, key: MemberKey) {
+    /// Handles a member that is alive again in the same generation.
+    fn on_member_returned(&mut self, now: Moment, key: MemberKey) {
         let heard_age = Some(Duration::ZERO);
         if let Some(record) = self.aggregators.get(&key).map(|known| known.record.clone()) {
-            self.note_member(now, key, &record, heard_age);
+            self.on_member_joined(now, key, &record, heard_age);
             return;
         }
-        self.feed(
+        self.feed_judge(
             now,
-            News::Member {
+            JudgeInput::Member {
                 key,
                 change: MemberChange::Joined,
                 aggregator: false,
@@ -175,12 +178,12 @@ impl Aggregator {
         );
     }
 
-    fn note_gone(&mut self, now: Moment, key: MemberKey, change: MemberChange) {
+    fn on_member_gone(&mut self, now: Moment, key: MemberKey, change: MemberChange) {
         let known = self.aggregators.get_mut(&key);
         let aggregator = known.map(|known| known.gone = true).is_some();
-        self.feed(
+        self.feed_judge(
             now,
-            News::Member {
+            JudgeInput::Member {
                 key,
                 change,
                 aggregator,
@@ -190,15 +193,15 @@ impl Aggregator {
         );
     }
 
-    /// The Node that an aggregator runs on: it uses its host's addresses. Unknown if
-    /// two Nodes have that address.
+    /// Finds an aggregator's Node by address, since it uses the host network. Returns `None` unless
+    /// exactly one Node matches.
     fn host_of(&self, key: MemberKey, record: &MemberRecord) -> Option<NodeName> {
         if key == self.me && self.host.is_some() {
             return self.host.clone();
         }
         let ips: Vec<_> = record.addresses.iter().map(SocketAddr::ip).collect();
-        let has_one = |node: &&NodeSeen| node.addresses.iter().any(|ip| ips.contains(ip));
-        let mut hosts = self.nodes.values().filter(has_one);
+        let shares_address = |node: &&NodeSeen| node.addresses.iter().any(|ip| ips.contains(ip));
+        let mut hosts = self.nodes.values().filter(shares_address);
         match (hosts.next(), hosts.next()) {
             (Some(host), None) => Some(host.node.name.clone()),
             _ => None,
@@ -207,21 +210,23 @@ impl Aggregator {
 
     /// The names of the aggregators on these hosts, including those that the mesh declared down.
     pub(super) fn aggregators_on(&self, hosts: &[NodeName]) -> Vec<String> {
-        let is_there =
+        let is_on_hosts =
             |known: &&Known| known.host.as_ref().is_some_and(|host| hosts.contains(host));
-        let there = self.aggregators.values().filter(is_there);
-        there.map(|known| known.record.name.to_string()).collect()
+        let matching = self.aggregators.values().filter(is_on_hosts);
+        matching
+            .map(|known| known.record.name.to_string())
+            .collect()
     }
 
-    /// Finds the aggregators' hosts anew: Nodes have come, gone, or changed addresses.
-    pub(super) fn place_aggregators(&mut self, now: Moment) {
-        let here = self.aggregators.iter().filter(|(_, known)| !known.gone);
-        let moved: Vec<_> = here
+    /// Resolves the aggregators' hosts again, after Nodes were added, removed or readdressed.
+    pub(super) fn update_aggregator_hosts(&mut self, now: Moment) {
+        let present = self.aggregators.iter().filter(|(_, known)| !known.gone);
+        let moved: Vec<_> = present
             .filter(|(key, known)| self.host_of(**key, &known.record) != known.host)
             .map(|(key, known)| (*key, known.record.clone()))
             .collect();
         for (key, record) in moved {
-            self.note_member(now, key, &record, None);
+            self.on_member_joined(now, key, &record, None);
         }
     }
 }

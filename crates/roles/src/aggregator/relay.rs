@@ -8,8 +8,8 @@ use swimlet_protocol::{Bounded, Frame, MemberKey, Moment};
 /// How long a result waits for others to share its datagram.
 const BATCH: Duration = Duration::from_millis(250);
 
-/// The results that wait, with the time of their arrival. [`Self::take`] follows each
-/// [`Self::push`], so they never exceed one frame.
+/// The queued results, with their arrival times. [`Self::take`] follows each [`Self::push`], so
+/// they never exceed one frame.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ProofRelay(Vec<(Moment, MemberKey, Proof)>);
 
@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_relayed_result_is_as_much_older_as_it_waited() {
+    fn relaying_adds_the_queue_time_to_a_results_age() {
         let proof = |ms| Proof {
             passed_ms: Some(ms),
             failing_ms: None,
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_batch_goes_out_at_once_and_fits_a_datagram() {
+    fn a_full_batch_is_sent_at_once_and_fits_a_datagram() {
         let age = Some(u32::MAX);
         let mut relay = ProofRelay::default();
         for _ in 0..REPORTS_MAX {

@@ -38,7 +38,7 @@ fn aggregator() -> Aggregator {
         host: None,
     };
     let mut aggregator = Aggregator::new(START, config);
-    hand(&mut aggregator, START, Input::Wake);
+    step(&mut aggregator, START, Input::Wake);
     aggregator
 }
 
@@ -61,8 +61,8 @@ fn node(index: u8, address: u8) -> NodeSeen {
     }
 }
 
-fn seen(node: NodeSeen) -> Input {
-    Input::Edge(News::Node(node))
+fn node_update(node: NodeSeen) -> Input {
+    Input::Edge(JudgeInput::Node(node))
 }
 
 fn joined(role: Role, index: u8) -> Input {
@@ -72,17 +72,17 @@ fn joined(role: Role, index: u8) -> Input {
     }))
 }
 
-fn hand(aggregator: &mut Aggregator, now: Moment, input: Input) -> Vec<Output> {
+fn step(aggregator: &mut Aggregator, now: Moment, input: Input) -> Vec<Output> {
     aggregator.handle(now, input);
     std::iter::from_fn(|| aggregator.poll()).collect()
 }
 
-/// What it does within `time` from `from` on, without news.
-fn wait(aggregator: &mut Aggregator, from: Moment, time: Duration) -> Vec<Output> {
+/// Advances the clock by `time` with no input but wake-ups, and returns the outputs.
+fn advance(aggregator: &mut Aggregator, from: Moment, time: Duration) -> Vec<Output> {
     let mut outputs = Vec::new();
     while aggregator.next_wake() <= from + time {
         let now = aggregator.next_wake().max(from);
-        outputs.extend(hand(aggregator, now, Input::Wake));
+        outputs.extend(step(aggregator, now, Input::Wake));
     }
     outputs
 }
@@ -112,7 +112,7 @@ fn decision(subject: &NodeSeen, verdict: Verdict) -> Box<Decision> {
     })
 }
 
-fn swept(outputs: &[Output]) -> Vec<Vec<KubeletPort>> {
+fn sweep_lists(outputs: &[Output]) -> Vec<Vec<KubeletPort>> {
     let ports = |output: &Output| match output {
         Output::Member(member::Input::Sweep(ports)) => Some(ports.clone()),
         _ => None,
@@ -128,8 +128,7 @@ fn verdicts(outputs: &[Output]) -> Vec<(MemberKey, bool)> {
     outputs.iter().filter_map(verdict).collect()
 }
 
-/// To whom views were sent.
-fn shown(outputs: &[Output]) -> Vec<MemberKey> {
+fn view_recipients(outputs: &[Output]) -> Vec<MemberKey> {
     let to = |output: &Output| match output {
         Output::Member(member::Input::Send {
             to,
@@ -140,13 +139,13 @@ fn shown(outputs: &[Output]) -> Vec<MemberKey> {
     outputs.iter().filter_map(to).collect()
 }
 
-/// The links to a node are evidence until its condition stands in the API server: a
-/// write that failed is tried again, and needs them.
+/// The links to a node must stay until it is marked, because a retry of a failed write needs them
+/// for evidence.
 #[test]
-fn the_mesh_hears_of_a_death_when_it_is_written_and_not_before() {
+fn a_failure_is_gossiped_only_after_the_node_is_marked() {
     let subject = node(2, 2);
     let written = |episode, outcome| {
-        Input::Edge(News::Written {
+        Input::Edge(JudgeInput::Written {
             node: subject.node.clone(),
             episode,
             outcome,
@@ -154,7 +153,7 @@ fn the_mesh_hears_of_a_death_when_it_is_written_and_not_before() {
     };
     let decided = || {
         let mut aggregator = aggregator();
-        hand(&mut aggregator, START, seen(subject.clone()));
+        step(&mut aggregator, START, node_update(subject.clone()));
         let entry = (4, subject.key);
         aggregator
             .unreachable
@@ -163,11 +162,11 @@ fn the_mesh_hears_of_a_death_when_it_is_written_and_not_before() {
     };
     for outcome in [WriteOutcome::Written, WriteOutcome::WouldWrite] {
         let mut aggregator = decided();
-        let other = hand(&mut aggregator, START, written(3, outcome));
-        assert_eq!(verdicts(&other), [], "another episode's");
-        let outputs = hand(&mut aggregator, START, written(4, outcome));
+        let other = step(&mut aggregator, START, written(3, outcome));
+        assert_eq!(verdicts(&other), [], "the outcome is for another episode");
+        let outputs = step(&mut aggregator, START, written(4, outcome));
         assert_eq!(verdicts(&outputs), [(subject.key, true)], "{outcome:?}");
-        let again = hand(&mut aggregator, START, written(4, outcome));
+        let again = step(&mut aggregator, START, written(4, outcome));
         assert_eq!(verdicts(&again), []);
     }
     for outcome in [
@@ -176,53 +175,53 @@ fn the_mesh_hears_of_a_death_when_it_is_written_and_not_before() {
         WriteOutcome::Gone,
         WriteOutcome::Failed,
     ] {
-        let outputs = hand(&mut decided(), START, written(4, outcome));
+        let outputs = step(&mut decided(), START, written(4, outcome));
         assert_eq!(verdicts(&outputs), [], "{outcome:?}");
     }
     let mut gone = decided();
-    let deleted = News::NodeGone(subject.node.clone());
-    hand(&mut gone, START, Input::Edge(deleted));
-    let outputs = hand(&mut gone, START, written(4, WriteOutcome::Written));
-    assert_eq!(verdicts(&outputs), [], "of a Node that is gone");
+    let deleted = JudgeInput::NodeGone(subject.node.clone());
+    step(&mut gone, START, Input::Edge(deleted));
+    let outputs = step(&mut gone, START, written(4, WriteOutcome::Written));
+    assert_eq!(verdicts(&outputs), [], "the Node was deleted");
 }
 
-/// Guards a living host's links: what became of a withdrawn decision, or of another verdict
-/// of the same episode, tells the mesh nothing.
+/// Guards a live host's links: the outcome of a withdrawn decision, or of another verdict in the
+/// same episode, must not declare the member down.
 #[test]
-fn a_decision_that_was_replaced_tells_the_mesh_nothing() {
+fn a_superseded_decision_is_not_gossiped() {
     let subject = node(2, 2);
     for verdict in [Verdict::Alive, Verdict::KubeletDown] {
         let mut aggregator = aggregator();
-        hand(&mut aggregator, START, seen(subject.clone()));
+        step(&mut aggregator, START, node_update(subject.clone()));
         aggregator.decide(decision(&subject, Verdict::Unreachable));
         aggregator.decide(decision(&subject, verdict));
-        let written = Input::Edge(News::Written {
+        let written = Input::Edge(JudgeInput::Written {
             node: subject.node.clone(),
             episode: 4,
             outcome: WriteOutcome::Written,
         });
-        let outputs = hand(&mut aggregator, START, written);
+        let outputs = step(&mut aggregator, START, written);
         assert_eq!(verdicts(&outputs), [], "{verdict:?}");
     }
 }
 
-/// Scenario 9: a late word about an older object of that name is none about this one.
+/// Scenario 9: a Node is recreated under the same name.
 #[test]
-fn an_older_node_of_that_name_takes_nothing_away() {
+fn deleting_an_older_node_with_the_same_name_keeps_the_current_one() {
     let mut aggregator = aggregator();
     let mut old = node(2, 2);
     old.node.uid = "older".into();
-    hand(&mut aggregator, START, seen(node(2, 2)));
-    hand(
+    step(&mut aggregator, START, node_update(node(2, 2)));
+    step(
         &mut aggregator,
         START,
-        Input::Edge(News::NodeGone(old.node)),
+        Input::Edge(JudgeInput::NodeGone(old.node)),
     );
     assert!(aggregator.nodes.contains_key(&node(2, 2).node.name));
 }
 
 #[test]
-fn the_sweep_follows_the_nodes() {
+fn the_sweep_list_is_resent_only_when_kubelet_ports_change() {
     let mut aggregator = aggregator();
     let mut now = START;
     let mut unserved = node(3, 3);
@@ -230,26 +229,26 @@ fn the_sweep_follows_the_nodes() {
     let mut agentless = node(4, 4);
     agentless.agentless = true;
     for node in [node(2, 2), unserved, agentless] {
-        hand(&mut aggregator, now, seen(node));
+        step(&mut aggregator, now, node_update(node));
     }
-    let outputs = wait(&mut aggregator, now, VIEW_SOON);
-    let wanted = KubeletPort {
+    let outputs = advance(&mut aggregator, now, VIEW_SOON);
+    let expected = KubeletPort {
         address: SocketAddr::from(([10, 0, 0, 2], 10_250)),
         node: node(2, 2).node.name,
     };
-    assert_eq!(swept(&outputs), [vec![wanted]]);
+    assert_eq!(sweep_lists(&outputs), [vec![expected]]);
     now += VIEW_SOON;
-    // A heartbeat changes the object and none of this.
+    // An update that changes no port, such as a heartbeat, does not resend the list.
     let mut held = node(2, 2);
     held.hold = true;
-    hand(&mut aggregator, now, seen(held));
-    let outputs = wait(&mut aggregator, now, VIEW_EVERY * 2);
-    assert_eq!(swept(&outputs), Vec::<Vec<KubeletPort>>::new());
+    step(&mut aggregator, now, node_update(held));
+    let outputs = advance(&mut aggregator, now, VIEW_EVERY * 2);
+    assert_eq!(sweep_lists(&outputs), Vec::<Vec<KubeletPort>>::new());
     now += VIEW_EVERY * 2;
-    let gone = News::NodeGone(node(2, 2).node);
-    hand(&mut aggregator, now, Input::Edge(gone));
-    let outputs = wait(&mut aggregator, now, VIEW_SOON);
-    assert_eq!(swept(&outputs), [vec![]]);
+    let gone = JudgeInput::NodeGone(node(2, 2).node);
+    step(&mut aggregator, now, Input::Edge(gone));
+    let outputs = advance(&mut aggregator, now, VIEW_SOON);
+    assert_eq!(sweep_lists(&outputs), [vec![]]);
 }
 
 /// A Node lists five dead addresses before the one that its agent advertises.
@@ -265,18 +264,18 @@ fn the_agents_own_address_is_checked_first_if_its_node_lists_it() {
     let checked = |inputs: [Input; 2]| {
         let mut aggregator = aggregator();
         for input in inputs {
-            hand(&mut aggregator, START, input);
+            step(&mut aggregator, START, input);
         }
-        let ports = swept(&wait(&mut aggregator, START, VIEW_EVERY)).pop();
+        let ports = sweep_lists(&advance(&mut aggregator, START, VIEW_EVERY)).pop();
         let ips = ports.unwrap().into_iter().map(|port| port.address.ip());
         ips.collect::<Vec<_>>()
     };
     let agent = || joined(Role::Agent, 2);
-    let listed = || seen(listing(&[11, 12, 13, 14, 15, 2]));
+    let listed = || node_update(listing(&[11, 12, 13, 14, 15, 2]));
     let expected = listing(&[2, 11, 12, 13]).addresses;
     assert_eq!(checked([agent(), listed()]), expected);
     assert_eq!(checked([listed(), agent()]), expected);
-    let unlisted = seen(listing(&[11, 12, 13, 14, 15]));
+    let unlisted = node_update(listing(&[11, 12, 13, 14, 15]));
     let expected = listing(&[11, 12, 13, 14]).addresses;
     assert_eq!(checked([agent(), unlisted]), expected);
 }
@@ -286,47 +285,47 @@ fn host_of(aggregator: &Aggregator, index: u8) -> Option<String> {
     known.host.as_ref().map(ToString::to_string)
 }
 
-/// An aggregator is no witness beside the agent of its own host, so its host must be
-/// known; of two Nodes with its address it may be either.
+/// An aggregator and the agent on its host count as one witness, so its host must be known. An
+/// address that two Nodes share is ambiguous.
 #[test]
-fn an_aggregator_is_placed_by_its_address() {
+fn an_aggregators_host_is_found_by_its_address() {
     let mut aggregator = aggregator();
-    hand(&mut aggregator, START, joined(Role::Aggregator, 2));
+    step(&mut aggregator, START, joined(Role::Aggregator, 2));
     assert_eq!(host_of(&aggregator, 2), None, "no Node was seen yet");
-    hand(&mut aggregator, START, seen(node(7, 2)));
-    wait(&mut aggregator, START, VIEW_SOON);
+    step(&mut aggregator, START, node_update(node(7, 2)));
+    advance(&mut aggregator, START, VIEW_SOON);
     assert_eq!(host_of(&aggregator, 2).as_deref(), Some("n7"));
     let now = START + VIEW_SOON;
-    hand(&mut aggregator, now, seen(node(8, 2)));
-    wait(&mut aggregator, now, VIEW_SOON);
+    step(&mut aggregator, now, node_update(node(8, 2)));
+    advance(&mut aggregator, now, VIEW_SOON);
     assert_eq!(host_of(&aggregator, 2), None, "two Nodes have its address");
 }
 
 #[test]
-fn an_aggregator_that_was_told_its_host_keeps_it() {
+fn a_configured_host_overrides_the_address_lookup() {
     let me = record(Role::Aggregator, 1);
     let config = Config {
         judge: JudgeConfig::new(me.key(&cluster())),
         record: me,
-        host: Some("told".parse().unwrap()),
+        host: Some("configured".parse().unwrap()),
     };
     let mut aggregator = Aggregator::new(START, config);
-    hand(&mut aggregator, START, seen(node(7, 1)));
-    wait(&mut aggregator, START, VIEW_SOON);
-    assert_eq!(host_of(&aggregator, 1).as_deref(), Some("told"));
+    step(&mut aggregator, START, node_update(node(7, 1)));
+    advance(&mut aggregator, START, VIEW_SOON);
+    assert_eq!(host_of(&aggregator, 1).as_deref(), Some("configured"));
 }
 
 #[test]
-fn other_aggregators_are_told_what_is_seen_while_they_are_there() {
+fn views_are_sent_only_to_live_aggregators() {
     let mut aggregator = aggregator();
     let other = key(Role::Aggregator, 2);
-    hand(&mut aggregator, START, joined(Role::Aggregator, 2));
-    hand(&mut aggregator, START, joined(Role::Agent, 3));
+    step(&mut aggregator, START, joined(Role::Aggregator, 2));
+    step(&mut aggregator, START, joined(Role::Agent, 3));
     let mut now = START;
     let mut next = |aggregator: &mut Aggregator| {
-        let outputs = wait(aggregator, now, VIEW_EVERY);
+        let outputs = advance(aggregator, now, VIEW_EVERY);
         now += VIEW_EVERY;
-        shown(&outputs)
+        view_recipients(&outputs)
     };
     assert_eq!(next(&mut aggregator), [other]);
     let changed = |from, to| {
@@ -338,12 +337,12 @@ fn other_aggregators_are_told_what_is_seen_while_they_are_there() {
         }))
     };
     let (alive, down) = (MemberState::Alive, MemberState::Down);
-    hand(&mut aggregator, START, changed(alive, down));
+    step(&mut aggregator, START, changed(alive, down));
     assert_eq!(next(&mut aggregator), []);
-    hand(&mut aggregator, START, changed(down, alive));
+    step(&mut aggregator, START, changed(down, alive));
     assert_eq!(next(&mut aggregator), [other]);
     let forgotten = MeshEvent::Forgotten { key: other };
-    hand(
+    step(
         &mut aggregator,
         START,
         Input::Member(Event::Mesh(forgotten)),
@@ -352,7 +351,7 @@ fn other_aggregators_are_told_what_is_seen_while_they_are_there() {
 }
 
 #[test]
-fn a_round_goes_to_the_verifiers_and_our_own_part_to_our_own_member() {
+fn a_round_sends_remote_requests_as_frames_and_runs_the_local_one() {
     let mut aggregator = aggregator();
     let other = key(Role::Agent, 2);
     let subject = VerifySubject {
@@ -364,83 +363,85 @@ fn a_round_goes_to_the_verifiers_and_our_own_part_to_our_own_member() {
         subjects: vec![subject],
     };
     let asks = vec![ask(aggregator.me), ask(other)];
-    aggregator.grant(Wish::Verify { round: 9, asks });
+    aggregator.on_judge_output(JudgeOutput::Verify { round: 9, asks });
     let outputs: Vec<_> = std::iter::from_fn(|| aggregator.poll()).collect();
     let [
         Output::Round {
             subjects,
             verifiers: 2,
         },
-        Output::Member(member::Input::Verify(own)),
+        Output::Member(member::Input::Verify(local)),
         Output::Member(member::Input::Send {
             to,
-            frame: Frame::Verify(theirs),
+            frame: Frame::Verify(remote),
         }),
     ] = &outputs[..]
     else {
         panic!("{outputs:?}");
     };
     assert_eq!((&subjects[..], *to), (&[subject.subject][..], other));
-    assert_eq!((own, own.round), (theirs, 9));
+    assert_eq!((local, local.round), (remote, 9));
 }
 
-/// Scenarios 16 and 21: what ripened while this process did not run is no evidence.
+/// Scenarios 16 and 21: silence while this process was paused is no evidence.
 #[test]
-fn a_pause_is_noticed_before_anything_else_is_taken() {
+fn a_late_input_reports_a_pause_to_the_judge_once() {
     let mut aggregator = aggregator();
-    let fresh = News::NodeWatch(WatchHealth::Fresh);
+    let fresh = JudgeInput::NodeWatch(WatchHealth::Fresh);
     let wake = aggregator.next_wake();
     assert!(!aggregator.is_late(wake + PAUSED));
-    hand(&mut aggregator, wake + PAUSED, Input::Edge(fresh.clone()));
+    step(&mut aggregator, wake + PAUSED, Input::Edge(fresh.clone()));
     assert_eq!(aggregator.stats().pauses, 0);
     let late = aggregator.next_wake() + PAUSED + Duration::from_millis(1);
     assert!(aggregator.is_late(late));
     let before = aggregator.judge().stats().suspensions;
-    hand(&mut aggregator, late, Input::Edge(fresh));
+    step(&mut aggregator, late, Input::Edge(fresh));
     assert_eq!(aggregator.stats().pauses, 1);
     assert_eq!(aggregator.judge().stats().suspensions, before + 1);
-    assert!(!aggregator.is_late(late), "it is said once");
+    assert!(!aggregator.is_late(late), "a pause is reported once");
 }
 
-/// A look at thousands of dead nodes takes a second or two on a slow machine, each time.
+/// Each evaluation of thousands of dead nodes takes a second or two on a slow machine.
 #[test]
-fn its_own_work_is_no_pause() {
+fn reported_cpu_time_does_not_count_as_a_pause() {
     let mut aggregator = aggregator();
     let work = PAUSED * 2;
     let late = aggregator.next_wake() + work;
     assert!(aggregator.is_late(late));
     aggregator.worked(work);
     assert!(!aggregator.is_late(late));
-    hand(&mut aggregator, late, Input::Wake);
+    step(&mut aggregator, late, Input::Wake);
     assert_eq!(aggregator.judge().stats().suspensions, 0);
     let late = aggregator.next_wake() + work;
-    assert!(aggregator.is_late(late), "what was told once excuses once");
+    assert!(
+        aggregator.is_late(late),
+        "reported work applies to one call"
+    );
 }
 
-/// Events were lost: the whole picture makes up for them.
 #[test]
-fn a_census_makes_up_for_lost_events() {
+fn a_member_snapshot_rebuilds_the_state_after_lost_events() {
     let mut aggregator = aggregator();
     let entry = |index, state| {
         let record = record(Role::Aggregator, index);
         (record.into(), key(Role::Aggregator, index), state)
     };
-    let census = vec![
+    let snapshot = vec![
         entry(2, MemberState::Alive),
         entry(3, MemberState::Down),
         entry(4, MemberState::Left),
     ];
-    hand(&mut aggregator, START, joined(Role::Aggregator, 5));
-    let lost = Input::Member(Event::Members(census));
-    hand(&mut aggregator, START, lost);
-    // Nor does what was found before ripen by the absence of lost answers.
+    step(&mut aggregator, START, joined(Role::Aggregator, 5));
+    let lost = Input::Member(Event::Members(snapshot));
+    step(&mut aggregator, START, lost);
+    // Open cases restart, because the lost events may include signs of life.
     assert_eq!(aggregator.judge().stats().suspensions, 1);
     assert_eq!(aggregator.stats().rebuilt, 1);
-    let mut here: Vec<_> = aggregator.aggregators().collect();
-    here.sort_unstable();
-    let mut wanted = vec![key(Role::Aggregator, 1), key(Role::Aggregator, 2)];
-    wanted.sort_unstable();
-    assert_eq!(here, wanted);
+    let mut present: Vec<_> = aggregator.aggregators().collect();
+    present.sort_unstable();
+    let mut expected = vec![key(Role::Aggregator, 1), key(Role::Aggregator, 2)];
+    expected.sort_unstable();
+    assert_eq!(present, expected);
 }
 
 #[test]
@@ -449,8 +450,8 @@ fn a_policy_reaches_the_judge_and_survives_node_updates() {
 
     let (mut me, node) = (aggregator(), node(4, 4));
     let policy = Policy::new(Mode::Enforce, Profile::Cautious);
-    hand(&mut me, START, seen(node.clone()));
+    step(&mut me, START, node_update(node.clone()));
     me.set_policy(START, &node.node, Some(policy.clone()));
-    hand(&mut me, START, seen(node.clone()));
+    step(&mut me, START, node_update(node.clone()));
     assert_eq!(me.judge().policy(&node.node), Some(&policy));
 }

@@ -1,27 +1,27 @@
-//! From frames to news for the judge.
+//! Converts frames to inputs for the judge.
 
 use std::time::Duration;
 
 use swimlet_protocol::MemberKey;
-use swimlet_protocol::frame::{Answer, Claim, Finding as Found, Proof, SelfReport, Verified};
+use swimlet_protocol::frame::{self, Answer, Claim, Proof, SelfReport, Verified};
 use swimlet_verdict::{AnswerSeen, Finding, Input};
 
-pub(super) fn claimed(claim: &Claim) -> Input {
+pub(super) fn claim(claim: &Claim) -> Input {
     Input::Claim {
         accuser: claim.accuser,
         subject: claim.subject,
         finding: match claim.finding {
-            Found::Missed { silent_ms, .. } => Finding::Missed {
+            frame::Finding::Missed { silent_ms, .. } => Finding::Missed {
                 silent: millis(silent_ms),
             },
-            Found::Answered => Finding::Answered,
+            frame::Finding::Answered => Finding::Answered,
         },
         age: millis(claim.age_ms),
         health: claim.health,
     }
 }
 
-pub(super) fn reported(report: &SelfReport) -> Input {
+pub(super) fn report(report: &SelfReport) -> Input {
     Input::Report {
         node: report.node,
         age: millis(report.age_ms),
@@ -32,7 +32,7 @@ pub(super) fn reported(report: &SelfReport) -> Input {
 }
 
 pub(super) fn verified(verifier: MemberKey, answers: Verified) -> Input {
-    let seen = |answer: Answer| AnswerSeen {
+    let convert = |answer: Answer| AnswerSeen {
         subject: answer.subject,
         index: answer.index,
         agent: answer.agent,
@@ -44,7 +44,7 @@ pub(super) fn verified(verifier: MemberKey, answers: Verified) -> Input {
         verifier,
         round: answers.round,
         health: answers.health,
-        answers: answers.answers.into_iter().map(seen).collect(),
+        answers: answers.answers.into_iter().map(convert).collect(),
     }
 }
 

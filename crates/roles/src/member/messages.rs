@@ -138,7 +138,7 @@ pub enum Event {
     /// A link to this member was established. Aggregators also get this event for its probes and
     /// acks.
     Heard(MemberKey),
-    /// Another aggregator says how much of the cluster it sees.
+    /// Another aggregator reported how much of the cluster it sees.
     View {
         /// The aggregator that sent its view.
         by: MemberKey,

@@ -43,18 +43,17 @@ fn member(role: Role) -> Member {
     Member::new(START, config)
 }
 
-/// A peer's link comes up.
-fn link(member: &mut Member, now: Moment, peer: &MemberRecord) -> Vec<Output> {
+fn link_up(member: &mut Member, now: Moment, peer: &MemberRecord) -> Vec<Output> {
     let up = MeshInput::LinkUp {
         peer: identity(peer),
         addresses_seen: peer.addresses[0],
     };
-    hand(member, now, Input::Mesh(up))
+    step(member, now, Input::Mesh(up))
 }
 
-/// A peer introduces itself, without a link that stays.
+/// Makes `peer` known through a sync request, without a link.
 fn introduce(member: &mut Member, now: Moment, peer: &MemberRecord) {
-    let asked = MeshInput::SyncRequested {
+    let sync = MeshInput::SyncRequested {
         from: identity(peer),
         token: 1,
         request: SyncRequest {
@@ -64,10 +63,10 @@ fn introduce(member: &mut Member, now: Moment, peer: &MemberRecord) {
             ranges: Bounded::default(),
         },
     };
-    hand(member, now, Input::Mesh(asked));
+    step(member, now, Input::Mesh(sync));
 }
 
-fn hand(member: &mut Member, now: Moment, input: Input) -> Vec<Output> {
+fn step(member: &mut Member, now: Moment, input: Input) -> Vec<Output> {
     member.handle(now, input);
     std::iter::from_fn(|| member.poll()).collect()
 }
@@ -84,7 +83,7 @@ fn verify_at(round: u32, subject: MemberKey, kubelet: SocketAddr) -> Frame {
     })
 }
 
-fn said(from: &MemberRecord, frame: Frame) -> Input {
+fn frame_from(from: &MemberRecord, frame: Frame) -> Input {
     Input::Mesh(MeshInput::Frame {
         from: from.key(&cluster()),
         frame,
@@ -102,19 +101,19 @@ fn verified_sent(outputs: &[Output]) -> Vec<(MemberKey, Verified)> {
     outputs.iter().filter_map(sent).collect()
 }
 
-/// A taken-over node must not be able to make others knock at ports.
+/// A compromised node must not be able to make other members connect to ports.
 #[test]
-fn only_an_aggregator_may_ask_for_verification() {
+fn only_an_aggregator_may_request_verification() {
     let mut me = member(Role::Agent);
     let (agent, aggregator) = (record(Role::Agent, 9), record(Role::Aggregator, 3));
-    link(&mut me, START, &agent);
-    link(&mut me, START, &aggregator);
+    link_up(&mut me, START, &agent);
+    link_up(&mut me, START, &aggregator);
     introduce(&mut me, START, &agent);
-    let ask = verify(1, agent.key(&cluster()));
-    let outputs = hand(&mut me, START, said(&agent, ask.clone()));
+    let request = verify(1, agent.key(&cluster()));
+    let outputs = step(&mut me, START, frame_from(&agent, request.clone()));
     let by = agent.key(&cluster());
     assert_eq!(outputs, [Output::Event(Event::Refused { by })]);
-    let outputs = hand(&mut me, START, said(&aggregator, ask));
+    let outputs = step(&mut me, START, frame_from(&aggregator, request));
     assert!(
         outputs
             .iter()
@@ -123,33 +122,33 @@ fn only_an_aggregator_may_ask_for_verification() {
     );
 }
 
-/// A taken-over aggregator must not have a port scanner on every node: an agent tries a kubelet
-/// where that kubelet's own agent says it serves, and says of all else that it did not.
+/// A compromised aggregator must not be able to use agents as port scanners. An agent checks only
+/// the kubelet port that the subject's agent advertises, and reports any other as untried.
 #[test]
-fn an_agent_knocks_at_kubelets_ports_alone() {
+fn an_agent_checks_only_advertised_kubelet_ports() {
     let (subject, aggregator) = (record(Role::Agent, 9), record(Role::Aggregator, 3));
     let mut me = member(Role::Agent);
     introduce(&mut me, START, &subject);
-    link(&mut me, START, &aggregator);
+    link_up(&mut me, START, &aggregator);
     let key = subject.key(&cluster());
-    let foreign = [
-        // Another port of a node, another host, and our own.
+    let forbidden = [
+        // Another port of the node, another host, and localhost.
         (key, "10.0.0.9:2379"),
         (key, "169.254.169.254:10250"),
         (key, "127.0.0.1:10250"),
-        // Nobody's.
+        // An unknown member.
         (MemberKey(99), "10.0.0.9:10250"),
     ];
-    for (round, (of, port)) in (1..).zip(foreign) {
-        let ask = verify_at(round, of, port.parse().unwrap());
-        let outputs = hand(&mut me, START, said(&aggregator, ask));
-        let knocks = |output: &Output| matches!(output, Output::CheckPort { .. });
-        assert!(!outputs.iter().any(knocks), "{port}: {outputs:?}");
+    for (round, (of, port)) in (1..).zip(forbidden) {
+        let request = verify_at(round, of, port.parse().unwrap());
+        let outputs = step(&mut me, START, frame_from(&aggregator, request));
+        let is_port_check = |output: &Output| matches!(output, Output::CheckPort { .. });
+        assert!(!outputs.iter().any(is_port_check), "{port}: {outputs:?}");
         assert_eq!(me.stats().ports_refused, u64::from(round));
     }
-    // Of whom nothing at all can be tried is said so at once.
-    let ask = verify(9, MemberKey(99));
-    let sent = verified_sent(&hand(&mut me, START, said(&aggregator, ask)));
+    // If neither the agent nor the port can be checked, the answer is immediate.
+    let request = verify(9, MemberKey(99));
+    let sent = verified_sent(&step(&mut me, START, frame_from(&aggregator, request)));
     let [(to, answers)] = &sent[..] else {
         panic!("{sent:?}");
     };
@@ -159,22 +158,22 @@ fn an_agent_knocks_at_kubelets_ports_alone() {
     assert_eq!(answer.agent, AgentAnswer::Untried);
 }
 
-/// An aggregator has its own picture of the Nodes, and tries what another one asks for: it may
-/// be the only one that reaches a node whose agent is unknown.
+/// An aggregator watches Nodes itself, and checks any port that another aggregator requests. It may
+/// be the only member that reaches a node whose agent is unknown.
 #[test]
-fn an_aggregator_tries_nodes_without_an_agent() {
+fn an_aggregator_checks_a_node_whose_agent_is_unknown() {
     let mut me = member(Role::Aggregator);
     let aggregator = record(Role::Aggregator, 3);
-    link(&mut me, START, &aggregator);
-    let ask = verify(1, MemberKey(99));
-    let outputs = hand(&mut me, START, said(&aggregator, ask));
+    link_up(&mut me, START, &aggregator);
+    let request = verify(1, MemberKey(99));
+    let outputs = step(&mut me, START, frame_from(&aggregator, request));
     let [Output::CheckPort { token, node, .. }] = &outputs[..] else {
         panic!("{outputs:?}");
     };
-    assert_eq!(*node, None, "nobody of that key is known");
+    assert_eq!(*node, None, "the subject is unknown");
     let answer = PortAnswer::Refuses;
     let token = *token;
-    let outputs = hand(&mut me, START, Input::Checked { token, answer });
+    let outputs = step(&mut me, START, Input::Checked { token, answer });
     let sent = verified_sent(&outputs);
     let [(_, answers)] = &sent[..] else {
         panic!("{outputs:?}");
@@ -182,18 +181,18 @@ fn an_aggregator_tries_nodes_without_an_agent() {
     assert_eq!(answers.answers[0].port, PortAnswer::Refuses);
 }
 
-/// How much of the cluster is seen decides who leads: that is the aggregators' affair.
+/// Views affect the leader election, so an agent must not be able to send one.
 #[test]
-fn only_an_aggregators_view_counts() {
+fn a_view_is_accepted_only_from_an_aggregator() {
     let mut me = member(Role::Aggregator);
     let (agent, aggregator) = (record(Role::Agent, 2), record(Role::Aggregator, 3));
-    link(&mut me, START, &agent);
-    link(&mut me, START, &aggregator);
+    link_up(&mut me, START, &agent);
+    link_up(&mut me, START, &aggregator);
     let view = View { alive: 1, of: 2 };
-    let outputs = hand(&mut me, START, said(&agent, Frame::View(view)));
+    let outputs = step(&mut me, START, frame_from(&agent, Frame::View(view)));
     assert_eq!(outputs, []);
     let by = aggregator.key(&cluster());
-    let outputs = hand(&mut me, START, said(&aggregator, Frame::View(view)));
+    let outputs = step(&mut me, START, frame_from(&aggregator, Frame::View(view)));
     assert_eq!(outputs, [Output::Event(Event::View { by, view })]);
 }
 
@@ -209,59 +208,59 @@ fn rounds_sent(outputs: &[Output]) -> Vec<u32> {
 }
 
 #[test]
-fn a_frame_without_a_link_waits_for_one_and_the_newest_alone() {
+fn only_the_newest_queued_frame_is_sent_when_the_link_comes_up() {
     let mut me = member(Role::Aggregator);
     let peer = record(Role::Agent, 2);
     let to = peer.key(&cluster());
     introduce(&mut me, START, &peer);
     for round in 1..=2 {
         let frame = verify(round, to);
-        let outputs = hand(&mut me, START, Input::Send { to, frame });
+        let outputs = step(&mut me, START, Input::Send { to, frame });
         let dialled = Output::Dial {
             peer: identity(&peer),
             addresses: peer.addresses.to_vec(),
         };
         assert_eq!(outputs, [dialled]);
     }
-    let outputs = link(&mut me, START + UNSENT_AGE_MAX, &peer);
+    let outputs = link_up(&mut me, START + UNSENT_AGE_MAX, &peer);
     assert_eq!(rounds_sent(&outputs), [2]);
     let frame = verify(3, to);
-    let outputs = hand(&mut me, START, Input::Send { to, frame });
-    assert_eq!(rounds_sent(&outputs), [3], "over the link that stands");
+    let outputs = step(&mut me, START, Input::Send { to, frame });
+    assert_eq!(rounds_sent(&outputs), [3], "sent over the existing link");
 }
 
 #[test]
-fn a_frame_that_waited_too_long_is_not_sent() {
+fn a_queued_frame_is_dropped_when_it_expires_or_the_dial_fails() {
     let peer = record(Role::Agent, 2);
     let to = peer.key(&cluster());
     let waiting = || {
         let mut me = member(Role::Aggregator);
         introduce(&mut me, START, &peer);
         let frame = verify(1, to);
-        hand(&mut me, START, Input::Send { to, frame });
+        step(&mut me, START, Input::Send { to, frame });
         me
     };
     let mut late = waiting();
     let after = START + UNSENT_AGE_MAX + Duration::from_millis(1);
-    assert_eq!(rounds_sent(&link(&mut late, after, &peer)), []);
+    assert_eq!(rounds_sent(&link_up(&mut late, after, &peer)), []);
     let mut failed = waiting();
     let failure = MeshInput::DialFailed { peer: to };
-    hand(&mut failed, START, Input::Mesh(failure));
-    assert_eq!(rounds_sent(&link(&mut failed, START, &peer)), []);
+    step(&mut failed, START, Input::Mesh(failure));
+    assert_eq!(rounds_sent(&link_up(&mut failed, START, &peer)), []);
 }
 
 #[test]
-fn an_aggregators_own_verification_is_answered_to_itself() {
+fn a_local_verification_request_is_answered_with_an_event() {
     let mut me = member(Role::Aggregator);
     let Frame::Verify(request) = verify(5, MemberKey(99)) else {
-        panic!("a request");
+        panic!("expected a verification request");
     };
-    let outputs = hand(&mut me, START, Input::Verify(request));
+    let outputs = step(&mut me, START, Input::Verify(request));
     let [Output::CheckPort { token, .. }] = outputs[..] else {
         panic!("{outputs:?}");
     };
     let answer = PortAnswer::Silent;
-    let outputs = hand(&mut me, START, Input::Checked { token, answer });
+    let outputs = step(&mut me, START, Input::Checked { token, answer });
     let [Output::Event(Event::Verified { by, answers })] = &outputs[..] else {
         panic!("{outputs:?}");
     };
@@ -269,17 +268,17 @@ fn an_aggregators_own_verification_is_answered_to_itself() {
 }
 
 #[test]
-fn a_port_is_checked_in_the_name_of_its_node() {
+fn a_port_check_carries_the_expected_node_name() {
     let mut me = member(Role::Agent);
     let (subject, aggregator) = (record(Role::Agent, 2), record(Role::Aggregator, 3));
     introduce(&mut me, START, &subject);
-    link(&mut me, START, &aggregator);
-    let ask = verify_at(
+    link_up(&mut me, START, &aggregator);
+    let request = verify_at(
         1,
         subject.key(&cluster()),
         "10.0.0.2:10250".parse().unwrap(),
     );
-    let outputs = hand(&mut me, START, said(&aggregator, ask));
+    let outputs = step(&mut me, START, frame_from(&aggregator, request));
     let named = outputs.iter().any(|output| {
         matches!(output, Output::CheckPort { node: Some(name), .. } if *name == subject.name)
     });

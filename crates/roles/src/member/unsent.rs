@@ -51,5 +51,5 @@ impl Unsent {
 
 /// Whether a frame is an empty verification request, which only asks for a reply.
 fn is_quorum_check(frame: &Frame) -> bool {
-    matches!(frame, Frame::Verify(ask) if ask.subjects.is_empty())
+    matches!(frame, Frame::Verify(request) if request.subjects.is_empty())
 }

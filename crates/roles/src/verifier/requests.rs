@@ -1,4 +1,4 @@
-//! Requests under way: their tries, and the answers that are there already.
+//! Verification requests in progress: their probes, port checks and partial results.
 
 use swimlet_protocol::frame::{
     AgentAnswer, Answer, PortAnswer, ProbeOutcome, Verify, VerifySubject,
@@ -14,11 +14,11 @@ pub(super) struct Request {
     by: MemberKey,
     round: u32,
     answers: Vec<Answer>,
-    /// Tries that are not over, two of each subject.
+    /// The number of outstanding results: initially a probe and a port check per subject.
     open: usize,
 }
 
-/// A port check that waits until others are over.
+/// A port check that is queued because too many are in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Waiting {
     pub(super) asked: Moment,
@@ -28,8 +28,8 @@ pub(super) struct Waiting {
 }
 
 impl Verifier {
-    /// Tries every subject of the request at once.
-    pub(super) fn asked(&mut self, now: Moment, by: MemberKey, request: Verify) {
+    /// Starts a probe and queues a port check for every subject of the request.
+    pub(super) fn on_request(&mut self, now: Moment, by: MemberKey, request: Verify) {
         if self.requests.len() >= self.requests_max {
             self.stats.requests_refused += 1;
             return;
@@ -37,7 +37,7 @@ impl Verifier {
         let round = request.round;
         let subjects = request.subjects.into_vec();
         let untried = |(index, subject): (usize, &VerifySubject)| Answer {
-            // A request holds fewer subjects than a byte counts.
+            // A request has fewer than 256 subjects.
             index: u8::try_from(index).unwrap_or(u8::MAX),
             subject: subject.subject,
             agent: AgentAnswer::Untried,
@@ -55,8 +55,8 @@ impl Verifier {
         self.next += 1;
         self.requests.insert(request, entry);
         for (index, subject) in subjects.into_iter().enumerate() {
-            let token = self.begin(now, What::Agent { request, index });
-            self.put(Output::ProbeAgent {
+            let token = self.register(now, What::Agent { request, index });
+            self.push_output(Output::ProbeAgent {
                 token,
                 subject: subject.subject,
             });
@@ -67,12 +67,12 @@ impl Verifier {
                 subject,
             });
         }
-        self.take_turns(now);
-        self.close(request);
+        self.start_queued_checks(now);
+        self.answer_if_complete(request);
     }
 
-    /// Makes the port checks whose turn it is, as long as their answers are of use.
-    pub(super) fn take_turns(&mut self, now: Moment) {
+    /// Starts queued port checks up to [`CHECKS_MAX`], and skips those queued for [`WAIT_MAX`].
+    pub(super) fn start_queued_checks(&mut self, now: Moment) {
         while let Some(&first) = self.waiting.front() {
             let Waiting {
                 asked,
@@ -84,7 +84,7 @@ impl Verifier {
             if waited >= WAIT_MAX {
                 self.waiting.pop_front();
                 self.stats.checks_untried += 1;
-                self.fill(request, |_| {});
+                self.record_result(request, |_| {});
             } else if self.checks < CHECKS_MAX {
                 self.waiting.pop_front();
                 self.checks += 1;
@@ -94,8 +94,8 @@ impl Verifier {
                     index,
                     port,
                 };
-                let token = self.begin(now, what);
-                self.put(Output::CheckPort {
+                let token = self.register(now, what);
+                self.push_output(Output::CheckPort {
                     token,
                     port,
                     of: Subject::Agent(subject.subject),
@@ -107,7 +107,7 @@ impl Verifier {
         }
     }
 
-    pub(super) fn probed(
+    pub(super) fn on_probe_result(
         &mut self,
         now: Moment,
         token: u64,
@@ -119,40 +119,39 @@ impl Verifier {
             at: asked,
         }) = self.tries.get(&token)
         else {
-            // Its time was over.
+            // The probe has already timed out.
             return;
         };
         self.tries.remove(&token);
-        let proven = contact_before.filter(|at| now.since(*at) <= baseline::WINDOW);
-        // The window is shorter than 32 bits of milliseconds.
+        let recent_contact = contact_before.filter(|at| now.since(*at) <= baseline::WINDOW);
+        // The baseline window in milliseconds fits in 32 bits.
         let age = |at| u32::try_from(asked.since(at).as_millis()).unwrap_or(u32::MAX);
         let (agent, agent_reached_ms) = match outcome {
             ProbeOutcome::Reached => (AgentAnswer::Answers, Some(0)),
-            ProbeOutcome::NotReached => (AgentAnswer::Silent, proven.map(age)),
+            ProbeOutcome::NotReached => (AgentAnswer::Silent, recent_contact.map(age)),
             ProbeOutcome::NoStatement => (AgentAnswer::Untried, None),
         };
-        self.fill(request, |answers| {
+        self.record_result(request, |answers| {
             answers[index].agent = agent;
             answers[index].agent_reached_ms = agent_reached_ms;
         });
     }
 
-    /// One try of a request is over.
-    pub(super) fn fill(&mut self, request: u64, with: impl FnOnce(&mut [Answer])) {
+    /// Applies the result of one probe or port check, and answers the request if it was the last.
+    pub(super) fn record_result(&mut self, request: u64, update: impl FnOnce(&mut [Answer])) {
         if let Some(entry) = self.requests.get_mut(&request) {
-            with(&mut entry.answers);
+            update(&mut entry.answers);
             entry.open = entry.open.saturating_sub(1);
-            self.close(request);
+            self.answer_if_complete(request);
         }
     }
 
-    /// Answers a request of which no try is open.
-    fn close(&mut self, request: u64) {
+    fn answer_if_complete(&mut self, request: u64) {
         if self.requests.get(&request).is_none_or(|it| it.open > 0) {
             return;
         }
         if let Some(done) = self.requests.remove(&request) {
-            self.put(Output::Answer {
+            self.push_output(Output::Answer {
                 to: done.by,
                 round: done.round,
                 answers: Bounded::fill(&mut done.answers.into_iter()),
