@@ -19,14 +19,13 @@ use swimlet_member::activity::Subscriber;
 use swimlet_member::config::Seed;
 use swimlet_member::start::Tasks;
 
-/// Pods on each node.
-const PODS: u16 = 2;
-/// Each kubelet renews its Lease so often, all of them one after the other.
-const RENEWAL: Duration = Duration::from_secs(10);
-/// User agent by which the stand-in's request log knows the aggregators.
+const PODS_PER_NODE: u16 = 2;
+/// The interval between a kubelet's Lease renewals. The kubelets are staggered evenly across it.
+const LEASE_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+/// Identifies the aggregators in the fake API server's request log.
 const USER_AGENT: &str = "swimlet-demo";
 
-/// One node of the demo.
+/// A hollow kubelet and its agent.
 pub(crate) struct DemoNode {
     pub(crate) name: NodeName,
     pub(crate) key: MemberKey,
@@ -45,19 +44,18 @@ pub(crate) struct DemoAggregator {
     pub(crate) metrics: OwnMetrics,
 }
 
-/// The running cluster.
 pub(crate) struct DemoCluster {
     pub(crate) standin: Standin,
     pub(crate) nodes: Vec<DemoNode>,
     pub(crate) aggregators: Vec<DemoAggregator>,
-    /// Every member's name, for the story.
+    /// Every member's name, for the output.
     pub(crate) names: BTreeMap<MemberKey, String>,
     tasks: Tasks,
 }
 
 impl DemoNode {
-    /// The node dies without a word: its sockets stay, and discard.
-    pub(crate) async fn die(&self) -> anyhow::Result<()> {
+    /// Crashes the node. Its sockets stay open and drop all packets.
+    pub(crate) async fn crash(&self) -> anyhow::Result<()> {
         self.transport.fall_silent();
         self.kubelet
             .stop()
@@ -65,8 +63,8 @@ impl DemoNode {
             .context("cannot stop the demo's kubelet")
     }
 
-    /// The node is there again.
-    pub(crate) async fn come_back(&self) -> anyhow::Result<()> {
+    /// Restores a crashed node, with the same boot ID.
+    pub(crate) async fn recover(&self) -> anyhow::Result<()> {
         self.transport.wake_up();
         self.kubelet
             .resume()
@@ -74,19 +72,18 @@ impl DemoNode {
             .context("cannot restart the demo's kubelet")
     }
 
-    /// The node is there again, with a new boot ID.
+    /// Restores a crashed node, with a new boot ID.
     pub(crate) async fn reboot(&self) -> anyhow::Result<()> {
         self.transport.wake_up();
         let rebooted = self.kubelet.reboot().await;
         rebooted.context("cannot restart the demo's kubelet")
     }
 
-    /// A firewall drops what comes to the agent's port and what leaves it. The kubelet's is open.
+    /// Drops the agent's packets in both directions, like a firewall. The kubelet port stays open.
     pub(crate) fn close_mesh_port(&self) {
         self.transport.fall_silent();
     }
 
-    /// The firewall lets the agent's packets through again.
     pub(crate) fn open_mesh_port(&self) {
         self.transport.wake_up();
     }
@@ -128,55 +125,55 @@ impl DemoCluster {
         Ok(demo)
     }
 
-    /// Who holds the Lease.
     pub(crate) fn leader(&self) -> Option<&DemoAggregator> {
         let mut aggregators = self.aggregators.iter();
         aggregators.find(|aggregator| aggregator.process.leads())
     }
 
-    /// The nodes of a zone.
-    pub(crate) fn of_zone<'a>(&'a self, zone: &'a str) -> impl Iterator<Item = &'a DemoNode> {
+    pub(crate) fn nodes_in_zone<'a>(&'a self, zone: &'a str) -> impl Iterator<Item = &'a DemoNode> {
         self.nodes.iter().filter(move |node| node.zone == zone)
     }
 
-    /// A zone loses its power: every host in it dies at once. An aggregator among them must not lead:
-    /// it loses its peers alone, which is all that is ever seen of one that does not.
-    pub(crate) async fn black_out(&self, zone: &str) -> anyhow::Result<()> {
+    /// Crashes every host in a zone at once. The zone must not contain the leader: an aggregator
+    /// loses only its mesh traffic, which looks like a crash only for a follower.
+    pub(crate) async fn power_off_zone(&self, zone: &str) -> anyhow::Result<()> {
         for aggregator in self.aggregators.iter().filter(|it| it.zone == zone) {
             aggregator.process.transport.fall_silent();
         }
-        try_join_all(self.of_zone(zone).map(DemoNode::die)).await?;
+        try_join_all(self.nodes_in_zone(zone).map(DemoNode::crash)).await?;
         Ok(())
     }
 
-    /// The power of a zone is back.
-    pub(crate) async fn light_up(&self, zone: &str) -> anyhow::Result<()> {
+    pub(crate) async fn power_on_zone(&self, zone: &str) -> anyhow::Result<()> {
         for aggregator in self.aggregators.iter().filter(|it| it.zone == zone) {
             aggregator.process.transport.wake_up();
         }
-        try_join_all(self.of_zone(zone).map(DemoNode::come_back)).await?;
+        try_join_all(self.nodes_in_zone(zone).map(DemoNode::recover)).await?;
         Ok(())
     }
 
-    /// The network falls apart: a zone and the others lose each other's packets, all of them. Both
-    /// still reach the API server.
-    pub(crate) fn part(&self, zone: &str) {
+    /// Drops all packets between a zone and the others. Both sides still reach the API server.
+    pub(crate) fn partition_zone(&self, zone: &str) {
         let hosts = self.nodes.iter().map(|node| (node.host, &node.zone));
-        let (inside, outside): (Vec<_>, Vec<_>) = hosts.partition(|(_, its)| *its == zone);
-        for (transport, its) in self.transports() {
-            let others = if its == zone { &outside } else { &inside };
+        let (inside, outside): (Vec<_>, Vec<_>) =
+            hosts.partition(|(_, member_zone)| *member_zone == zone);
+        for (transport, member_zone) in self.transports() {
+            let others = if member_zone == zone {
+                &outside
+            } else {
+                &inside
+            };
             transport.part_from(others.iter().map(|(host, _)| *host));
         }
     }
 
-    /// The network is whole again.
-    pub(crate) fn join(&self) {
+    pub(crate) fn heal_partition(&self) {
         for (transport, _) in self.transports() {
             transport.part_from([]);
         }
     }
 
-    /// Every member's end of the mesh, with its zone.
+    /// Returns every member's transport and zone.
     fn transports(&self) -> impl Iterator<Item = (&Transport, &str)> {
         let nodes = self
             .nodes
@@ -186,7 +183,7 @@ impl DemoCluster {
         nodes.chain(aggregators.map(|it| (&it.process.transport, it.zone.as_str())))
     }
 
-    /// Stops everything, politely.
+    /// Shuts down all members and the fake API server gracefully.
     pub(crate) async fn stop(self) {
         let aggregators = self.aggregators.into_iter().map(|it| it.process.stop());
         futures::future::join_all(aggregators).await;
@@ -200,12 +197,12 @@ impl DemoCluster {
         self.standin.shutdown().await;
     }
 
-    /// Adds one of so many nodes.
+    /// Adds node number `index` of `count`.
     async fn add_node(&mut self, hosts: &Loopback, index: u16, count: u16) -> anyhow::Result<()> {
         let name: NodeName = format!("node-{index:02}").parse()?;
         let zone = zone_of(index);
         let ip = hosts.address(index);
-        let pods = (1..=PODS).map(|pod| HollowPod {
+        let pods = (1..=PODS_PER_NODE).map(|pod| HollowPod {
             namespace: "default".to_owned(),
             name: format!("web-{index:02}-{pod}"),
         });
@@ -213,7 +210,7 @@ impl DemoCluster {
             zone: Some(zone.clone()),
             address: ip,
             pods: pods.collect(),
-            first_renewal: Some(RENEWAL * u32::from(index) / u32::from(count)),
+            first_renewal: Some(LEASE_RENEWAL_INTERVAL * u32::from(index) / u32::from(count)),
             ..KubeletSpec::new(name.as_str())
         };
         let kubelet = self.standin.kubelet(kubelet).await?;
@@ -275,7 +272,7 @@ impl DemoCluster {
     }
 }
 
-/// Three zones, in turn.
+/// Assigns hosts to three zones round-robin.
 fn zone_of(index: u16) -> String {
     let zone = ["zone-a", "zone-b", "zone-c"][usize::from(index) % 3];
     zone.to_owned()

@@ -2,7 +2,7 @@
 //! its StatefulSet pod to another node.
 //!
 //! The demo only cuts the node off. The simulated parts, [`bmc`] and [`workload`], react to the
-//! fencer, and every step is told from the API server or the machine.
+//! fencer, and every printed step is read from the API server or the machine.
 
 mod bmc;
 mod changes;
@@ -30,9 +30,9 @@ use self::install::{Files, POWER_OFF_DELAY_S};
 use self::workload::{POD, VOLUME};
 use crate::cluster::DemoNode;
 use crate::incident::Incident;
-use crate::observer::is_ready;
 use crate::outcome::{Milestone, Outcome};
-use crate::teller::{Tone, joined};
+use crate::printer::{Tone, format_names};
+use crate::snapshot::is_ready;
 
 /// From the failure to the node's return, which takes about 30 s.
 const TIMEOUT: Duration = Duration::from_secs(100);
@@ -61,7 +61,7 @@ const MILESTONES: [(&str, &str, &str); 6] = [
 ];
 
 /// Runs the scenario; fails if anything is released while the machine is on.
-pub(super) async fn play(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
+pub(super) async fn run(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let cluster = incident.cluster;
     let node = cluster.nodes.last().context("there is no node")?;
     let (name, client) = (node.name.as_str(), cluster.standin.client()?);
@@ -116,56 +116,57 @@ impl Failover<'_, '_> {
         let text = format!("the StatefulSet pod {POD} runs on {name}, with the volume {VOLUME}");
         let fields = json!({ "node": name, "pod": POD, "uid": self.old_uid });
         self.incident.step("workload", &text, fields);
-        let happened = format!(
+        let fault = format!(
             "{name} lost its network. Its machine is on, so {POD} may still write to the volume"
         );
-        self.incident.strike(&happened, std::slice::from_ref(&name));
-        self.node.die().await?;
+        self.incident
+            .record_fault(&fault, std::slice::from_ref(&name));
+        self.node.crash().await?;
         self.follow().await?;
-        let written = &self.incident.seen.written;
+        let marked = &self.incident.observed.marked;
         ensure!(
-            written.keys().eq([&name]),
+            marked.keys().eq([&name]),
             "marked nodes: {}; failed node: {name}",
-            joined(written.keys())
+            format_names(marked.keys())
         );
         self.times
-            .extend(written.values().map(|it| ("unknown", it.after)));
-        let milestone = |(step, text, alone)| {
+            .extend(marked.values().map(|it| ("unknown", it.after)));
+        let milestone = |(step, text, without_swimlet)| {
             let after = self.times.get(step).copied();
             let after = after.with_context(|| format!("the step {step} did not happen"))?;
             anyhow::Ok(Milestone {
                 step,
                 text,
                 after,
-                alone,
+                without_swimlet,
             })
         };
         Ok(Outcome {
-            happened,
-            withheld: format!(
+            fault,
+            suppressed: format!(
                 "Nothing was released until the BMC reported Off. The power stayed on for \
                  powerOffDelaySeconds: {POWER_OFF_DELAY_S} s here, 60 s by default."
             ),
-            gone: [name].into(),
-            look_at: &["kubectl get nodefences -o wide", "docs/operate/fencing.md"],
-            times: MILESTONES
+            failed: [name].into(),
+            references: &["kubectl get nodefences -o wide", "docs/operate/fencing.md"],
+            milestones: MILESTONES
                 .into_iter()
                 .map(milestone)
                 .collect::<Result<_, _>>()?,
         })
     }
 
-    /// Tells what happens, until the replacement is Ready and the node is back.
+    /// Prints each step, until the replacement is Ready and the node is back.
     async fn follow(&mut self) -> anyhow::Result<()> {
-        let began = Instant::now();
+        let started = Instant::now();
         while let Some(awaited) = self.awaited() {
             let fence = self.fence.as_ref().map_or("none", |(_, reason)| reason);
             ensure!(
-                began.elapsed() < TIMEOUT,
+                started.elapsed() < TIMEOUT,
                 "timed out after {TIMEOUT:?} waiting until {awaited}; the fence's reason: {fence}"
             );
             self.incident.pause(awaited).await;
-            self.incident.look().await?;
+            self.incident.poll().await?;
             // The machine changes only after these, so they happened in its current state.
             for watched in self.changes.take() {
                 match watched.change {
@@ -184,8 +185,8 @@ impl Failover<'_, '_> {
     fn awaited(&self) -> Option<&'static str> {
         let is_alive = self
             .incident
-            .seen
-            .is(self.node.name.as_str(), Verdict::Alive);
+            .observed
+            .has_verdict(self.node.name.as_str(), Verdict::Alive);
         if !self.times.contains_key("replacement_ready") {
             Some("the pod is Ready on another node")
         } else if !self.times.contains_key("untainted") || !is_alive {
@@ -195,7 +196,7 @@ impl Failover<'_, '_> {
         }
     }
 
-    fn tell(&mut self, tone: Tone, event: &'static str, text: &str, fields: Value) {
+    fn record_step(&mut self, tone: Tone, event: &'static str, text: &str, fields: Value) {
         let after = self.incident.timed_step(tone, event, text, fields);
         self.times.entry(event).or_insert(after);
     }
@@ -209,7 +210,7 @@ impl Failover<'_, '_> {
             let text = format!("fence {name}: {}", status.message);
             let fields =
                 json!({ "node": self.node.name.as_str(), "phase": phase, "reason": status.reason });
-            self.tell(Tone::Step, "fence", &text, fields);
+            self.record_step(Tone::Neutral, "fence", &text, fields);
         }
     }
 
@@ -222,11 +223,11 @@ impl Failover<'_, '_> {
             (false, true) => {
                 ensure_off(self.machine.power(), "the node was tainted")?;
                 let text = format!("{name} has the taint {TAINT_KEY}");
-                self.tell(Tone::Step, "tainted", &text, fields);
+                self.record_step(Tone::Neutral, "tainted", &text, fields);
             }
             (true, false) => {
                 let text = format!("the taint is removed from {name}");
-                self.tell(Tone::Good, "untainted", &text, fields);
+                self.record_step(Tone::Good, "untainted", &text, fields);
             }
             _ => {}
         }
@@ -246,20 +247,21 @@ impl Failover<'_, '_> {
         }
         if deleted {
             let text = format!("{POD} is deleted by its UID, {uid}");
-            self.tell(Tone::Step, "pod_deleted", &text, fields);
+            self.record_step(Tone::Neutral, "pod_deleted", &text, fields);
             self.incident.read_metrics_now()?;
-            let to = workload::replace(&self.client, &node, &self.incident.seen.picture).await?;
+            let to =
+                workload::replace(&self.client, &node, &self.incident.observed.snapshot).await?;
             let text = format!("Kubernetes moves {VOLUME} to {to}, and creates a new {POD} there");
-            self.tell(Tone::Step, "replaced", &text, json!({ "node": to }));
+            self.record_step(Tone::Neutral, "replaced", &text, json!({ "node": to }));
         } else if uid != self.old_uid && is_ready(pod) {
             let text = format!("{POD} is Ready on {node}");
-            self.tell(Tone::Good, "replacement_ready", &text, fields);
+            self.record_step(Tone::Good, "replacement_ready", &text, fields);
         }
         Ok(())
     }
 
     async fn on_power(&mut self, power: Power) -> anyhow::Result<()> {
-        let (event, does) = match power {
+        let (event, change) = match power {
             Power::PoweringOff => (
                 "powering_off",
                 "still runs, but its BMC has accepted ForceOff",
@@ -272,8 +274,8 @@ impl Failover<'_, '_> {
             }
         };
         let name = self.node.name.as_str();
-        let text = format!("the machine of {name} {does}");
-        self.tell(Tone::Step, event, &text, json!({ "nodes": [name] }));
+        let text = format!("the machine of {name} {change}");
+        self.record_step(Tone::Neutral, event, &text, json!({ "nodes": [name] }));
         Ok(())
     }
 }

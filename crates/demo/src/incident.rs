@@ -1,5 +1,5 @@
-//! What an operator sees while something goes wrong: the leader's decisions, Nodes and Events of the
-//! API server, and the leader's metrics.
+//! Follows a scenario as an operator would: through the leader's decisions and metrics, and the
+//! Nodes and Events on the API server.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,19 +14,19 @@ use swimlet_verdict::{Decision, Verdict};
 use tokio::time::{Instant, sleep};
 
 use super::cluster::{DemoAggregator, DemoCluster};
-use super::observer::{self, Picture};
+use super::observed::{Mark, Observed};
 use super::outcome::Outcome;
-use super::seen::{Seen, Written};
-use super::story::Story;
-use super::teller::{Tone, millis};
+use super::printer::{Tone, millis};
+use super::runner::Runner;
+use super::snapshot::{self, Snapshot};
 use swimlet_api::v1;
 use swimlet_member::activity::{Activity, Notification};
 
-/// How often everything is looked at. What comes in between is told in one line.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// Gauges lag by as much at most: a turn, and what a busy machine adds.
+/// Similar changes within one interval are printed on one line.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The maximum age of a gauge: its refresh interval, plus a margin for a busy machine.
 const GAUGES_LAG: Duration = VIEW_EVERY.saturating_add(Duration::from_secs(1));
-/// What an operator reads first on the leader's `/metrics`, where it is not 0.
+/// The leader's metrics that the summary shows, unless they are 0.
 const METRICS: [&str; 4] = [
     catalogue::NODES,
     catalogue::BRAKE,
@@ -34,60 +34,58 @@ const METRICS: [&str; 4] = [
     catalogue::NOTICES,
 ];
 
-/// An incident under way.
+/// A running scenario.
 pub(super) struct Incident<'a> {
     pub(super) cluster: &'a DemoCluster,
-    pub(super) seen: Seen,
-    story: &'a mut Story,
-    struck_at: Instant,
-    /// Whom the incident hits, until their first missed probe was told.
-    struck: BTreeSet<MemberKey>,
+    pub(super) observed: Observed,
+    runner: &'a mut Runner,
+    fault_at: Instant,
+    /// The members that the fault affects. Cleared once the first missed probe is printed.
+    affected: BTreeSet<MemberKey>,
     was_verified: bool,
-    /// Events that were told, by name.
+    /// The names of the Events already handled.
     events: BTreeSet<String>,
 }
 
 impl<'a> Incident<'a> {
-    /// Looks at a cluster where all is well.
+    /// Takes the initial snapshot of the healthy cluster.
     pub(super) async fn new(
-        story: &'a mut Story,
+        runner: &'a mut Runner,
         cluster: &'a DemoCluster,
     ) -> anyhow::Result<Self> {
         let mut incident = Self {
             cluster,
-            seen: Seen::default(),
-            story,
-            struck_at: Instant::now(),
-            struck: BTreeSet::new(),
+            observed: Observed::default(),
+            runner,
+            fault_at: Instant::now(),
+            affected: BTreeSet::new(),
             was_verified: false,
             events: BTreeSet::new(),
         };
-        incident.seen.picture = Picture::take(&incident.story.client).await?;
+        incident.observed.snapshot = Snapshot::read(&incident.runner.client).await?;
         Ok(incident)
     }
 
-    /// The aggregator that leads.
     pub(super) fn leader(&self) -> anyhow::Result<&'a DemoAggregator> {
         self.cluster.leader().context("no aggregator is the leader")
     }
 
-    /// Tells what has just been done to these nodes.
-    pub(super) fn strike(&mut self, text: &str, nodes: &[String]) {
-        let is_struck = |(_, name): &(&MemberKey, &String)| nodes.contains(name);
-        let struck = self.story.names.iter().filter(is_struck);
-        self.struck = struck.map(|(key, _)| *key).collect();
+    /// Prints the fault injected on `nodes`, and measures later steps from now.
+    pub(super) fn record_fault(&mut self, text: &str, nodes: &[String]) {
+        let is_affected = |(_, name): &(&MemberKey, &String)| nodes.contains(name);
+        let affected = self.runner.names.iter().filter(is_affected);
+        self.affected = affected.map(|(key, _)| *key).collect();
         self.was_verified = false;
-        self.struck_at = Instant::now();
-        self.story
-            .say(Tone::Bad, "struck", text, json!({ "nodes": nodes }));
+        self.fault_at = Instant::now();
+        self.runner
+            .print(Tone::Bad, "struck", text, json!({ "nodes": nodes }));
     }
 
-    /// Tells a step.
     pub(super) fn step(&self, event: &str, text: &str, fields: Value) {
-        self.story.say(Tone::Step, event, text, fields);
+        self.runner.print(Tone::Neutral, event, text, fields);
     }
 
-    /// Tells a step with the time since the failure, and returns that time.
+    /// Prints a step with the time since the fault, and returns that time.
     pub(super) fn timed_step(
         &self,
         tone: Tone,
@@ -95,48 +93,48 @@ impl<'a> Incident<'a> {
         text: &str,
         fields: Value,
     ) -> Duration {
-        self.story.say(tone, event, text, self.timed(fields));
-        self.struck_at.elapsed()
+        self.runner
+            .print(tone, event, text, self.with_elapsed(fields));
+        self.fault_at.elapsed()
     }
 
-    /// Shows what the demo waits for, and sleeps until the next look is due.
+    /// Shows what the demo waits for, and sleeps until the next poll.
     pub(super) async fn pause(&self, what: &str) {
-        self.story.live(&format!("waiting: {what}"));
-        sleep(LOOK_EVERY).await;
+        self.runner.progress(&format!("waiting: {what}"));
+        sleep(POLL_INTERVAL).await;
     }
 
-    /// Looks on until `done`; fails after `limit`.
-    pub(super) async fn until(
+    /// Polls until `done`; fails after `limit`.
+    pub(super) async fn wait_until(
         &mut self,
         what: &str,
         limit: Duration,
-        done: impl Fn(&Seen) -> bool,
+        done: impl Fn(&Observed) -> bool,
     ) -> anyhow::Result<()> {
-        let began = Instant::now();
+        let started = Instant::now();
         loop {
-            self.look().await?;
-            if done(&self.seen) {
+            self.poll().await?;
+            if done(&self.observed) {
                 return Ok(());
             }
-            if began.elapsed() > limit {
+            if started.elapsed() > limit {
                 bail!("timed out after {limit:?} waiting until {what}");
             }
             self.pause(what).await;
         }
     }
 
-    /// Looks on for so long.
-    pub(super) async fn watch(&mut self, time: Duration) -> anyhow::Result<()> {
-        let began = Instant::now();
-        while began.elapsed() < time {
-            self.look().await?;
-            self.story.live("watching");
-            sleep(LOOK_EVERY).await;
+    pub(super) async fn poll_for(&mut self, time: Duration) -> anyhow::Result<()> {
+        let started = Instant::now();
+        while started.elapsed() < time {
+            self.poll().await?;
+            self.runner.progress("watching");
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Tells what `swimlet explain NODE` would: why the leader holds the node to be what it does.
+    /// Prints the leader's reasons for a node's verdict, like `swimlet explain NODE`.
     pub(super) async fn explain(&self, node: &str) -> anyhow::Result<v1::NodeReport> {
         let leader = self.leader()?;
         let name: NodeName = node.parse()?;
@@ -151,96 +149,104 @@ impl<'a> Incident<'a> {
         Ok(report)
     }
 
-    /// Reads the leader's metrics, once they show what is there now.
+    /// Waits for the gauges to refresh, and reads the leader's metrics.
     pub(super) async fn read_metrics(&mut self) -> anyhow::Result<()> {
-        self.watch(GAUGES_LAG).await?;
+        self.poll_for(GAUGES_LAG).await?;
         self.read_metrics_now()
     }
 
     /// Reads the leader's metrics, which may lag by some seconds.
     pub(super) fn read_metrics_now(&mut self) -> anyhow::Result<()> {
         let page = self.leader()?.metrics.render();
-        self.seen.metrics = telling(&page);
+        self.observed.metrics = nonzero_metrics(&page);
         Ok(())
     }
 
-    /// Ends the story.
-    pub(super) fn end(&self, scenario: &str, outcome: &Outcome) {
-        let object = outcome.object(scenario, &self.seen);
-        self.story.end(&outcome.text(&self.seen), &object);
+    pub(super) fn print_summary(&self, scenario: &str, outcome: &Outcome) {
+        let object = outcome.to_json(scenario, &self.observed);
+        self.runner
+            .print_summary(&outcome.to_text(&self.observed), &object);
     }
 
-    /// Tells what is new since the last look.
-    pub(super) async fn look(&mut self) -> anyhow::Result<()> {
-        self.hear();
+    /// Updates the observed state, and prints what changed.
+    pub(super) async fn poll(&mut self) -> anyhow::Result<()> {
+        self.print_notifications();
         if let Some(leader) = self.cluster.leader()
             && let Some(judged) = leader.process.judged().await
         {
-            self.seen.leader.clone_from(&leader.name);
-            self.seen.judged = judged;
+            self.observed.leader.clone_from(&leader.name);
+            self.observed.verdicts = judged;
         }
-        let picture = Picture::take(&self.story.client).await?;
-        self.compare(&picture);
-        self.seen.picture = picture;
-        self.read_events().await
+        let snapshot = Snapshot::read(&self.runner.client).await?;
+        self.print_ready_changes(&snapshot);
+        self.observed.snapshot = snapshot;
+        self.print_events().await
     }
 
-    /// Tells what the members noticed and decided.
-    fn hear(&mut self) {
+    /// Prints the members' notifications, with decisions grouped by aggregator, verdict and rule.
+    fn print_notifications(&mut self) {
         let mut decided: BTreeMap<_, Vec<Decision>> = BTreeMap::new();
-        while let Ok(Notification { by, what }) = self.story.noticed.try_recv() {
+        while let Ok(Notification { by, what }) = self.runner.notifications.try_recv() {
             match what {
                 Activity::Leads(leads) => {
-                    let name = self.story.name(by);
-                    let (event, does) = if leads {
+                    let name = self.runner.name(by);
+                    let (event, change) = if leads {
                         ("leader", "became the leader")
                     } else {
                         ("stepped_down", "stopped leading")
                     };
-                    self.step(event, &format!("{name} {does}"), json!({ "leader": name }));
+                    self.step(
+                        event,
+                        &format!("{name} {change}"),
+                        json!({ "leader": name }),
+                    );
                 }
                 Activity::Mesh(MeshEvent::Missed { subject, .. })
-                    if self.struck.contains(&subject) =>
+                    if self.affected.contains(&subject) =>
                 {
-                    self.struck.clear();
-                    let (by, node) = (self.story.name(by), self.story.name(subject));
+                    self.affected.clear();
+                    let (by, node) = (self.runner.name(by), self.runner.name(subject));
                     let text = format!("first missed probe: {by} gets no response from {node}");
-                    self.step("missed_probe", &text, self.timed(json!({ "node": node })));
+                    self.step(
+                        "missed_probe",
+                        &text,
+                        self.with_elapsed(json!({ "node": node })),
+                    );
                 }
                 Activity::Round {
                     subjects,
                     verifiers,
-                } if !self.was_verified && self.struck.is_empty() => {
+                } if !self.was_verified && self.affected.is_empty() => {
                     self.was_verified = true;
                     let text = format!(
                         "first verification round: {verifiers} members probe the agent and the \
                          kubelet of {}",
-                        counted(subjects.len())
+                        format_node_count(subjects.len())
                     );
-                    self.step("verification", &text, self.timed(json!({})));
+                    self.step("verification", &text, self.with_elapsed(json!({})));
                 }
                 Activity::Decided(decision) => {
-                    let of_one_kind = decided
+                    let group = decided
                         .entry((by, decision.verdict.as_str(), decision.rule.as_str()))
                         .or_default();
-                    of_one_kind.push(*decision);
+                    group.push(*decision);
                 }
                 Activity::Mesh(_) | Activity::Round { .. } => {}
             }
         }
         for ((by, verdict, rule), decisions) in decided {
-            self.tell_decisions(by, verdict, rule, &decisions);
+            self.print_decisions(by, verdict, rule, &decisions);
         }
     }
 
-    fn tell_decisions(&self, by: MemberKey, verdict: &str, rule: &str, decisions: &[Decision]) {
+    fn print_decisions(&self, by: MemberKey, verdict: &str, rule: &str, decisions: &[Decision]) {
         let names: Vec<_> = decisions
             .iter()
             .map(|it| it.node.name.to_string())
             .collect();
-        let (is, who) = (be(names.len()), names.join(", "));
-        let mut text = format!("verdict: {who} {is} {verdict} (rule {rule})");
-        let mut tone = Tone::Step;
+        let (is, subject) = (is_or_are(names.len()), names.join(", "));
+        let mut text = format!("verdict: {subject} {is} {verdict} (rule {rule})");
+        let mut tone = Tone::Neutral;
         if let Some(first) = decisions.first()
             && first.verdict != Verdict::Alive
         {
@@ -248,88 +254,93 @@ impl<'a> Incident<'a> {
             text = format!("{text}. {}", first.summary());
         }
         let fields = json!({
-            "nodes": names, "verdict": verdict, "rule": rule, "by": self.story.name(by),
+            "nodes": names, "verdict": verdict, "rule": rule, "by": self.runner.name(by),
         });
-        self.story.say(tone, "verdict", &text, self.timed(fields));
+        self.runner
+            .print(tone, "verdict", &text, self.with_elapsed(fields));
     }
 
-    /// Tells which Nodes' Ready has changed.
-    fn compare(&mut self, now: &Picture) {
+    /// Prints the changes of Ready conditions since the last snapshot, and records new marks.
+    fn print_ready_changes(&mut self, now: &Snapshot) {
         let mut changed: BTreeMap<(&str, &str), Vec<&str>> = BTreeMap::new();
         for (node, (status, reason)) in &now.nodes {
-            if self.seen.picture.status(node) == status {
+            if self.observed.snapshot.status(node) == status {
                 continue;
             }
             changed.entry((status, reason)).or_default().push(node);
             if status == "Unknown" {
-                let written = self.seen.written.entry(node.clone());
-                let written = written.or_insert_with(|| Written {
+                let mark = self.observed.marked.entry(node.clone());
+                let mark = mark.or_insert_with(|| Mark {
                     reason: reason.clone(),
-                    after: self.struck_at.elapsed(),
-                    times: 0,
+                    after: self.fault_at.elapsed(),
+                    count: 0,
                 });
-                written.times += 1;
+                mark.count += 1;
             }
         }
         for ((status, reason), nodes) in changed {
-            let (who, is) = (nodes.join(", "), be(nodes.len()));
+            let (subject, is) = (nodes.join(", "), is_or_are(nodes.len()));
             let (event, text) = if status == "True" {
-                let text = format!("{who} {is} Ready again, as reported by the kubelet");
+                let text = format!("{subject} {is} Ready again, as reported by the kubelet");
                 ("ready_again", text)
             } else {
-                let text = format!("{who} {is} Ready={status}, {reason}");
+                let text = format!("{subject} {is} Ready={status}, {reason}");
                 ("unknown", text)
             };
             let fields = json!({ "nodes": nodes, "reason": reason });
-            self.story.say(Tone::Good, event, &text, self.timed(fields));
+            self.runner
+                .print(Tone::Good, event, &text, self.with_elapsed(fields));
         }
     }
 
-    /// Tells the aggregators' new Events. What was written on Nodes and pods was told by then.
-    async fn read_events(&mut self) -> anyhow::Result<()> {
+    /// Prints new Events, except those about marked nodes and pods, which repeat earlier lines.
+    async fn print_events(&mut self) -> anyhow::Result<()> {
         let mut new: BTreeMap<(String, String), Vec<String>> = BTreeMap::new();
-        for event in observer::events(&self.story.client).await? {
-            if self.events.insert(event.name) && event.about_kind != "Pod" {
+        for event in snapshot::events(&self.runner.client).await? {
+            if self.events.insert(event.name) && event.regarding_kind != "Pod" {
                 let same = new.entry((event.reason, event.note)).or_default();
-                same.push(event.about);
+                same.push(event.regarding);
             }
         }
         for ((reason, note), about) in new {
-            // A fence's phases are told from its NodeFence, in order.
+            // A fence's phases are printed from its NodeFence, in order.
             if Verdict::is_reason(&reason) || reason.starts_with("Fence") {
                 continue;
             }
             let text = format!("Event {reason} on {}: {note}", about.join(", "));
             let fields = json!({ "reason": reason, "about": about });
-            self.step("event", &text, self.timed(fields));
+            self.step("event", &text, self.with_elapsed(fields));
         }
         Ok(())
     }
 
-    /// With the time since the blow.
-    fn timed(&self, mut fields: Value) -> Value {
+    /// Adds the time since the fault to `fields`.
+    fn with_elapsed(&self, mut fields: Value) -> Value {
         if let Value::Object(fields) = &mut fields {
-            let since = millis(self.struck_at.elapsed());
+            let since = millis(self.fault_at.elapsed());
             fields.insert("since_struck_ms".to_owned(), since.into());
         }
         fields
     }
 }
 
-/// The lines that tell something.
-fn telling(page: &str) -> Vec<String> {
-    let is_one = |line: &&str| {
+/// Returns the non-zero samples of [`METRICS`] from a `/metrics` page.
+fn nonzero_metrics(page: &str) -> Vec<String> {
+    let is_selected = |line: &&str| {
         let name = line.split(['{', ' ']).next().unwrap_or_default();
         METRICS.contains(&name) && !line.ends_with(" 0")
     };
-    page.lines().filter(is_one).map(str::to_owned).collect()
+    page.lines()
+        .filter(is_selected)
+        .map(str::to_owned)
+        .collect()
 }
 
-const fn be(count: usize) -> &'static str {
+const fn is_or_are(count: usize) -> &'static str {
     if count == 1 { "is" } else { "are" }
 }
 
-fn counted(nodes: usize) -> String {
+fn format_node_count(nodes: usize) -> String {
     match nodes {
         1 => "1 node".to_owned(),
         nodes => format!("{nodes} nodes"),
@@ -341,12 +352,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_metrics_that_say_something_are_shown() {
+    fn only_selected_nonzero_metrics_are_shown() {
         let page = "# HELP swimlet_nodes Nodes by verdict.\n\
             swimlet_nodes{verdict=\"Alive\"} 8\nswimlet_nodes{verdict=\"Left\"} 0\n\
             swimlet_nodes_of_others 3\nswimlet_brake_engaged{brake=\"graded\"} 1\n";
         assert_eq!(
-            telling(page),
+            nonzero_metrics(page),
             [
                 "swimlet_nodes{verdict=\"Alive\"} 8",
                 "swimlet_brake_engaged{brake=\"graded\"} 1"

@@ -8,28 +8,30 @@ mod cluster;
 mod failover;
 mod incident;
 pub mod loopback;
-mod observer;
+mod observed;
 mod outcome;
+mod printer;
+mod runner;
 mod scenario;
-mod seen;
-mod story;
-mod teller;
+mod snapshot;
 
 use clap::{Arg, ArgMatches, Command, value_parser};
 
 use scenario::Scenario;
 use swimlet_process::terminal::switch;
 
-pub use story::run;
+pub use runner::run;
 
-/// Fewest nodes: with two, each is the other's only witness beside the aggregators.
+/// The minimum cluster size. With two nodes, each is the other's only witness besides the
+/// aggregators.
 const NODES_MIN: u16 = 2;
-/// Most nodes: each is an agent with sockets of its own in this process.
+/// The maximum cluster size. Each node's agent has its own sockets in this process.
 const NODES_MAX: u16 = 500;
-/// Fewest nodes of a scenario: three in each zone, so that a lost one leaves witnesses enough.
+/// The minimum cluster size for a scenario: three nodes per zone, so that enough witnesses remain
+/// when a zone fails.
 const SCENARIO_NODES_MIN: u16 = 9;
 
-/// What the demo shows.
+/// The validated flags of `swimlet demo`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
     nodes: u16,
@@ -38,7 +40,7 @@ pub struct Options {
     json: bool,
 }
 
-/// The subcommand with its flags.
+/// Returns the definition of the subcommand and its flags.
 pub fn command() -> Command {
     let number = |name: &'static str, default: &'static str, help: &'static str| {
         Arg::new(name)
@@ -71,7 +73,7 @@ pub fn command() -> Command {
 }
 
 impl Options {
-    /// Reads the flags; the message says what is wrong with them.
+    /// Validates the flags. The error is a usage message.
     pub fn parse(flags: &ArgMatches) -> Result<Self, String> {
         let number = |name| flags.get_one::<u16>(name).copied().unwrap_or_default();
         let (nodes, kill) = (number("nodes"), number("kill"));
@@ -87,7 +89,7 @@ impl Options {
                  three in each zone\n"
             ));
         }
-        // Exactly half is no quorum: nothing would be written, and rightly so.
+        // Exactly half is no quorum, so the circuit breaker would suppress marking.
         if kill == 0 || kill * 2 > nodes || (kill * 2 == nodes && nodes > 2) {
             return Err(format!(
                 "swimlet: --kill is {kill}; it must be at least 1 and less than half of the \
@@ -113,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demo_that_could_not_end_well_is_refused() {
+    fn node_and_kill_counts_out_of_range_are_rejected() {
         assert_eq!(parse(&[]).unwrap().nodes, 12);
         assert!(parse(&["--nodes", "1"]).unwrap_err().contains("2 to 500"));
         assert!(parse(&["--kill", "0"]).is_err());

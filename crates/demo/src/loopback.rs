@@ -21,14 +21,14 @@ use swimlet_member::config::{Seed, mesh_port};
 use swimlet_member::start;
 use swimlet_process::random_seed;
 
-/// How many aggregators, as the manifests have it. They run on the first hosts.
+/// The number of aggregators, as in the manifests. They run on the first hosts.
 pub const AGGREGATORS: u16 = 3;
-/// Where their Lease is.
+/// The namespace of the aggregators' Lease.
 pub const NAMESPACE: &str = "swimlet-system";
-/// Longer than any such cluster lives.
+/// Longer than any demo or benchmark runs.
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(24 * 3_600);
 
-/// What members are made with. Hosts are numbers from 1 on.
+/// Builds the specs of a loopback cluster's members. Hosts are numbered from 1.
 pub struct Loopback {
     /// The cluster ID.
     pub cluster: ClusterId,
@@ -38,7 +38,7 @@ pub struct Loopback {
     octet: u8,
 }
 
-/// Where a member runs, and as what.
+/// A member's name and location.
 pub struct Place {
     /// The name in its certificate.
     pub name: NodeName,
@@ -88,7 +88,7 @@ impl Loopback {
         Ipv4Addr::new(127, self.octet, high, low).into()
     }
 
-    /// All aggregators.
+    /// Returns the aggregators' addresses as seeds.
     pub fn seeds(&self) -> impl Iterator<Item = Seed> {
         (1..=AGGREGATORS).map(|host| Seed {
             host: self.address(host).to_string(),
@@ -105,13 +105,14 @@ impl Loopback {
         }
     }
 
-    /// A member's certificate with its key, and the CA's.
+    /// Issues a member's certificate and key. Also returns the CA certificate, in PEM.
     pub fn issue(&self, identity: &Identity) -> anyhow::Result<(Issued, String)> {
         let issued = self.authority.issue(identity, CERTIFICATE_VALIDITY)?;
         Ok((issued, self.authority.pem()))
     }
 
-    /// The agent beside the hollow kubelet with that port, which may say somewhere that it is well.
+    /// Returns the spec of an agent whose hollow kubelet serves on `kubelet_port`. `healthz` is the
+    /// kubelet's health endpoint, if it has one.
     pub fn agent(
         &self,
         place: Place,
@@ -120,7 +121,7 @@ impl Loopback {
         api: Seed,
     ) -> anyhow::Result<agent::Spec> {
         let kubelet = |port| SocketAddr::new(self.address(place.host), port);
-        // Hollow kubelets serve no :10248; what never worked says nothing.
+        // Hollow kubelets do not serve :10248. A check that never passed is no evidence.
         let (healthz, port) = (healthz.unwrap_or(kubelet(10_248)), kubelet(kubelet_port));
         Ok(agent::Spec {
             checks: agent::SelfChecks::of(place.name.clone(), healthz, port, Some(api)),
@@ -130,7 +131,7 @@ impl Loopback {
         })
     }
 
-    /// The aggregator on that node, which writes.
+    /// Returns the spec of an aggregator on `node`, in enforce mode.
     pub fn aggregator(
         &self,
         place: Place,

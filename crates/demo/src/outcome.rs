@@ -1,4 +1,4 @@
-//! What became of an incident: for people, and as the last JSON object.
+//! The summary of a scenario, as text and as JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -6,21 +6,20 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::seen::{Seen, Written};
-use super::teller::{millis, shown};
+use super::observed::{Mark, Observed};
+use super::printer::{format_seconds, millis};
 
-/// What became of an incident.
 pub(super) struct Outcome {
-    /// What went wrong.
-    pub(super) happened: String,
-    /// What swimlet did not do, and by which rule.
-    pub(super) withheld: String,
-    /// Nodes that were gone: a write about any other was a mistake.
-    pub(super) gone: BTreeSet<String>,
-    /// Where an operator looks: commands, and runbooks.
-    pub(super) look_at: &'static [&'static str],
+    /// A description of the fault.
+    pub(super) fault: String,
+    /// What swimlet suppressed or delayed, and by which rule.
+    pub(super) suppressed: String,
+    /// The nodes that really failed. Marking any other is a false positive.
+    pub(super) failed: BTreeSet<String>,
+    /// The commands and runbooks for an operator.
+    pub(super) references: &'static [&'static str],
     /// The steps to compare with Kubernetes alone, if the scenario has any.
-    pub(super) times: Vec<Milestone>,
+    pub(super) milestones: Vec<Milestone>,
 }
 
 /// When one step of a recovery happened.
@@ -31,97 +30,112 @@ pub(super) struct Milestone {
     /// The time since the failure.
     pub(super) after: Duration,
     /// What Kubernetes does by default. The demo does not measure it.
-    pub(super) alone: &'static str,
+    pub(super) without_swimlet: &'static str,
 }
 
 impl Outcome {
-    /// Living nodes that were written.
-    fn false_writes(&self, seen: &Seen) -> usize {
-        let written = seen.written.keys();
-        written.filter(|node| !self.gone.contains(*node)).count()
+    fn false_positives(&self, observed: &Observed) -> usize {
+        let marked = observed.marked.keys();
+        marked.filter(|node| !self.failed.contains(*node)).count()
     }
 
-    /// For programs.
-    pub(super) fn object(&self, scenario: &str, seen: &Seen) -> Value {
-        let written = seen.written.iter().map(|(node, written)| {
-            let Written {
+    pub(super) fn to_json(&self, scenario: &str, observed: &Observed) -> Value {
+        let marked = observed.marked.iter().map(|(node, mark)| {
+            let Mark {
                 reason,
                 after,
-                times,
-            } = written;
-            json!({ "node": node, "reason": reason, "after_ms": millis(*after), "times": times })
+                count,
+            } = mark;
+            json!({ "node": node, "reason": reason, "after_ms": millis(*after), "times": count })
         });
         let mut object = json!({
             "event": "summary",
             "scenario": scenario,
-            "nodes": seen.picture.nodes.len(),
-            "happened": self.happened,
-            "written": written.collect::<Vec<_>>(),
-            "false_writes": self.false_writes(seen),
-            "withheld": self.withheld,
-            "metrics": seen.metrics,
-            "look_at": self.look_at,
+            "nodes": observed.snapshot.nodes.len(),
+            "happened": self.fault,
+            "written": marked.collect::<Vec<_>>(),
+            "false_writes": self.false_positives(observed),
+            "withheld": self.suppressed,
+            "metrics": observed.metrics,
+            "look_at": self.references,
         });
-        if !self.times.is_empty() {
-            let time = |it: &Milestone| json!({ "step": it.step, "after_ms": millis(it.after), "kubernetes_alone": it.alone });
-            object["times"] = self.times.iter().map(time).collect();
+        if !self.milestones.is_empty() {
+            let time = |it: &Milestone| json!({ "step": it.step, "after_ms": millis(it.after), "kubernetes_alone": it.without_swimlet });
+            object["times"] = self.milestones.iter().map(time).collect();
         }
         object
     }
 
-    /// For people.
-    pub(super) fn text(&self, seen: &Seen) -> String {
-        let mut text = format!("What happened      {}.\n", self.happened);
-        // Writing to a String does not fail.
-        let _ = writeln!(text, "Marked             {}", wrote(&seen.written));
-        if self.times.is_empty() {
-            let _ = writeln!(text, "Not marked         {}", self.withheld);
+    pub(super) fn to_text(&self, observed: &Observed) -> String {
+        let mut text = format!("What happened      {}.\n", self.fault);
+        // Writing to a String cannot fail.
+        let _ = writeln!(
+            text,
+            "Marked             {}",
+            format_marks(&observed.marked)
+        );
+        if self.milestones.is_empty() {
+            let _ = writeln!(text, "Not marked         {}", self.suppressed);
         } else {
-            let _ = writeln!(text, "Times              {}", compared(&self.times));
-            let _ = writeln!(text, "Held back          {}", self.withheld);
+            let _ = writeln!(
+                text,
+                "Times              {}",
+                format_milestones(&self.milestones)
+            );
+            let _ = writeln!(text, "Held back          {}", self.suppressed);
         }
-        let _ = writeln!(text, "Metrics            {}", listed(&seen.metrics));
-        let _ = writeln!(text, "Where to look      {}", listed(self.look_at));
+        let _ = writeln!(
+            text,
+            "Metrics            {}",
+            join_indented(&observed.metrics)
+        );
+        let _ = writeln!(
+            text,
+            "Where to look      {}",
+            join_indented(self.references)
+        );
         text
     }
 }
 
-/// One line for each reason.
-fn wrote(written: &BTreeMap<String, Written>) -> String {
+/// Lists the marked nodes, one line per reason.
+fn format_marks(marked: &BTreeMap<String, Mark>) -> String {
     let mut by_reason: BTreeMap<&str, (Vec<&str>, Duration)> = BTreeMap::new();
-    for (node, written) in written {
-        let (nodes, latest) = by_reason.entry(&written.reason).or_default();
+    for (node, mark) in marked {
+        let (nodes, latest) = by_reason.entry(&mark.reason).or_default();
         nodes.push(node);
-        *latest = written.after.max(*latest);
+        *latest = mark.after.max(*latest);
     }
     if by_reason.is_empty() {
         return "no node.".to_owned();
     }
     let line = |(reason, (nodes, latest)): (&str, (Vec<&str>, Duration))| {
-        let (who, latest) = (nodes.join(", "), shown(latest));
-        format!("Ready=Unknown ({reason}) on {who}, within {latest}.")
+        let (names, latest) = (nodes.join(", "), format_seconds(latest));
+        format!("Ready=Unknown ({reason}) on {names}, within {latest}.")
     };
-    listed(&by_reason.into_iter().map(line).collect::<Vec<_>>())
+    join_indented(&by_reason.into_iter().map(line).collect::<Vec<_>>())
 }
 
 /// A table of swimlet's times beside those of Kubernetes alone.
-fn compared(times: &[Milestone]) -> String {
-    let row = |step: &str, ours: &str, alone: &str| format!("{step:<26}{ours:>7}   {alone}");
+fn format_milestones(milestones: &[Milestone]) -> String {
+    let row = |step: &str, with_swimlet: &str, without_swimlet: &str| {
+        format!("{step:<26}{with_swimlet:>7}   {without_swimlet}")
+    };
     let mut rows = vec![row(
         "since the failure",
         "swimlet",
         "Kubernetes alone, by its defaults",
     )];
     rows.extend(
-        times
+        milestones
             .iter()
-            .map(|it| row(it.text, &shown(it.after), it.alone)),
+            .map(|it| row(it.text, &format_seconds(it.after), it.without_swimlet)),
     );
-    listed(&rows)
+    join_indented(&rows)
 }
 
-/// One below the other, in the column of the texts.
-fn listed<T: AsRef<str>>(lines: &[T]) -> String {
+/// Joins lines, indented to the summary's second column.
+fn join_indented<T: AsRef<str>>(lines: &[T]) -> String {
     let lines: Vec<_> = lines.iter().map(AsRef::as_ref).collect();
     lines.join("\n                   ")
 }

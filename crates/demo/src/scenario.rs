@@ -1,4 +1,5 @@
-//! Incidents to rehearse: what goes wrong, what swimlet has to make of it, and where to look.
+//! The scenarios of `--scenario`: each injects a fault, checks swimlet's response and returns a
+//! summary.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,21 +13,21 @@ use super::cluster::{DemoCluster, DemoNode};
 use super::failover;
 use super::incident::Incident;
 use super::outcome::Outcome;
-use super::story::Story;
-use super::teller::{joined, shown};
+use super::printer::{format_names, format_seconds};
+use super::runner::Runner;
 
-/// For nodes to be written, by the slowest way that a scenario shows: on silent heartbeats.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
-/// For a missing agent to be told (30 s), or another aggregator to lead and to judge.
-const JUDGE_TIMEOUT: Duration = Duration::from_secs(90);
-/// For everybody to have found each other again.
-const RETURN_TIMEOUT: Duration = Duration::from_secs(90);
-/// How long they are: a steady node would be written.
-const FLAP: Duration = Duration::from_secs(8);
-/// Outages of a node that flaps, after the one that is written and before it stays away.
+/// The timeout for marking nodes. It covers the slowest case in any scenario: missed heartbeats.
+const MARK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The timeout for reporting a missing agent (30 s), or for a new leader to reach its verdicts.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(90);
+/// The timeout for the mesh and the nodes to recover.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
+/// The length of a flapping node's outage. A node that had not flapped would be marked by then.
+const FLAP_DURATION: Duration = Duration::from_secs(8);
+/// The number of outages between the first, which is marked, and the permanent one.
 const FLAPS: usize = 2;
 
-/// What goes wrong.
+/// The value of `--scenario`. The variants' comments are its help text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Scenario {
     /// One of three zones loses power
@@ -48,74 +49,80 @@ impl Scenario {
         value.map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    /// Lets it happen; fails if swimlet did what it must not, or not what it must.
-    pub(super) async fn play(self, story: &mut Story, cluster: &DemoCluster) -> anyhow::Result<()> {
-        let mut incident = Incident::new(story, cluster).await?;
+    /// Runs the scenario. Fails if swimlet does not respond as expected.
+    pub(super) async fn run(
+        self,
+        runner: &mut Runner,
+        cluster: &DemoCluster,
+    ) -> anyhow::Result<()> {
+        let mut incident = Incident::new(runner, cluster).await?;
         let outcome = match self {
             Self::ZoneLoss => zone_loss(&mut incident).await?,
             Self::Partition => partition(&mut incident).await?,
             Self::BadFirewall => bad_firewall(&mut incident).await?,
             Self::Flapping => flapping(&mut incident).await?,
-            Self::Failover => failover::play(&mut incident).await?,
+            Self::Failover => failover::run(&mut incident).await?,
         };
-        incident.end(&self.name(), &outcome);
+        incident.print_summary(&self.name(), &outcome);
         Ok(())
     }
 }
 
-/// A third of the cluster dies at once, and is written as quickly as one node.
+/// A third of the cluster fails at once, and is marked as quickly as a single node.
 async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let leader = incident.leader()?;
     let mut others = incident.cluster.aggregators.iter();
     let lost = others.find(|it| it.zone != leader.zone);
     let lost = lost.context("all aggregators are in one zone")?;
-    let nodes = names(incident.cluster.of_zone(&lost.zone));
-    incident.cluster.black_out(&lost.zone).await?;
-    let happened = format!(
+    let nodes = names(incident.cluster.nodes_in_zone(&lost.zone));
+    incident.cluster.power_off_zone(&lost.zone).await?;
+    let fault = format!(
         "{} lost power: {} of {} nodes, including {}",
         lost.zone,
         nodes.len(),
         incident.cluster.nodes.len(),
         lost.name
     );
-    incident.strike(&happened, &nodes);
-    out(incident, &nodes).await?;
+    incident.record_fault(&fault, &nodes);
+    wait_until_marked(incident, &nodes).await?;
     explain_first(incident, &nodes).await?;
     incident.read_metrics().await?;
-    incident.cluster.light_up(&lost.zone).await?;
+    incident.cluster.power_on_zone(&lost.zone).await?;
     incident.step("returned", "power is restored", json!({ "nodes": nodes }));
-    serve_again(incident, &nodes).await?;
-    let dead: BTreeSet<_> = nodes.into_iter().collect();
-    let written: BTreeSet<_> = incident.seen.written.keys().cloned().collect();
+    wait_until_serving(incident, &nodes).await?;
+    let failed: BTreeSet<_> = nodes.into_iter().collect();
+    let marked: BTreeSet<_> = incident.observed.marked.keys().cloned().collect();
     ensure!(
-        written == dead,
+        marked == failed,
         "marked nodes: {}; failed nodes: {}",
-        joined(&written),
-        joined(&dead)
+        format_names(&marked),
+        format_names(&failed)
     );
     Ok(Outcome {
-        happened,
-        withheld: "No node in the other zones was marked. If one of those zones had still reached \
+        fault,
+        suppressed:
+            "No node in the other zones was marked. If one of those zones had still reached \
                    an unresponsive node, the circuit breaker graded would have suppressed marking \
                    it."
-        .to_owned(),
-        gone: dead,
-        look_at: &[
+            .to_owned(),
+        failed,
+        references: &[
             "kubectl swimlet status",
             "docs/operate/alerts.md#swimletmanynodesfell",
         ],
-        times: Vec::new(),
+        milestones: Vec::new(),
     })
 }
 
-/// The leader is on the small side, and reaches the API server. It could write all the others.
+/// The leader is on the minority side and still reaches the API server. It must not mark the
+/// majority.
 async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let former = incident.leader()?;
-    let cut_off = names(incident.cluster.of_zone(&former.zone));
+    let cut_off = names(incident.cluster.nodes_in_zone(&former.zone));
     let outside = incident.cluster.nodes.iter();
     let outside = names(outside.filter(|node| node.zone != former.zone));
-    incident.cluster.part(&former.zone);
-    let happened = format!(
+    incident.cluster.partition_zone(&former.zone);
+    let fault = format!(
         "{} is partitioned from the other zones: {} nodes and the leader, {}, on one side, {} \
          nodes on the other. All of them still reach the API server",
         former.zone,
@@ -123,61 +130,63 @@ async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
         former.name,
         outside.len(),
     );
-    incident.strike(&happened, &outside);
+    incident.record_fault(&fault, &outside);
     incident
-        .until(
+        .wait_until(
             "another aggregator is the leader and has identified the partitioned nodes",
-            JUDGE_TIMEOUT,
-            |seen| {
-                let is_known = |node: &String| seen.is(node, Verdict::MeshCutOff);
-                seen.leader != former.name && cut_off.iter().all(is_known)
+            VERDICT_TIMEOUT,
+            |observed| {
+                let is_known = |node: &String| observed.has_verdict(node, Verdict::MeshCutOff);
+                observed.leader != former.name && cut_off.iter().all(is_known)
             },
         )
         .await?;
     explain_first(incident, &cut_off).await?;
     incident.read_metrics().await?;
-    incident.cluster.join();
+    incident.cluster.heal_partition();
     incident.step("returned", "the partition has healed", json!({}));
     let all: Vec<_> = cut_off.iter().chain(&outside).cloned().collect();
-    alive_again(incident, &all).await?;
-    let wrongly = incident.seen.written.keys();
-    let wrongly: Vec<_> = wrongly.filter(|node| outside.contains(node)).collect();
+    wait_until_alive(incident, &all).await?;
+    let false_positives = incident.observed.marked.keys();
+    let false_positives: Vec<_> = false_positives
+        .filter(|node| outside.contains(node))
+        .collect();
     ensure!(
-        wrongly.is_empty(),
+        false_positives.is_empty(),
         "the minority side marked {}",
-        joined(&wrongly)
+        format_names(&false_positives)
     );
     Ok(Outcome {
-        happened,
-        withheld: format!(
+        fault,
+        suppressed: format!(
             "{} saw fewer than half of the nodes, so it marked none and stepped down. {}",
             former.name,
-            left_alone(incident, cut_off.len())
+            describe_partitioned_nodes(incident, cut_off.len())
         ),
-        gone: BTreeSet::new(),
-        look_at: &[
+        failed: BTreeSet::new(),
+        references: &[
             "kubectl swimlet status",
             "docs/operate/alerts.md#swimletmeshcutoff",
             "docs/operate/alerts.md#swimletbrakeon",
         ],
-        times: Vec::new(),
+        milestones: Vec::new(),
     })
 }
 
-/// What the new leader made of nodes whose heartbeats arrive.
-fn left_alone(incident: &Incident<'_>, cut_off: usize) -> String {
-    match incident.seen.written.len() {
+/// Describes how the new leader treated the partitioned nodes, whose heartbeats still arrive.
+fn describe_partitioned_nodes(incident: &Incident<'_>, cut_off: usize) -> String {
+    match incident.observed.marked.len() {
         0 => "The new leader did not mark the partitioned nodes, because it saw their heartbeats \
               in time."
             .to_owned(),
-        written => format!(
-            "The new leader marked {written} of the {cut_off} partitioned nodes before it saw a \
+        marked => format!(
+            "The new leader marked {marked} of the {cut_off} partitioned nodes before it saw a \
              heartbeat. Their kubelets reverted that, and they were not marked again."
         ),
     }
 }
 
-/// More than half of the agents are silent, and every node lives.
+/// More than half of the agents are unreachable, but every node is healthy.
 async fn bad_firewall(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let all = &incident.cluster.nodes;
     let closed: Vec<_> = all.iter().rev().take(all.len() / 2 + 1).collect();
@@ -185,18 +194,22 @@ async fn bad_firewall(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     for node in &closed {
         node.close_mesh_port();
     }
-    let happened = format!(
+    let fault = format!(
         "A firewall rule blocked UDP 10270 on {} of {} nodes. The nodes are healthy",
         nodes.len(),
         all.len()
     );
-    incident.strike(&happened, &nodes);
+    incident.record_fault(&fault, &nodes);
     incident
-        .until("the agents are reported missing", JUDGE_TIMEOUT, |seen| {
-            nodes
-                .iter()
-                .all(|node| seen.is(node, Verdict::AgentMissing))
-        })
+        .wait_until(
+            "the agents are reported missing",
+            VERDICT_TIMEOUT,
+            |observed| {
+                nodes
+                    .iter()
+                    .all(|node| observed.has_verdict(node, Verdict::AgentMissing))
+            },
+        )
         .await?;
     explain_first(incident, &nodes).await?;
     incident.read_metrics().await?;
@@ -205,74 +218,77 @@ async fn bad_firewall(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     }
     let text = "the firewall rule is removed";
     incident.step("returned", text, json!({ "nodes": nodes }));
-    alive_again(incident, &nodes).await?;
-    let written = &incident.seen.written;
+    wait_until_alive(incident, &nodes).await?;
+    let marked = &incident.observed.marked;
     ensure!(
-        written.is_empty(),
+        marked.is_empty(),
         "false positives: {}",
-        joined(written.keys())
+        format_names(marked.keys())
     );
     Ok(Outcome {
-        happened,
-        withheld: "No node was marked. The kubelet ports responded, so the hosts are up (rule \
+        fault,
+        suppressed: "No node was marked. The kubelet ports responded, so the hosts are up (rule \
                    PortAnswers). While the leader sees half of the nodes or fewer, the circuit \
                    breaker minority also lets it mark only nodes whose heartbeats have stopped."
             .to_owned(),
-        gone: BTreeSet::new(),
-        look_at: &[
+        failed: BTreeSet::new(),
+        references: &[
             "kubectl swimlet status",
             "docs/operate/alerts.md#swimletbrakeon",
             "docs/operate/alerts.md#swimletagentmissing",
         ],
-        times: Vec::new(),
+        milestones: Vec::new(),
     })
 }
 
-/// The first outage is written, the next ones are not, and the death is.
+/// The first outage and the permanent failure are marked; the outages in between are not.
 async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let node = incident.cluster.nodes.last().context("there is no node")?;
     let name = node.name.to_string();
     let nodes = [name.clone()];
-    node.die().await?;
-    incident.strike(&format!("{name} goes down"), &nodes);
-    out(incident, &nodes).await?;
-    return_of(incident, node).await?;
+    node.crash().await?;
+    incident.record_fault(&format!("{name} goes down"), &nodes);
+    wait_until_marked(incident, &nodes).await?;
+    recover_node(incident, node).await?;
     for _ in 0..FLAPS {
-        node.die().await?;
-        let text = format!("{name} goes down again, for {}", shown(FLAP));
-        incident.strike(&text, &nodes);
-        incident.watch(FLAP).await?;
+        node.crash().await?;
+        let text = format!(
+            "{name} goes down again, for {}",
+            format_seconds(FLAP_DURATION)
+        );
+        incident.record_fault(&text, &nodes);
+        incident.poll_for(FLAP_DURATION).await?;
         incident.explain(&name).await?;
-        return_of(incident, node).await?;
+        recover_node(incident, node).await?;
     }
-    let written = incident.seen.written.get(&name).map(|it| it.times);
+    let marked = incident.observed.marked.get(&name).map(|it| it.count);
     ensure!(
-        written == Some(1),
+        marked == Some(1),
         "the node was marked {} times, expected once",
-        written.unwrap_or_default()
+        marked.unwrap_or_default()
     );
-    node.die().await?;
-    incident.strike(&format!("{name} goes down and stays down"), &nodes);
-    out(incident, &nodes).await?;
+    node.crash().await?;
+    incident.record_fault(&format!("{name} goes down and stays down"), &nodes);
+    wait_until_marked(incident, &nodes).await?;
     explain_first(incident, &nodes).await?;
     incident.read_metrics().await?;
     Ok(Outcome {
-        happened: format!("{name} flapped {} times, then failed for good", FLAPS + 1),
-        withheld: "The outages between the first and the last were not marked. For 30 s after a \
+        fault: format!("{name} flapped {} times, then failed for good", FLAPS + 1),
+        suppressed: "The outages between the first and the last were not marked. For 30 s after a \
                    kubelet reverts Ready=Unknown, swimlet marks its node only if its heartbeats \
                    also stop for two intervals. This keeps pods from leaving and rejoining their \
                    Services on every flap."
             .to_owned(),
-        gone: nodes.into_iter().collect(),
-        look_at: &[
+        failed: nodes.into_iter().collect(),
+        references: &[
             "kubectl swimlet explain NODE",
             "docs/operate/README.md#why-was-node-y-not-written",
         ],
-        times: Vec::new(),
+        milestones: Vec::new(),
     })
 }
 
-/// One node speaks for all that share its fate.
+/// Explains only the first node, because the others have the same verdict.
 async fn explain_first(incident: &Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
     if let Some(node) = nodes.first() {
         incident.explain(node).await?;
@@ -280,38 +296,40 @@ async fn explain_first(incident: &Incident<'_>, nodes: &[String]) -> anyhow::Res
     Ok(())
 }
 
-async fn return_of(incident: &mut Incident<'_>, node: &DemoNode) -> anyhow::Result<()> {
-    node.come_back().await?;
+async fn recover_node(incident: &mut Incident<'_>, node: &DemoNode) -> anyhow::Result<()> {
+    node.recover().await?;
     let nodes = [node.name.to_string()];
     let text = format!("{} is back up", node.name);
     incident.step("returned", &text, json!({ "nodes": nodes }));
-    alive_again(incident, &nodes).await
+    wait_until_alive(incident, &nodes).await
 }
 
-async fn out(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
+async fn wait_until_marked(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
     let what = "the nodes are Unknown and their pods NotReady";
     incident
-        .until(what, WRITE_TIMEOUT, |seen| {
-            nodes.iter().all(|node| seen.is_out(node))
+        .wait_until(what, MARK_TIMEOUT, |observed| {
+            nodes.iter().all(|node| observed.is_marked_with_pods(node))
         })
         .await
 }
 
-async fn serve_again(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
+async fn wait_until_serving(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
     let what = "the nodes and their pods are Ready";
     incident
-        .until(what, RETURN_TIMEOUT, |seen| {
-            nodes.iter().all(|node| seen.serves(node))
+        .wait_until(what, RECOVERY_TIMEOUT, |observed| {
+            nodes.iter().all(|node| observed.is_serving(node))
         })
         .await
 }
 
-async fn alive_again(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
+async fn wait_until_alive(incident: &mut Incident<'_>, nodes: &[String]) -> anyhow::Result<()> {
     let what = "the leader sees the nodes as alive and Ready";
     incident
-        .until(what, RETURN_TIMEOUT, |seen| {
-            let is_well = |node: &String| seen.is(node, Verdict::Alive) && seen.serves(node);
-            nodes.iter().all(is_well)
+        .wait_until(what, RECOVERY_TIMEOUT, |observed| {
+            let is_healthy = |node: &String| {
+                observed.has_verdict(node, Verdict::Alive) && observed.is_serving(node)
+            };
+            nodes.iter().all(is_healthy)
         })
         .await
 }

@@ -9,7 +9,7 @@ use kube::{Api, Client, ResourceExt};
 use serde_json::{from_value, json};
 use swimlet_fence::names::TAINT_KEY;
 
-use crate::observer::Picture;
+use crate::snapshot::Snapshot;
 
 pub(super) const POD: &str = "db-0";
 pub(super) const VOLUME: &str = "data-db-0";
@@ -37,7 +37,7 @@ pub(super) async fn start(client: &Client, node: &str) -> anyhow::Result<String>
 
 /// Moves the volume of the deleted pod to a Ready node, creates the replacement there, and returns
 /// that node. Its kubelet starts the pod with its next status report.
-pub(super) async fn replace(client: &Client, from: &str, now: &Picture) -> anyhow::Result<String> {
+pub(super) async fn replace(client: &Client, from: &str, now: &Snapshot) -> anyhow::Result<String> {
     let node = Api::<Node>::all(client.clone()).get(from).await?;
     ensure!(
         is_tainted(&node),

@@ -1,4 +1,4 @@
-//! How the demo's story is shown: plain lines, colours on a terminal, or JSON.
+//! Prints the demo's output as plain text, coloured text or JSON.
 
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
@@ -7,30 +7,27 @@ use serde_json::{Value, json};
 
 use swimlet_process::terminal::out;
 
-/// How weighty a line is.
+/// Selects the colour of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tone {
-    /// A step of the story.
-    Step,
-    /// Something bad.
+    Neutral,
     Bad,
-    /// Something good.
     Good,
 }
 
-/// Shows the story.
+/// The output format.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Teller {
-    /// One JSON object a line.
+pub(crate) enum Printer {
+    /// One JSON object per line.
     Json,
-    /// Lines for a pipe.
+    /// Text without escape sequences.
     Plain,
-    /// Lines with colour, and a live one.
+    /// Coloured text, with a progress line.
     Terminal,
 }
 
-impl Teller {
-    /// The teller that fits standard output.
+impl Printer {
+    /// Selects the format from `--json`, `NO_COLOR` and whether stdout is a terminal.
     pub(crate) fn new(json: bool) -> Self {
         if json {
             Self::Json
@@ -41,8 +38,8 @@ impl Teller {
         }
     }
 
-    /// Tells a step: `event` names it for programs, `text` for people, `fields` go with it.
-    pub(crate) fn tell(self, at: Duration, tone: Tone, event: &str, text: &str, fields: Value) {
+    /// Prints one step. `event` and `fields` appear only in JSON.
+    pub(crate) fn print(self, at: Duration, tone: Tone, event: &str, text: &str, fields: Value) {
         match self {
             Self::Json => {
                 let mut object = json!({ "event": event, "at_ms": millis(at), "text": text });
@@ -54,7 +51,7 @@ impl Teller {
             Self::Plain => out(&format!("{:7.3}s  {text}\n", at.as_secs_f64())),
             Self::Terminal => {
                 let colour = match tone {
-                    Tone::Step => "0",
+                    Tone::Neutral => "0",
                     Tone::Bad => "1;31",
                     Tone::Good => "1;32",
                 };
@@ -66,8 +63,8 @@ impl Teller {
         }
     }
 
-    /// Replaces the live line, where there is one.
-    pub(crate) fn live(self, at: Duration, text: &str) {
+    /// Replaces the progress line, on a terminal.
+    pub(crate) fn progress(self, at: Duration, text: &str) {
         if let Self::Terminal = self {
             out(&format!(
                 "\r\x1b[2K\x1b[2m{:7.3}s  {text}\x1b[0m",
@@ -76,16 +73,15 @@ impl Teller {
         }
     }
 
-    /// Takes the live line away.
-    pub(crate) fn end(self) {
+    pub(crate) fn clear_progress(self) {
         if let Self::Terminal = self {
             out("\r\x1b[2K");
         }
     }
 
-    /// Ends the story: the summary, for people or as the last JSON object.
+    /// Prints the final summary: `object` in JSON, otherwise `text`.
     pub(crate) fn summary(self, text: &str, object: &Value) {
-        self.end();
+        self.clear_progress();
         match self {
             Self::Json => out(&format!("{object}\n")),
             Self::Plain | Self::Terminal => out(&format!("\n{text}\n")),
@@ -93,18 +89,16 @@ impl Teller {
     }
 }
 
-/// Whole milliseconds.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Node names on one line, for an error message.
-pub(super) fn joined(names: impl IntoIterator<Item = impl ToString>) -> String {
+pub(super) fn format_names(names: impl IntoIterator<Item = impl ToString>) -> String {
     let names: Vec<_> = names.into_iter().map(|name| name.to_string()).collect();
     format!("[{}]", names.join(", "))
 }
 
-/// A duration in seconds, for people.
-pub(super) fn shown(duration: Duration) -> String {
+pub(super) fn format_seconds(duration: Duration) -> String {
     format!("{:.1} s", duration.as_secs_f64())
 }

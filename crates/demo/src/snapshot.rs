@@ -1,4 +1,4 @@
-//! What the API server says of the demo's nodes and pods, and who wrote it.
+//! Reads Nodes, Pods, Events and the request log from the fake API server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,38 +9,38 @@ use kube::api::{Api, ListParams};
 use kube::{Client, ResourceExt};
 use swimlet_standin::{Standin, Verb};
 
-/// The API server's picture at one moment.
+/// The readiness of Nodes and Pods at one moment.
 #[derive(Debug, Default)]
-pub(crate) struct Picture {
+pub(crate) struct Snapshot {
     /// Every Node's Ready status and reason.
     pub(crate) nodes: BTreeMap<String, (String, String)>,
-    /// Nodes of which some pod is Ready.
+    /// Nodes with at least one Ready pod.
     pub(crate) serving: BTreeSet<String>,
 }
 
-impl Picture {
+impl Snapshot {
     /// Reads Nodes and Pods.
-    pub(crate) async fn take(client: &Client) -> anyhow::Result<Self> {
+    pub(crate) async fn read(client: &Client) -> anyhow::Result<Self> {
         let params = ListParams::default();
         let nodes = Api::<Node>::all(client.clone()).list(&params).await;
         let pods = Api::<Pod>::all(client.clone()).list(&params).await;
-        let mut picture = Self::default();
+        let mut snapshot = Self::default();
         for node in nodes.context("cannot list Nodes on the fake API server")? {
             let conditions = node.status.as_ref().and_then(|s| s.conditions.as_ref());
             let ready = conditions.and_then(|c| c.iter().find(|c| c.type_ == "Ready"));
             if let Some(ready) = ready {
                 let reason = ready.reason.clone().unwrap_or_default();
-                picture
+                snapshot
                     .nodes
                     .insert(node.name_any(), (ready.status.clone(), reason));
             }
         }
         for pod in pods.context("cannot list Pods on the fake API server")? {
             if let (true, Some(node)) = (is_ready(&pod), pod.spec.and_then(|s| s.node_name)) {
-                picture.serving.insert(node);
+                snapshot.serving.insert(node);
             }
         }
-        Ok(picture)
+        Ok(snapshot)
     }
 
     /// The Ready status of a node.
@@ -62,40 +62,40 @@ pub(crate) fn is_ready(pod: &Pod) -> bool {
 
 /// An Event of an aggregator or the fencer.
 #[derive(Debug)]
-pub(crate) struct Said {
-    /// Its own name.
+pub(crate) struct EventSummary {
+    /// The name of the Event object.
     pub(crate) name: String,
     pub(crate) reason: String,
     pub(crate) note: String,
-    pub(crate) about_kind: String,
-    pub(crate) about: String,
+    pub(crate) regarding_kind: String,
+    pub(crate) regarding: String,
 }
 
 /// The Events of the aggregators and the fencer.
-pub(crate) async fn events(client: &Client) -> anyhow::Result<Vec<Said>> {
+pub(crate) async fn events(client: &Client) -> anyhow::Result<Vec<EventSummary>> {
     let events = Api::<Event>::all(client.clone());
     let events = events.list(&ListParams::default()).await;
     let events = events.context("cannot list Events on the fake API server")?;
-    let said = |event: Event| {
-        let about = event.regarding.clone().unwrap_or_default();
-        Said {
+    let summarize = |event: Event| {
+        let regarding = event.regarding.clone().unwrap_or_default();
+        EventSummary {
             name: event.name_any(),
             reason: event.reason.unwrap_or_default(),
             note: event.note.unwrap_or_default(),
-            about_kind: about.kind.unwrap_or_default(),
-            about: about.name.unwrap_or_default(),
+            regarding_kind: regarding.kind.unwrap_or_default(),
+            regarding: regarding.name.unwrap_or_default(),
         }
     };
-    Ok(events.into_iter().map(said).collect())
+    Ok(events.into_iter().map(summarize).collect())
 }
 
-/// Nodes whose status anyone but their own kubelet has written, by the request log.
-pub(crate) fn written(standin: &Standin) -> BTreeSet<String> {
-    let of_others = standin.requests().into_iter().filter(|request| {
+/// Returns the Nodes that a client other than a kubelet has patched, according to the request log.
+pub(crate) fn marked_nodes(standin: &Standin) -> BTreeSet<String> {
+    let patches = standin.requests().into_iter().filter(|request| {
         request.verb == Verb::Patch
             && request.resource == "nodes"
             && !request.user_agent.starts_with("kubelet/")
             && (200..300).contains(&request.code)
     });
-    of_others.filter_map(|request| request.name).collect()
+    patches.filter_map(|request| request.name).collect()
 }

@@ -1,0 +1,49 @@
+//! The observed state of the cluster during an incident.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use swimlet_api::v1;
+use swimlet_verdict::Verdict;
+
+use super::snapshot::Snapshot;
+
+/// The result of the latest poll, and the nodes marked so far.
+#[derive(Default)]
+pub(super) struct Observed {
+    pub(super) snapshot: Snapshot,
+    /// The name of the most recent leader.
+    pub(super) leader: String,
+    /// The leader's verdict for every node. It keeps its last value while there is no leader.
+    pub(super) verdicts: v1::Verdicts,
+    pub(super) marked: BTreeMap<String, Mark>,
+    /// Selected lines from the latest read of the leader's `/metrics`.
+    pub(super) metrics: Vec<String>,
+}
+
+/// The history of `Ready=Unknown` on one Node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Mark {
+    pub(super) reason: String,
+    /// The time from the preceding fault to the first mark.
+    pub(super) after: Duration,
+    /// How often the node was marked.
+    pub(super) count: u32,
+}
+
+impl Observed {
+    pub(super) fn has_verdict(&self, node: &str, verdict: Verdict) -> bool {
+        let entry = self.verdicts.nodes.iter().find(|it| it.name == node);
+        entry.is_some_and(|entry| entry.verdict == verdict.as_str())
+    }
+
+    /// Whether the node and at least one of its pods are Ready.
+    pub(super) fn is_serving(&self, node: &str) -> bool {
+        self.snapshot.status(node) == "True" && self.snapshot.serving.contains(node)
+    }
+
+    /// Whether the node is marked, and its pods are out of their Services.
+    pub(super) fn is_marked_with_pods(&self, node: &str) -> bool {
+        self.snapshot.status(node) == "Unknown" && !self.snapshot.serving.contains(node)
+    }
+}
