@@ -44,6 +44,9 @@ pub struct Options {
     /// Whether the audit log has the bodies of what the product writes. They
     /// are a good part of what a Lease's renewal costs the API server.
     pub audit_bodies: bool,
+    /// The admission plugins beyond the defaults. Most clusters have only `NodeRestriction`; AKS also
+    /// has `PodTolerationRestriction`.
+    pub admission_plugins: &'static str,
     /// Further flags of the API server.
     pub api_server_flags: Vec<String>,
     /// Further flags of the controller manager.
@@ -62,6 +65,7 @@ impl Options {
             node_monitor_grace_period: Duration::from_secs(50),
             node_startup_grace_period: Duration::from_mins(1),
             audit_bodies: true,
+            admission_plugins: "NodeRestriction,PodTolerationRestriction",
             api_server_flags: Vec::new(),
             controller_manager_flags: Vec::new(),
         }

@@ -19,7 +19,7 @@ const SIGNED: &str = "swimlet_transport_total{what=\"enrolments_signed\"}";
 async fn a_release_is_upgraded_to_the_working_tree() {
     let former = Release::former().unwrap();
     let current = Release::current();
-    let world = World::without_swimlet(Setup::new(6, 3)).await;
+    let world = World::without_swimlet(Setup::new(6, 3).with_keyed_toleration()).await;
     world.install(&former, Mode::Enforce).await;
     world.settled().await;
     let ca = certificate_authority(&world).await;
@@ -53,8 +53,13 @@ async fn a_release_is_upgraded_to_the_working_tree() {
     let victim = workers
         .find(|it| old.iter().any(|name| name == it.name()))
         .unwrap();
+    let requests = world.heartbeat_requests_to(&victim).await;
     world.kill(&victim);
     world.wait_unreachable(victim.name()).await;
+    assert!(
+        world.heartbeat_requests_to(&victim).await > requests,
+        "no heartbeat request to the old agent pod was admitted"
+    );
     world.revive(&victim).await;
 
     let signed = world.sum(SIGNED).await;

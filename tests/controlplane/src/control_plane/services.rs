@@ -82,8 +82,7 @@ impl ControlPlane {
             .arg(flag("client-ca-file", &self.ca_file()))
             .arg(flag("token-auth-file", &file("tokens.csv")))
             .arg("--authorization-mode=Node,RBAC")
-            // kubeadm enables the first, and AKS both.
-            .arg("--enable-admission-plugins=NodeRestriction,PodTolerationRestriction")
+            .args(["--enable-admission-plugins", self.options.admission_plugins])
             .arg("--service-account-issuer=https://kubernetes.default.svc")
             .arg(flag(
                 "service-account-key-file",

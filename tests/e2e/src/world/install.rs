@@ -53,6 +53,13 @@ impl Setup {
         }
     }
 
+    /// The same without `PodTolerationRestriction`, so that requests use the keyed toleration.
+    #[must_use]
+    pub const fn with_keyed_toleration(mut self) -> Self {
+        self.options.admission_plugins = "NodeRestriction";
+        self
+    }
+
     /// The same with another `nodeLeaseDurationSeconds` and `--node-monitor-grace-period`.
     #[must_use]
     pub fn leases(mut self, duration: Duration, grace_period: Duration) -> Self {

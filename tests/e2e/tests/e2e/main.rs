@@ -103,7 +103,7 @@ const STAGES: &[Stage] = stages! {
     regimes::with_slow_leases() => {
         "full_the_relaxed_regime_in_proportion": regimes::relaxed,
     }
-    enforcing(9, 0) => {
+    World::start(Setup::new(9, 0).with_keyed_toleration(), Mode::Enforce) => {
         "scenario_20_a_firewall_takes_most_agents_out_of_the_mesh": partitions::firewall,
         "full_scenarios_7_and_36_one_port_of_a_living_node_is_closed": partitions::one_port_each,
         "full_scenario_33_all_agents_leave": partitions::uninstalled,
