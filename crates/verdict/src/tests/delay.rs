@@ -1,6 +1,6 @@
 //! The node mark delay: pods are marked on the verdict, and the Node later.
 
-use super::fake_cluster::{FakeCluster, node_name, secs};
+use super::fake_cluster::{FakeCluster, Kubelet, node_name, secs};
 use crate::{Input, Limit, Mode, Policy, Profile, Rule, Verdict};
 
 fn delayed(mode: Mode) -> Policy {
@@ -122,4 +122,17 @@ fn marked_pods_count_towards_a_pool_limit() {
     cluster.run(secs(10));
     assert_eq!(cluster.said("n4"), [(Verdict::Withheld, Rule::PoolLimit)]);
     assert!(may_mark_pods(&cluster));
+}
+
+#[test]
+fn a_crash_after_a_kubelet_failure_does_not_start_the_delay_again() {
+    let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+    cluster.set_policy("n3", Some(delayed(Mode::Enforce)));
+    cluster.host("n3").kubelet = Kubelet::Killed;
+    cluster.run(secs(35));
+    cluster.kill("n3");
+    cluster.run(secs(14));
+    assert_eq!((pod_marks(&cluster), cluster.writes.len()), (1, 0));
+    cluster.run(secs(21));
+    assert_eq!(cluster.written("n3"), [Verdict::Unreachable]);
 }
