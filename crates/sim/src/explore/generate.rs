@@ -25,6 +25,12 @@ const QUIET_S: u64 = 150;
 /// Faults that come together do so within this time.
 const TOGETHER_S: u64 = 10;
 
+/// A fault on many nodes that outlasts the checker's 85 s is usually exempt on each of them, as a
+/// shared cause or because no aggregator can write. Most such faults therefore end after this time.
+const MASS_FAULT_MS: u64 = 80_000;
+/// One in so many keeps its duration, or never ends.
+const MASS_FAULT_LASTS_ONE_IN: u64 = 8;
+
 /// Dice with names.
 struct Dice(Xoshiro256PlusPlus);
 
@@ -135,6 +141,9 @@ fn event(dice: &mut Dice, topology: &Topology, plan: &Plan, at: u64) -> Event {
         times: 1,
         what,
     };
+    if hits_many(&event.what) && !lasts.is_multiple_of(MASS_FAULT_LASTS_ONE_IN) {
+        event.lasts = Some(Span::from_millis(lasts.min(MASS_FAULT_MS)));
+    }
     if ends && is_repeatable(&event.what) && dice.one_in(6) {
         let every = lasts.div_ceil(1_000) + dice.between(1, 40);
         let most = (room * 1_000 - lasts) / (every * 1_000) + 1;
@@ -144,6 +153,17 @@ fn event(dice: &mut Dice, topology: &Topology, plan: &Plan, at: u64) -> Event {
         }
     }
     event
+}
+
+/// Whether a fault can stop the kubelets of a large part of the cluster.
+fn hits_many(fault: &Fault) -> bool {
+    let cuts_api_of_others =
+        matches!(fault, Fault::Cut { ports, both: true, .. } if ports.contains(&Port::Api));
+    let is_many = matches!(
+        fault.target(),
+        Some(Target::Zone(_) | Target::Share(_) | Target::LeaderWith(_))
+    );
+    is_repeatable(fault) && (is_many || cuts_api_of_others)
 }
 
 /// Whether a fault can come and go again and again: what is done to the cluster stays done.
