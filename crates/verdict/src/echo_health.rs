@@ -32,6 +32,8 @@ pub(crate) struct EchoHealth {
     doubted: Moment,
     /// The latest sign that an API server was lost.
     api_server_lost: Option<Moment>,
+    /// Whether peers miss a control plane node that has not echoed yet. Its API server may be lost.
+    control_plane_missed: bool,
     /// When a suspect last echoed while this aggregator saw no majority.
     partitioned: Option<Moment>,
     /// When a suspect last echoed.
@@ -80,10 +82,10 @@ impl EchoHealth {
         }
     }
 
-    /// Whether an API server was just lost and some suspects are alive. Others then probably are
-    /// too, and only have a deaf watch.
+    /// Whether an API server was just lost, or may have been, and some suspects are alive. Others
+    /// then probably are too, and only have a deaf watch.
     pub(crate) fn deaf_watches_are_likely(&self, now: Moment) -> bool {
-        self.api_server_was_lost(now)
+        (self.api_server_was_lost(now) || self.control_plane_missed)
             && self
                 .suspect_echoed
                 .is_some_and(|at| now.since(at) < API_SERVER_LOST_FOR)
@@ -113,8 +115,15 @@ impl EchoHealth {
 
     /// A control plane node that fell silent and does not echo took its API server with it.
     pub(crate) fn check_control_plane(&mut self, now: Moment, nodes: &Nodes) {
-        let nodes = nodes.values().filter(|node| node.control_plane);
-        let lost = nodes.filter_map(|node| {
+        let nodes = || nodes.values().filter(|node| node.control_plane);
+        // A partition can delay that finding until after other suspects would have been marked.
+        self.control_plane_missed = nodes().any(|node| {
+            let opened = node.suspicion.as_ref().map(|case| case.opened);
+            let is_new = |at| now.since(at) < API_SERVER_LOST_FOR;
+            node.is_missed()
+                && opened.is_some_and(|at| is_new(at) && !node.requests.echoed_since(at))
+        });
+        let lost = nodes().filter_map(|node| {
             let fell = node.fell.filter(|at| now.since(*at) > ECHO_WITHIN)?;
             let since = node.unanswered_since().unwrap_or(fell).max(fell);
             let opened = node.suspicion.as_ref()?.opened;
