@@ -47,7 +47,7 @@ impl Rule {
                 "The agent does not respond, but the kubelet still reaches the API server."
             }
             Self::TakenBack => {
-                "The kubelet reverted Ready=Unknown, but no peer has reached the node since."
+                "The kubelet reverted a mark, but no peer has reached the node since."
             }
             Self::PortAnswers => "The kubelet port responds, so only the agent is down.",
             Self::SaidGoodbye => "The agent left gracefully; swimlet checks the kubelet directly.",
