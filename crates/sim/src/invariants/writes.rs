@@ -1,4 +1,4 @@
-//! Invariants about what is written to Nodes and their pods.
+//! Invariants about the marks on Nodes and their pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
