@@ -104,8 +104,7 @@ pages:
     cargo run -p swimlet-monitoring
     RENEW=1 cargo test -p swimlet -p swimlet-api --lib the_reference_page
 
-# An image under that name, by docker; `just image NAME podman` by podman.
+# An amd64 image under that name, by docker; `just image NAME podman` by podman.
 image name engine="docker":
-    rustup target add x86_64-unknown-linux-musl
-    cargo build --release --no-default-features --target x86_64-unknown-linux-musl
+    .ci/musl amd64 build --no-default-features
     {{engine}} build --tag {{name}} .

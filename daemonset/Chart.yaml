@@ -5,4 +5,4 @@ type: application
 version: 0.1.0
 appVersion: 0.1.0
 kubeVersion: ">=1.30.0-0"
-home: https://github.com/swimlet/swimlet
+home: https://repository.example/swimlet

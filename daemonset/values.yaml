@@ -115,10 +115,12 @@ fencer:
   enabled: false
   # The Secrets in swimlet's namespace that policies may name.
   secrets: [swimlet-fencing]
-  # An image from Dockerfile.fence-agents. Empty uses `image`, which is enough for Redfish.
+  # An image from Dockerfile.fence-agents. Empty uses `image`, which is enough for Redfish, Proxmox and HTTP.
   image: ""
   # Absolute paths of the fence agents that policies may run, such as /usr/sbin/fence_ipmilan.
   agents: []
+  # Lets the fencer delete released Nodes, for policies that set deleteNodeAfterSeconds.
+  deleteNodes: false
   resources: {}
   priorityClassName: system-cluster-critical
 

@@ -6,7 +6,7 @@ metadata:
   name: swimlet
 spec:
   version: v@VERSION@
-  homepage: https://github.com/swimlet/swimlet
+  homepage: https://repository.example/swimlet
   shortDescription: Inspect swimlet's node failure detection
   description: |
     Shows the state of a swimlet installation, explains why a node was or was
@@ -18,30 +18,30 @@ spec:
 
     - selector:
         matchLabels: { os: linux, arch: amd64 }
-      uri: https://github.com/swimlet/swimlet/releases/download/v@VERSION@/swimlet-@VERSION@-krew-linux-amd64.tar.gz
+      uri: https://repository.example/swimlet/releases/download/v@VERSION@/swimlet-@VERSION@-krew-linux-amd64.tar.gz
       sha256: "@SHA256 linux-amd64@"
       bin: swimlet
 
     - selector:
         matchLabels: { os: linux, arch: arm64 }
-      uri: https://github.com/swimlet/swimlet/releases/download/v@VERSION@/swimlet-@VERSION@-krew-linux-arm64.tar.gz
+      uri: https://repository.example/swimlet/releases/download/v@VERSION@/swimlet-@VERSION@-krew-linux-arm64.tar.gz
       sha256: "@SHA256 linux-arm64@"
       bin: swimlet
 
     - selector:
         matchLabels: { os: darwin, arch: amd64 }
-      uri: https://github.com/swimlet/swimlet/releases/download/v@VERSION@/swimlet-@VERSION@-krew-darwin-amd64.tar.gz
+      uri: https://repository.example/swimlet/releases/download/v@VERSION@/swimlet-@VERSION@-krew-darwin-amd64.tar.gz
       sha256: "@SHA256 darwin-amd64@"
       bin: swimlet
 
     - selector:
         matchLabels: { os: darwin, arch: arm64 }
-      uri: https://github.com/swimlet/swimlet/releases/download/v@VERSION@/swimlet-@VERSION@-krew-darwin-arm64.tar.gz
+      uri: https://repository.example/swimlet/releases/download/v@VERSION@/swimlet-@VERSION@-krew-darwin-arm64.tar.gz
       sha256: "@SHA256 darwin-arm64@"
       bin: swimlet
 
     - selector:
         matchLabels: { os: windows, arch: amd64 }
-      uri: https://github.com/swimlet/swimlet/releases/download/v@VERSION@/swimlet-@VERSION@-krew-windows-amd64.tar.gz
+      uri: https://repository.example/swimlet/releases/download/v@VERSION@/swimlet-@VERSION@-krew-windows-amd64.tar.gz
       sha256: "@SHA256 windows-amd64@"
       bin: swimlet.exe

@@ -150,6 +150,13 @@ spec:
               heartbeat:
                 description: The node's last heartbeat before this episode. The value is opaque.
                 type: string
+              lastRepairTime:
+                description: >-
+                  When the latest repair of this node that had begun to act ended. For ten
+                  minutes after it, no other node of the pool is repaired.
+                format: date-time
+                nullable: true
+                type: string
               message:
                 description: Why the fence is in this phase, in words.
                 type: string
@@ -197,6 +204,21 @@ spec:
                 maxItems: 64
                 type: array
                 x-kubernetes-list-type: atomic
+              repair:
+                description: Set if the fence began for an unhealthy condition of a node whose host answered.
+                nullable: true
+                properties:
+                  condition:
+                    description: The unhealthy condition that the node matched first, as TYPE=STATUS.
+                    type: string
+                  silentTime:
+                    description: When the node fell silent after the fencer had decided to cut its power.
+                    format: date-time
+                    nullable: true
+                    type: string
+                required:
+                - condition
+                type: object
               startTimes:
                 description: When the latest fences of this node started, oldest first.
                 items:

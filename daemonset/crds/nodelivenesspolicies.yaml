@@ -60,6 +60,20 @@ spec:
                     maximum: 86400.0
                     minimum: 0.0
                     type: integer
+                  deleteNodeAfterSeconds:
+                    description: "How long after its release a Node that has not returned is deleted, so that its machine is replaced. By default never. Control-plane Nodes stay, and so do those that powerOn applies to. The fencer needs the permission: set the Helm value fencer.deleteNodes."
+                    format: int32
+                    maximum: 2592000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  deleteNodeIntervalSeconds:
+                    default: 600
+                    description: The minimum time between two Node deletions in the pool.
+                    format: int32
+                    maximum: 2592000.0
+                    minimum: 60.0
+                    type: integer
                   maxFenced:
                     default: 1
                     description: "How many nodes of the pool may be fenced at once: a count, or a percentage that rounds up. A node counts until it returns or its Node is deleted."
@@ -77,13 +91,14 @@ spec:
                       description: One way to prove that a machine is off.
                       properties:
                         acceptRisks:
-                          description: "The cases in which the method's Off counts as proof, although the machine may run on or resume. Each can corrupt data. Suspended: the device reports a suspended machine as off. StaleCache: the cloud controller may taint an instance that has started again. ChassisOn: the Redfish system is Off, and its chassis is On or unreadable."
+                          description: "The cases in which the method's Off counts as proof, although the machine may run on or resume. Each can corrupt data. Suspended: the device reports a suspended machine as off. StaleCache: the cloud controller may taint an instance that has started again. ChassisOn: the Redfish system is Off, and its chassis is On or unreadable. Unencrypted: the device's URL is http, so its answers can be forged."
                           items:
                             description: A case in which a method's Off is not proof.
                             enum:
                             - Suspended
                             - StaleCache
                             - ChassisOn
+                            - Unencrypted
                             type: string
                           maxItems: 8
                           type: array
@@ -180,11 +195,254 @@ spec:
                           - program
                           - targets
                           type: object
+                        http:
+                          description: The settings of the type HTTP.
+                          nullable: true
+                          properties:
+                            authentication:
+                              default: None
+                              description: >-
+                                None; Basic or Digest (SHA-256), with the Secret's username and password; or
+                                Bearer, with its token.
+                              enum:
+                              - None
+                              - Basic
+                              - Digest
+                              - Bearer
+                              type: string
+                            powerOff:
+                              description: >-
+                                The request that cuts the power. It must not toggle it, because it may be
+                                repeated.
+                              nullable: true
+                              properties:
+                                body:
+                                  description: The body, which is sent as application/json.
+                                  maxLength: 1024
+                                  type: string
+                                method:
+                                  default: GET
+                                  description: GET, POST, PUT or PATCH.
+                                  enum:
+                                  - GET
+                                  - POST
+                                  - PUT
+                                  - PATCH
+                                  type: string
+                                path:
+                                  default: ""
+                                  description: The path and query after the target's URL. Put credentials into the Secret.
+                                  maxLength: 512
+                                  pattern: ^([/?][^#\s]*)?$
+                                  type: string
+                              type: object
+                            powerOn:
+                              description: The request that restores the power.
+                              nullable: true
+                              properties:
+                                body:
+                                  description: The body, which is sent as application/json.
+                                  maxLength: 1024
+                                  type: string
+                                method:
+                                  default: GET
+                                  description: GET, POST, PUT or PATCH.
+                                  enum:
+                                  - GET
+                                  - POST
+                                  - PUT
+                                  - PATCH
+                                  type: string
+                                path:
+                                  default: ""
+                                  description: The path and query after the target's URL. Put credentials into the Secret.
+                                  maxLength: 512
+                                  pattern: ^([/?][^#\s]*)?$
+                                  type: string
+                              type: object
+                            requiredSettings:
+                              description: >-
+                                Settings without which the device may switch on by itself. While one differs,
+                                the device fails its check, and its off is no proof.
+                              items:
+                                description: A value that a device must report.
+                                properties:
+                                  field:
+                                    description: A JSON Pointer to the setting.
+                                    maxLength: 128
+                                    pattern: ^/
+                                    type: string
+                                  path:
+                                    default: ""
+                                    description: The path and query of a GET request, after the target's URL.
+                                    maxLength: 512
+                                    pattern: ^([/?][^#\s]*)?$
+                                    type: string
+                                  value:
+                                    description: The value, as text.
+                                    maxLength: 128
+                                    minLength: 1
+                                    type: string
+                                required:
+                                - field
+                                - value
+                                type: object
+                              maxItems: 4
+                              type: array
+                              x-kubernetes-list-type: atomic
+                            secretName:
+                              description: >-
+                                A Secret in swimlet's namespace with the keys that the authentication needs,
+                                and ca.crt for https. A Secret with ca.crt is never used for http.
+                              maxLength: 253
+                              nullable: true
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                              type: string
+                            status:
+                              description: The GET request whose answer has both the device's identity and the power state.
+                              properties:
+                                identityField:
+                                  description: >-
+                                    A JSON Pointer to the field that must have the target's identity, such as
+                                    /sys/mac.
+                                  maxLength: 128
+                                  pattern: ^/
+                                  type: string
+                                offValue:
+                                  description: >-
+                                    The value, as text, that means that the machine must boot to run again. Any
+                                    other string, number or boolean means on.
+                                  maxLength: 128
+                                  minLength: 1
+                                  type: string
+                                path:
+                                  default: ""
+                                  description: The path and query after the target's URL. Put credentials into the Secret.
+                                  maxLength: 512
+                                  pattern: ^([/?][^#\s]*)?$
+                                  type: string
+                                powerField:
+                                  description: A JSON Pointer to the power state, such as /relays/0/ison.
+                                  maxLength: 128
+                                  pattern: ^/
+                                  type: string
+                              required:
+                              - identityField
+                              - offValue
+                              - powerField
+                              type: object
+                            targets:
+                              description: The device of each node. The method does not apply to other nodes.
+                              items:
+                                description: The device of one node.
+                                properties:
+                                  identity:
+                                    description: What the device must report in identityField, such as its MAC address.
+                                    maxLength: 128
+                                    minLength: 1
+                                    type: string
+                                  node:
+                                    description: The Node's name.
+                                    maxLength: 253
+                                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                    type: string
+                                  secretName:
+                                    description: Replaces the method's Secret for this node.
+                                    maxLength: 253
+                                    nullable: true
+                                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                    type: string
+                                  url:
+                                    description: >-
+                                      The device's URL, to which each request's path is appended. http needs the risk
+                                      Unencrypted in acceptRisks.
+                                    maxLength: 512
+                                    pattern: ^https?://[^/@?#\s]+(/[^?#\s]*)?$
+                                    type: string
+                                required:
+                                - identity
+                                - node
+                                - url
+                                type: object
+                              maxItems: 5000
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-map-keys:
+                              - node
+                              x-kubernetes-list-type: map
+                          required:
+                          - status
+                          - targets
+                          type: object
+                          x-kubernetes-validations:
+                          - message: authentication needs a secretName
+                            rule: self.authentication == 'None' || has(self.secretName)
                         name:
                           description: The method's name in status and Events.
                           maxLength: 63
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                           type: string
+                        proxmox:
+                          description: The settings of the type Proxmox.
+                          nullable: true
+                          properties:
+                            secretName:
+                              description: >-
+                                A Secret in swimlet's namespace with the keys tokenID (USER@REALM!NAME),
+                                tokenSecret and ca.crt. The hosts' certificates are always verified against ca.crt.
+                              maxLength: 253
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                              type: string
+                            targets:
+                              description: The virtual machine of each node. The method does not apply to other nodes.
+                              items:
+                                description: The virtual machine of one node.
+                                properties:
+                                  node:
+                                    description: The Node's name.
+                                    maxLength: 253
+                                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                                    type: string
+                                  systemUUID:
+                                    description: >-
+                                      The UUID that the virtual machine's option smbios1 must have. Defaults to the
+                                      Node's status.nodeInfo.systemUUID.
+                                    nullable: true
+                                    pattern: ^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$
+                                    type: string
+                                  vmid:
+                                    description: The ID of the QEMU virtual machine, on any host of the cluster.
+                                    format: int32
+                                    maximum: 999999999.0
+                                    minimum: 100.0
+                                    type: integer
+                                required:
+                                - node
+                                - vmid
+                                type: object
+                              maxItems: 5000
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-map-keys:
+                              - node
+                              x-kubernetes-list-type: map
+                            urls:
+                              description: >-
+                                The https URLs of hosts of one cluster, with the port 8006. The fencer uses the
+                                first that answers and has quorum.
+                              items:
+                                maxLength: 512
+                                pattern: ^https://[^/@?#\s]+/?$
+                                type: string
+                              maxItems: 8
+                              minItems: 1
+                              type: array
+                              x-kubernetes-list-type: set
+                          required:
+                          - secretName
+                          - targets
+                          - urls
+                          type: object
                         readOnly:
                           default: false
                           description: "Never change the power state: release a node only if its machine is off by itself. CloudShutdownTaint is always read-only."
@@ -260,11 +518,13 @@ spec:
                           minimum: 5.0
                           type: integer
                         type:
-                          description: Redfish, FenceAgent or CloudShutdownTaint.
+                          description: Redfish, Proxmox, HTTP, FenceAgent or CloudShutdownTaint.
                           enum:
                           - Redfish
                           - FenceAgent
                           - CloudShutdownTaint
+                          - Proxmox
+                          - HTTP
                           type: string
                       required:
                       - name
@@ -275,6 +535,12 @@ spec:
                         rule: (self.type == 'Redfish') == has(self.redfish)
                       - message: fenceAgent must be set for the type FenceAgent, and for no other
                         rule: (self.type == 'FenceAgent') == has(self.fenceAgent)
+                      - message: proxmox must be set for the type Proxmox, and for no other
+                        rule: (self.type == 'Proxmox') == has(self.proxmox)
+                      - message: http must be set for the type HTTP, and for no other
+                        rule: (self.type == 'HTTP') == has(self.http)
+                      - message: http needs powerOff and powerOn, unless the method is readOnly
+                        rule: "!has(self.http) || self.readOnly || (has(self.http.powerOff) && has(self.http.powerOn))"
                       - message: the name operator is reserved for an operator's confirmation
                         rule: self.name != 'operator'
                     maxItems: 8
@@ -296,7 +562,8 @@ spec:
                     default: 60
                     description: >-
                       How long a node must stay unreachable before its power is cut. A machine that
-                      is off already is released without this delay.
+                      is off already is released without this delay. A repair waits this long after its
+                      condition's duration.
                     format: int32
                     maximum: 86400.0
                     minimum: 0.0
@@ -325,6 +592,52 @@ spec:
                     maximum: 2592000.0
                     minimum: 1.0
                     type: integer
+                  unhealthyConditions:
+                    description: >-
+                      The conditions for which a node is fenced although its host answers. This cuts
+                      the power of machines that may be serving. Nothing is cut while another node of
+                      the pool matches.
+                    items:
+                      description: A Node condition for which the node is fenced although its host answers.
+                      properties:
+                        duration:
+                          description: >-
+                            How long the node must match, by the fencer's clock, such as 300s or 5m. At
+                            least 60s.
+                          maxLength: 20
+                          minLength: 2
+                          pattern: ^([0-9]{1,3}h)?([0-9]{1,5}m)?([0-9]{1,6}s)?$
+                          type: string
+                        status:
+                          description: True, False or Unknown. Ready=Unknown means a dead kubelet.
+                          enum:
+                          - "True"
+                          - "False"
+                          - Unknown
+                          type: string
+                        type:
+                          description: The condition's type, such as Ready or KernelDeadlock.
+                          maxLength: 316
+                          minLength: 1
+                          type: string
+                      required:
+                      - duration
+                      - status
+                      - type
+                      type: object
+                      x-kubernetes-validations:
+                      - message: PodNetworkUnhealthy is advisory, and cannot start a repair
+                        rule: self.type != 'PodNetworkUnhealthy'
+                      - message: Ready=True is not an unhealthy condition
+                        rule: self.type != 'Ready' || self.status != 'True'
+                      - message: duration must be at least 60s
+                        rule: duration(self.duration) >= duration('60s')
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - type
+                    - status
+                    x-kubernetes-list-type: map
                 type: object
               maxMarked:
                 description: "How many nodes of the pool may be marked on their peers' evidence alone: a count, or a percentage that rounds up. It delays further marks and does not cap them: a node is marked beyond the limit once its kubelet has left a heartbeat request unanswered for 15 s, or has missed two Lease renewals."
@@ -482,6 +795,31 @@ spec:
                     description: When the check ended.
                     format: date-time
                     type: string
+                  lastNodeDeletion:
+                    description: The latest Node deletion in the pool.
+                    nullable: true
+                    properties:
+                      node:
+                        description: The Node's name.
+                        type: string
+                      nodeUID:
+                        description: The Node's UID.
+                        type: string
+                      time:
+                        description: When the fencer decided to delete it.
+                        format: date-time
+                        type: string
+                    required:
+                    - node
+                    - nodeUID
+                    - time
+                    type: object
+                  nodeDeletionForbidden:
+                    default: false
+                    description: >-
+                      True if the policy sets deleteNodeAfterSeconds, but the fencer may not delete
+                      Nodes.
+                    type: boolean
                   observedGeneration:
                     description: The metadata.generation that was checked.
                     format: int64

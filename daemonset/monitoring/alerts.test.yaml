@@ -22,7 +22,7 @@ tests:
             exp_annotations:
               summary: "False positive: swimlet marked a node Ready=Unknown while its kubelet was running"
               description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet with kubectl annotate lease swimlet-aggregator swimlet.dev/pause=true in its namespace. Then run kubectl swimlet mark-pods, and check the network between the nodes."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
   - name: "SwimletUnknownTakenBack: a dead node's kubelet is back before its agent"
     interval: 30s
     input_series:
@@ -54,7 +54,7 @@ tests:
             exp_annotations:
               summary: "Circuit breaker minority has tripped: swimlet marks only nodes whose heartbeats have also stopped"
               description: "An aggregator sees half of the nodes or fewer (minority), which is a large outage or a network partition, or a pool has reached the maxMarked of its NodeLivenessPolicy (share). While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 15 s, or has sent no heartbeat for two heartbeat periods."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
   - name: "SwimletBrakeOn: tripped for one scrape, and other circuit breakers"
     interval: 30s
     input_series:
@@ -81,7 +81,7 @@ tests:
             exp_annotations:
               summary: "More than 10% of the nodes became unreachable within a minute"
               description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. It also marks nodes whose kubelets do not answer a heartbeat request. If a kubelet cannot be asked, it waits for its heartbeats to stop."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
   - name: "SwimletManyNodesFell: a rack failed more than 5 minutes ago"
     interval: 30s
     input_series:
@@ -106,7 +106,7 @@ tests:
             exp_annotations:
               summary: "More than half of the agents shut down within 5 minutes"
               description: "The DaemonSet was deleted or a rollout is failing. Failures of these nodes take longer to detect, because fewer peers probe them and kubelets without an agent pod cannot be asked for a heartbeat. Marking is not restricted, and Kubernetes' own detection is unaffected."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcoveredbynone"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletcoveredbynone"
   - name: "SwimletCoveredByNone: a rolling update of the agents"
     interval: 30s
     input_series:
@@ -139,7 +139,7 @@ tests:
             exp_annotations:
               summary: "Kubelets renew their Leases too slowly for the controller manager's grace period"
               description: "Kubernetes marks healthy nodes Ready=Unknown between heartbeats, so nodes flap and their pods drop out of Services. Raise node-monitor-grace-period on every controller manager, or restore the default Lease duration."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunsafeleases"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunsafeleases"
   - name: "SwimletUnsafeLeases: only a follower saw flaps"
     interval: 30s
     input_series:
@@ -178,7 +178,7 @@ tests:
             exp_annotations:
               summary: "swimlet detected failed nodes but is not marking them"
               description: "The leader decided to mark nodes Ready=Unknown, and no write has succeeded in the last 5 minutes. Check its permissions, admission webhooks and the API server."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwriterstalled"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletwriterstalled"
   - name: "SwimletWriterStalled: decided and marked; another cluster is healthy"
     interval: 30s
     input_series:
@@ -226,7 +226,7 @@ tests:
             exp_annotations:
               summary: "2 failed node(s) are Ready=Unknown, but their pods are still Ready"
               description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
   - name: "SwimletPodsPending: the pods of a failed zone are being marked"
     interval: 30s
     input_series:
@@ -255,7 +255,7 @@ tests:
             exp_annotations:
               summary: "1 fence(s) cannot continue without an operator"
               description: "A failed node's StatefulSet pods and volumes may stay on it until you act. Usually its fence device does not answer, rejects the request or does not cut the power. Run `kubectl get nodefences -o wide`."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
   - name: "SwimletFenceStalled: a webhook rejects every pod deletion"
     interval: 30s
     input_series:
@@ -275,7 +275,7 @@ tests:
             exp_annotations:
               summary: "1 fence(s) cannot continue without an operator"
               description: "A failed node's StatefulSet pods and volumes may stay on it until you act. Usually its fence device does not answer, rejects the request or does not cut the power. Run `kubectl get nodefences -o wide`."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
   - name: "SwimletFenceStalled: the first method times out, and the second cuts the power"
     interval: 30s
     input_series:
@@ -319,7 +319,7 @@ tests:
             exp_annotations:
               summary: "2 aggregators report that they are the leader"
               description: "Only one aggregator should hold the leader election Lease. Look for a second installation, a stuck process, or several clusters scraped without a cluster label."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimlettwoleaders"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimlettwoleaders"
   - name: "SwimletTwoLeaders: a takeover seen in one scrape, and a leader in each cluster"
     interval: 30s
     input_series:
@@ -350,7 +350,7 @@ tests:
             exp_annotations:
               summary: "The certificate of 1 swimlet pod(s) has expired"
               description: "Other swimlet pods reject new connections from these pods; existing connections keep working. Check their logs for why renewal fails, and avoid restarts until it works."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpired"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpired"
   - name: "SwimletCertificateExpired: it has not expired yet"
     interval: 30s
     input_series:
@@ -377,7 +377,7 @@ tests:
             exp_annotations:
               summary: "The pod network has 1 Unreachable finding(s) with scope node"
               description: "Traffic between pods fails although the hosts answer. The nodes stay Ready and their pods stay in their Services. Run `kubectl swimlet network` to see which nodes are affected."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodnetworkunhealthy"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodnetworkunhealthy"
   - name: "SwimletPodNetworkUnhealthy: a new leader inherits the finding"
     interval: 30s
     input_series:
@@ -397,7 +397,7 @@ tests:
             exp_annotations:
               summary: "The pod network has 1 Unreachable finding(s) with scope node"
               description: "Traffic between pods fails although the hosts answer. The nodes stay Ready and their pods stay in their Services. Run `kubectl swimlet network` to see which nodes are affected."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodnetworkunhealthy"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodnetworkunhealthy"
   - name: "SwimletPodNetworkUnhealthy: the CNI restarts on one node"
     interval: 30s
     input_series:
@@ -424,7 +424,7 @@ tests:
             exp_annotations:
               summary: "No aggregator is the leader: swimlet cannot mark failed nodes"
               description: "Only Kubernetes detects node failures now. That takes 40 to 60 s by default, or longer if you raised node-monitor-grace-period."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnoleader"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnoleader"
   - name: "SwimletNoLeader: a takeover"
     interval: 30s
     input_series:
@@ -453,7 +453,7 @@ tests:
             exp_annotations:
               summary: "Only one aggregator is running: failover is not possible"
               description: "Prometheus sees one aggregator; the default is three. If it fails, only Kubernetes detects node failures."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletaggregatorsmissing"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletaggregatorsmissing"
   - name: "SwimletAggregatorsMissing: one of three is gone"
     interval: 30s
     input_series:
@@ -479,7 +479,7 @@ tests:
             exp_annotations:
               summary: "Prometheus has no swimlet metrics"
               description: "swimlet is not running, or Prometheus is not scraping it. No other swimlet alert can fire."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletabsent"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletabsent"
   - name: "SwimletAbsent: one agent is scraped"
     interval: 30s
     input_series:
@@ -504,7 +504,7 @@ tests:
             exp_annotations:
               summary: "20 attempts to mark a node Ready=Unknown failed in 10 minutes"
               description: "The API server rejected the requests or did not respond. swimlet re-evaluates each node and retries, so nodes may be marked late."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwritesfailing"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletwritesfailing"
   - name: "SwimletWritesFailing: one fails, many conflict with the kubelet's own write"
     interval: 30s
     input_series:
@@ -533,7 +533,7 @@ tests:
             exp_annotations:
               summary: "swimlet is suppressing Ready=Unknown for 2 unresponsive node(s)"
               description: "A circuit breaker has tripped, or writes are paused. Pods on these nodes may still be in Services."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwriteswithheld"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletwriteswithheld"
   - name: "SwimletWritesWithheld: a follower's stale state"
     interval: 30s
     input_series:
@@ -564,7 +564,7 @@ tests:
             exp_annotations:
               summary: "No fencer is the leader: swimlet cannot fence failed nodes"
               description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
   - name: "SwimletNoFencerLeader: the fencers crash"
     interval: 30s
     input_series:
@@ -582,7 +582,7 @@ tests:
             exp_annotations:
               summary: "No fencer is the leader: swimlet cannot fence failed nodes"
               description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
   - name: "SwimletNoFencerLeader: the fencer's image cannot be pulled"
     interval: 30s
     input_series:
@@ -598,7 +598,7 @@ tests:
             exp_annotations:
               summary: "No fencer is the leader: swimlet cannot fence failed nodes"
               description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
   - name: "SwimletNoFencerLeader: no fencer pod can be scheduled"
     interval: 30s
     input_series:
@@ -614,7 +614,7 @@ tests:
             exp_annotations:
               summary: "No fencer is the leader: swimlet cannot fence failed nodes"
               description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
   - name: "SwimletNoFencerLeader: the fencer starts after two minutes"
     interval: 30s
     input_series:
@@ -656,6 +656,48 @@ tests:
       - eval_time: 10m
         alertname: SwimletNoFencerLeader
         exp_alerts: []
+  - name: "SwimletRepairsBlocked: a new container runtime hangs on three nodes"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fence_repairs_blocked{cluster=\"east\",instance=\"f\"}"
+        values: "0x4 3x20"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletRepairsBlocked
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: "east"
+            exp_annotations:
+              summary: "3 unhealthy node(s) are not repaired, because others in their pool are unhealthy too"
+              description: "The fencer cuts no power, because the nodes may share a cause that a reboot does not fix. Check recent changes to the container runtime, the kubelet and the network plugin."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrepairsblocked"
+  - name: "SwimletRepairsBlocked: two nodes are briefly not Ready"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "1x120"
+      - series: "swimlet_fence_repairs_blocked{cluster=\"east\",instance=\"f\"}"
+        values: "0x9 2 0x10"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletRepairsBlocked
+        exp_alerts: []
+  - name: "SwimletRepairsBlocked: a standby has an old value"
+    interval: 30s
+    input_series:
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+        values: "0x24"
+      - series: "swimlet_fence_repairs_blocked{cluster=\"east\",instance=\"f\"}"
+        values: "2x24"
+      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"g\"}"
+        values: "1x24"
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: SwimletRepairsBlocked
+        exp_alerts: []
   - name: "SwimletFenceOverdue: the fencer cannot reach the leading aggregator"
     interval: 30s
     input_series:
@@ -672,8 +714,8 @@ tests:
               cluster: "east"
             exp_annotations:
               summary: "1 fence(s) have not released their node's pods"
-              description: "A node has been unreachable for 30 minutes and still has its pods. The fencer may be unable to reach the leading aggregator, or a pause, a hold or observe mode may block it."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfenceoverdue"
+              description: "A node has been unreachable or unhealthy for 30 minutes and still has its pods. The fencer may be unable to reach the leading aggregator, or a pause, a hold or observe mode may block it."
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfenceoverdue"
   - name: "SwimletFenceOverdue: a fence waits ten minutes for a reboot"
     interval: 30s
     input_series:
@@ -703,7 +745,7 @@ tests:
             exp_annotations:
               summary: "The fencer's action untaint keeps failing"
               description: "A fence device or the API server rejects the fencer's requests. A fence cannot finish, or a node that has returned keeps the out-of-service taint."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfenceactionsfailing"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfenceactionsfailing"
   - name: "SwimletFenceActionsFailing: the API server fails for a minute"
     interval: 30s
     input_series:
@@ -730,7 +772,7 @@ tests:
             exp_annotations:
               summary: "12 fence device(s) fail their health check"
               description: "The fencer cannot use these devices, so their nodes may not be fenced when they fail. Run `kubectl swimlet doctor`."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfencedevicefailing"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfencedevicefailing"
   - name: "SwimletFenceDeviceFailing: a BMC misses one check"
     interval: 30s
     input_series:
@@ -759,7 +801,7 @@ tests:
             exp_annotations:
               summary: "1 fenced node(s) have not returned"
               description: "Their pods were released. Each node counts towards maxFenced until it returns or is deleted, so the next failure in its pool may not be fenced."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnodefenced"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodefenced"
   - name: "SwimletNodeFenced: a machine boots within ten minutes"
     interval: 30s
     input_series:
@@ -790,7 +832,7 @@ tests:
             exp_annotations:
               summary: "The Ready condition of 2 node(s) has not been updated for over 20 minutes"
               description: "By default a healthy kubelet updates it at least every 7.5 minutes, and a failed node is marked Ready=Unknown. Neither happened. The nodes may be down while their pods are still in Services."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnodesunreported"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodesunreported"
   - name: "SwimletNodesUnreported: only a follower counts some"
     interval: 30s
     input_series:
@@ -827,7 +869,7 @@ tests:
             exp_annotations:
               summary: "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat"
               description: "Heartbeat requests fail, are off, or are not possible on some nodes. Some failures of these nodes take minutes to detect, and a healthy node that loses its peers can be marked. Fix the requests, or restore the default Leases."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatrequestsunavailable"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatrequestsunavailable"
   - name: "SwimletHeartbeatRequestsUnavailable: a webhook denied ten requests"
     interval: 30s
     input_series:
@@ -849,7 +891,7 @@ tests:
             exp_annotations:
               summary: "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat"
               description: "Heartbeat requests fail, are off, or are not possible on some nodes. Some failures of these nodes take minutes to detect, and a healthy node that loses its peers can be marked. Fix the requests, or restore the default Leases."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatrequestsunavailable"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatrequestsunavailable"
   - name: "SwimletHeartbeatRequestsUnavailable: one request failed"
     interval: 30s
     input_series:
@@ -916,7 +958,7 @@ tests:
             exp_annotations:
               summary: "The mesh has 80 live members, more than 10% below the number of monitored nodes"
               description: "Many nodes are down or have lost their agent. Fewer agents can confirm a failure, and nodes without one are monitored only through their kubelet port and heartbeats."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmembersmissing"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmembersmissing"
   - name: "SwimletMembersMissing: only virtual nodes have no agent"
     interval: 30s
     input_series:
@@ -949,7 +991,7 @@ tests:
             exp_annotations:
               summary: "The swimlet agent is not responding on 1 live node(s)"
               description: "The kubelets respond but the agents do not. The agents may have crashed, be starved of CPU, or be blocked on UDP 10270. swimlet checks the kubelets directly, which is slower."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletagentmissing"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletagentmissing"
   - name: "SwimletAgentMissing: an agent restarts"
     interval: 30s
     input_series:
@@ -978,7 +1020,7 @@ tests:
             exp_annotations:
               summary: "The swimlet agent shut down and has not returned on 1 node(s)"
               description: "The agents left the mesh gracefully, for example after an eviction or in a stuck rollout. swimlet checks the kubelets directly, which is slower."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletagentleft"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletagentleft"
   - name: "SwimletAgentLeft: a rolling update of 10 minutes"
     interval: 30s
     input_series:
@@ -1007,7 +1049,7 @@ tests:
             exp_annotations:
               summary: "Peers cannot reach 1 node(s) that can still reach the API server"
               description: "The kubelets send heartbeats, so the nodes stay Ready and their pods stay in Services. Other nodes probably cannot reach those pods."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmeshcutoff"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmeshcutoff"
   - name: "SwimletMeshCutOff: for a minute"
     interval: 30s
     input_series:
@@ -1036,7 +1078,7 @@ tests:
             exp_annotations:
               summary: "swimlet cannot verify the failure of 1 unresponsive node(s)"
               description: "Too few peers had a working path to these nodes to confirm a failure. swimlet waits instead for their kubelets to stop answering through the API server, which is slower. Check these nodes, and the ports between the nodes."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunverifiable"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunverifiable"
   - name: "SwimletUnverifiable: an unreachable node that is marked"
     interval: 30s
     input_series:
@@ -1069,7 +1111,7 @@ tests:
             exp_annotations:
               summary: "The leader reaches only 40 kubelets, fewer than 90% of the live nodes"
               description: "Failures of the other nodes may be detected late. Allow TCP 10250 from the nodes that run a swimlet aggregator to all nodes."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletkubeletsoutofreach"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletkubeletsoutofreach"
   - name: "SwimletKubeletsOutOfReach: agents do not reach each other's kubelets, which many firewalls forbid"
     interval: 30s
     input_series:
@@ -1102,7 +1144,7 @@ tests:
             exp_annotations:
               summary: "More than 10% of the nodes lack proof of life at once"
               description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and does not mark the nodes for it. Nodes that answer neither their peers nor a heartbeat request are still marked."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
   - name: "SwimletManyCutOffFromApi: only a follower counts one"
     interval: 30s
     input_series:
@@ -1131,7 +1173,7 @@ tests:
             exp_annotations:
               summary: "More than 10% of the nodes lack proof of life at once"
               description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and does not mark the nodes for it. Nodes that answer neither their peers nor a heartbeat request are still marked."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
   - name: "SwimletManyCutOffFromApi: it happened before the first scrape"
     interval: 30s
     input_series:
@@ -1158,7 +1200,7 @@ tests:
             exp_annotations:
               summary: "Mesh members disagree on the number of live members by 20"
               description: "The mesh is partitioned, or some members are not receiving membership updates."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletviewsdiffer"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletviewsdiffer"
   - name: "SwimletViewsDiffer: updates are still spreading; clusters differ in size"
     interval: 30s
     input_series:
@@ -1189,7 +1231,7 @@ tests:
             exp_annotations:
               summary: "1 swimlet pod(s) degraded by CPU starvation or packet loss"
               description: "They often get no answer from peers that others reach. swimlet ignores their failure reports, so fewer peers can confirm a node failure. Check their nodes for CPU throttling and packet loss."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmembersstarved"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmembersstarved"
   - name: "SwimletMembersStarved: slow, but counted"
     interval: 30s
     input_series:
@@ -1216,7 +1258,7 @@ tests:
             exp_annotations:
               summary: "The certificate of 1 swimlet pod(s) expires within 24 hours"
               description: "Renewal is overdue. Check these pods' logs for the cause. Renewed certificate files are loaded without a restart."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpiressoon"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpiressoon"
   - name: "SwimletCertificateExpiresSoon: renewed in time"
     interval: 30s
     input_series:
@@ -1258,7 +1300,7 @@ tests:
             exp_annotations:
               summary: "50% of swimlet's API server requests are failing"
               description: "Requests are throttled, time out or return server errors. swimlet needs a working API server to check heartbeats and mark nodes, so it marks nodes late or not at all."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletapierrors"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletapierrors"
   - name: "SwimletApiErrors: the API server restarts"
     interval: 30s
     input_series:
@@ -1287,7 +1329,7 @@ tests:
             exp_annotations:
               summary: "1 swimlet pod(s) restarting repeatedly"
               description: "Each of these agents or aggregators restarted at least three times in 30 minutes."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletrestartloop"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrestartloop"
   - name: "SwimletRestartLoop: a roll-out"
     interval: 30s
     input_series:
@@ -1313,7 +1355,7 @@ tests:
             exp_annotations:
               summary: "The events queue keeps overflowing"
               description: "A bounded internal queue has been dropping items for 15 minutes. The process is overloaded or the API server is slow."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletqueueoverflow"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletqueueoverflow"
   - name: "SwimletQueueOverflow: a burst after a mass failure"
     interval: 30s
     input_series:
@@ -1340,7 +1382,7 @@ tests:
             exp_annotations:
               summary: "2 versions of swimlet have been running for over 6 hours"
               description: "A rollout is probably stuck. Adjacent releases are compatible, but finish the rollout or roll it back."
-              runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletversionskew"
+              runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletversionskew"
   - name: "SwimletVersionSkew: a roll-out of two hours"
     interval: 30s
     input_series:

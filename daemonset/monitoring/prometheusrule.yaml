@@ -22,7 +22,7 @@ spec:
           annotations:
             summary: "False positive: swimlet marked a node Ready=Unknown while its kubelet was running"
             description: "The kubelet reverted the condition, and peers still cannot reach the node. Pause swimlet with kubectl annotate lease swimlet-aggregator swimlet.dev/pause=true in its namespace. Then run kubectl swimlet mark-pods, and check the network between the nodes."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunknowntakenback"
         - alert: SwimletBrakeOn
           expr: |-
             max by (cluster, brake) (swimlet_brake_engaged{brake=~"minority|share"}) == 1
@@ -32,7 +32,7 @@ spec:
           annotations:
             summary: "Circuit breaker {{ $labels.brake }} has tripped: swimlet marks only nodes whose heartbeats have also stopped"
             description: "An aggregator sees half of the nodes or fewer (minority), which is a large outage or a network partition, or a pool has reached the maxMarked of its NodeLivenessPolicy (share). While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 15 s, or has sent no heartbeat for two heartbeat periods."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
         - alert: SwimletManyNodesFell
           expr: |-
             max by (cluster) (max_over_time(swimlet_brake_engaged{brake="graded"}[5m])) == 1
@@ -41,7 +41,7 @@ spec:
           annotations:
             summary: "More than 10% of the nodes became unreachable within a minute"
             description: "A rack, a zone or the node network has failed. swimlet marks these nodes only after every other reachable zone confirms the failure. It also marks nodes whose kubelets do not answer a heartbeat request. If a kubelet cannot be asked, it waits for its heartbeats to stop."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanynodesfell"
         - alert: SwimletCoveredByNone
           expr: |-
             max by (cluster) (swimlet_brake_engaged{brake="covered-by-none"}) == 1
@@ -50,7 +50,7 @@ spec:
           annotations:
             summary: "More than half of the agents shut down within 5 minutes"
             description: "The DaemonSet was deleted or a rollout is failing. Failures of these nodes take longer to detect, because fewer peers probe them and kubelets without an agent pod cannot be asked for a heartbeat. Marking is not restricted, and Kubernetes' own detection is unaffected."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcoveredbynone"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletcoveredbynone"
         - alert: SwimletUnsafeLeases
           expr: |-
             max by (cluster) (
@@ -63,7 +63,7 @@ spec:
           annotations:
             summary: "Kubelets renew their Leases too slowly for the controller manager's grace period"
             description: "Kubernetes marks healthy nodes Ready=Unknown between heartbeats, so nodes flap and their pods drop out of Services. Raise node-monitor-grace-period on every controller manager, or restore the default Lease duration."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunsafeleases"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunsafeleases"
         - alert: SwimletWriterStalled
           expr: |-
             sum by (cluster) (
@@ -84,7 +84,7 @@ spec:
           annotations:
             summary: "swimlet detected failed nodes but is not marking them"
             description: "The leader decided to mark nodes Ready=Unknown, and no write has succeeded in the last 5 minutes. Check its permissions, admission webhooks and the API server."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwriterstalled"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletwriterstalled"
         - alert: SwimletPodsPending
           expr: |-
             max by (cluster) (swimlet_pods_pending_nodes) > 0
@@ -94,7 +94,7 @@ spec:
           annotations:
             summary: "{{ $value }} failed node(s) are Ready=Unknown, but their pods are still Ready"
             description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
         - alert: SwimletFenceStalled
           expr: |-
             max by (cluster) (
@@ -107,7 +107,7 @@ spec:
           annotations:
             summary: "{{ $value }} fence(s) cannot continue without an operator"
             description: "A failed node's StatefulSet pods and volumes may stay on it until you act. Usually its fence device does not answer, rejects the request or does not cut the power. Run `kubectl get nodefences -o wide`."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfencestalled"
         - alert: SwimletTwoLeaders
           expr: |-
             sum by (cluster) (swimlet_aggregator_leader) > 1
@@ -117,7 +117,7 @@ spec:
           annotations:
             summary: "{{ $value }} aggregators report that they are the leader"
             description: "Only one aggregator should hold the leader election Lease. Look for a second installation, a stuck process, or several clusters scraped without a cluster label."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimlettwoleaders"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimlettwoleaders"
         - alert: SwimletCertificateExpired
           expr: |-
             count by (cluster) (swimlet_certificate_expiry_timestamp_seconds - time() <= 0)
@@ -126,7 +126,7 @@ spec:
           annotations:
             summary: "The certificate of {{ $value }} swimlet pod(s) has expired"
             description: "Other swimlet pods reject new connections from these pods; existing connections keep working. Check their logs for why renewal fails, and avoid restarts until it works."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpired"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpired"
         - alert: SwimletPodNetworkUnhealthy
           expr: |-
             max by (cluster, kind, scope) (swimlet_pod_network_findings) > 0
@@ -136,7 +136,7 @@ spec:
           annotations:
             summary: "The pod network has {{ $value }} {{ $labels.kind }} finding(s) with scope {{ $labels.scope }}"
             description: "Traffic between pods fails although the hosts answer. The nodes stay Ready and their pods stay in their Services. Run `kubectl swimlet network` to see which nodes are affected."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletpodnetworkunhealthy"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodnetworkunhealthy"
         - alert: SwimletNoLeader
           expr: |-
             count by (cluster) (swimlet_build_info)
@@ -148,7 +148,7 @@ spec:
           annotations:
             summary: "No aggregator is the leader: swimlet cannot mark failed nodes"
             description: "Only Kubernetes detects node failures now. That takes 40 to 60 s by default, or longer if you raised node-monitor-grace-period."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnoleader"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnoleader"
         - alert: SwimletAggregatorsMissing
           expr: |-
             count by (cluster) (swimlet_aggregator_leader) < 2
@@ -158,7 +158,7 @@ spec:
           annotations:
             summary: "Only one aggregator is running: failover is not possible"
             description: "Prometheus sees one aggregator; the default is three. If it fails, only Kubernetes detects node failures."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletaggregatorsmissing"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletaggregatorsmissing"
         - alert: SwimletAbsent
           expr: |-
             absent(swimlet_build_info)
@@ -168,7 +168,7 @@ spec:
           annotations:
             summary: "Prometheus has no swimlet metrics"
             description: "swimlet is not running, or Prometheus is not scraping it. No other swimlet alert can fire."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletabsent"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletabsent"
         - alert: SwimletWritesFailing
           expr: |-
             sum by (cluster) (increase(swimlet_condition_writes_total{outcome="failed"}[10m])) > 3
@@ -177,7 +177,7 @@ spec:
           annotations:
             summary: "{{ printf \"%.0f\" $value }} attempts to mark a node Ready=Unknown failed in 10 minutes"
             description: "The API server rejected the requests or did not respond. swimlet re-evaluates each node and retries, so nodes may be marked late."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwritesfailing"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletwritesfailing"
         - alert: SwimletWritesWithheld
           expr: |-
             sum by (cluster) (
@@ -190,7 +190,7 @@ spec:
           annotations:
             summary: "swimlet is suppressing Ready=Unknown for {{ $value }} unresponsive node(s)"
             description: "A circuit breaker has tripped, or writes are paused. Pods on these nodes may still be in Services."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletwriteswithheld"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletwriteswithheld"
         - alert: SwimletNoFencerLeader
           expr: |-
             count by (cluster) (
@@ -206,7 +206,20 @@ spec:
           annotations:
             summary: "No fencer is the leader: swimlet cannot fence failed nodes"
             description: "Failed nodes keep their StatefulSet pods and volumes, and nodes that return keep the out-of-service taint."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnofencerleader"
+        - alert: SwimletRepairsBlocked
+          expr: |-
+            max by (cluster) (
+              swimlet_fence_repairs_blocked
+              and on (cluster, instance) swimlet_fencer_leader == 1
+            ) > 0
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $value }} unhealthy node(s) are not repaired, because others in their pool are unhealthy too"
+            description: "The fencer cuts no power, because the nodes may share a cause that a reboot does not fix. Check recent changes to the container runtime, the kubelet and the network plugin."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrepairsblocked"
         - alert: SwimletFenceOverdue
           expr: |-
             sum by (cluster) (
@@ -218,8 +231,8 @@ spec:
             severity: warning
           annotations:
             summary: "{{ $value }} fence(s) have not released their node's pods"
-            description: "A node has been unreachable for 30 minutes and still has its pods. The fencer may be unable to reach the leading aggregator, or a pause, a hold or observe mode may block it."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfenceoverdue"
+            description: "A node has been unreachable or unhealthy for 30 minutes and still has its pods. The fencer may be unable to reach the leading aggregator, or a pause, a hold or observe mode may block it."
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfenceoverdue"
         - alert: SwimletFenceActionsFailing
           expr: |-
             sum by (cluster, action) (increase(swimlet_fencer_actions_total{outcome="failed"}[10m])) > 0
@@ -229,7 +242,7 @@ spec:
           annotations:
             summary: "The fencer's action {{ $labels.action }} keeps failing"
             description: "A fence device or the API server rejects the fencer's requests. A fence cannot finish, or a node that has returned keeps the out-of-service taint."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfenceactionsfailing"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfenceactionsfailing"
         - alert: SwimletFenceDeviceFailing
           expr: |-
             max by (cluster) (
@@ -242,7 +255,7 @@ spec:
           annotations:
             summary: "{{ $value }} fence device(s) fail their health check"
             description: "The fencer cannot use these devices, so their nodes may not be fenced when they fail. Run `kubectl swimlet doctor`."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletfencedevicefailing"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfencedevicefailing"
         - alert: SwimletNodeFenced
           expr: |-
             sum by (cluster) (
@@ -255,7 +268,7 @@ spec:
           annotations:
             summary: "{{ $value }} fenced node(s) have not returned"
             description: "Their pods were released. Each node counts towards maxFenced until it returns or is deleted, so the next failure in its pool may not be fenced."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnodefenced"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodefenced"
         - alert: SwimletNodesUnreported
           expr: |-
             max by (cluster) (
@@ -268,7 +281,7 @@ spec:
           annotations:
             summary: "The Ready condition of {{ $value }} node(s) has not been updated for over 20 minutes"
             description: "By default a healthy kubelet updates it at least every 7.5 minutes, and a failed node is marked Ready=Unknown. Neither happened. The nodes may be down while their pods are still in Services."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletnodesunreported"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletnodesunreported"
         - alert: SwimletHeartbeatRequestsUnavailable
           expr: |-
             max by (cluster) (
@@ -285,7 +298,7 @@ spec:
           annotations:
             summary: "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat"
             description: "Heartbeat requests fail, are off, or are not possible on some nodes. Some failures of these nodes take minutes to detect, and a healthy node that loses its peers can be marked. Fix the requests, or restore the default Leases."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatrequestsunavailable"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatrequestsunavailable"
         - alert: SwimletMembersMissing
           expr: |-
             max by (cluster) (
@@ -302,7 +315,7 @@ spec:
           annotations:
             summary: "The mesh has {{ $value }} live members, more than 10% below the number of monitored nodes"
             description: "Many nodes are down or have lost their agent. Fewer agents can confirm a failure, and nodes without one are monitored only through their kubelet port and heartbeats."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmembersmissing"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmembersmissing"
         - alert: SwimletAgentMissing
           expr: |-
             sum by (cluster) (
@@ -315,7 +328,7 @@ spec:
           annotations:
             summary: "The swimlet agent is not responding on {{ $value }} live node(s)"
             description: "The kubelets respond but the agents do not. The agents may have crashed, be starved of CPU, or be blocked on UDP 10270. swimlet checks the kubelets directly, which is slower."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletagentmissing"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletagentmissing"
         - alert: SwimletAgentLeft
           expr: |-
             sum by (cluster) (
@@ -328,7 +341,7 @@ spec:
           annotations:
             summary: "The swimlet agent shut down and has not returned on {{ $value }} node(s)"
             description: "The agents left the mesh gracefully, for example after an eviction or in a stuck rollout. swimlet checks the kubelets directly, which is slower."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletagentleft"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletagentleft"
         - alert: SwimletMeshCutOff
           expr: |-
             sum by (cluster) (
@@ -341,7 +354,7 @@ spec:
           annotations:
             summary: "Peers cannot reach {{ $value }} node(s) that can still reach the API server"
             description: "The kubelets send heartbeats, so the nodes stay Ready and their pods stay in Services. Other nodes probably cannot reach those pods."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmeshcutoff"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmeshcutoff"
         - alert: SwimletUnverifiable
           expr: |-
             sum by (cluster) (
@@ -354,7 +367,7 @@ spec:
           annotations:
             summary: "swimlet cannot verify the failure of {{ $value }} unresponsive node(s)"
             description: "Too few peers had a working path to these nodes to confirm a failure. swimlet waits instead for their kubelets to stop answering through the API server, which is slower. Check these nodes, and the ports between the nodes."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletunverifiable"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunverifiable"
         - alert: SwimletKubeletsOutOfReach
           expr: |-
             max by (cluster) (
@@ -371,7 +384,7 @@ spec:
           annotations:
             summary: "The leader reaches only {{ $value }} kubelets, fewer than 90% of the live nodes"
             description: "Failures of the other nodes may be detected late. Allow TCP 10250 from the nodes that run a swimlet aggregator to all nodes."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletkubeletsoutofreach"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletkubeletsoutofreach"
         - alert: SwimletManyCutOffFromApi
           expr: |-
             max by (cluster) (
@@ -384,7 +397,7 @@ spec:
           annotations:
             summary: "More than 10% of the nodes lack proof of life at once"
             description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and does not mark the nodes for it. Nodes that answer neither their peers nor a heartbeat request are still marked."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
         - alert: SwimletViewsDiffer
           expr: |-
             max by (cluster) (swimlet_mesh_members{state="alive"})
@@ -396,7 +409,7 @@ spec:
           annotations:
             summary: "Mesh members disagree on the number of live members by {{ $value }}"
             description: "The mesh is partitioned, or some members are not receiving membership updates."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletviewsdiffer"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletviewsdiffer"
         - alert: SwimletMembersStarved
           expr: |-
             count by (cluster) (swimlet_mesh_local_health > 4)
@@ -406,7 +419,7 @@ spec:
           annotations:
             summary: "{{ $value }} swimlet pod(s) degraded by CPU starvation or packet loss"
             description: "They often get no answer from peers that others reach. swimlet ignores their failure reports, so fewer peers can confirm a node failure. Check their nodes for CPU throttling and packet loss."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletmembersstarved"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmembersstarved"
         - alert: SwimletCertificateExpiresSoon
           expr: |-
             count by (cluster) (
@@ -419,7 +432,7 @@ spec:
           annotations:
             summary: "The certificate of {{ $value }} swimlet pod(s) expires within 24 hours"
             description: "Renewal is overdue. Check these pods' logs for the cause. Renewed certificate files are loaded without a restart."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpiressoon"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpiressoon"
         - alert: SwimletApiErrors
           expr: |-
             sum by (cluster) (rate(swimlet_api_requests_total{code=~"429|500|502|503|504|none|other"}[5m]))
@@ -431,7 +444,7 @@ spec:
           annotations:
             summary: "{{ $value | humanizePercentage }} of swimlet's API server requests are failing"
             description: "Requests are throttled, time out or return server errors. swimlet needs a working API server to check heartbeats and mark nodes, so it marks nodes late or not at all."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletapierrors"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletapierrors"
         - alert: SwimletRestartLoop
           expr: |-
             count by (cluster) (changes(swimlet_start_time_seconds[30m]) >= 3)
@@ -440,7 +453,7 @@ spec:
           annotations:
             summary: "{{ $value }} swimlet pod(s) restarting repeatedly"
             description: "Each of these agents or aggregators restarted at least three times in 30 minutes."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletrestartloop"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrestartloop"
         - alert: SwimletQueueOverflow
           expr: |-
             sum by (cluster, queue) (increase(swimlet_queue_dropped_total[10m])) > 0
@@ -450,7 +463,7 @@ spec:
           annotations:
             summary: "The {{ $labels.queue }} queue keeps overflowing"
             description: "A bounded internal queue has been dropping items for 15 minutes. The process is overloaded or the API server is slow."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletqueueoverflow"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletqueueoverflow"
         - alert: SwimletVersionSkew
           expr: |-
             count by (cluster) (count by (cluster, version) (swimlet_build_info)) > 1
@@ -460,4 +473,4 @@ spec:
           annotations:
             summary: "{{ $value }} versions of swimlet have been running for over 6 hours"
             description: "A rollout is probably stuck. Adjacent releases are compatible, but finish the rollout or roll it back."
-            runbook_url: "https://github.com/swimlet/swimlet/blob/main/docs/operate/alerts.md#swimletversionskew"
+            runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletversionskew"

@@ -15,7 +15,10 @@ user names, because Helm stores the release there before it creates any object.
   {{- fail (printf "certificates is pod-certificates, which Kubernetes has from 1.35 on, and this is %s: use enrolment" .Capabilities.KubeVersion.Version) }}
 {{- end }}
 {{- $components := without (list .Values.size .Values.certificates) "medium" "enrolment" }}
-{{- if (.Values.fencer | default dict).enabled }}{{ $components = append $components "fencer" }}{{ end }}
+{{- if (.Values.fencer | default dict).enabled }}
+  {{- $components = append $components "fencer" }}
+  {{- if .Values.fencer.deleteNodes }}{{ $components = append $components "node-deletion" }}{{ end }}
+{{- end }}
 {{- if (.Values.podNetwork | default dict).enabled }}
   {{- if ne .Values.certificates "enrolment" }}
     {{- fail "podNetwork.enabled requires the built-in CA: set certificates to enrolment" }}

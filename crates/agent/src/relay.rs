@@ -6,6 +6,7 @@ use std::time::Duration;
 use swimlet_member::handle::Handle;
 use swimlet_netprobe::Ports;
 use swimlet_netprobe::relay::Relay;
+use swimlet_protocol::Role;
 use tracing::warn;
 
 const BIND_RETRY: Duration = Duration::from_secs(60);
@@ -17,10 +18,9 @@ const AGGREGATORS_MAX: usize = 8;
 pub(crate) async fn run(mesh: SocketAddr, ports: Ports, member: Handle) {
     let address = SocketAddr::new(mesh.ip(), ports.plain());
     let aggregators = || async {
-        let members = member.view().await.into_iter();
-        let alive = members.filter(|it| it.role == "aggregator" && it.state == "alive");
+        let alive = member.alive(Role::Aggregator).await.into_iter();
         let is_usable = |it: &SocketAddr| it.is_ipv4() == address.is_ipv4();
-        let hosts = alive.filter_map(|it| it.addresses.into_iter().find(is_usable));
+        let hosts = alive.filter_map(|it| it.addresses.iter().copied().find(is_usable));
         let addresses = hosts.map(|host| SocketAddr::new(host.ip(), ports.quic()));
         addresses.take(AGGREGATORS_MAX).collect()
     };

@@ -1,11 +1,9 @@
 //! An aggregator's settings.
 
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
 use axum::http::Uri;
-use jiff::SignedDuration;
 use swimlet_cluster::{HeartbeatRequests, Mode};
 use swimlet_protocol::NodeName;
 use swimlet_verdict::Profile;
@@ -13,7 +11,7 @@ use swimlet_verdict::Profile;
 use swimlet_member::certificate::CertificateFiles;
 use swimlet_member::config::MemberConfig;
 use swimlet_netprobe::Ports;
-use swimlet_process::settings::{Errors, Layers};
+use swimlet_process::settings::{Errors, Layers, NodeMarkDelay};
 
 /// An aggregator's settings, parsed.
 #[derive(Clone, Debug)]
@@ -129,24 +127,6 @@ impl AggregatorConfig {
     }
 }
 
-/// The value of `node-mark-delay`.
-struct NodeMarkDelay(Duration);
-
-impl FromStr for NodeMarkDelay {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        /// The limit of `nodeMarkDelaySeconds` in a policy too. With node Leases off, Kubernetes
-        /// takes twice as long.
-        const MAX: Duration = Duration::from_secs(300);
-        let text = if text == "0" { "0s" } else { text };
-        let signed = text.parse::<SignedDuration>().ok();
-        let delay = signed.and_then(|it| Duration::try_from(it).ok());
-        let delay = delay.filter(|it| *it <= MAX).map(Self);
-        delay.ok_or("expected a duration from 0s to 5m, such as 40s")
-    }
-}
-
 /// More controller managers than any control plane has.
 const CONTROLLERS_MAX: usize = 16;
 
@@ -182,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn an_aggregator_observes_unless_told_to_enforce() {
+    fn mode_defaults_to_observe_and_invalid_values_are_rejected() {
         let config = parse("state-dir: s").unwrap();
         assert_eq!(config.mode, Mode::Observe);
         assert_eq!(config.member.bind[0].port(), 10_271);
@@ -207,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_comes_from_files_or_from_the_ca_and_not_half() {
+    fn incomplete_or_mixed_certificate_settings_are_rejected() {
         let own = AggregatorCertificate::Authority {
             secret: "swimlet-ca".to_owned(),
             state_dir: "s".into(),

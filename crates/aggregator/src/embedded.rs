@@ -6,8 +6,8 @@ use swimlet_member::start::Tasks;
 use swimlet_protocol::Identity;
 use swimlet_verdict::Profile;
 
+use crate::auth::Authorizer;
 use crate::network::Networks;
-use crate::reviews::Reviews;
 use crate::{Aggregator, http};
 
 impl Aggregator {
@@ -22,6 +22,6 @@ impl Aggregator {
     ) -> Router {
         let networks = Networks::start(self, None, tasks).0;
         let sources = http::Sources::new(self, identity, Mode::Enforce, Profile::Default, networks);
-        http::router(sources, Reviews::new(client, namespace.to_owned()))
+        http::router(sources, Authorizer::new(client, namespace.to_owned()))
     }
 }

@@ -1,13 +1,13 @@
-//! The aggregators' side of enrolment (docs/adr/0022): they share a CA, and sign a certificate for
-//! each agent that presents its pod's token.
+//! Agent enrolment (docs/adr/0022). The aggregators share a CA, and sign a certificate for each
+//! agent that presents its pod's ServiceAccount token.
 
 pub(crate) mod authority;
 pub(crate) mod pod_network;
 pub(crate) mod registrar;
 mod rotation;
-mod spent;
 #[cfg(test)]
 mod tests;
+mod used_tokens;
 
 /// The audience of an agent's token.
 const AUDIENCE: &str = "swimlet-enrolment";

@@ -1,5 +1,5 @@
-//! Everything about one node, in words: who said what and when, which rule decided, and what would
-//! change it.
+//! Builds the response of `/v1/nodes/NAME`: a node's evidence, the rule that decided its verdict,
+//! and what would change it.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use super::units::ms;
 use super::view::standing;
 use swimlet_api::v1;
 
-/// What `judge` holds about `name` at `now`, and what it decided before.
+/// Returns the judge's current state for a node, and its earlier decisions.
 pub(super) fn report(
     judge: &Judge,
     history: &History,
@@ -25,58 +25,66 @@ pub(super) fn report(
     now: Moment,
 ) -> v1::NodeReport {
     let past = history.of(name).map(|entry| past(entry, now)).collect();
-    let Some(held) = judge.explain(name) else {
+    let Some(explanation) = judge.explain(name) else {
         return v1::NodeReport {
             past,
             ..v1::NodeReport::default()
         };
     };
     v1::NodeReport {
-        because: because(&held),
-        changed_by: changed_by(&held, judge.request_status(name)),
-        zone: held.seen.zone.to_string(),
-        ready: held.seen.ready.as_ref().map(|ready| v1::Ready {
+        because: because(&explanation),
+        changed_by: changed_by(&explanation, judge.request_status(name)),
+        zone: explanation.seen.zone.to_string(),
+        ready: explanation.seen.ready.as_ref().map(|ready| v1::Ready {
             status: status(ready.status).to_owned(),
             reason: ready.reason.clone(),
         }),
-        found: held.found.as_ref().map(found),
-        accusers: held.accusers.iter().map(|a| accuser(a, now)).collect(),
-        verifiers: held.words.iter().map(|word| verifier(word, now)).collect(),
-        heartbeat_ms_ago: held.heartbeat.map(|at| ms(now.since(at))),
-        own_word: held.own.map(|own| own_word(own, now)),
+        found: explanation.found.as_ref().map(found),
+        accusers: explanation
+            .accusers
+            .iter()
+            .map(|a| accuser(a, now))
+            .collect(),
+        verifiers: explanation
+            .words
+            .iter()
+            .map(|result| verifier(result, now))
+            .collect(),
+        heartbeat_ms_ago: explanation.heartbeat.map(|at| ms(now.since(at))),
+        own_word: explanation.own.map(|own| self_report(own, now)),
         proof: Some(proof_view::of_node(judge.proof_status(name))),
-        marks: marks(&held),
+        marks: flags(&explanation),
         past,
-        standing: Some(standing(judge, held.standing, now)),
+        standing: Some(standing(judge, explanation.standing, now)),
         ..v1::NodeReport::default()
     }
 }
 
-/// Why the verdict is what it is.
-fn because(held: &Explanation) -> String {
-    let standing = &held.standing;
-    if held.withheld.is_none() && standing.verdict == Verdict::Alive && standing.suspected {
+/// Explains the verdict in one sentence.
+fn because(explanation: &Explanation) -> String {
+    let standing = &explanation.standing;
+    if explanation.withheld.is_none() && standing.verdict == Verdict::Alive && standing.suspected {
         return "Peers reported a failure, which is not confirmed yet.".to_owned();
     }
-    let rule = held.withheld.unwrap_or(standing.rule);
+    let rule = explanation.withheld.unwrap_or(standing.rule);
     rule.sentence().to_owned()
 }
 
-/// What would change the verdict.
-fn changed_by(held: &Explanation, request: RequestStatus) -> Vec<String> {
-    let standing = &held.standing;
-    let is_written = standing.verdict.reason().is_some();
+/// Lists what would change the verdict.
+fn changed_by(explanation: &Explanation, request: RequestStatus) -> Vec<String> {
+    let standing = &explanation.standing;
+    let is_marked = standing.verdict.reason().is_some();
     let change = match standing.verdict {
-        _ if held.seen.ready.is_none() => Some(
+        _ if explanation.seen.ready.is_none() => Some(
             "Its kubelet has never reported a status, so Kubernetes' startup grace period applies.",
         ),
-        Verdict::Withheld => way_out(held.withheld.unwrap_or(standing.rule)),
+        Verdict::Withheld => condition_to_resume(explanation.withheld.unwrap_or(standing.rule)),
         Verdict::Alive if standing.suspected => {
             Some("Any response from its agent clears the suspicion.")
         }
-        // In observe mode, or not yet written.
-        _ if is_written
-            && held
+        // The Node is not marked: in observe mode, or while the write is pending.
+        _ if is_marked
+            && explanation
                 .seen
                 .ready
                 .as_ref()
@@ -84,26 +92,29 @@ fn changed_by(held: &Explanation, request: RequestStatus) -> Vec<String> {
         {
             Some("Its agent responds to a peer again.")
         }
-        verdict => Some(change_of(verdict)),
+        verdict => Some(condition_to_change(verdict)),
     };
-    let name = held.seen.node.name.as_str();
-    let change = change.map(|text| fill(text, request).replace("NODE", name));
+    let name = explanation.seen.node.name.as_str();
+    let change = change.map(|text| fill_silence(text, request).replace("NODE", name));
     let mut changes: Vec<String> = change.into_iter().collect();
-    if is_written || held.seen.ready.is_none() {
+    if is_marked || explanation.seen.ready.is_none() {
         return changes;
     }
     if standing.suspected
-        && let Some(found) = &held.found
+        && let Some(found) = &explanation.found
         && found.verdict.reason().is_some()
         && !found.ripe
     {
         changes.push(format!(
             "The verdict becomes {} after {}.",
             found.verdict,
-            fill(&missing(found, held.persistence).join(", "), request)
+            fill_silence(
+                &missing_evidence(found, explanation.persistence).join(", "),
+                request
+            )
         ));
     }
-    if !held.may_write {
+    if !explanation.may_write {
         changes.push(
             "This aggregator cannot mark nodes right now: it is not the leader, has only just \
              become the leader, or its Node cache is stale."
@@ -114,14 +125,14 @@ fn changed_by(held: &Explanation, request: RequestStatus) -> Vec<String> {
 }
 
 /// Replaces each `SILENCE` placeholder with what shows that this node's kubelet has stopped.
-fn fill(text: &str, request: RequestStatus) -> String {
+fn fill_silence(text: &str, request: RequestStatus) -> String {
     let intervals = "two heartbeat intervals without a heartbeat";
-    let cannot_ask = matches!(
+    let cannot_request = matches!(
         request,
         RequestStatus::NoPod | RequestStatus::Unsupported | RequestStatus::Failed { .. }
     );
     let silence = |time: &str| {
-        if cannot_ask {
+        if cannot_request {
             intervals.to_owned()
         } else {
             format!(
@@ -135,8 +146,8 @@ fn fill(text: &str, request: RequestStatus) -> String {
         .replace("SILENCE", &silence("at least 4 s"))
 }
 
-/// What ends a verdict, whatever it rests on.
-const fn change_of(verdict: Verdict) -> &'static str {
+/// Describes what ends a verdict, whichever rule produced it.
+const fn condition_to_change(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Unreachable
         | Verdict::KubeletDown
@@ -162,8 +173,8 @@ const fn change_of(verdict: Verdict) -> &'static str {
     }
 }
 
-/// What a verdict still waits for.
-fn missing(found: &Found, persistence: Duration) -> Vec<String> {
+/// Lists the evidence that a verdict still needs.
+fn missing_evidence(found: &Found, persistence: Duration) -> Vec<String> {
     let evidence = &found.evidence;
     let mut missing = Vec::new();
     if evidence.rounds < ROUNDS_MIN {
@@ -175,15 +186,15 @@ fn missing(found: &Found, persistence: Duration) -> Vec<String> {
             evidence.witnesses.len()
         ));
     }
-    let wanted = match evidence.port {
+    let threshold = match evidence.port {
         Port::Refuses | Port::AcceptsOnly => IN_TREE_GRACE,
         _ if evidence.agent == Agent::Answers => IN_TREE_GRACE,
         _ => persistence,
     };
-    if evidence.stood < wanted {
+    if evidence.stood < threshold {
         missing.push(format!(
             "{} s of continuous failure ({} s so far)",
-            wanted.as_secs(),
+            threshold.as_secs(),
             evidence.stood.as_secs()
         ));
     }
@@ -197,8 +208,8 @@ fn missing(found: &Found, persistence: Duration) -> Vec<String> {
     missing
 }
 
-/// What lets the write go on; `NODE` stands for the node's name.
-const fn way_out(rule: Rule) -> Option<&'static str> {
+/// Describes what ends the suppression of a mark. `NODE` is a placeholder for the node's name.
+const fn condition_to_resume(rule: Rule) -> Option<&'static str> {
     Some(match rule {
         Rule::BrakeMinority => {
             "The circuit breaker resets. A node that runs an agent is exempt after BREAKER_SILENCE."
@@ -285,36 +296,36 @@ const fn port(port: Port) -> &'static str {
 
 fn accuser(accusation: &Accusation, now: Moment) -> v1::Accuser {
     v1::Accuser {
-        who: who(&accusation.who),
+        who: witness_name(&accusation.who),
         zone: accusation.who.zone.to_string(),
         since_ms: ms(now.since(accusation.since)),
         unasked: accusation.unasked,
     }
 }
 
-fn verifier(word: &Word, now: Moment) -> v1::Verifier {
-    let found = if word.sick {
+fn verifier(result: &Word, now: Moment) -> v1::Verifier {
+    let found = if result.sick {
         "ignored: this verifier is degraded".to_owned()
-    } else if !word.has_path {
+    } else if !result.has_path {
         "ignored: this verifier has not reached the node before".to_owned()
     } else {
-        let agent = if word.agent_silent {
+        let agent = if result.agent_silent {
             "no response from the agent"
         } else {
             "agent not reached before"
         };
-        let port = word.port.map_or("not reached before", port);
+        let port = result.port.map_or("not reached before", port);
         format!("{agent}; kubelet port: {port}")
     };
     v1::Verifier {
-        who: who(&word.who),
-        zone: word.who.zone.to_string(),
-        ago_ms: ms(now.since(word.asked)),
+        who: witness_name(&result.who),
+        zone: result.who.zone.to_string(),
+        ago_ms: ms(now.since(result.asked)),
         found,
     }
 }
 
-fn own_word(own: OwnWord, now: Moment) -> v1::OwnWord {
+fn self_report(own: OwnWord, now: Moment) -> v1::OwnWord {
     let since = |at: Option<Moment>| at.map(|at| ms(now.since(at)));
     v1::OwnWord {
         ago_ms: ms(now.since(own.at)),
@@ -323,8 +334,8 @@ fn own_word(own: OwnWord, now: Moment) -> v1::OwnWord {
     }
 }
 
-fn marks(held: &Explanation) -> Vec<String> {
-    let seen = &held.seen;
+fn flags(explanation: &Explanation) -> Vec<String> {
+    let seen = &explanation.seen;
     let flags = [
         (seen.hold, "swimlet.dev/hold"),
         (seen.deleting, "being removed"),
@@ -347,11 +358,13 @@ fn past(entry: &Entry, now: Moment) -> v1::Past {
         verdict: entry.verdict.to_string(),
         rule: entry.rule.to_string(),
         summary: entry.summary.clone(),
-        outcome: entry.outcome.map(|outcome| became(outcome).to_owned()),
+        outcome: entry
+            .outcome
+            .map(|outcome| describe_outcome(outcome).to_owned()),
     }
 }
 
-/// A Ready condition's status, as Kubernetes writes it.
+/// Returns the status as the Kubernetes API spells it.
 pub(super) const fn status(status: ReadyStatus) -> &'static str {
     match status {
         ReadyStatus::True => "True",
@@ -360,8 +373,7 @@ pub(super) const fn status(status: ReadyStatus) -> &'static str {
     }
 }
 
-/// What became of a decision to write.
-pub(super) const fn became(outcome: WriteOutcome) -> &'static str {
+pub(super) const fn describe_outcome(outcome: WriteOutcome) -> &'static str {
     match outcome {
         WriteOutcome::Written => "written",
         WriteOutcome::WouldWrite => "observe mode: not written",
@@ -374,7 +386,7 @@ pub(super) const fn became(outcome: WriteOutcome) -> &'static str {
     }
 }
 
-fn who(witness: &Witness) -> String {
+fn witness_name(witness: &Witness) -> String {
     match (&witness.host, witness.aggregator) {
         (Some(host), false) => host.to_string(),
         (Some(host), true) => format!("aggregator on {host}"),
@@ -387,12 +399,13 @@ fn who(witness: &Witness) -> String {
 mod tests {
     use super::*;
 
-    /// Guards operators against waiting for a request that swimlet cannot make.
+    /// An operator must not wait for a request that swimlet cannot send.
     #[test]
-    fn the_way_out_of_a_breaker_names_a_request_only_if_the_kubelet_can_be_asked() {
-        let text = |request| fill(way_out(Rule::BrakeMinority).unwrap(), request);
-        let asked = text(RequestStatus::NotRequested);
-        assert!(asked.contains("15 s without an answer"), "{asked}");
+    fn breaker_advice_mentions_heartbeat_requests_only_where_they_work() {
+        let text =
+            |request| fill_silence(condition_to_resume(Rule::BrakeMinority).unwrap(), request);
+        let supported = text(RequestStatus::NotRequested);
+        assert!(supported.contains("15 s without an answer"), "{supported}");
         let old = text(RequestStatus::Unsupported);
         assert!(old.contains("after two heartbeat intervals"), "{old}");
         assert!(

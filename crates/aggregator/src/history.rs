@@ -1,4 +1,4 @@
-//! What was decided about nodes: kept for `explain`, within bounds.
+//! A bounded history of decisions, for `explain` and the status page.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -6,18 +6,19 @@ use std::time::Duration;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_verdict::{Decision, NodeRef, Rule, Verdict, WriteOutcome};
 
-/// Decisions kept of one node: five episodes, each with its withdrawal or its end.
-const OF_ONE_MAX: usize = 16;
-/// Decisions kept in all: a third of 5,000 nodes dies and comes back twice. Some 500 bytes each.
-const IN_ALL_MAX: usize = 8_192;
-/// Episodes that are told at once: more than a person reads through.
+/// Enough for five failures of one node, each with its suppression or recovery.
+const PER_NODE_MAX: usize = 16;
+/// Enough for a third of 5,000 nodes to fail and recover twice. An entry takes about 500 bytes.
+const TOTAL_MAX: usize = 8_192;
+/// The maximum number of episodes on the status page.
 const EPISODES_MAX: usize = 40;
-/// Nodes that meet the same fate within this time are told of together, as the graded brake does.
-const TOGETHER_WITHIN: Duration = Duration::from_secs(60);
-/// Nodes of an episode that are named.
-const NAMED_MAX: usize = 8;
+/// Equal decisions within this time form one episode. The zone-confirmation breaker has the same
+/// window.
+const GROUPING_WINDOW: Duration = Duration::from_secs(60);
+/// The maximum number of node names shown for an episode.
+const NAMES_MAX: usize = 8;
 
-/// One decision, and what became of it.
+/// One decision, and the outcome of its write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub(super) at: Moment,
@@ -28,7 +29,7 @@ pub(super) struct Entry {
     pub(super) outcome: Option<WriteOutcome>,
 }
 
-/// The same decision about one node or several within a minute.
+/// A group of equal decisions about one or more nodes within a minute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Episode {
     pub(super) verdict: Verdict,
@@ -36,29 +37,29 @@ pub(super) struct Episode {
     pub(super) outcome: Option<WriteOutcome>,
     pub(super) first: Moment,
     pub(super) last: Moment,
-    /// Which nodes, and for how many of them something newer was decided since.
+    /// The nodes; `ended` of them have a newer decision.
     pub(super) nodes: BTreeSet<NodeName>,
     pub(super) ended: usize,
-    /// The last of these ends.
+    /// The time of the latest of those newer decisions.
     pub(super) ended_at: Option<Moment>,
-    /// The latest nodes of it.
+    /// The names of the most recent nodes.
     pub(super) names: Vec<NodeName>,
 }
 
-/// The latest decisions of this aggregator. When there is no room, the oldest goes.
+/// This aggregator's latest decisions. At a limit, the oldest entry is evicted.
 #[derive(Debug, Default)]
 pub(super) struct History {
     by_node: BTreeMap<NodeName, VecDeque<(u64, Entry)>>,
-    /// Every kept entry by its number, so that the oldest of all is found.
+    /// The node of each entry by sequence number, to find the oldest.
     order: BTreeMap<u64, NodeName>,
     next: u64,
-    /// How often anything changed.
+    /// A revision that grows with every change.
     changes: u64,
 }
 
 impl History {
-    /// Takes a decision. That a node lives is kept only where it ends something.
-    pub(super) fn decided(&mut self, now: Moment, decision: &Decision) {
+    /// Records a decision. `Alive` is recorded only after another verdict.
+    pub(super) fn record_decision(&mut self, now: Moment, decision: &Decision) {
         let name = &decision.node.name;
         let before = self
             .by_node
@@ -81,18 +82,18 @@ impl History {
         self.order.insert(self.next, name.clone());
         self.next += 1;
         self.changes += 1;
-        if entries.len() > OF_ONE_MAX
+        if entries.len() > PER_NODE_MAX
             && let Some((number, _)) = entries.pop_front()
         {
             self.order.remove(&number);
         }
-        if self.order.len() > IN_ALL_MAX {
+        if self.order.len() > TOTAL_MAX {
             self.drop_oldest();
         }
     }
 
-    /// Takes what became of a decision; says when it was made, if it is still known.
-    pub(super) fn written(
+    /// Records the outcome of a write. Returns the time of its decision, unless that was evicted.
+    pub(super) fn record_outcome(
         &mut self,
         node: &NodeRef,
         episode: u64,
@@ -108,27 +109,26 @@ impl History {
         Some(decision.at)
     }
 
-    /// How often it has changed so far.
     pub(super) const fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// The latest episodes, the latest first. One that is left of a node's 16 entries may lack
-    /// its beginning, never its end.
+    /// Returns the latest episodes, newest first. After an eviction an episode may lack its start,
+    /// but never its end.
     pub(super) fn episodes(&self) -> Vec<Episode> {
         let mut episodes: Vec<Episode> = Vec::new();
-        // What was decided next about a node ends what was decided before.
+        // A node's next decision ends its previous one.
         let mut next: BTreeMap<&NodeName, Moment> = BTreeMap::new();
         for (number, name) in self.order.iter().rev() {
             let entries = self.by_node.get(name).into_iter().flatten();
-            let Some((_, entry)) = entries.rev().find(|(kept, _)| kept == number) else {
+            let Some((_, entry)) = entries.rev().find(|(stored, _)| stored == number) else {
                 continue;
             };
             let ended_at = next.insert(name, entry.at);
             if entry.verdict == Verdict::Alive {
                 continue;
             }
-            if let Some(episode) = episodes.iter_mut().find(|episode| episode.takes(entry)) {
+            if let Some(episode) = episodes.iter_mut().find(|episode| episode.matches(entry)) {
                 episode.add(name, entry, ended_at);
             } else if episodes.len() < EPISODES_MAX {
                 episodes.push(Episode::new(name, entry, ended_at));
@@ -139,7 +139,7 @@ impl History {
         episodes
     }
 
-    /// What was decided about a node, oldest first.
+    /// Returns a node's decisions, oldest first.
     pub(super) fn of(&self, name: &NodeName) -> impl Iterator<Item = &Entry> {
         let entries = self.by_node.get(name).into_iter().flatten();
         entries.map(|(_, entry)| entry)
@@ -150,7 +150,7 @@ impl History {
             return;
         };
         if let Some(entries) = self.by_node.get_mut(&name) {
-            entries.retain(|(kept, _)| *kept != number);
+            entries.retain(|(stored, _)| *stored != number);
             if entries.is_empty() {
                 self.by_node.remove(&name);
             }
@@ -175,21 +175,21 @@ impl Episode {
         episode
     }
 
-    /// Whether an entry, which is older than all that are in it, belongs to it.
-    fn takes(&self, entry: &Entry) -> bool {
+    /// Whether `entry`, which is older than all entries in this episode, belongs to it.
+    fn matches(&self, entry: &Entry) -> bool {
         (self.verdict, self.rule, self.outcome) == (entry.verdict, entry.rule, entry.outcome)
-            && self.last.since(entry.at) <= TOGETHER_WITHIN
+            && self.last.since(entry.at) <= GROUPING_WINDOW
     }
 
     fn add(&mut self, name: &NodeName, entry: &Entry, ended_at: Option<Moment>) {
         self.first = entry.at;
-        // What is decided anew because it could not be written is one fate still.
+        // A decision that is repeated after a failed write counts once.
         if !self.nodes.insert(name.clone()) {
             return;
         }
         self.ended += usize::from(ended_at.is_some());
         self.ended_at = self.ended_at.max(ended_at);
-        if self.names.len() < NAMED_MAX {
+        if self.names.len() < NAMES_MAX {
             self.names.push(name.clone());
         }
     }
@@ -238,17 +238,20 @@ mod tests {
     }
 
     #[test]
-    fn an_episode_is_kept_with_its_outcome_and_its_end() {
+    fn a_failure_is_recorded_with_its_write_outcome_and_its_recovery() {
         let mut history = History::default();
         let now = Moment::ORIGIN;
-        history.decided(now, &decision("a", 0, Verdict::Alive));
-        assert!(verdicts(&history, "a").is_empty(), "it ends nothing");
-        let death = decision("a", 7, Verdict::Unreachable);
-        history.decided(now, &death);
-        history.written(&death.node, 6, WriteOutcome::Failed);
-        history.written(&death.node, 7, WriteOutcome::Written);
-        history.decided(now, &decision("a", 7, Verdict::Alive));
-        history.decided(now, &decision("a", 7, Verdict::Alive));
+        history.record_decision(now, &decision("a", 0, Verdict::Alive));
+        assert!(
+            verdicts(&history, "a").is_empty(),
+            "Alive without an earlier failure"
+        );
+        let failure = decision("a", 7, Verdict::Unreachable);
+        history.record_decision(now, &failure);
+        history.record_outcome(&failure.node, 6, WriteOutcome::Failed);
+        history.record_outcome(&failure.node, 7, WriteOutcome::Written);
+        history.record_decision(now, &decision("a", 7, Verdict::Alive));
+        history.record_decision(now, &decision("a", 7, Verdict::Alive));
         assert_eq!(
             verdicts(&history, "a"),
             [Verdict::Unreachable, Verdict::Alive]
@@ -258,17 +261,17 @@ mod tests {
         assert_eq!(outcomes, [Some(WriteOutcome::Written), None]);
     }
 
-    /// Guards whoever is woken by the loss of a zone: hundreds of deaths are one line, one that came
-    /// earlier is another, and both say how many are over.
+    /// A zone failure is one line on the status page, and an earlier failure is another. Each
+    /// counts its nodes that have a newer decision.
     #[test]
-    fn what_falls_within_a_minute_is_one_episode() {
+    fn equal_decisions_within_a_minute_form_one_episode() {
         let mut history = History::default();
         let at = |s| Moment::ORIGIN + Duration::from_secs(s);
         let mut decide = |s, node: &str, verdict| {
             let decision = decision(node, s, verdict);
-            history.decided(at(s), &decision);
+            history.record_decision(at(s), &decision);
             if verdict == Verdict::Unreachable {
-                history.written(&decision.node, s, WriteOutcome::Written);
+                history.record_outcome(&decision.node, s, WriteOutcome::Written);
             }
         };
         decide(10, "early", Verdict::Unreachable);
@@ -281,12 +284,12 @@ mod tests {
             decide(second, "stubborn", Verdict::Unreachable);
         }
         let episodes = history.episodes();
-        let told: Vec<_> = episodes
+        let groups: Vec<_> = episodes
             .iter()
             .map(|e| (e.verdict, e.nodes.len(), e.ended, e.ended_at))
             .collect();
         assert_eq!(
-            told,
+            groups,
             [
                 (Verdict::Unreachable, 1, 0, None),
                 (Verdict::AgentMissing, 1, 0, None),
@@ -295,28 +298,27 @@ mod tests {
             ]
         );
         assert_eq!((episodes[2].first, episodes[2].last), (at(100), at(149)));
-        assert_eq!(episodes[2].names.len(), NAMED_MAX);
+        assert_eq!(episodes[2].names.len(), NAMES_MAX);
         assert_eq!(episodes[2].outcome, Some(WriteOutcome::Written));
     }
 
-    /// Guards the aggregator's memory: neither a node that flaps for ever nor a cluster that
-    /// dies again and again makes it grow.
+    /// Neither a flapping node nor repeated mass failures may grow the history without bound.
     #[test]
-    fn the_oldest_goes_when_there_is_no_room() {
+    fn the_oldest_entry_is_evicted_at_either_limit() {
         let mut history = History::default();
         let now = Moment::ORIGIN;
         for episode in 0..100 {
-            history.decided(now, &decision("flaps", episode, Verdict::Unreachable));
+            history.record_decision(now, &decision("flaps", episode, Verdict::Unreachable));
         }
-        assert_eq!(verdicts(&history, "flaps").len(), OF_ONE_MAX);
-        assert_eq!(history.order.len(), OF_ONE_MAX);
-        for index in 0..IN_ALL_MAX {
+        assert_eq!(verdicts(&history, "flaps").len(), PER_NODE_MAX);
+        assert_eq!(history.order.len(), PER_NODE_MAX);
+        for index in 0..TOTAL_MAX {
             let node = format!("n{index}");
-            history.decided(now, &decision(&node, 1, Verdict::Unreachable));
+            history.record_decision(now, &decision(&node, 1, Verdict::Unreachable));
         }
-        assert_eq!(history.order.len(), IN_ALL_MAX);
+        assert_eq!(history.order.len(), TOTAL_MAX);
         assert!(verdicts(&history, "flaps").is_empty(), "the oldest of all");
         assert_eq!(verdicts(&history, "n0").len(), 1);
-        assert_eq!(history.by_node.len(), IN_ALL_MAX);
+        assert_eq!(history.by_node.len(), TOTAL_MAX);
     }
 }

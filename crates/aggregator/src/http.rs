@@ -1,7 +1,7 @@
-//! `/v1` of an aggregator, for whoever may `get aggregators.swimlet.dev`.
+//! The `/v1` API. A caller needs the permission `get` on `aggregators.swimlet.dev`.
 //!
-//! No address is trusted, loopback included: an aggregator is on its host's network, and so is
-//! every other pod that asks for it (docs/adr/0019).
+//! No source address is trusted, not even loopback: an aggregator shares the host network with
+//! every other `hostNetwork` pod (docs/adr/0019).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -27,18 +27,18 @@ use swimlet_transport::Transport;
 use swimlet_verdict::{ApiHealth, Profile, WatchHealth};
 use tokio::sync::{mpsc, watch};
 
-use super::live::{Board, NoAnswer};
+use super::auth::{Authorizer, Refusal};
+use super::live::{LiveCache, LiveError};
 use super::network::Networks;
-use super::query::{self, Question};
+use super::query::{self, JudgeQuery};
 use super::request_view;
-use super::reviews::{Refusal, Reviews};
-use super::units::NAMED_MAX;
+use super::units::NAMES_MAX;
 use super::{Aggregator, view};
 use swimlet_api::v1;
 use swimlet_api::v1::live::Head;
 use swimlet_member::handle::Handle;
 
-/// What the routes need.
+/// The state that the handlers share.
 #[derive(Clone)]
 pub(crate) struct Sources {
     pub(crate) identity: Identity,
@@ -47,13 +47,12 @@ pub(crate) struct Sources {
     pub(crate) member: Handle,
     pub(crate) transport: Transport,
     pub(crate) edge: EdgeHandle,
-    pub(crate) questions: mpsc::Sender<Question>,
-    /// How far the replacement of the mesh's CA is.
+    pub(crate) queries: mpsc::Sender<JudgeQuery>,
+    /// The stage of a CA rotation in progress.
     pub(crate) ca_rotation: watch::Receiver<Option<String>>,
-    /// Every setting with its value and where it came from.
+    /// Every setting with its value and its source.
     pub(crate) settings: Value,
-    /// What the status pages look at.
-    pub(crate) board: Arc<Board>,
+    pub(crate) live_cache: Arc<LiveCache>,
     pub(crate) networks: Networks,
 }
 
@@ -73,24 +72,24 @@ impl Sources {
             member: aggregator.member.clone(),
             transport: aggregator.transport.clone(),
             edge: aggregator.edge.clone(),
-            questions: aggregator.questions.clone(),
+            queries: aggregator.queries.clone(),
             ca_rotation: watch::Sender::new(None).subscribe(),
             settings: Value::Object(serde_json::Map::new()),
-            board: Arc::new(Board::new(aggregator.member.clock())),
+            live_cache: Arc::new(LiveCache::new(aggregator.member.clock())),
             networks,
         }
     }
 }
 
-/// What the query of `/v1/live` may say.
+/// The query string of `/v1/live`.
 #[derive(Deserialize)]
-struct After {
-    /// The revision that the page has.
+struct LiveParams {
+    /// The revision that the client already has.
     after: Option<String>,
 }
 
 /// `/v1/status`, `/v1/verdicts`, `/v1/live`, `/v1/network` and `/v1/nodes/NAME`.
-pub(super) fn router(sources: Sources, reviews: Reviews) -> Router {
+pub(super) fn router(sources: Sources, auth: Authorizer) -> Router {
     let routes = Router::new()
         .route("/v1/status", get(status))
         .route("/v1/nodes/{name}", get(node))
@@ -98,36 +97,36 @@ pub(super) fn router(sources: Sources, reviews: Reviews) -> Router {
         .route("/v1/live", get(live))
         .route("/v1/network", get(network))
         .with_state(sources);
-    guarded(routes, reviews)
+    with_auth(routes, auth)
 }
 
 /// A fuzzing hook: `/v1/nodes/NAME` with its authentication, answering only with the name.
 #[cfg(feature = "test-hooks")]
 pub fn authentication_only(client: kube::Client) -> Router {
-    let named = async |Named(name): Named| name.to_string();
+    let named = async |NodeParam(name): NodeParam| name.to_string();
     let routes = Router::new().route("/v1/nodes/{name}", get(named));
-    guarded(routes, Reviews::new(client, "swimlet-system".to_owned()))
+    with_auth(routes, Authorizer::new(client, "swimlet-system".to_owned()))
 }
 
-fn guarded(routes: Router, reviews: Reviews) -> Router {
-    routes.layer(middleware::from_fn_with_state(Arc::new(reviews), admit))
+fn with_auth(routes: Router, auth: Authorizer) -> Router {
+    routes.layer(middleware::from_fn_with_state(Arc::new(auth), authorize))
 }
 
-/// Lets those through who may read, and signs every answer.
-async fn admit(State(reviews): State<Arc<Reviews>>, request: Request, next: Next) -> Response {
+/// Rejects unauthorized requests, and adds the version header to every response.
+async fn authorize(State(auth): State<Arc<Authorizer>>, request: Request, next: Next) -> Response {
     let token = request.headers().get(v1::TOKEN_HEADER);
     let token = token.and_then(|value| value.to_str().ok());
-    let admitted = reviews.check(token).await;
-    let outcome = admitted.as_ref().err().map_or("granted", Refusal::as_str);
+    let authorized = auth.check(token).await;
+    let outcome = authorized.as_ref().err().map_or("granted", Refusal::as_str);
     metrics::counter!(catalogue::V1_REQUESTS, "outcome" => outcome).increment(1);
-    let mut response = match admitted {
+    let mut response = match authorized {
         Ok(()) => next.run(request).await,
         Err(refusal) => {
             let code = match refusal {
-                Refusal::NoToken | Refusal::Unknown(_) => StatusCode::UNAUTHORIZED,
+                Refusal::NoToken | Refusal::Unauthenticated(_) => StatusCode::UNAUTHORIZED,
                 Refusal::Forbidden { .. } => StatusCode::FORBIDDEN,
                 Refusal::Busy => StatusCode::TOO_MANY_REQUESTS,
-                Refusal::Unreviewed(_) => StatusCode::SERVICE_UNAVAILABLE,
+                Refusal::ReviewFailed(_) => StatusCode::SERVICE_UNAVAILABLE,
             };
             (code, format!("{refusal}\n")).into_response()
         }
@@ -138,11 +137,11 @@ async fn admit(State(reviews): State<Arc<Reviews>>, request: Request, next: Next
 }
 
 async fn status(State(sources): State<Sources>) -> Response {
-    let (picture, members) = tokio::join!(
-        query::ask(&sources.questions, Question::Picture),
+    let (summary, members) = tokio::join!(
+        query::send(&sources.queries, JudgeQuery::Summary),
         sources.member.view()
     );
-    let Some(picture) = picture else {
+    let Some(summary) = summary else {
         return stopped();
     };
     let paths = sources.member.paths().await;
@@ -165,18 +164,18 @@ async fn status(State(sources): State<Sources>) -> Response {
         policies: pools.iter().map(policy).collect(),
         paused: head.paused,
         edge: head.edge,
-        mesh: mesh(&members, &picture, &paths, &sources.transport),
+        mesh: mesh(&members, &summary, &paths, &sources.transport),
         writes: head.writes,
-        nodes: picture.nodes,
-        zones: picture.zones,
-        brakes: picture.brakes,
-        shared_cause: picture.shared_cause,
-        proof: Some(picture.proof),
-        silences: picture.silences,
+        nodes: summary.nodes,
+        zones: summary.zones,
+        brakes: summary.brakes,
+        shared_cause: summary.shared_cause,
+        proof: Some(summary.proof),
+        silences: summary.silences,
         regime: regime(&sources.edge.regime().borrow()),
         heartbeat_requests: Some(v1::HeartbeatRequests {
             enabled: request_view::are_enabled(mode, &sources.settings),
-            ..picture.requests
+            ..summary.requests
         }),
         certificate_expires: expires.unwrap_or_default().as_secs(),
         certificate_lifetime_s: certificate.lifetime().as_secs(),
@@ -221,7 +220,7 @@ fn regime(report: &RegimeReport) -> v1::RegimeStatus {
 
 fn mesh(
     members: &[v1::Member],
-    picture: &view::Picture,
+    summary: &view::Summary,
     paths: &BTreeSet<SocketAddr>,
     transport: &Transport,
 ) -> v1::Mesh {
@@ -232,29 +231,29 @@ fn mesh(
         }
         states
     };
-    let is_here = |member: &&v1::Member| matches!(member.state.as_str(), "alive" | "suspect");
+    let is_present = |member: &&v1::Member| matches!(member.state.as_str(), "alive" | "suspect");
     let without_node = members
         .iter()
-        .filter(is_here)
-        .filter(|member| member.role == "agent" && !picture.names.contains(&member.name));
+        .filter(is_present)
+        .filter(|member| member.role == "agent" && !summary.names.contains(&member.name));
     v1::Mesh {
         agents: count("agent"),
         aggregators: count("aggregator"),
         without_node: without_node
-            .take(NAMED_MAX)
+            .take(NAMES_MAX)
             .map(|member| member.name.clone())
             .collect(),
         paths: paths.len() as u64,
-        ports: picture.kubelets.iter().map(|it| it.1.len() as u64).sum(),
-        kubelets: Some(view::kubelets(picture, paths)),
+        ports: summary.kubelets.iter().map(|it| it.1.len() as u64).sum(),
+        kubelets: Some(view::kubelets(summary, paths)),
         receive_buffer_bytes: Some(transport.receive_buffer() as u64),
     }
 }
 
-/// The node that a path names.
-struct Named(NodeName);
+/// Extracts and validates the node name in the path.
+struct NodeParam(NodeName);
 
-impl<S: Send + Sync> FromRequestParts<S> for Named {
+impl<S: Send + Sync> FromRequestParts<S> for NodeParam {
     type Rejection = Response;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Response> {
@@ -266,13 +265,13 @@ impl<S: Send + Sync> FromRequestParts<S> for Named {
     }
 }
 
-async fn node(State(sources): State<Sources>, Named(name): Named) -> Response {
+async fn node(State(sources): State<Sources>, NodeParam(name): NodeParam) -> Response {
     let members = sources.member.view().await;
     let is_agent = |member: &v1::Member| member.role == "agent" && member.name == name.as_str();
     let member = members.into_iter().find(is_agent);
     let mode = sources.edge.mode(&name);
-    let question = |reply| Question::Node(name, reply);
-    let Some(mut report) = query::ask(&sources.questions, question).await else {
+    let query = |reply| JudgeQuery::Node(name, reply);
+    let Some(mut report) = query::send(&sources.queries, query).await else {
         return stopped();
     };
     report.member = member;
@@ -286,7 +285,7 @@ async fn node(State(sources): State<Sources>, Named(name): Named) -> Response {
 }
 
 async fn verdicts(State(sources): State<Sources>) -> Response {
-    answer(query::ask(&sources.questions, Question::Verdicts).await)
+    json_or_stopped(query::send(&sources.queries, JudgeQuery::Verdicts).await)
 }
 
 async fn network(State(sources): State<Sources>) -> Response {
@@ -295,21 +294,24 @@ async fn network(State(sources): State<Sources>) -> Response {
     Json(sources.networks.report(name, leads, Timestamp::now())).into_response()
 }
 
-async fn live(State(sources): State<Sources>, Query(After { after }): Query<After>) -> Response {
-    let board = &sources.board;
+async fn live(
+    State(sources): State<Sources>,
+    Query(LiveParams { after }): Query<LiveParams>,
+) -> Response {
+    let live_cache = &sources.live_cache;
     let head = || head(&sources);
-    let answer = board.changes(&sources.questions, after.as_deref(), head);
-    match answer.await {
+    let response = live_cache.changes(&sources.queries, after.as_deref(), head);
+    match response.await {
         Ok(live) => Json(live).into_response(),
-        Err(NoAnswer::Stopped) => stopped(),
-        Err(NoAnswer::Crowded) => {
-            let told = "too many status pages are open on this aggregator; close some\n";
-            (StatusCode::TOO_MANY_REQUESTS, told).into_response()
+        Err(LiveError::Stopped) => stopped(),
+        Err(LiveError::TooManyRequests) => {
+            let message = "too many status pages are open on this aggregator; close some\n";
+            (StatusCode::TOO_MANY_REQUESTS, message).into_response()
         }
     }
 }
 
-/// What this aggregator says of itself, to the page and in its status.
+/// Returns this aggregator's own state, for `/v1/live` and `/v1/status`.
 fn head(sources: &Sources) -> Head {
     let edge = &sources.edge;
     let regime = edge.regime();
@@ -352,8 +354,8 @@ fn writes(edge: &EdgeHandle) -> v1::Writes {
     }
 }
 
-fn answer(answer: Option<impl Serialize>) -> Response {
-    answer.map_or_else(stopped, |answer| Json(answer).into_response())
+fn json_or_stopped(response: Option<impl Serialize>) -> Response {
+    response.map_or_else(stopped, |response| Json(response).into_response())
 }
 
 fn stopped() -> Response {

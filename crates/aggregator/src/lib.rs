@@ -4,6 +4,7 @@
 //! This crate connects the member, the judge and the Kubernetes client, signs agents' certificates,
 //! and serves `/v1`.
 
+mod auth;
 pub mod config;
 #[cfg(feature = "test-hooks")]
 mod embedded;
@@ -11,7 +12,7 @@ mod enrol;
 mod explain;
 mod history;
 mod http;
-mod judging;
+mod judge_task;
 mod live;
 mod log;
 mod network;
@@ -19,7 +20,6 @@ mod pod_network;
 mod proof_view;
 mod query;
 mod request_view;
-mod reviews;
 mod sample;
 mod units;
 mod unreachable;
@@ -50,12 +50,12 @@ use crate::config::{AggregatorCertificate, AggregatorConfig};
 use crate::enrol::authority::CaManager;
 use crate::enrol::pod_network::NetworkTrust;
 use crate::enrol::registrar::Registrar;
+use auth::Authorizer;
 #[cfg(feature = "test-hooks")]
 pub use http::authentication_only;
-use judging::{Judging, Parts};
+use judge_task::{JudgeTask, Parts};
 use network::Networks;
-use query::Question;
-use reviews::Reviews;
+use query::JudgeQuery;
 use swimlet_api::v1;
 use swimlet_member::activity::Subscriber;
 use swimlet_member::addresses::{self, Addresses};
@@ -65,14 +65,13 @@ use swimlet_member::start::{self, Tasks};
 use swimlet_process::random_seed;
 use swimlet_process::supervisor::{self, Shutdown};
 
-/// Questions of `/v1` waiting for the judge.
-const QUESTIONS_MAX: usize = 16;
-/// How often the mesh's part of the readiness is looked at.
+/// The maximum number of `/v1` queries queued for the judge.
+const QUERIES_MAX: usize = 16;
+/// How often the readiness condition `mesh` is checked.
 const READINESS_EVERY: Duration = Duration::from_secs(2);
-/// What must hold before the aggregator is ready.
-const READY: &[&str] = &["mesh", "api", addresses::READY];
+const READY_CONDITIONS: &[&str] = &["mesh", "api", addresses::READY];
 
-/// What an aggregator is made of.
+/// The inputs of [`assemble`].
 pub struct Spec {
     /// Its mesh member.
     pub member: start::Spec,
@@ -84,7 +83,7 @@ pub struct Spec {
     pub node_mark_delay: Duration,
     /// The settings of its Kubernetes client.
     pub edge: EdgeConfig,
-    /// When it asks kubelets for a heartbeat.
+    /// When it sends heartbeat requests.
     pub heartbeat_requests: HeartbeatRequests,
     /// Its connections to the API server.
     pub clients: Clients,
@@ -100,20 +99,20 @@ pub struct Aggregator {
     pub transport: Transport,
     /// Its Kubernetes client.
     pub edge: EdgeHandle,
-    /// Ends the Kubernetes edge, which releases the Lease.
+    /// Stops the Kubernetes client, which releases the Lease.
     edge_stop: CancellationToken,
     edge_done: CancellationToken,
-    questions: mpsc::Sender<Question>,
+    queries: mpsc::Sender<JudgeQuery>,
 }
 
-/// Runs an aggregator until it is told to stop. `shown` is its configuration, for `/v1/status`.
+/// Runs an aggregator until shutdown. `/v1/status` reports `settings` as its configuration.
 pub async fn run(
     mut config: AggregatorConfig,
-    shown: Value,
+    settings: Value,
     mut shutdown: Shutdown,
 ) -> anyhow::Result<()> {
     let metrics = Metrics::install(Role::Aggregator).context("cannot set up metrics")?;
-    let readiness = Readiness::new(READY);
+    let readiness = Readiness::new(READY_CONDITIONS);
     let listener = admin::bind(config.member.admin_bind).await?.into_std()?;
     let mut tasks = Tasks::new(shutdown.stop_token());
     let addresses = Addresses::choose(&mut config.member)?;
@@ -121,14 +120,14 @@ pub async fn run(
     let source = api_source(&config);
     let clients = Clients::connect(&source).await?;
     let clients = clients.with_controllers(&config.controllers)?;
-    // Connections of their own: strangers who try tokens must not keep a write waiting.
+    // Separate connections, so that a flood of TokenReviews cannot delay a write.
     let reviewer = Clients::connect(&source).await?.main;
-    // It answers while the certificate is waited for, or the kubelet would restart the pod.
-    let early = TcpListener::from_std(listener.try_clone()?)?;
+    // Serve the liveness probe while waiting for the certificate, or the kubelet restarts the pod.
+    let early_listener = TcpListener::from_std(listener.try_clone()?)?;
     let router = admin::router(metrics.clone(), readiness.clone());
     let (member, ca_rotation, network_trust) = tokio::select! {
         member = member_spec(&config, &reviewer, &mut tasks) => member,
-        () = supervisor::serve_admin(early, router, shutdown.stop_token()) => {
+        () = supervisor::serve_admin(early_listener, router, shutdown.stop_token()) => {
             bail!("the admin endpoint stopped")
         }
         signal = shutdown.signalled() => {
@@ -152,17 +151,17 @@ pub async fn run(
     let identity = config.member.identity.clone();
     let sources = http::Sources {
         ca_rotation,
-        settings: shown,
+        settings,
         ..http::Sources::new(&aggregator, identity, config.mode, config.profile, networks)
     };
-    let reviews = Reviews::new(reviewer, config.lease_namespace.clone());
-    let v1 = http::router(sources, reviews);
+    let auth = Authorizer::new(reviewer, config.lease_namespace.clone());
+    let v1 = http::router(sources, auth);
     let router = admin::router(metrics, readiness.clone()).merge(v1);
     let listener = TcpListener::from_std(listener)?;
     let serve = supervisor::serve_admin(listener, router, tasks.stop.clone());
     tasks.spawn("admin endpoint", serve);
     let (edge, member) = (aggregator.edge.clone(), aggregator.member.clone());
-    tasks.spawn_until_stop("readiness", show_readiness(edge, member, readiness));
+    tasks.spawn_until_stop("readiness", update_readiness(edge, member, readiness));
     supervisor::supervise(tasks.set, shutdown, || aggregator.stop()).await
 }
 
@@ -203,7 +202,7 @@ async fn member_spec(
     Option<NetworkTrust>,
 ) {
     let member = &config.member;
-    // First, so that a kubelet that mounts the CA finds the addresses too.
+    // Published before the CA, so that a kubelet that mounts the CA also finds the addresses.
     let listed_seeds = config.seeds_config_map.as_ref().map(|name| {
         let (found, listed) = watch::channel(Vec::new());
         let (namespace, name) = (config.lease_namespace.clone(), name.to_string());
@@ -222,11 +221,11 @@ async fn member_spec(
         }
         AggregatorCertificate::Authority { secret, state_dir } => (secret, state_dir),
     };
-    let (who, namespace) = (member.identity.clone(), &config.lease_namespace);
+    let (identity, namespace) = (member.identity.clone(), &config.lease_namespace);
     let store = TrustStore::new(client.clone(), namespace, secret);
-    let mut ca = CaManager::new(who.clone(), store, state_dir, Lifetimes::SHIPPED);
+    let mut ca = CaManager::new(identity.clone(), store, state_dir, Lifetimes::SHIPPED);
     let credentials = ca.obtain().await;
-    let (registrar, enrolments) = Registrar::new(&ca, client.clone(), who.cluster, namespace);
+    let (registrar, enrolments) = Registrar::new(&ca, client.clone(), identity.cluster, namespace);
     tasks.spawn_until_stop("registrar", registrar.run());
     let network_trust = config.pod_network.map(|_| {
         NetworkTrust::start(
@@ -268,7 +267,7 @@ async fn assemble_with(
     let edge_done = CancellationToken::new();
     let run_edge = run_edge(edge, edge_stop.clone(), edge_done.clone());
     tasks.spawn("Kubernetes client", run_edge);
-    let (questions, questions_receiver) = mpsc::channel(QUESTIONS_MAX);
+    let (queries, queries_receiver) = mpsc::channel(QUERIES_MAX);
     let judge_config = JudgeConfig {
         profile: spec.profile,
         node_mark_delay: spec.node_mark_delay,
@@ -284,34 +283,34 @@ async fn assemble_with(
         member_events: started.events,
         edge: handle.clone(),
         edge_events,
-        questions: questions_receiver,
+        queries: queries_receiver,
         subscriber: spec.subscriber,
     };
-    tasks.spawn("judge", Judging::new(parts).run(tasks.stop.clone()));
+    tasks.spawn("judge", JudgeTask::new(parts).run(tasks.stop.clone()));
     let aggregator = Aggregator {
         member,
         transport: started.transport,
         edge: handle,
         edge_stop,
         edge_done,
-        questions,
+        queries,
     };
     Ok((aggregator, pod_network))
 }
 
 impl Aggregator {
-    /// What its judge holds; `None` if it has stopped.
+    /// Returns the verdicts of all nodes; `None` if the judge has stopped.
     pub async fn judged(&self) -> Option<v1::Verdicts> {
-        query::ask(&self.questions, Question::Verdicts).await
+        query::send(&self.queries, JudgeQuery::Verdicts).await
     }
 
-    /// Everything that its judge holds about one node; `None` if it has stopped.
+    /// Returns one node's verdict, evidence and history; `None` if the judge has stopped.
     pub async fn explain(&self, node: &NodeName) -> Option<v1::NodeReport> {
-        let question = |reply| Question::Node(node.clone(), reply);
-        query::ask(&self.questions, question).await
+        let query = |reply| JudgeQuery::Node(node.clone(), reply);
+        query::send(&self.queries, query).await
     }
 
-    /// Whether it holds the Lease.
+    /// Whether it is the leader.
     pub fn leads(&self) -> bool {
         self.edge.leadership().leads()
     }
@@ -324,7 +323,7 @@ impl Aggregator {
     /// Stops writing and releases the Lease, then leaves the mesh.
     pub async fn stop(self) {
         self.edge_stop.cancel();
-        // An API server that does not answer must not keep us from saying goodbye.
+        // In parallel, so that an unresponsive API server cannot prevent a graceful leave.
         let leave = start::leave(&self.member, self.transport);
         tokio::join!(self.edge_done.cancelled(), leave);
     }
@@ -353,7 +352,7 @@ fn edge_config(config: &AggregatorConfig) -> EdgeConfig {
         election: ElectionConfig {
             namespace: config.lease_namespace.clone(),
             lease: config.lease_name.clone(),
-            // A restarted process must not take itself for the holder it was.
+            // Random, so that a restarted process does not assume that it still holds the Lease.
             identity: format!("{}_{:016x}", config.member.identity.name, random_seed()),
             timing: Timing::default(),
         },
@@ -361,7 +360,8 @@ fn edge_config(config: &AggregatorConfig) -> EdgeConfig {
     }
 }
 
-/// Has the certificates of deleted Nodes refused, by all members in the end.
+/// Returns a callback that revokes the certificates of deleted Nodes. Revocations spread to all
+/// members.
 fn revoke_deleted(revocations: Revocations) -> FateTeller {
     Arc::new(move |node, fate| match fate {
         Fate::There => revocations.is_there(node.as_str()),
@@ -370,7 +370,7 @@ fn revoke_deleted(revocations: Revocations) -> FateTeller {
     })
 }
 
-/// Runs the edge until it is stopped; `done` says when the Lease is released.
+/// Runs the Kubernetes client until `stop`. Cancels `done` once it has released the Lease.
 async fn run_edge(edge: Edge, stop: CancellationToken, done: CancellationToken) {
     if let Err(error) = edge.run(stop).await {
         error!(%error, "the Kubernetes client failed");
@@ -378,20 +378,20 @@ async fn run_edge(edge: Edge, stop: CancellationToken, done: CancellationToken) 
     done.cancel();
 }
 
-/// Keeps `/readyz` true to the state of the edge, and says what is missing.
-async fn show_readiness(mut edge: EdgeHandle, member: Handle, readiness: Readiness) {
-    let mut said = None;
+/// Keeps `/readyz` up to date, and logs each change of the Kubernetes client's readiness.
+async fn update_readiness(mut edge: EdgeHandle, member: Handle, readiness: Readiness) {
+    let mut logged = None;
     loop {
         let state = edge.readiness();
         readiness.set("api", state.is_ready());
         readiness.set("mesh", member.knows_others().await);
-        if said.as_ref() != Some(&state) {
+        if logged.as_ref() != Some(&state) {
             if state.is_ready() {
                 info!("the API server is reachable and all required permissions are granted");
             } else {
                 warn!(%state, "aggregator is not ready");
             }
-            said = Some(state);
+            logged = Some(state);
         }
         tokio::select! {
             () = edge.readiness_changed() => {}

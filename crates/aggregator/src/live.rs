@@ -1,8 +1,8 @@
-//! What the status page shows: a board that all open pages share.
+//! `/v1/live`: a long poll for the changes that the status page shows (docs/adr/0026).
 //!
-//! A page asks for what has changed since its last answer, and the question stays open until
-//! something has, or for a while (docs/adr/0026). The judge is looked at only while a page waits,
-//! and no more often for many pages than for one.
+//! A request returns as soon as something has changed since the client's revision, or after a
+//! timeout. All clients share one cache. The judge is sampled only while a request waits, and at a
+//! rate that does not depend on the number of clients.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,116 +14,117 @@ use tokio::time::sleep;
 
 use super::explain;
 use super::history::Episode;
-use super::query::{self, Question};
-use super::sample::{Sample, Seen};
+use super::query::{self, JudgeQuery};
+use super::sample::{NodeState, Sample};
 use super::units::ms;
 use swimlet_api::v1::live::{self as v1, Cell, Head, Live};
 use swimlet_process::random_seed;
 
-/// How often the judge is looked at while a page waits: a verdict is on every page within a second.
-/// A look takes milliseconds at 20,000 nodes.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// How long a question stays open when nothing changes. A page learns by the missing answer that
-/// its aggregator has died, so it is short; each question is a request of the API server's.
-const OPEN_FOR: Duration = Duration::from_secs(3);
-/// Questions that are open at once: as many people as look at one incident, and then some.
-const OPEN_MAX: usize = 32;
-/// Deleted Nodes remembered. A page that was away for longer gets everything anew.
-const GONE_MAX: usize = 1_024;
+/// A verdict reaches every page within a second. A sample takes milliseconds at 20,000 nodes.
+const SAMPLE_EVERY: Duration = Duration::from_millis(500);
+/// Short, because a page detects a failed aggregator by the missing response. Each poll costs one
+/// proxied API server request.
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum number of concurrent requests, enough for everyone who follows one incident.
+const LONG_POLLS_MAX: usize = 32;
+/// The maximum number of deleted Nodes remembered. A client that is further behind gets the full
+/// state.
+const TOMBSTONES_MAX: usize = 1_024;
 
-/// Why a page gets no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NoAnswer {
-    /// As many questions are open as may be.
-    Crowded,
+pub(super) enum LiveError {
+    /// [`LONG_POLLS_MAX`] requests are already waiting.
+    TooManyRequests,
     /// The judge has stopped.
     Stopped,
 }
 
-/// What all pages look at.
-pub(super) struct Board {
+/// The latest sample of the judge, with the revision at which each part last changed.
+pub(super) struct LiveCache {
     clock: Clock,
-    /// Tells the revisions of this process from those of another.
-    origin: u64,
-    open: Semaphore,
+    /// Distinguishes this process's revisions from those of other aggregators.
+    instance_id: u64,
+    permits: Semaphore,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
-    looked: Option<Moment>,
+    sampled_at: Option<Moment>,
     revision: u64,
     head: (u64, Head),
-    /// Each Node with the revision that changed it last.
-    nodes: BTreeMap<NodeName, (u64, Seen)>,
+    /// Each Node with the revision of its last change.
+    nodes: BTreeMap<NodeName, (u64, NodeState)>,
     gone: BTreeMap<NodeName, u64>,
-    /// Nodes that went before this are forgotten.
+    /// Deletions before this revision are forgotten.
     gone_since: u64,
     changes: u64,
     episodes: (u64, Vec<Episode>),
 }
 
-impl Board {
-    /// An empty board.
+impl LiveCache {
     pub(super) fn new(clock: Clock) -> Self {
         Self {
             clock,
-            origin: random_seed(),
-            open: Semaphore::new(OPEN_MAX),
+            instance_id: random_seed(),
+            permits: Semaphore::new(LONG_POLLS_MAX),
             state: Mutex::default(),
         }
     }
 
-    /// What has changed since `after`, as soon as something has. `head` tells what the judge does
-    /// not know.
+    /// Waits for changes since the revision `after`, and returns them. `head` supplies the state
+    /// that the judge does not have.
     pub(super) async fn changes(
         &self,
-        questions: &mpsc::Sender<Question>,
+        queries: &mpsc::Sender<JudgeQuery>,
         after: Option<&str>,
         head: impl Fn() -> Head,
-    ) -> Result<Live, NoAnswer> {
-        let _open = self.open.try_acquire().map_err(|_| NoAnswer::Crowded)?;
-        let asked = self.clock.now();
+    ) -> Result<Live, LiveError> {
+        let _permit = self
+            .permits
+            .try_acquire()
+            .map_err(|_| LiveError::TooManyRequests)?;
+        let started = self.clock.now();
         loop {
             let now = {
-                // Whoever waits here finds the look that he waited for.
+                // The lock is held while sampling, so that concurrent requests share one sample.
                 let mut state = self.state.lock().await;
                 let now = self.clock.now();
                 if state.is_due(now) {
-                    let question = |reply| Question::Live(state.changes, reply);
-                    let sample = query::ask(questions, question).await;
-                    state.learn(now, sample.ok_or(NoAnswer::Stopped)?, head());
+                    let query = |reply| JudgeQuery::Live(state.changes, reply);
+                    let sample = query::send(queries, query).await;
+                    state.update(now, sample.ok_or(LiveError::Stopped)?, head());
                 }
-                let after = after.and_then(|after| self.number(after, &state));
-                if after != Some(state.revision) || now.since(asked) >= OPEN_FOR {
-                    let revision = format!("{:x}-{}", self.origin, state.revision);
+                let after = after.and_then(|after| self.parse_revision(after, &state));
+                if after != Some(state.revision) || now.since(started) >= LONG_POLL_TIMEOUT {
+                    let revision = format!("{:x}-{}", self.instance_id, state.revision);
                     return Ok(state.since(after, revision, now));
                 }
                 now
             };
-            sleep(LOOK_EVERY.saturating_sub(self.clock.now().since(now))).await;
+            sleep(SAMPLE_EVERY.saturating_sub(self.clock.now().since(now))).await;
         }
     }
 
-    /// The revision that a page knows; `None` if it must get everything.
-    fn number(&self, after: &str, state: &State) -> Option<u64> {
-        let (origin, number) = after.split_once('-')?;
+    /// Returns the client's revision number; `None` if the client needs the full state.
+    fn parse_revision(&self, after: &str, state: &State) -> Option<u64> {
+        let (instance_id, number) = after.split_once('-')?;
         let number = number.parse().ok()?;
         let known = state.gone_since..=state.revision;
-        (u64::from_str_radix(origin, 16) == Ok(self.origin) && known.contains(&number))
+        (u64::from_str_radix(instance_id, 16) == Ok(self.instance_id) && known.contains(&number))
             .then_some(number)
     }
 }
 
 impl State {
     fn is_due(&self, now: Moment) -> bool {
-        self.looked
-            .is_none_or(|looked| now.since(looked) >= LOOK_EVERY)
+        self.sampled_at
+            .is_none_or(|sampled_at| now.since(sampled_at) >= SAMPLE_EVERY)
     }
 
-    /// Takes what was seen, and gives whatever changed the next revision.
-    fn learn(&mut self, now: Moment, sample: Sample, head: Head) {
-        self.looked = Some(now);
+    /// Stores a sample, and assigns the next revision to everything that changed.
+    fn update(&mut self, now: Moment, sample: Sample, head: Head) {
+        self.sampled_at = Some(now);
         let next = self.revision + 1;
         let head = Head {
             brakes: sample.brakes,
@@ -149,41 +150,41 @@ impl State {
             }
         }
         self.nodes.retain(|name, _| sample.nodes.contains_key(name));
-        for (name, seen) in sample.nodes {
+        for (name, node_state) in sample.nodes {
             let known = self.nodes.get(&name);
-            if known.is_none_or(|(_, known)| *known != seen) {
+            if known.is_none_or(|(_, known)| *known != node_state) {
                 self.gone.remove(&name);
-                self.nodes.insert(name, (next, seen));
+                self.nodes.insert(name, (next, node_state));
                 self.revision = next;
             }
         }
-        if self.gone.len() > GONE_MAX {
+        if self.gone.len() > TOMBSTONES_MAX {
             self.gone.clear();
             self.gone_since = next;
         }
     }
 
-    /// What changed after that revision; everything if there is none.
+    /// Returns the changes since the revision `after`, or the full state for `None`.
     fn since(&self, after: Option<u64>, revision: String, now: Moment) -> Live {
         let is_new = |at: u64| after.is_none_or(|after| at > after);
-        let mut words = Words::default();
+        let mut words = StringTable::default();
         let nodes = self.nodes.iter().filter(|(_, (at, _))| is_new(*at));
-        let nodes = nodes.map(|(name, (_, seen))| {
+        let nodes = nodes.map(|(name, (_, node_state))| {
             Cell(
                 name.to_string(),
-                words.place(seen.zone.as_str()),
-                words.place(seen.verdict.as_str()),
-                words.place(seen.rule.as_str()),
-                words.place(seen.ready.map_or("", explain::status)),
-                seen.suspected,
-                ms(now.since(seen.since)),
+                words.intern(node_state.zone.as_str()),
+                words.intern(node_state.verdict.as_str()),
+                words.intern(node_state.rule.as_str()),
+                words.intern(node_state.ready.map_or("", explain::status)),
+                node_state.suspected,
+                ms(now.since(node_state.since)),
             )
         });
         let nodes = nodes.collect();
         let gone = self.gone.iter().filter(|(_, at)| is_new(**at));
         let episodes = is_new(self.episodes.0).then(|| {
             let episodes = self.episodes.1.iter();
-            episodes.map(|episode| told(episode, now)).collect()
+            episodes.map(|episode| to_v1(episode, now)).collect()
         });
         Live {
             revision,
@@ -200,30 +201,32 @@ impl State {
     }
 }
 
-/// Texts, each once.
+/// Interns strings, so that a response has each of them once.
 #[derive(Default)]
-struct Words {
+struct StringTable {
     list: Vec<String>,
-    places: BTreeMap<String, usize>,
+    indices: BTreeMap<String, usize>,
 }
 
-impl Words {
-    fn place(&mut self, word: &str) -> usize {
-        if let Some(place) = self.places.get(word) {
-            return *place;
+impl StringTable {
+    fn intern(&mut self, text: &str) -> usize {
+        if let Some(index) = self.indices.get(text) {
+            return *index;
         }
-        let place = self.list.len();
-        self.list.push(word.to_owned());
-        self.places.insert(word.to_owned(), place);
-        place
+        let index = self.list.len();
+        self.list.push(text.to_owned());
+        self.indices.insert(text.to_owned(), index);
+        index
     }
 }
 
-fn told(episode: &Episode, now: Moment) -> v1::Episode {
+fn to_v1(episode: &Episode, now: Moment) -> v1::Episode {
     v1::Episode {
         verdict: episode.verdict.to_string(),
         rule: episode.rule.to_string(),
-        outcome: episode.outcome.map(|it| explain::became(it).to_owned()),
+        outcome: episode
+            .outcome
+            .map(|it| explain::describe_outcome(it).to_owned()),
         first_ms_ago: ms(now.since(episode.first)),
         last_ms_ago: ms(now.since(episode.last)),
         nodes: episode.nodes.len(),

@@ -93,7 +93,7 @@ mod tests {
 
     use super::*;
 
-    /// Guards log searches: the message alone identifies the kind of notice.
+    /// A log search for the message alone must identify the kind of notice.
     #[test]
     fn each_kind_of_notice_has_its_own_message() {
         let node = || "a".parse::<NodeName>().unwrap();

@@ -47,8 +47,8 @@ impl Networks {
         let transport = aggregator.transport.clone();
         let sampler = Sampler::new(host.unwrap_or_else(|| transport.identity().name.clone()));
         let (tables, host) = watch::channel(Table::default());
-        let (questions, clock) = (aggregator.questions.clone(), aggregator.member.clock());
-        let sample = sampler.run(transport, questions, clock, tables);
+        let (queries, clock) = (aggregator.queries.clone(), aggregator.member.clock());
+        let sample = sampler.run(transport, queries, clock, tables);
         tasks.spawn_until_stop("link sampler", sample);
         (Self { pod, host }, publisher)
     }
@@ -71,7 +71,7 @@ impl Snapshot {
         findings.sort_by_key(|(finding, _)| (&finding.scope, finding.kind));
         let findings = findings.into_iter().map(|(finding, since)| {
             let (scope, nodes) = scope(&finding.scope);
-            // The time may come from another leader's clock, and lie ahead.
+            // The start time may come from another leader's clock, and be in the future.
             let age = now.duration_since(*since).try_into().unwrap_or_default();
             v1::Finding {
                 kind: finding.kind.as_str().to_owned(),

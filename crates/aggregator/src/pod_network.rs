@@ -46,7 +46,7 @@ pub(crate) struct Monitor {
 /// One period of leadership.
 struct Term {
     leader: Leader,
-    /// What the analyzer was told.
+    /// The pods that the analyzer knows.
     pods: BTreeMap<NodeName, Pod>,
     /// The UIDs of the Nodes in the roster, and of former ones that still have a finding.
     uids: BTreeMap<NodeName, NodeUid>,
@@ -55,17 +55,17 @@ struct Term {
 }
 
 impl Monitor {
-    /// Runs for ever.
+    /// Monitors whenever this aggregator is the leader. Never returns.
     pub(crate) async fn run(mut self) {
         loop {
             while !self.edge.leadership().leads() {
                 sleep(LEADERSHIP_POLL).await;
             }
-            let led = AssertUnwindSafe(self.lead()).catch_unwind().await;
-            let led = led.unwrap_or_else(|_| Err(anyhow!("the analyzer panicked")));
+            let result = AssertUnwindSafe(self.lead()).catch_unwind().await;
+            let result = result.unwrap_or_else(|_| Err(anyhow!("the analyzer panicked")));
             self.cluster.set_problems(None);
             self.publisher.send_replace(None);
-            if let Err(error) = led {
+            if let Err(error) = result {
                 let error = format!("{error:#}");
                 warn!(error, "pod-network monitoring failed; retrying");
                 sleep(RETRY_DELAY).await;
@@ -119,9 +119,8 @@ impl Monitor {
             }
             return false;
         };
-        let members = self.member.view().await.into_iter();
-        let agents = members.filter(|it| it.role == "agent" && it.state == "alive");
-        let alive: BTreeSet<String> = agents.map(|it| it.name).collect();
+        let agents = self.member.alive(Role::Agent).await;
+        let alive: BTreeSet<&NodeName> = agents.iter().map(|it| &it.name).collect();
         let mut former = std::mem::take(&mut term.pods);
         for (node, entry) in roster {
             let inherited = entry.reason.filter(|_| !term.has_inherited);
@@ -138,7 +137,7 @@ impl Monitor {
                 node: node.clone(),
                 zone: entry.zone,
                 address: entry.address,
-                host_answers: entry.is_ready && alive.contains(node.as_str()),
+                host_answers: entry.is_ready && alive.contains(&node),
             };
             if former.remove(&node).as_ref() != Some(&pod) {
                 term.leader.handle(Input::Pod(pod.clone()));
@@ -168,7 +167,7 @@ impl Monitor {
     fn publish(&self, term: &Term, is_current: bool) {
         let (analyzer, now) = (term.leader.analyzer(), self.member.clock().now());
         let mut findings = analyzer.findings();
-        // A node with several findings shows the gravest one.
+        // A node with several findings shows the most severe one.
         findings.sort_by_key(|finding| std::cmp::Reverse(finding.kind));
         let problems = findings.iter().filter_map(|finding| {
             let Scope::Node(node) = &finding.scope else {

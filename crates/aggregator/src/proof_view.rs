@@ -4,11 +4,11 @@ use swimlet_protocol::NodeName;
 use swimlet_telemetry::catalogue;
 use swimlet_verdict::{Judge, ProofStatus, RequestStatus, Standing, Verdict};
 
-use super::units::NAMED_MAX;
+use super::units::NAMES_MAX;
 use swimlet_api::v1;
 
 /// Counts the unmarked nodes with an agent by the state of their proof check.
-pub(super) fn census(judge: &Judge) -> v1::ProofOfLife {
+pub(super) fn count_nodes(judge: &Judge) -> v1::ProofOfLife {
     let mut counts = v1::ProofOfLife::default();
     for Standing { node, verdict, .. } in judge.standings() {
         let name = &node.name;
@@ -38,7 +38,7 @@ fn add(
     *count += 1;
     if needs_lease(verdict, proof, request) {
         counts.keep_lease += 1;
-        if counts.keep_lease_names.len() < NAMED_MAX {
+        if counts.keep_lease_names.len() < NAMES_MAX {
             counts.keep_lease_names.push(name.to_string());
         }
     }
@@ -54,10 +54,10 @@ fn is_counted(verdict: Verdict, request: RequestStatus) -> bool {
 /// Whether the node must keep the default Lease.
 pub(super) fn needs_lease(verdict: Verdict, proof: ProofStatus, request: RequestStatus) -> bool {
     let check_cannot_work = matches!(proof, ProofStatus::NoAnswer | ProofStatus::NeverPassed);
-    let cannot_ask = matches!(request, RequestStatus::NoPod | RequestStatus::Unsupported);
+    let cannot_request = matches!(request, RequestStatus::NoPod | RequestStatus::Unsupported);
     is_counted(verdict, request)
         && proof != ProofStatus::NotNeeded
-        && (check_cannot_work || cannot_ask)
+        && (check_cannot_work || cannot_request)
 }
 
 /// Returns how many nodes a shared cause affects, while it lasts.
@@ -66,10 +66,9 @@ pub(super) fn shared_cause(judge: &Judge) -> Option<u64> {
     Some(u64::try_from(nodes).unwrap_or(u64::MAX))
 }
 
-/// Updates the metrics.
-pub(super) fn show(judge: &Judge) {
+pub(super) fn export(judge: &Judge) {
     let gauge = |nodes: u64| f64::from(u32::try_from(nodes).unwrap_or(u32::MAX));
-    let counts = census(judge);
+    let counts = count_nodes(judge);
     for (state, nodes) in [
         ("passing", counts.passing),
         ("failing", counts.failing),
@@ -106,10 +105,10 @@ pub(super) fn of_node(proof: ProofStatus) -> v1::ProofCheck {
 mod tests {
     use super::*;
 
-    /// Guards `doctor`, which must name every node that swimlet cannot watch without its Lease, and
-    /// no node that has merely failed.
+    /// `doctor` must name every node that swimlet cannot monitor without its Lease, and no node
+    /// that has merely failed.
     #[test]
-    fn a_node_keeps_its_lease_if_its_check_cannot_work_or_its_kubelet_cannot_be_asked() {
+    fn a_node_needs_its_lease_without_a_proof_check_or_heartbeat_requests() {
         use ProofStatus::{Failing, NeverPassed, NoAnswer, NotNeeded, Passing};
         use RequestStatus::{NoPod, NotRequested, Unsupported};
         let mut counts = v1::ProofOfLife::default();

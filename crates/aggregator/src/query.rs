@@ -7,28 +7,29 @@ use swimlet_protocol::{NodeName, Zone};
 use tokio::sync::{mpsc, oneshot};
 
 use super::sample::Sample;
-use super::view::Picture;
+use super::view::Summary;
 
 /// A query of the judge's state, with the channel for its answer.
-pub(crate) enum Question {
+pub(crate) enum JudgeQuery {
     /// Every Node's verdict.
     Verdicts(oneshot::Sender<v1::Verdicts>),
-    /// The cluster at a glance.
-    Picture(oneshot::Sender<Picture>),
-    /// What the status page shows, with the episodes if they changed since this count of changes.
+    /// The cluster-wide counts for `/v1/status`.
+    Summary(oneshot::Sender<Summary>),
+    /// The status page's data. It includes the episodes only if the history's revision differs from
+    /// this one.
     Live(u64, oneshot::Sender<Sample>),
-    /// Everything about one Node.
+    /// One Node's verdict, evidence and history.
     Node(NodeName, oneshot::Sender<v1::NodeReport>),
     /// Every Node's zone.
     Zones(oneshot::Sender<BTreeMap<NodeName, Zone>>),
 }
 
-/// Asks the judge's task; `None` if it has stopped.
-pub(crate) async fn ask<T>(
-    questions: &mpsc::Sender<Question>,
-    question: impl FnOnce(oneshot::Sender<T>) -> Question,
+/// Sends a query to the judge task and waits for the reply; `None` if the task has stopped.
+pub(crate) async fn send<T>(
+    queries: &mpsc::Sender<JudgeQuery>,
+    query: impl FnOnce(oneshot::Sender<T>) -> JudgeQuery,
 ) -> Option<T> {
-    let (reply, answer) = oneshot::channel();
-    questions.send(question(reply)).await.ok()?;
-    answer.await.ok()
+    let (reply, response) = oneshot::channel();
+    queries.send(query(reply)).await.ok()?;
+    response.await.ok()
 }

@@ -6,18 +6,18 @@ use swimlet_protocol::Moment;
 use swimlet_telemetry::catalogue;
 use swimlet_verdict::{RequestStats, RequestStatus, Standing, Verdict};
 
-use super::units::{NAMED_MAX, ms};
+use super::units::{NAMES_MAX, ms};
 use swimlet_api::v1;
 
 /// Counts nodes by the state of their heartbeat requests.
 #[derive(Debug, Default)]
-pub(super) struct Census {
+pub(super) struct RequestCounts {
     counts: v1::HeartbeatRequests,
     /// When the most recent request with a known result was made.
     latest: Option<Moment>,
 }
 
-impl Census {
+impl RequestCounts {
     /// Counts one node, unless it has no agent or is marked.
     pub(super) fn add(&mut self, standing: &Standing, status: RequestStatus) {
         if standing.verdict == Verdict::Unmonitored || standing.verdict.reason().is_some() {
@@ -31,7 +31,7 @@ impl Census {
         }
         let result = match status {
             RequestStatus::NoPod | RequestStatus::Unsupported => {
-                if counts.unaskable_names.len() < NAMED_MAX {
+                if counts.unaskable_names.len() < NAMES_MAX {
                     counts.unaskable_names.push(standing.node.name.to_string());
                 }
                 None
@@ -61,8 +61,7 @@ impl Census {
         }
     }
 
-    /// Updates the metrics.
-    pub(super) fn show(&self, stats: &RequestStats) {
+    pub(super) fn export(&self, stats: &RequestStats) {
         for (state, nodes) in [
             ("askable", self.counts.askable),
             ("unsupported", self.counts.unsupported),
@@ -93,7 +92,7 @@ pub(super) fn are_enabled(mode: Mode, settings: &Value) -> bool {
 
 /// Describes one node's latest request.
 pub(super) fn request(status: RequestStatus, now: Moment) -> v1::HeartbeatRequest {
-    let (state, asked, summary) = match status {
+    let (state, sent_at, summary) = match status {
         RequestStatus::NoPod => (
             "no-pod",
             None,
@@ -125,7 +124,7 @@ pub(super) fn request(status: RequestStatus, now: Moment) -> v1::HeartbeatReques
     };
     v1::HeartbeatRequest {
         state: state.to_owned(),
-        asked_ms_ago: asked.map(|at| ms(now.since(at))),
+        asked_ms_ago: sent_at.map(|at| ms(now.since(at))),
         answered_in_ms: match status {
             RequestStatus::Answered { at, echoed } => Some(ms(echoed.since(at))),
             _ => None,
@@ -149,8 +148,8 @@ mod tests {
         Moment::ORIGIN + Duration::from_secs(second)
     }
 
-    fn census(nodes: &[(Verdict, RequestStatus)]) -> v1::HeartbeatRequests {
-        let mut census = Census::default();
+    fn count_nodes(nodes: &[(Verdict, RequestStatus)]) -> v1::HeartbeatRequests {
+        let mut counts = RequestCounts::default();
         for (index, (verdict, status)) in nodes.iter().enumerate() {
             let standing = Standing {
                 node: NodeRef {
@@ -168,16 +167,16 @@ mod tests {
                 summary: String::new(),
                 node_mark_in: None,
             };
-            census.add(&standing, *status);
+            counts.add(&standing, *status);
         }
-        census.finish(&RequestStats::default())
+        counts.finish(&RequestStats::default())
     }
 
-    /// Guards `doctor` and the alert against nodes that need no request.
+    /// `doctor` and the alert must ignore nodes that need no request.
     #[test]
     fn only_unmarked_nodes_with_an_agent_are_counted() {
         let (at, counts) = (at(1), false);
-        let found = census(&[
+        let found = count_nodes(&[
             (Verdict::Unmonitored, RequestStatus::NoPod),
             (Verdict::Unreachable, RequestStatus::NoPod),
             (Verdict::Left, RequestStatus::NoPod),
@@ -191,25 +190,37 @@ mod tests {
         assert_eq!(found.unanswered, 1);
     }
 
-    /// Guards `doctor` against a failure that is long over, and against hiding a current one.
+    /// `doctor` must report a current failure, and not one that is long over.
     #[test]
     fn requests_are_failing_if_the_most_recent_one_failed() {
         let failed = |second| (Verdict::Alive, RequestStatus::Failed { at: at(second) });
         let (at, echoed) = (at(5), at(6));
         let answered = (Verdict::Alive, RequestStatus::Answered { at, echoed });
-        assert!(census(&[failed(9), answered]).failing);
-        assert!(!census(&[answered, failed(1)]).failing);
+        assert!(count_nodes(&[failed(9), answered]).failing);
+        assert!(!count_nodes(&[answered, failed(1)]).failing);
     }
 
     #[test]
     fn a_request_is_described_with_its_ages() {
-        let (asked, echoed) = (at(5), at(6));
-        let found = request(RequestStatus::Answered { at: asked, echoed }, at(8));
+        let (sent_at, echoed) = (at(5), at(6));
+        let found = request(
+            RequestStatus::Answered {
+                at: sent_at,
+                echoed,
+            },
+            at(8),
+        );
         assert_eq!(found.state, "answered");
         assert_eq!(found.asked_ms_ago, Some(3_000));
         assert_eq!(found.answered_in_ms, Some(1_000));
         for counts in [false, true] {
-            let found = request(RequestStatus::Unanswered { at: asked, counts }, at(8));
+            let found = request(
+                RequestStatus::Unanswered {
+                    at: sent_at,
+                    counts,
+                },
+                at(8),
+            );
             assert_eq!((found.counts, found.answered_in_ms), (counts, None));
         }
     }

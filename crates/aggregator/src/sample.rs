@@ -12,19 +12,19 @@ use super::{proof_view, view};
 /// The judge's state at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct Sample {
-    pub(super) nodes: BTreeMap<NodeName, Seen>,
+    pub(super) nodes: BTreeMap<NodeName, NodeState>,
     pub(super) brakes: Vec<String>,
     pub(super) shared_cause: Option<u64>,
     pub(super) pods_only: u64,
     pub(super) seen: (u32, u32),
     pub(super) changes: u64,
-    /// `None` if they have not changed.
+    /// `None` if the history has not changed.
     pub(super) episodes: Option<Vec<Episode>>,
 }
 
 /// One Node, as the page shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct NodeState {
     pub(super) zone: Zone,
     pub(super) verdict: Verdict,
     pub(super) rule: Rule,
@@ -34,21 +34,22 @@ pub(super) struct Seen {
 }
 
 impl Sample {
-    /// What `aggregator` holds now, and the episodes unless they changed `changes` times before.
+    /// Copies the judge's state. Includes the episodes unless the history is still at the revision
+    /// `changes`.
     pub(super) fn take(aggregator: &Aggregator, history: &History, changes: u64) -> Self {
         let judge = aggregator.judge();
         let brakes = judge.brakes();
-        let places = aggregator.nodes().map(|node| {
+        let zone_and_ready = aggregator.nodes().map(|node| {
             let ready = node.ready.as_ref().map(|ready| ready.status);
             (&node.node.name, (&node.zone, ready))
         });
-        let places: BTreeMap<_, _> = places.collect();
+        let zone_and_ready: BTreeMap<_, _> = zone_and_ready.collect();
         let mut pods_only = 0;
         let nodes = judge.standings().map(|standing| {
             pods_only += u64::from(standing.node_mark_in.is_some());
-            let place = places.get(&standing.node.name).copied();
-            let (zone, ready) = place.map_or_else(Default::default, |(z, r)| (z.clone(), r));
-            let seen = Seen {
+            let entry = zone_and_ready.get(&standing.node.name).copied();
+            let (zone, ready) = entry.map_or_else(Default::default, |(z, r)| (z.clone(), r));
+            let seen = NodeState {
                 zone,
                 verdict: standing.verdict,
                 rule: standing.rule,
@@ -61,7 +62,7 @@ impl Sample {
         Self {
             nodes: nodes.collect(),
             pods_only,
-            brakes: view::brakes_on(&brakes),
+            brakes: view::tripped_breakers(&brakes),
             shared_cause: proof_view::shared_cause(judge),
             seen: (brakes.seen.alive, brakes.seen.of),
             changes: history.changes(),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The most names in one list. A count covers the rest.
-pub(super) const NAMED_MAX: usize = 20;
+pub(super) const NAMES_MAX: usize = 20;
 
 /// Whole milliseconds.
 pub(super) fn ms(duration: Duration) -> u64 {

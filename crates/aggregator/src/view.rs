@@ -1,4 +1,4 @@
-//! What the judge holds, for `/v1` and for the metrics.
+//! Converts the judge's state into `/v1` responses and metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -16,13 +16,13 @@ use swimlet_verdict::{
 };
 
 use super::proof_view;
-use super::request_view::{self, Census};
-use super::units::{NAMED_MAX, ms};
+use super::request_view::{self, RequestCounts};
+use super::units::{NAMES_MAX, ms};
 use swimlet_api::v1;
 
-/// The cluster at a glance.
+/// The cluster-wide counts for `/v1/status`.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Picture {
+pub(crate) struct Summary {
     pub(crate) nodes: v1::Nodes,
     pub(crate) zones: Vec<v1::ZoneStatus>,
     pub(crate) brakes: Vec<String>,
@@ -36,7 +36,7 @@ pub(crate) struct Picture {
     pub(crate) names: BTreeSet<String>,
 }
 
-/// Where every Node stands at `now`.
+/// Builds the response of `/v1/verdicts`.
 pub(super) fn verdicts(judge: &Judge, edge: &EdgeHandle, now: Moment) -> v1::Verdicts {
     let names = |nodes: Vec<NodeRef>| {
         let mut names: Vec<_> = nodes.iter().map(|node| node.name.to_string()).collect();
@@ -47,18 +47,17 @@ pub(super) fn verdicts(judge: &Judge, edge: &EdgeHandle, now: Moment) -> v1::Ver
     v1::Verdicts {
         seen_alive: brakes.seen.alive,
         seen_of: brakes.seen.of,
-        brakes: brakes_on(&brakes),
+        brakes: tripped_breakers(&brakes),
         nodes: judge.standings().map(|s| standing(judge, s, now)).collect(),
         pods_pending: edge.pods_pending().map(names),
     }
 }
 
-/// The cluster at a glance.
-pub(super) fn picture(aggregator: &Aggregator, now: Moment) -> Picture {
+pub(super) fn summary(aggregator: &Aggregator, now: Moment) -> Summary {
     let judge = aggregator.judge();
     let brakes = judge.brakes();
     let count = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
-    let mut picture = Picture {
+    let mut summary = Summary {
         nodes: v1::Nodes {
             monitored: count(brakes.monitored),
             seen_alive: brakes.seen.alive.into(),
@@ -67,23 +66,23 @@ pub(super) fn picture(aggregator: &Aggregator, now: Moment) -> Picture {
             fell: count(brakes.fell),
             ..v1::Nodes::default()
         },
-        brakes: brakes_on(&brakes),
+        brakes: tripped_breakers(&brakes),
         silences: silences(judge.silences(), now),
-        proof: proof_view::census(judge),
+        proof: proof_view::count_nodes(judge),
         shared_cause: proof_view::shared_cause(judge),
-        ..Picture::default()
+        ..Summary::default()
     };
     // Each node with the verdict Alive, and whether it has an open case.
     let mut alive = BTreeMap::new();
     let mut without_agent = BTreeSet::new();
-    let mut requests = Census::default();
+    let mut requests = RequestCounts::default();
     for standing in judge.standings() {
         requests.add(&standing, judge.request_status(&standing.node.name));
         let verdict = standing.verdict.as_str().to_owned();
-        *picture.nodes.by_verdict.entry(verdict).or_default() += 1;
+        *summary.nodes.by_verdict.entry(verdict).or_default() += 1;
         match standing.verdict {
             Verdict::Alive => {
-                picture.nodes.suspected += u64::from(standing.suspected);
+                summary.nodes.suspected += u64::from(standing.suspected);
                 alive.insert(standing.node.name, standing.suspected);
             }
             Verdict::Unmonitored | Verdict::AgentMissing | Verdict::Left => {
@@ -92,7 +91,7 @@ pub(super) fn picture(aggregator: &Aggregator, now: Moment) -> Picture {
             _ => {}
         }
     }
-    picture.requests = requests.finish(&judge.request_stats());
+    summary.requests = requests.finish(&judge.request_stats());
     let mut zones: BTreeMap<String, v1::ZoneStatus> = BTreeMap::new();
     for node in aggregator.nodes() {
         let zone = zones.entry(node.zone.to_string()).or_default();
@@ -100,31 +99,31 @@ pub(super) fn picture(aggregator: &Aggregator, now: Moment) -> Picture {
         zone.alive += u32::from(alive.contains_key(&node.node.name));
         zone.suspected += u32::from(alive.get(&node.node.name) == Some(&true));
         if node.agentless {
-            picture.nodes.agentless += 1;
+            summary.nodes.agentless += 1;
         } else {
             let ports = node.kubelets().take(ADDRESSES_MAX).collect();
-            picture.kubelets.push((node.node.name.clone(), ports));
+            summary.kubelets.push((node.node.name.clone(), ports));
             if without_agent.contains(&node.node.name) && is_ready(node) {
-                picture.nodes.without_agent += 1;
-                if picture.nodes.without_agent_names.len() < NAMED_MAX {
-                    picture
+                summary.nodes.without_agent += 1;
+                if summary.nodes.without_agent_names.len() < NAMES_MAX {
+                    summary
                         .nodes
                         .without_agent_names
                         .push(node.node.name.to_string());
                 }
             }
         }
-        picture.names.insert(node.node.name.to_string());
+        summary.names.insert(node.node.name.to_string());
     }
     let named = |(name, zone)| v1::ZoneStatus { name, ..zone };
-    picture.zones = zones.into_iter().map(named).collect();
-    picture
+    summary.zones = zones.into_iter().map(named).collect();
+    summary
 }
 
 /// Counts the Nodes whose kubelet was reached on at least one of its ports.
-pub(super) fn kubelets(picture: &Picture, reached: &BTreeSet<SocketAddr>) -> v1::Kubelets {
+pub(super) fn kubelets(summary: &Summary, reached: &BTreeSet<SocketAddr>) -> v1::Kubelets {
     let mut kubelets = v1::Kubelets::default();
-    for (name, ports) in &picture.kubelets {
+    for (name, ports) in &summary.kubelets {
         kubelets.nodes += 1;
         let names = if ports.is_empty() {
             kubelets.without_address += 1;
@@ -135,7 +134,7 @@ pub(super) fn kubelets(picture: &Picture, reached: &BTreeSet<SocketAddr>) -> v1:
         } else {
             &mut kubelets.unreached_names
         };
-        if names.len() < NAMED_MAX {
+        if names.len() < NAMES_MAX {
             names.push(name.to_string());
         }
     }
@@ -147,7 +146,7 @@ fn is_ready(node: &NodeSeen) -> bool {
     ready.is_some_and(|ready| ready.status == ReadyStatus::True)
 }
 
-/// Where one Node stands.
+/// Returns one Node's verdict as `/v1` reports it.
 pub(super) fn standing(judge: &Judge, standing: Standing, now: Moment) -> v1::Standing {
     let request = judge.request_status(&standing.node.name);
     let proof = judge.proof_status(&standing.node.name);
@@ -181,8 +180,8 @@ fn silences(silences: &Silences, now: Moment) -> v1::SilencesSeen {
     }
 }
 
-pub(super) fn brakes_on(brakes: &Brakes) -> Vec<String> {
-    let on = states_of(brakes).into_iter().filter(|(_, on)| *on);
+pub(super) fn tripped_breakers(brakes: &Brakes) -> Vec<String> {
+    let on = breaker_states(brakes).into_iter().filter(|(_, on)| *on);
     let paused = brakes.paused.then_some("paused");
     on.map(|(brake, _)| brake.as_str())
         .chain(paused)
@@ -190,8 +189,8 @@ pub(super) fn brakes_on(brakes: &Brakes) -> Vec<String> {
         .collect()
 }
 
-/// Every brake, and whether it is on.
-const fn states_of(brakes: &Brakes) -> [(Brake, bool); 4] {
+/// Returns every circuit breaker, and whether it has tripped.
+const fn breaker_states(brakes: &Brakes) -> [(Brake, bool); 4] {
     [
         (Brake::Minority, brakes.minority),
         (Brake::Share, brakes.share),
@@ -200,16 +199,16 @@ const fn states_of(brakes: &Brakes) -> [(Brake, bool); 4] {
     ]
 }
 
-/// Under which name a node is counted. What is only a remark about a node is none about one that
-/// somebody works on, and no alert speaks of it; what is written, or held back by a brake, counts all
-/// the same.
-fn counted_as(standing: &Standing) -> &'static str {
-    let is_remark = match standing.verdict {
+/// Returns the `verdict` label under which a node is counted. During maintenance an advisory
+/// verdict counts as `InMaintenance`, so that it fires no alert. Marks and marks suppressed by a
+/// circuit breaker count as usual.
+fn verdict_label(standing: &Standing) -> &'static str {
+    let is_advisory = match standing.verdict {
         Verdict::AgentMissing | Verdict::MeshCutOff | Verdict::Left | Verdict::Unverifiable => true,
         Verdict::Withheld => standing.rule == Rule::Hold,
         _ => false,
     };
-    if is_remark && standing.in_maintenance {
+    if is_advisory && standing.in_maintenance {
         catalogue::IN_MAINTENANCE
     } else if standing.verdict == Verdict::Alive && standing.suspected {
         catalogue::SUSPECT
@@ -218,19 +217,19 @@ fn counted_as(standing: &Standing) -> &'static str {
     }
 }
 
-/// Shows the nodes by verdict, the heartbeat requests, the proof checks and the circuit breakers.
-pub(crate) fn show_gauges(judge: &Judge) {
+/// Exports the nodes by verdict, the heartbeat requests, the proof checks and the circuit breakers.
+pub(crate) fn export_verdicts(judge: &Judge) {
     let mut by_verdict: BTreeMap<&'static str, u32> = BTreeMap::new();
-    let mut requests = Census::default();
+    let mut requests = RequestCounts::default();
     let mut pods_only = 0_u32;
     for standing in judge.standings() {
         pods_only += u32::from(standing.node_mark_in.is_some());
-        *by_verdict.entry(counted_as(&standing)).or_default() += 1;
+        *by_verdict.entry(verdict_label(&standing)).or_default() += 1;
         requests.add(&standing, judge.request_status(&standing.node.name));
     }
     metrics::gauge!(catalogue::MARK_DELAYED).set(f64::from(pods_only));
-    requests.show(&judge.request_stats());
-    proof_view::show(judge);
+    requests.export(&judge.request_stats());
+    proof_view::export(judge);
     let names = Verdict::ALL.map(Verdict::as_str);
     for name in names
         .into_iter()
@@ -239,22 +238,22 @@ pub(crate) fn show_gauges(judge: &Judge) {
         let count = by_verdict.get(name).copied().unwrap_or(0);
         metrics::gauge!(catalogue::NODES, "verdict" => name).set(f64::from(count));
     }
-    for (brake, on) in states_of(&judge.brakes()) {
+    for (brake, on) in breaker_states(&judge.brakes()) {
         metrics::gauge!(catalogue::BRAKE, "brake" => brake.as_str()).set(f64::from(u8::from(on)));
     }
 }
 
-/// Shows what a detector that has stalled would leave behind, and what each profile would have written
-/// too much.
-pub(crate) fn show_doubts(judge: &Judge) {
+/// Exports the unreported nodes, which reveal a stalled detector, and the transient outages that
+/// each profile would have marked.
+pub(crate) fn export_unreported_and_transient(judge: &Judge) {
     metrics::gauge!(catalogue::UNREPORTED).set(judge.unreported() as f64);
     for (profile, count) in Profile::ALL.into_iter().zip(judge.silences().as_long_as) {
         metrics::counter!(catalogue::HEALED, "profile" => profile.as_str()).absolute(count);
     }
 }
 
-/// Shows what the Kubernetes edge has done.
-pub(crate) fn show_edge(stats: &EdgeStats) {
+/// Exports the counters of the Kubernetes client.
+pub(crate) fn export_client_stats(stats: &EdgeStats) {
     let value = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     for (code, count) in stats.client.requests() {
         metrics::counter!(catalogue::API_REQUESTS, "code" => code).absolute(count);
@@ -284,14 +283,14 @@ pub(crate) fn show_edge(stats: &EdgeStats) {
     }
 }
 
-/// Shows how many failed nodes still have Ready pods.
-pub(crate) fn show_pods_pending(edge: &EdgeHandle) {
+/// Exports how many failed nodes still have Ready pods.
+pub(crate) fn export_pods_pending(edge: &EdgeHandle) {
     let nodes = edge.pods_pending().map_or(0, |nodes| nodes.len());
     metrics::gauge!(catalogue::PODS_PENDING).set(nodes as f64);
 }
 
-/// Shows the regime.
-pub(crate) fn show_regime(report: &RegimeReport) {
+/// Exports the heartbeat configuration and the rate of Lease renewals.
+pub(crate) fn export_regime(report: &RegimeReport) {
     for regime in Regime::ALL {
         let on = report.regime == Some(regime);
         metrics::gauge!(catalogue::REGIME, "regime" => regime.as_str())
@@ -305,10 +304,10 @@ pub(crate) fn show_regime(report: &RegimeReport) {
     metrics::gauge!(catalogue::RENEWALS_AVOIDED).set(avoided);
 }
 
-/// Shows what the aggregator and its judge had no room for.
-pub(crate) fn show_drops(aggregator: &Aggregator, orders_dropped: u64) {
+/// Exports the overflow counters of the aggregator's and the judge's queues.
+pub(crate) fn export_drops(aggregator: &Aggregator, inputs_dropped: u64) {
     let judge = aggregator.judge().stats();
-    let outputs = aggregator.stats().outputs_dropped + judge.outputs_overflow + orders_dropped;
+    let outputs = aggregator.stats().outputs_dropped + judge.outputs_overflow + inputs_dropped;
     for (queue, dropped) in [
         ("aggregator_outputs", outputs),
         ("asks", judge.asks_overflow),
@@ -318,7 +317,7 @@ pub(crate) fn show_drops(aggregator: &Aggregator, orders_dropped: u64) {
     }
 }
 
-/// Counts what people should know.
+/// Counts a notice by its kind.
 pub(crate) fn count(notice: &Notice) {
     let kind = match notice {
         Notice::BrakeOn { .. } => "brake_on",
@@ -343,10 +342,8 @@ mod tests {
 
     use super::*;
 
-    /// Guards both sides of maintenance: alerts keep quiet about a node that somebody works on, and
-    /// not about what is written, nor about what a brake holds back.
     #[test]
-    fn maintenance_silences_remarks_and_nothing_else() {
+    fn maintenance_hides_only_advisory_verdicts() {
         let counted = |verdict, rule, in_maintenance| {
             let standing = Standing {
                 node: NodeRef {
@@ -368,13 +365,13 @@ mod tests {
                 suspected: true,
                 ..standing.clone()
             };
-            let counted = counted_as(&standing);
-            let with_a_case = if counted == "Alive" {
+            let counted = verdict_label(&standing);
+            let when_suspected = if counted == "Alive" {
                 "Suspect"
             } else {
                 counted
             };
-            assert_eq!(counted_as(&suspected), with_a_case);
+            assert_eq!(verdict_label(&suspected), when_suspected);
             counted
         };
         let missing = (Verdict::AgentMissing, Rule::PortAnswers);
@@ -384,18 +381,18 @@ mod tests {
             counted(Verdict::Withheld, Rule::Hold, true),
             "InMaintenance"
         );
-        let loud = [
+        let still_reported = [
             (Verdict::Unreachable, Rule::NoPacketFromHost),
             (Verdict::Withheld, Rule::BrakeMinority),
             (Verdict::Withheld, Rule::Paused),
             (Verdict::Alive, Rule::AgentAnswers),
         ];
-        for (verdict, rule) in loud {
+        for (verdict, rule) in still_reported {
             assert_eq!(counted(verdict, rule, true), verdict.as_str());
         }
     }
 
-    /// Guards `doctor`: a port of a deleted Node does not make up for a Node that was not reached.
+    /// A reached port of a deleted Node must not hide a Node that was not reached.
     #[test]
     fn kubelets_are_counted_by_node() {
         let port = |host| SocketAddr::from(([10, 0, 0, host], 10_250));
@@ -404,11 +401,11 @@ mod tests {
             ("b", vec![port(3)]),
             ("c", vec![]),
         ];
-        let picture = Picture {
+        let summary = Summary {
             kubelets: nodes
                 .map(|(name, ports)| (name.parse().unwrap(), ports))
                 .into(),
-            ..Picture::default()
+            ..Summary::default()
         };
         let expected = v1::Kubelets {
             nodes: 3,
@@ -417,12 +414,13 @@ mod tests {
             without_address: 1,
             without_address_names: vec!["c".to_owned()],
         };
-        assert_eq!(kubelets(&picture, &[port(2), port(9)].into()), expected);
+        assert_eq!(kubelets(&summary, &[port(2), port(9)].into()), expected);
     }
 
-    /// A code that the catalogue does not know would not begin at 0, and its first would be no growth.
+    /// An unlisted code's series would not start at 0, so its first occurrence would show no
+    /// increase.
     #[test]
-    fn the_catalogue_knows_every_code() {
+    fn the_catalogue_lists_every_api_status_code() {
         let mut metrics = catalogue::ALL.iter();
         let requests = metrics.find(|metric| metric.name == catalogue::API_REQUESTS);
         let codes = requests.unwrap().labels[0].values;

@@ -389,7 +389,7 @@ pub struct Standing {
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeReport {
-    /// The aggregator that responded. Only the leader (`leads`) verifies and decides.
+    /// The aggregator that responded. Only the leader (`leads`) marks nodes.
     pub told_by: String,
     /// Whether that aggregator is the leader.
     pub leads: bool,

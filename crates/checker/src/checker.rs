@@ -30,7 +30,7 @@ struct History {
     looked_dead: Option<Duration>,
     /// Whether it is open if the kubelet could renew in the latest interval.
     is_intermittent: bool,
-    /// When it last echoed while its host answered no peer.
+    /// When it last echoed while it was cut off from the leader's side, alone or in a group.
     echoed_as_suspect: Option<Duration>,
     outage: Option<Outage>,
 }
@@ -189,7 +189,7 @@ impl History {
         if lacks_peers && !node.can_echo && node.can_renew != Held::Never {
             self.looked_dead = Some(now);
         }
-        if node.echoed && node.answers == Held::Never {
+        if node.echoed && !node.has_peers && node.answers != Held::Always {
             self.echoed_as_suspect = Some(before);
         }
         if node.can_renew != Held::Never || !node.exists || !node.has_agent_pod {

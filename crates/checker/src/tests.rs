@@ -168,6 +168,26 @@ fn a_deaf_node_is_safe_for_50_s_after_an_api_server_was_lost_if_another_suspect_
 }
 
 #[test]
+fn a_suspect_that_was_cut_off_with_a_group_protects_a_deaf_node_too() {
+    let mark_beside = |other: Node| {
+        let mut run = Run::with(Node {
+            can_echo: false,
+            ..CUT_OFF
+        });
+        run.cluster.api_server_lost = true;
+        run.cluster.nodes[1] = Node {
+            echoed: true,
+            answers: Held::Sometimes,
+            ..other
+        };
+        run.mark_after(5)
+    };
+    assert_eq!(mark_beside(CUT_OFF), [Rule::NotWrong]);
+    // Packet loss alone makes no suspect.
+    assert_eq!(mark_beside(Node::HEALTHY), []);
+}
+
+#[test]
 fn only_a_host_that_answers_has_the_grace_period() {
     assert_eq!(Run::with(KUBELET_DEAD).mark_after(49), [Rule::NotHasty]);
     assert_eq!(Run::with(KUBELET_DEAD).mark_after(50), []);

@@ -1,8 +1,8 @@
-//! The aggregators, asked through the API server's pod proxy.
+//! Finds the aggregators, and queries them through the API server's pod proxy.
 //!
-//! The proxy takes `Authorization` away, so a token for swimlet alone travels in a header of its
-//! own (docs/adr/0019). All aggregators are asked at once: the one that leads knows most, and any
-//! of them will do while nobody leads.
+//! The proxy strips `Authorization`, so a token with swimlet's audience is sent in a separate
+//! header (docs/adr/0019). All aggregators are queried concurrently. The leader's response is
+//! preferred, and a standby's serves while there is no leader.
 
 use std::time::Duration;
 
@@ -16,71 +16,74 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use swimlet_cluster::access::Access;
 use swimlet_cluster::{Fault, PAUSE_ANNOTATION};
+use swimlet_process::settings::NodeMarkDelay;
 
 use super::cluster::Cluster;
 use swimlet_api::v1;
 
-/// Longest wait for one aggregator: a dead host answers nothing, and somebody is in a hurry.
-pub(super) const ASK_TIMEOUT: Duration = Duration::from_secs(4);
-/// The shortest life that the API server gives a token.
+/// Short, because a failed host never responds and the operator is waiting.
+pub(super) const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
+/// The shortest token lifetime that the API server accepts.
 const TOKEN_SECONDS: i64 = 600;
-/// The account that tokens are requested for; it may read `/v1` and nothing else.
+/// The ServiceAccount whose tokens are requested. It may only read `/v1`.
 const VIEWER: &str = "swimlet-viewer";
-/// Pods that are aggregators.
 const SELECTOR: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=aggregator";
-/// Where they serve, if their pod does not say.
+/// The default for a pod that declares no port named `admin`.
 const ADMIN_PORT: i32 = 10_273;
-/// Pods that are asked: three are deployed, and a roll-out or an eviction leaves dead ones behind.
-const ASKED_MAX: usize = 8;
+/// Three pods are deployed, and a roll-out or an eviction can leave more behind.
+const QUERIED_MAX: usize = 8;
 
-/// What can be seen of the aggregators.
+/// The aggregators' Lease, their pods and each pod's status response.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Sight {
-    pub(super) lease: Option<LeaseSeen>,
-    pub(super) aggregators: Vec<Seen>,
-    /// What kept us from seeing more.
-    pub(super) troubles: Vec<String>,
-    /// Rights that the person who asks lacks.
+pub(super) struct Discovery {
+    pub(super) lease: Option<LeaseInfo>,
+    pub(super) aggregators: Vec<AggregatorPod>,
+    /// The requests that failed.
+    #[serde(rename = "troubles")]
+    pub(super) errors: Vec<String>,
+    /// The permissions that the user lacks.
     pub(super) missing_rights: Vec<String>,
     #[serde(skip)]
     token: Option<String>,
 }
 
-/// The aggregators' own Lease.
+/// The aggregators' leader election Lease.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub(super) struct LeaseSeen {
-    /// Empty if nobody holds it.
+pub(super) struct LeaseInfo {
+    /// Empty if the Lease is released.
     pub(super) holder: String,
-    /// How long ago it was renewed, the holder's clock against the API server's.
+    /// The age of the last renewal. It compares the holder's clock with the API server's.
     pub(super) renewed_s_ago: Option<i64>,
     pub(super) duration_s: i32,
     pub(super) transitions: i32,
-    /// Why writes are paused, if they are.
+    /// The reason of a pause, if one is set.
     pub(super) paused: Option<String>,
     pub(super) version: String,
 }
 
-/// One aggregator's pod, and what it answered.
+/// One aggregator's pod and its response.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(super) struct Seen {
+pub(super) struct AggregatorPod {
     pub(super) pod: String,
     pub(super) node: String,
     pub(super) ready: bool,
-    /// The pod's phase, or why its container waits.
+    /// The pod's phase, or the reason why its container is waiting.
     pub(super) state: String,
     pub(super) status: Option<v1::Status>,
-    /// Why it did not answer.
-    pub(super) silence: Option<String>,
+    /// Why the status query failed.
+    #[serde(rename = "silence")]
+    pub(super) error: Option<String>,
     #[serde(skip)]
     pub(super) port: i32,
 }
 
-impl Sight {
-    /// Looks at the Lease and the pods, and asks every aggregator for its status.
-    pub(super) async fn take(cluster: &Cluster) -> Self {
+impl Discovery {
+    /// Reads the Lease and the pods, and queries every aggregator for its status.
+    pub(super) async fn run(cluster: &Cluster) -> Self {
         let leases: Api<Lease> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
         let pods: Api<Pod> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
-        // Those that were evicted, or ended with their node, stay for a long time: another answers at their address.
+        // Terminated pods stay listed for a long time, and another aggregator may respond at their
+        // address.
         let selected = ListParams::default()
             .labels(SELECTOR)
             .fields("status.phase!=Failed,status.phase!=Succeeded");
@@ -89,109 +92,124 @@ impl Sight {
             cluster.call(pods.list(&selected)),
             request_token(cluster),
         );
-        let mut sight = Self::default();
+        let mut discovery = Self::default();
         let mut forbidden = false;
-        let mut note = |what: &str, fault: &Fault| {
+        let mut record_error = |what: &str, fault: &Fault| {
             forbidden |= matches!(fault, Fault::Forbidden { .. });
-            sight.troubles.push(format!("{what}: {fault}"));
+            discovery.errors.push(format!("{what}: {fault}"));
         };
         match lease {
-            Ok(lease) => sight.lease = Some(lease_seen(&lease, cluster.now())),
-            Err(fault) => note(&format!("cannot read Lease {}", cluster.lease), &fault),
+            Ok(lease) => discovery.lease = Some(describe_lease(&lease, cluster.now())),
+            Err(fault) => record_error(&format!("cannot read Lease {}", cluster.lease), &fault),
         }
         match pods {
-            Ok(pods) => sight.aggregators = pods.items.iter().map(seen).take(ASKED_MAX).collect(),
-            Err(fault) => note("the aggregator pods cannot be listed", &fault),
+            Ok(pods) => {
+                discovery.aggregators = pods
+                    .items
+                    .iter()
+                    .map(describe_pod)
+                    .take(QUERIED_MAX)
+                    .collect()
+            }
+            Err(fault) => record_error("the aggregator pods cannot be listed", &fault),
         }
         match token {
-            Ok(token) => sight.token = Some(token),
-            Err(fault) => note("cannot get a token for the aggregators", &fault),
+            Ok(token) => discovery.token = Some(token),
+            Err(fault) => record_error("cannot get a token for the aggregators", &fault),
         }
-        if sight.token.is_some() {
-            let asked = join_all(sight.aggregators.iter().map(|seen| {
-                let token = sight.token.as_deref();
-                ask::<v1::Status>(cluster, seen, token, "status")
+        if discovery.token.is_some() {
+            let queries = join_all(discovery.aggregators.iter().map(|pod| {
+                let token = discovery.token.as_deref();
+                query::<v1::Status>(cluster, pod, token, "status")
             }));
-            let answers = asked.await;
-            for (seen, answer) in sight.aggregators.iter_mut().zip(answers) {
-                match answer {
-                    Ok(status) => seen.status = Some(status),
-                    Err(silence) => {
-                        forbidden |= silence.forbidden;
-                        seen.silence = Some(silence.why);
+            let responses = queries.await;
+            for (pod, response) in discovery.aggregators.iter_mut().zip(responses) {
+                match response {
+                    Ok(status) => pod.status = Some(status),
+                    Err(error) => {
+                        forbidden |= error.forbidden;
+                        pod.error = Some(error.why);
                     }
                 }
             }
         }
         if forbidden {
-            sight.missing_rights = cluster.missing(needed(cluster)).await;
+            discovery.missing_rights = cluster.missing(required_access(cluster)).await;
         }
-        sight
+        discovery
     }
 
-    /// Who knows most: the one that leads, else one whose picture is whole, else any that answers.
+    /// Returns the most reliable status: the leader's, or else one with a fresh Node cache, or else
+    /// any.
     pub(super) fn best(&self) -> Option<&v1::Status> {
         let statuses = self
             .aggregators
             .iter()
-            .filter_map(|seen| seen.status.as_ref());
+            .filter_map(|pod| pod.status.as_ref());
         statuses.max_by_key(|status| {
             let fresh = status.edge.api_answers && status.edge.nodes_fresh;
             (status.leads, fresh, status.nodes.seen_alive)
         })
     }
 
-    /// Asks every aggregator that answered before, at once.
-    pub(super) async fn ask_all<T: DeserializeOwned>(
+    /// Concurrently queries every aggregator that returned its status.
+    pub(super) async fn query_all<T: DeserializeOwned>(
         &self,
         cluster: &Cluster,
         path: &str,
     ) -> Vec<Result<T, String>> {
-        let answering = self.aggregators.iter().filter(|seen| seen.status.is_some());
-        let asked = answering.map(|seen| ask(cluster, seen, self.token.as_deref(), path));
-        let answers = join_all(asked).await.into_iter();
-        answers
-            .map(|answer| answer.map_err(|silence| silence.why))
+        let responding = self.aggregators.iter().filter(|pod| pod.status.is_some());
+        let queries = responding.map(|pod| query(cluster, pod, self.token.as_deref(), path));
+        let responses = join_all(queries).await.into_iter();
+        responses
+            .map(|response| response.map_err(|error| error.why))
             .collect()
     }
 
-    /// Asks the one that knows most.
-    pub(super) async fn ask_best<T: DeserializeOwned>(
+    /// Queries the aggregator that [`Self::best`] selects.
+    pub(super) async fn query_best<T: DeserializeOwned>(
         &self,
         cluster: &Cluster,
         path: &str,
     ) -> Result<T, String> {
-        let answer = self.ask_best_raw(cluster, path, ASK_TIMEOUT).await?;
-        read(&answer).map_err(|silence| silence.why)
+        let response = self.query_best_raw(cluster, path, QUERY_TIMEOUT).await?;
+        parse_response(&response).map_err(|error| error.why)
     }
 
-    /// The same, with the answer as it came.
-    pub(super) async fn ask_best_raw(
+    /// Like [`Self::query_best`], but returns the body unparsed.
+    pub(super) async fn query_best_raw(
         &self,
         cluster: &Cluster,
         path: &str,
         limit: Duration,
     ) -> Result<Vec<u8>, String> {
         let best = self.best();
-        let seen = self
+        let pod = self
             .aggregators
             .iter()
-            .find(|seen| seen.status.as_ref() == best && best.is_some());
-        let seen = seen.ok_or_else(|| "no aggregator responds".to_owned())?;
-        let answer = ask_raw(cluster, seen, self.token.as_deref(), path, limit).await;
-        answer.map_err(|silence| silence.why)
+            .find(|pod| pod.status.as_ref() == best && best.is_some());
+        let pod = pod.ok_or_else(|| "no aggregator responds".to_owned())?;
+        let response = query_raw(cluster, pod, self.token.as_deref(), path, limit).await;
+        response.map_err(|error| error.why)
     }
 }
 
-/// Why an aggregator did not answer.
-struct Silence {
+/// Returns an aggregator's `node-mark-delay`, as configured and parsed; `None` if it has no delay.
+pub(super) fn node_mark_delay(status: &v1::Status) -> Option<(&str, Duration)> {
+    let text = status.settings["node-mark-delay"]["value"].as_str()?;
+    let NodeMarkDelay(delay) = text.parse().ok()?;
+    (!delay.is_zero()).then_some((text, delay))
+}
+
+/// Why a query of an aggregator failed.
+struct QueryError {
     why: String,
-    /// The person may not use the proxy.
+    /// Whether the user lacks the permission to use the pod proxy.
     forbidden: bool,
 }
 
-/// What a person needs to ask the aggregators.
-pub(super) fn needed(cluster: &Cluster) -> Vec<Access> {
+/// Returns the permissions that the user needs to query the aggregators.
+pub(super) fn required_access(cluster: &Cluster) -> Vec<Access> {
     let namespace = Some(cluster.namespace.clone());
     let core = |verb, resource, subresource, name: Option<&str>| Access {
         verb,
@@ -223,76 +241,76 @@ async fn request_token(cluster: &Cluster) -> Result<String, Fault> {
         ..TokenRequest::default()
     };
     let params = PostParams::default();
-    let answer = cluster.call(accounts.create_token_request(VIEWER, &params, &request));
-    let status = answer.await?.status;
+    let response = cluster.call(accounts.create_token_request(VIEWER, &params, &request));
+    let status = response.await?.status;
     let token = status.map(|status| status.token);
     token.ok_or_else(|| Fault::Unusable("the TokenRequest returned no token".to_owned()))
 }
 
-async fn ask<T: DeserializeOwned>(
+async fn query<T: DeserializeOwned>(
     cluster: &Cluster,
-    seen: &Seen,
+    pod: &AggregatorPod,
     token: Option<&str>,
     path: &str,
-) -> Result<T, Silence> {
-    read(&ask_raw(cluster, seen, token, path, ASK_TIMEOUT).await?)
+) -> Result<T, QueryError> {
+    parse_response(&query_raw(cluster, pod, token, path, QUERY_TIMEOUT).await?)
 }
 
-fn read<T: DeserializeOwned>(answer: &[u8]) -> Result<T, Silence> {
-    serde_json::from_slice(answer).map_err(|error| Silence {
+fn parse_response<T: DeserializeOwned>(response: &[u8]) -> Result<T, QueryError> {
+    serde_json::from_slice(response).map_err(|error| QueryError {
         why: format!("cannot parse its response: {error}"),
         forbidden: false,
     })
 }
 
-async fn ask_raw(
+async fn query_raw(
     cluster: &Cluster,
-    seen: &Seen,
+    pod: &AggregatorPod,
     token: Option<&str>,
     path: &str,
     limit: Duration,
-) -> Result<Vec<u8>, Silence> {
-    let silence = |why: String| Silence {
+) -> Result<Vec<u8>, QueryError> {
+    let failed = |why: String| QueryError {
         why,
         forbidden: false,
     };
     let url = format!(
         "/api/v1/namespaces/{}/pods/{}:{}/proxy/v1/{path}",
-        cluster.namespace, seen.pod, seen.port
+        cluster.namespace, pod.pod, pod.port
     );
     let token = token.map(|token| (v1::TOKEN_HEADER, token));
-    let answer = cluster.send(&url, token, limit).await;
-    let answer = answer.map_err(|fault| silence(fault.to_string()))?;
-    let from_aggregator = answer.headers.contains_key(v1::VERSION_HEADER);
-    if answer.code == 200 && from_aggregator {
-        return Ok(answer.body);
+    let response = cluster.send(&url, token, limit).await;
+    let response = response.map_err(|fault| failed(fault.to_string()))?;
+    let from_aggregator = response.headers.contains_key(v1::VERSION_HEADER);
+    if response.code == 200 && from_aggregator {
+        return Ok(response.body);
     }
-    let said = answer.status().unwrap_or_else(|| answer.text());
-    if from_aggregator && answer.code == 404 {
-        return Err(silence(format!("it is too old for /v1/{path}; upgrade it")));
+    let message = response.status().unwrap_or_else(|| response.text());
+    if from_aggregator && response.code == 404 {
+        return Err(failed(format!("it is too old for /v1/{path}; upgrade it")));
     }
     if from_aggregator {
-        return Err(silence(format!("it rejected the request: {said}")));
+        return Err(failed(format!("it rejected the request: {message}")));
     }
-    if answer.code == 403 && answer.status().is_some() {
-        return Err(Silence {
-            why: format!("the API server forbids proxying to it: {said}"),
+    if response.code == 403 && response.status().is_some() {
+        return Err(QueryError {
+            why: format!("the API server forbids proxying to it: {message}"),
             forbidden: true,
         });
     }
-    if matches!(answer.code, 200 | 403 | 404) {
-        return Err(silence(format!(
-            "it is not an aggregator of this or the previous version: {said}"
+    if matches!(response.code, 200 | 403 | 404) {
+        return Err(failed(format!(
+            "it is not an aggregator of this or the previous version: {message}"
         )));
     }
-    Err(silence(format!("unreachable: {said}")))
+    Err(failed(format!("unreachable: {message}")))
 }
 
-fn lease_seen(lease: &Lease, now: Timestamp) -> LeaseSeen {
+fn describe_lease(lease: &Lease, now: Timestamp) -> LeaseInfo {
     let spec = lease.spec.clone().unwrap_or_default();
     let annotations = lease.metadata.annotations.as_ref();
     let pause = annotations.and_then(|annotations| annotations.get(PAUSE_ANNOTATION));
-    LeaseSeen {
+    LeaseInfo {
         holder: spec.holder_identity.unwrap_or_default(),
         renewed_s_ago: spec.renew_time.map(|at| now.duration_since(at.0).as_secs()),
         duration_s: spec.lease_duration_seconds.unwrap_or_default(),
@@ -302,7 +320,7 @@ fn lease_seen(lease: &Lease, now: Timestamp) -> LeaseSeen {
     }
 }
 
-fn seen(pod: &Pod) -> Seen {
+fn describe_pod(pod: &Pod) -> AggregatorPod {
     let spec = pod.spec.clone().unwrap_or_default();
     let status = pod.status.clone().unwrap_or_default();
     let conditions = status.conditions.unwrap_or_default();
@@ -318,7 +336,7 @@ fn seen(pod: &Pod) -> Seen {
     let admin = ports
         .filter(|port| port.name.as_deref() == Some("admin"))
         .map(|port| port.container_port);
-    Seen {
+    AggregatorPod {
         pod: pod.metadata.name.clone().unwrap_or_default(),
         node: spec.node_name.unwrap_or_default(),
         ready: conditions
@@ -326,6 +344,6 @@ fn seen(pod: &Pod) -> Seen {
             .any(|condition| condition.type_ == "Ready" && condition.status == "True"),
         state: waiting.or(status.phase).unwrap_or_default(),
         port: admin.into_iter().next().unwrap_or(ADMIN_PORT),
-        ..Seen::default()
+        ..AggregatorPod::default()
     }
 }

@@ -1,4 +1,4 @@
-//! The cluster as the person who asks reaches it: by his own kubeconfig, with his own rights.
+//! The connection to the API server, with the user's kubeconfig and permissions.
 
 use std::time::Duration;
 
@@ -15,47 +15,50 @@ use tokio::time::timeout;
 use super::oidc::Session;
 use crate::config::ClientConfig;
 
-/// Longest wait for an answer of the API server itself.
+/// The timeout for one request to the API server.
 pub(super) const API_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most that is read of one answer: 20,000 Nodes with their images are not among it.
+/// The time between two reads that show whether a leader renews its Lease. A leader renews it
+/// every 2 s, and one renewal may fail.
+pub(super) const LEASE_RECHECK_DELAY: Duration = Duration::from_secs(5);
+/// The largest response that is read. Large lists, such as that of all Nodes, are read in pages.
 const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Why the cluster cannot be asked at all.
+/// Why the command cannot connect to the cluster.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum NoCluster {
-    /// There is no kubeconfig, or it cannot be used.
+pub(super) enum ConnectError {
+    /// The kubeconfig is missing or invalid.
     #[error(
         "{0}; specify a kubeconfig with --kubeconfig or KUBECONFIG, and a context with --context"
     )]
     Config(String),
-    /// No client can be made of it.
+    /// The HTTP client cannot be built from the kubeconfig.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// Nothing answers, or not in time.
+    /// The connection failed or timed out.
     #[error("the API server at {server} is not responding: {why}")]
-    Silent {
+    Unreachable {
         /// Its URL.
         server: String,
         /// What went wrong.
         why: String,
     },
-    /// Something answers that is no API server.
+    /// The server responds, but is not a Kubernetes API server.
     #[error(
         "{server} responds, but it is not a Kubernetes API server: it sent {what}. Check for a \
          login page, a proxy or a wrong `server` in the kubeconfig"
     )]
-    Stranger {
+    NotKubernetes {
         /// Its URL.
         server: String,
         /// What it sent.
         what: String,
     },
-    /// The credential is not accepted.
+    /// The API server rejects the credentials.
     #[error("the API server at {server} rejected your credentials: {why}; log in again")]
     Unauthorized {
         /// Its URL.
         server: String,
-        /// Its words.
+        /// Its error message.
         why: String,
     },
     /// The OIDC ID token has expired and cannot be refreshed.
@@ -69,7 +72,7 @@ pub(super) enum NoCluster {
     Impersonation(String),
 }
 
-/// A cluster that answers.
+/// A client for an API server that has responded.
 #[derive(Clone)]
 pub(super) struct Cluster {
     pub(super) client: Client,
@@ -77,23 +80,23 @@ pub(super) struct Cluster {
     pub(super) version: String,
     pub(super) namespace: String,
     pub(super) lease: String,
-    /// How far the API server's clock is ahead of this machine's, in seconds; `None` if it told
-    /// no time.
+    /// How far the API server's clock is ahead of this machine's, in seconds; `None` if it sent no
+    /// `Date` header.
     pub(super) ahead_s: Option<i64>,
     /// Whether every request impersonates a user, by `--as` or the kubeconfig.
     pub(super) impersonates: bool,
 }
 
-/// An answer, whatever it is.
-pub(super) struct Answer {
+/// An HTTP response with any status code.
+pub(super) struct Response {
     pub(super) code: u16,
     pub(super) headers: HeaderMap,
     pub(super) body: Vec<u8>,
 }
 
 impl Cluster {
-    /// Reads the kubeconfig and finds out whether a Kubernetes API server answers.
-    pub(super) async fn connect(config: &ClientConfig) -> Result<Self, NoCluster> {
+    /// Loads the kubeconfig, and checks that a Kubernetes API server responds.
+    pub(super) async fn connect(config: &ClientConfig) -> Result<Self, ConnectError> {
         let (mut kube, session) = kube_config(config).await?;
         impersonate(&mut kube.auth_info, config)?;
         let server = kube.cluster_url.to_string();
@@ -101,7 +104,7 @@ impl Cluster {
         let mut client = client_of(kube)?;
         if let Some(session) = session {
             let authenticated = session.authenticate(client).await;
-            client = authenticated.map_err(NoCluster::Refresh)?;
+            client = authenticated.map_err(ConnectError::Refresh)?;
         }
         let mut cluster = Self {
             client,
@@ -112,42 +115,42 @@ impl Cluster {
             ahead_s: None,
             impersonates,
         };
-        cluster.meet().await?;
+        cluster.check_server().await?;
         Ok(cluster)
     }
 
-    /// Asks for the version, which every caller may read, and looks at who answers.
-    async fn meet(&mut self) -> Result<(), NoCluster> {
+    /// Gets `/version`, which every user may read, to identify the server and read its clock.
+    async fn check_server(&mut self) -> Result<(), ConnectError> {
         let server = || self.server.clone();
-        let answer = self.send("/version", None, API_TIMEOUT).await;
-        let answer = answer.map_err(|fault| NoCluster::Silent {
+        let response = self.send("/version", None, API_TIMEOUT).await;
+        let response = response.map_err(|fault| ConnectError::Unreachable {
             server: server(),
             why: fault.to_string(),
         })?;
-        let version = serde_json::from_slice::<Version>(&answer.body).unwrap_or_default();
-        match answer.code {
+        let version = serde_json::from_slice::<Version>(&response.body).unwrap_or_default();
+        match response.code {
             200 if !version.git_version.is_empty() => {}
-            401 if answer.status().is_some() => {
-                return Err(NoCluster::Unauthorized {
+            401 if response.status().is_some() => {
+                return Err(ConnectError::Unauthorized {
                     server: server(),
-                    why: answer.status().unwrap_or_default(),
+                    why: response.status().unwrap_or_default(),
                 });
             }
-            403 if let Some(why) = answer.status()
+            403 if let Some(why) = response.status()
                 && why.contains("cannot impersonate") =>
             {
-                return Err(NoCluster::Impersonation(why));
+                return Err(ConnectError::Impersonation(why));
             }
-            // A hardened cluster may hide its version from some.
-            403 if answer.status().is_some() => {}
+            // A hardened cluster may deny access to its version.
+            403 if response.status().is_some() => {}
             _ => {
-                return Err(NoCluster::Stranger {
+                return Err(ConnectError::NotKubernetes {
                     server: server(),
-                    what: answer.looks(),
+                    what: response.describe(),
                 });
             }
         }
-        self.ahead_s = answer.date().map(|date| {
+        self.ahead_s = response.date().map(|date| {
             let ahead = date.duration_since(Timestamp::now());
             ahead.as_secs()
         });
@@ -155,7 +158,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What time it is by the API server's clock.
+    /// Returns the current time by the API server's clock.
     pub(super) fn now(&self) -> Timestamp {
         let ahead = jiff::SignedDuration::from_secs(self.ahead_s.unwrap_or_default());
         Timestamp::now()
@@ -163,26 +166,26 @@ impl Cluster {
             .unwrap_or(Timestamp::MAX)
     }
 
-    /// Gets a path as it is, with one more header.
+    /// Sends a GET request for `path`, and returns the raw response.
     pub(super) async fn send(
         &self,
         path: &str,
-        more: Option<(&'static str, &str)>,
+        extra_header: Option<(&'static str, &str)>,
         limit: Duration,
-    ) -> Result<Answer, Fault> {
+    ) -> Result<Response, Fault> {
         let request = Request::get(path).header(header::ACCEPT, "application/json");
-        let request = match more {
+        let request = match extra_header {
             Some((name, value)) => request.header(name, value),
             None => request,
         };
         let request = request.body(Body::empty());
         let request = request.map_err(|error| Fault::Transport(error.to_string()))?;
         let exchange = async {
-            let answer = self.client.send(request).await?;
-            let (parts, body) = answer.into_parts();
+            let response = self.client.send(request).await?;
+            let (parts, body) = response.into_parts();
             let body = axum::body::to_bytes(axum::body::Body::new(body), BODY_BYTES_MAX).await;
             let body = body.map_err(|error| Fault::Transport(error.to_string()))?;
-            Ok::<_, Fault>(Answer {
+            Ok::<_, Fault>(Response {
                 code: parts.status.as_u16(),
                 headers: parts.headers,
                 body: body.to_vec(),
@@ -193,18 +196,19 @@ impl Cluster {
             .unwrap_or(Err(Fault::Timeout(limit)))
     }
 
-    /// Waits for a call to the API server.
+    /// Applies [`API_TIMEOUT`] to a request.
     pub(super) async fn call<T>(
         &self,
         call: impl Future<Output = kube::Result<T>>,
     ) -> Result<T, Fault> {
         match timeout(API_TIMEOUT, call).await {
-            Ok(answer) => answer.map_err(Fault::from),
+            Ok(response) => response.map_err(Fault::from),
             Err(_) => Err(Fault::Timeout(API_TIMEOUT)),
         }
     }
 
-    /// Which of these the person may not do, each in the words of RBAC. Empty if nobody says.
+    /// Returns those of the permissions that the user lacks, in RBAC terms. Empty if the access
+    /// review fails.
     pub(super) async fn missing(&self, needed: Vec<Access>) -> Vec<String> {
         let missing = timeout(API_TIMEOUT, access::missing(&self.client, needed)).await;
         let missing = missing.ok().and_then(Result::ok).unwrap_or_default();
@@ -212,26 +216,25 @@ impl Cluster {
     }
 }
 
-impl Answer {
-    /// The answer's document, if it is one of that kind.
+impl Response {
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
         serde_json::from_slice(&self.body)
     }
 
-    /// The message of the `Status` that a Kubernetes API server refuses with.
+    /// Returns the message, if the body is a Kubernetes `Status` that reports a failure.
     pub(super) fn status(&self) -> Option<String> {
         let status: Status = self.json().ok()?;
-        // Our own client rewrites some refusals, and leaves the kind out.
+        // `kind` is not checked, because swimlet's client rewrites some errors without it.
         (status.status == "Failure").then_some(status.message)
     }
 
-    /// The beginning of a text.
+    /// Returns the first 300 characters of the body.
     pub(super) fn text(&self) -> String {
         let text = String::from_utf8_lossy(&self.body);
         text.trim().chars().take(300).collect()
     }
 
-    fn looks(&self) -> String {
+    fn describe(&self) -> String {
         let code = self.code;
         let kind = self.headers.get(header::CONTENT_TYPE);
         let kind = kind.and_then(|kind| kind.to_str().ok()).unwrap_or_default();
@@ -264,21 +267,21 @@ struct Status {
 }
 
 /// Applies `--as` and `--as-group`. As in kubectl, each overrides only its own kubeconfig field.
-fn impersonate(auth: &mut AuthInfo, config: &ClientConfig) -> Result<(), NoCluster> {
+fn impersonate(auth: &mut AuthInfo, config: &ClientConfig) -> Result<(), ConnectError> {
     if config.as_user.is_some() {
         auth.impersonate.clone_from(&config.as_user);
     }
     if !config.as_groups.is_empty() {
         if auth.impersonate.as_deref().is_none_or(str::is_empty) {
-            return Err(NoCluster::GroupsWithoutUser);
+            return Err(ConnectError::GroupsWithoutUser);
         }
         auth.impersonate_groups = Some(config.as_groups.clone());
     }
     Ok(())
 }
 
-/// What kubectl would use; in a pod without a kubeconfig, the pod's own account.
-async fn kube_config(config: &ClientConfig) -> Result<(Config, Option<Session>), NoCluster> {
+/// Loads the kubeconfig as kubectl does. In a pod without one, uses the pod's ServiceAccount.
+async fn kube_config(config: &ClientConfig) -> Result<(Config, Option<Session>), ConnectError> {
     let read = kubeconfig::load(config.kubeconfig.as_deref(), config.context.clone()).await;
     let read = read.map(|mut loaded| {
         let session = Session::take(&mut loaded);
@@ -286,7 +289,8 @@ async fn kube_config(config: &ClientConfig) -> Result<(Config, Option<Session>),
     });
     read.or_else(|error| {
         let is_named = config.kubeconfig.is_some() || config.context.is_some();
-        // One that is there and wrong is not passed over: another cluster would answer.
+        // An invalid kubeconfig must not fall back to the ServiceAccount, which may belong to
+        // another cluster.
         let is_missing = matches!(
             error,
             KubeconfigError::CurrentContextNotSet
@@ -295,12 +299,12 @@ async fn kube_config(config: &ClientConfig) -> Result<(Config, Option<Session>),
         );
         if !is_named
             && is_missing
-            && let Ok(own) = Config::incluster()
+            && let Ok(in_cluster) = Config::incluster()
         {
-            return Ok((own, None));
+            return Ok((in_cluster, None));
         }
-        // With its causes, which say what file or variable is meant.
+        // Include the causes, which name the file or variable.
         let error = anyhow::Error::from(error);
-        Err(NoCluster::Config(format!("{error:#}")))
+        Err(ConnectError::Config(format!("{error:#}")))
     })
 }

@@ -10,9 +10,9 @@ use swimlet_process::settings::{Errors, Layers};
 /// The cluster to query and the output format.
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// `None` for the file that kubectl takes.
+    /// `None` selects the same file as kubectl.
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// `None` for the file's current one.
+    /// `None` selects the kubeconfig's current context.
     pub(crate) context: Option<String>,
     /// The user to impersonate; `None` keeps the kubeconfig's `as`.
     pub(crate) as_user: Option<String>,
@@ -23,27 +23,27 @@ pub struct ClientConfig {
     pub(crate) output: Output,
 }
 
-/// What is printed.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Output {
-    /// For people, at most 80 columns.
+    /// Human-readable text, at most 80 columns wide.
     Text,
     /// One JSON document.
     Json,
 }
 
-/// A text that names no output.
+/// The error for an unknown output format.
 #[derive(Debug, thiserror::Error)]
 #[error("use text or json")]
 pub(crate) struct OutputError;
 
 impl ClientConfig {
-    /// Parses every setting, or says everything that is wrong.
+    /// Parses every setting, or returns all errors.
     pub fn parse(layers: &Layers, mut errors: Errors) -> Result<Self, Errors> {
         let kubeconfig = layers.optional("kubeconfig", &mut errors);
         let context = layers.optional("context", &mut errors);
         let as_user = layers.optional("as", &mut errors);
-        // Both are names of Kubernetes objects, and become parts of a URL.
+        // Validated as Kubernetes object names, because both become part of a URL.
         let namespace = layers.required::<NodeName>("namespace", &mut errors);
         let lease = layers.required::<NodeName>("lease", &mut errors);
         let output = layers.required("output", &mut errors);

@@ -1,17 +1,17 @@
-//! `swimlet dashboard`: the status page, served to this machine's browser.
+//! `swimlet dashboard`: serves the status page to a browser on this machine.
 //!
-//! A browser cannot send an aggregator's token, nor a kubeconfig's credential, so this command
-//! stands between them (docs/adr/0026).
+//! A browser has neither an aggregator token nor the kubeconfig's credentials, so this command acts
+//! as its proxy (docs/adr/0026).
 //!
-//! | module | does |
+//! | Module | Responsibility |
 //! | --- | --- |
-//! | [`door`] | whom the page is served to, and what it is made of |
-//! | [`way`] | the way to the aggregator that leads, and to the next one |
-//! | [`browser`] | opens the page where there is a browser |
+//! | [`server`] | Serves the page's files and data, and checks the URL secret |
+//! | [`upstream`] | Queries the leading aggregator, and follows a failover |
+//! | [`browser`] | Opens the page in a browser |
 
 mod browser;
-mod door;
-mod way;
+mod server;
+mod upstream;
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -23,21 +23,20 @@ use tokio::net::TcpListener;
 
 use super::cluster::Cluster;
 use crate::config::Output;
-use browser::Shortcut;
-use door::Key;
+use browser::RedirectFile;
+use server::UrlSecret;
 use swimlet_process::settings::{For, arguments};
 use swimlet_process::supervisor::Shutdown;
 use swimlet_process::terminal::{out, say, switch};
-use way::Way;
+use upstream::Upstream;
 
-/// How the page is served.
+/// The command's own arguments.
 pub(crate) struct Options {
-    /// 0 for any free one.
+    /// 0 picks a free port.
     port: u16,
     open: bool,
 }
 
-/// The flags.
 pub(super) fn command() -> Command {
     Command::new("dashboard")
         .about("Open a live status page with all nodes by zone and verdict, and recent decisions")
@@ -60,7 +59,6 @@ pub(super) fn command() -> Command {
 }
 
 impl Options {
-    /// Takes what was given.
     pub(crate) fn parse(flags: &ArgMatches) -> Self {
         Self {
             port: flags.get_one("port").copied().unwrap_or_default(),
@@ -69,35 +67,35 @@ impl Options {
     }
 }
 
-/// Serves the page until a signal.
+/// Serves the page until the process receives a signal.
 pub(super) async fn run(cluster: Cluster, options: Options, output: Output) -> anyhow::Result<()> {
     let mut shutdown = Shutdown::listen()?;
-    let wanted = (Ipv4Addr::LOCALHOST, options.port);
-    let listener = TcpListener::bind(wanted).await;
+    let address = (Ipv4Addr::LOCALHOST, options.port);
+    let listener = TcpListener::bind(address).await;
     let port = options.port;
     let listener = listener.with_context(|| {
         format!("cannot listen on 127.0.0.1:{port}; choose another port with --port")
     })?;
-    let key = Key::new().context("cannot get random bytes for the URL secret")?;
-    let url = format!("http://{}/{key}/", listener.local_addr()?);
-    tell(&url, output);
-    let _shortcut = options.open.then(|| {
-        Shortcut::open(&url).inspect_err(|why| say(&format!("Cannot open a browser: {why}.\n")))
+    let secret = UrlSecret::new().context("cannot get random bytes for the URL secret")?;
+    let url = format!("http://{}/{secret}/", listener.local_addr()?);
+    print_url(&url, output);
+    let _redirect_file = options.open.then(|| {
+        RedirectFile::open(&url).inspect_err(|why| say(&format!("Cannot open a browser: {why}.\n")))
     });
-    let way = Arc::new(Way::new(cluster));
+    let upstream = Arc::new(Upstream::new(cluster));
     let stop = async {
         shutdown.signalled().await;
     };
     tokio::select! {
-        served = swimlet_telemetry::admin::serve(listener, door::router(way.clone(), key), std::future::pending()) => {
+        served = swimlet_telemetry::admin::serve(listener, server::router(upstream.clone(), secret), std::future::pending()) => {
             served.context("the status page server stopped")
         }
-        () = way.follow() => Ok(()),
+        () = upstream.follow() => Ok(()),
         () = stop => Ok(()),
     }
 }
 
-fn tell(url: &str, output: Output) {
+fn print_url(url: &str, output: Output) {
     out(&match output {
         Output::Json => format!("{}\n", json!({ "url": url })),
         Output::Text => format!(

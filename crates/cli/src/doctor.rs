@@ -1,10 +1,11 @@
-//! `swimlet doctor`: whether the whole roll-out is as it should be, and what to do next.
+//! `swimlet doctor`: checks the installation, and suggests the next step for each finding.
 //!
-//! [`facts`] gathers, with a bound on every wait; [`checks`] judges what was gathered, and does
-//! nothing else, so that every finding can be tested without a cluster.
+//! [`facts`] does all I/O, with a timeout on every request. [`checks`] only evaluates the facts, so
+//! every finding can be tested without a cluster.
 
 mod admission;
 mod checks;
+mod enforcement;
 mod facts;
 mod fencing;
 mod impact;
@@ -20,39 +21,39 @@ use super::text::{Page, Tone};
 use crate::config::ClientConfig;
 use facts::Facts;
 
-/// How something stands.
+/// The result of a check, from best to worst. The variant names appear in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Health {
-    /// As it should be.
+    /// Printed as `ok`.
     Fine,
-    /// It could not be looked at.
+    /// The check could not run.
     Unknown,
-    /// It deserves a look.
+    /// Printed as `warning`.
     Odd,
-    /// It is broken.
+    /// Printed as `FAILED`.
     Broken,
 }
 
-/// One finding.
+/// One check and its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 struct Check {
     name: &'static str,
     health: Health,
     reason: String,
-    /// The command, or the step, that comes next.
+    /// The suggested command or step.
     next: Option<String>,
 }
 
-/// All findings, for programs.
+/// The JSON output.
 #[derive(Debug, Serialize)]
 struct Findings {
     health: Health,
     checks: Vec<Check>,
 }
 
-/// Examines and prints. Exits with 0 if all is fine, 1 if something deserves a look or could not be
-/// looked at, 2 if something is broken.
+/// Runs the checks and prints them. Exits with 0 if all pass, 1 if one warns or cannot run, and 2
+/// if one fails.
 pub(super) async fn run(config: &ClientConfig) -> ExitCode {
     let checks = match Cluster::connect(config).await {
         Ok(cluster) => checks::all(&Facts::gather(&cluster).await),
@@ -128,7 +129,7 @@ fn page(findings: &Findings) -> Page {
             .filter(|c| c.health == health)
             .count()
     };
-    page.head(&format!(
+    page.heading(&format!(
         "{} ok, {} with warnings, {} unknown, {} failed",
         count(Health::Fine),
         count(Health::Odd),

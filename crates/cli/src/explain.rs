@@ -1,4 +1,4 @@
-//! `swimlet explain NODE`: everything about one node.
+//! `swimlet explain NODE`: one node's verdict, evidence, fence, earlier decisions and Events.
 
 use std::process::ExitCode;
 
@@ -13,67 +13,69 @@ use swimlet_cluster::{Fault, Hold};
 use swimlet_protocol::NodeName;
 use swimlet_verdict::Verdict;
 
-use super::aggregators::Sight;
+use super::aggregators::Discovery;
 use super::cluster::Cluster;
 use super::fencing::{self, NodeFencing};
 use super::network::node::NodeNetwork;
 use super::requests::{self, is_suspect};
-use super::status::troubles;
-use super::text::{Page, Tone, age, as_u64, clean, count};
+use super::status::show_errors;
+use super::text::{Page, Tone, age, as_u64, count, sanitize};
 use crate::config::Output;
 use swimlet_api::v1;
 
-/// Events that are told, the latest.
+/// How many of the latest Events are shown.
 const EVENTS_MAX: usize = 10;
 
-/// All that was found out about one node.
+/// The command's data, and its JSON output.
 #[derive(Debug, Default, Serialize)]
-struct Story {
+struct Explanation {
     node: String,
-    /// What the aggregator that knows most holds about it.
+    /// The report of the leader, or else of the best standby.
     report: Option<v1::NodeReport>,
     /// Decisions of all aggregators, oldest first.
     past: Vec<v1::Past>,
     /// The Node as the API server has it.
-    api: Option<NodeSeen>,
+    api: Option<NodeInfo>,
     #[serde(flatten)]
     fencing: NodeFencing,
     /// Events about it, oldest first.
-    events: Vec<Said>,
+    events: Vec<EventInfo>,
     /// Absent unless pod-network monitoring is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pod_network: Option<NodeNetwork>,
-    sight: Sight,
+    #[serde(rename = "sight")]
+    discovery: Discovery,
 }
 
-/// What the API server says of the Node.
+/// The Node's Ready condition and hold, from the API server.
 #[derive(Debug, Default, Serialize)]
-struct NodeSeen {
+struct NodeInfo {
     uid: String,
     ready: String,
     reason: String,
     message: String,
-    /// How long the condition has stood, the API server's clock against the writer's.
+    /// The time since the condition's last transition. It compares the writer's clock with the API
+    /// server's.
     since_s: Option<i64>,
     hold: Option<String>,
 }
 
-/// An Event.
+/// A Kubernetes Event about the Node.
 #[derive(Debug, Default, Serialize)]
-struct Said {
+struct EventInfo {
     ago_s: Option<i64>,
     reason: String,
     note: String,
 }
 
-/// Asks and prints.
+/// Queries the cluster and prints the result.
 pub(super) async fn run(cluster: &Cluster, node: &str, output: Output) -> anyhow::Result<ExitCode> {
     let name: NodeName = node
         .parse()
-        .with_context(|| format!("invalid Node name {:?}", clean(node)))?;
-    let story = gather(cluster, name.as_str()).await;
-    super::print(output, &story, || page(&story));
-    let known = story
+        .with_context(|| format!("invalid Node name {:?}", sanitize(node)))?;
+    let explanation = gather(cluster, name.as_str()).await;
+    super::print(output, &explanation, || page(&explanation));
+    let known = explanation
         .report
         .as_ref()
         .is_some_and(|report| report.standing.is_some());
@@ -84,67 +86,67 @@ pub(super) async fn run(cluster: &Cluster, node: &str, output: Output) -> anyhow
     })
 }
 
-async fn gather(cluster: &Cluster, name: &str) -> Story {
+async fn gather(cluster: &Cluster, name: &str) -> Explanation {
     let nodes: Api<Node> = Api::all(cluster.client.clone());
-    // Events about Nodes, which have no namespace, are kept in this one.
+    // Nodes have no namespace, so their Events are in `default`.
     let events: Api<Event> = Api::namespaced(cluster.client.clone(), "default");
-    let about = format!("involvedObject.kind=Node,involvedObject.name={name}");
-    let about = ListParams::default().fields(&about);
-    let (mut sight, policies, fences, node, events) = tokio::join!(
-        Sight::take(cluster),
+    let selector = format!("involvedObject.kind=Node,involvedObject.name={name}");
+    let selector = ListParams::default().fields(&selector);
+    let (mut discovery, policies, fences, node, events) = tokio::join!(
+        Discovery::run(cluster),
         fencing::list(cluster),
         fencing::list(cluster),
         cluster.call(nodes.get(name)),
-        cluster.call(events.list(&about)),
+        cluster.call(events.list(&selector)),
     );
-    let policies = fencing::or_report(policies, &mut sight);
-    let fences = fencing::or_report(fences, &mut sight);
+    let policies = fencing::or_report(policies, &mut discovery);
+    let fences = fencing::or_report(fences, &mut discovery);
     let labels = node.as_ref().ok().map(ResourceExt::labels);
     let fencing = NodeFencing::of(name, labels, &policies, &fences, cluster.now());
     let path = format!("nodes/{name}");
-    let reports = sight.ask_all::<v1::NodeReport>(cluster, &path).await;
-    let (reports, silences): (Vec<_>, Vec<_>) = reports.into_iter().partition(Result::is_ok);
-    sight
-        .troubles
-        .extend(silences.into_iter().filter_map(Result::err));
+    let reports = discovery.query_all::<v1::NodeReport>(cluster, &path).await;
+    let (reports, failures): (Vec<_>, Vec<_>) = reports.into_iter().partition(Result::is_ok);
+    discovery
+        .errors
+        .extend(failures.into_iter().filter_map(Result::err));
     let reports: Vec<v1::NodeReport> = reports.into_iter().flatten().collect();
     let mut past: Vec<_> = reports.iter().flat_map(|r| r.past.clone()).collect();
     past.sort_by_key(|past| std::cmp::Reverse(past.ago_ms));
-    let best = sight.best().map(|status| status.name.clone());
+    let best = discovery.best().map(|status| status.name.clone());
     let report = reports
         .into_iter()
         .max_by_key(|report| (report.leads, Some(&report.told_by) == best.as_ref()));
-    let mut refused = false;
-    let mut note = |what: &str, fault: Fault| {
-        refused |= matches!(fault, Fault::Forbidden { .. });
-        sight.troubles.push(format!("{what}: {fault}"));
+    let mut forbidden = false;
+    let mut record_error = |what: &str, fault: Fault| {
+        forbidden |= matches!(fault, Fault::Forbidden { .. });
+        discovery.errors.push(format!("{what}: {fault}"));
     };
-    let mut story = Story {
+    let mut explanation = Explanation {
         node: name.to_owned(),
         report,
         past,
         fencing,
-        ..Story::default()
+        ..Explanation::default()
     };
     match node {
-        Ok(node) => story.api = Some(node_seen(&node, cluster)),
-        Err(fault) => note("cannot read the Node", fault),
+        Ok(node) => explanation.api = Some(node_info(&node, cluster)),
+        Err(fault) => record_error("cannot read the Node", fault),
     }
     match events {
-        Ok(events) => story.events = said(events.items, cluster),
-        Err(fault) => note("the Node's Events cannot be listed", fault),
+        Ok(events) => explanation.events = recent_events(events.items, cluster),
+        Err(fault) => record_error("the Node's Events cannot be listed", fault),
     }
-    if refused {
-        let missing = cluster.missing(needed()).await;
-        sight.missing_rights.extend(missing);
+    if forbidden {
+        let missing = cluster.missing(required_access()).await;
+        discovery.missing_rights.extend(missing);
     }
-    story.pod_network = NodeNetwork::gather(cluster, &mut sight, name).await;
-    story.sight = sight;
-    story
+    explanation.pod_network = NodeNetwork::gather(cluster, &mut discovery, name).await;
+    explanation.discovery = discovery;
+    explanation
 }
 
-/// What a person needs besides the way to the aggregators.
-fn needed() -> Vec<Access> {
+/// Returns the permissions that `explain` needs besides those for querying the aggregators.
+fn required_access() -> Vec<Access> {
     let access = |verb, resource, namespace: Option<&str>| Access {
         verb,
         group: "",
@@ -159,7 +161,7 @@ fn needed() -> Vec<Access> {
     ]
 }
 
-fn node_seen(node: &Node, cluster: &Cluster) -> NodeSeen {
+fn node_info(node: &Node, cluster: &Cluster) -> NodeInfo {
     let conditions = node
         .status
         .as_ref()
@@ -175,7 +177,7 @@ fn node_seen(node: &Node, cluster: &Cluster) -> NodeSeen {
     let since = ready
         .as_ref()
         .and_then(|ready| ready.last_transition_time.as_ref());
-    NodeSeen {
+    NodeInfo {
         uid: node.metadata.uid.clone().unwrap_or_default(),
         since_s: since.map(|at| cluster.now().duration_since(at.0).as_secs()),
         hold: hold.map(|hold| hold.to_string()),
@@ -191,8 +193,8 @@ fn node_seen(node: &Node, cluster: &Cluster) -> NodeSeen {
     }
 }
 
-fn said(events: Vec<Event>, cluster: &Cluster) -> Vec<Said> {
-    let mut said: Vec<_> = events
+fn recent_events(events: Vec<Event>, cluster: &Cluster) -> Vec<EventInfo> {
+    let mut recent: Vec<_> = events
         .into_iter()
         .map(|event| {
             let at = event
@@ -200,39 +202,39 @@ fn said(events: Vec<Event>, cluster: &Cluster) -> Vec<Said> {
                 .map(|at| at.0)
                 .or_else(|| event.last_timestamp.map(|at| at.0))
                 .or_else(|| event.metadata.creation_timestamp.map(|at| at.0));
-            Said {
+            EventInfo {
                 ago_s: at.map(|at| cluster.now().duration_since(at).as_secs()),
                 reason: event.reason.unwrap_or_default(),
                 note: event.message.unwrap_or_default(),
             }
         })
         .collect();
-    said.sort_by_key(|said| std::cmp::Reverse(said.ago_s));
-    let skipped = said.len().saturating_sub(EVENTS_MAX);
-    said.split_off(skipped)
+    recent.sort_by_key(|event| std::cmp::Reverse(event.ago_s));
+    let skipped = recent.len().saturating_sub(EVENTS_MAX);
+    recent.split_off(skipped)
 }
 
-/// The page for this answer of an aggregator, for the fuzz targets.
+/// Renders one aggregator's response, for tests and the fuzz targets.
 #[cfg(any(test, feature = "test-hooks"))]
 pub(super) fn page_of(report: v1::NodeReport) -> Page {
-    page(&Story {
+    page(&Explanation {
         past: report.past.clone(),
         report: Some(report),
-        ..Story::default()
+        ..Explanation::default()
     })
 }
 
-fn page(story: &Story) -> Page {
+fn page(explanation: &Explanation) -> Page {
     let mut page = Page::default();
-    page.head(&format!("Node {}", story.node));
-    if let Some(node) = &story.api {
+    page.heading(&format!("Node {}", explanation.node));
+    if let Some(node) = &explanation.api {
         let since = node.since_s.map(|s| u64::try_from(s).unwrap_or_default());
         let since = since.map(|s| format!(" for {}", age(s * 1_000)));
         let text = format!(
             "{}{}{}: {} {}",
             node.ready,
             since.unwrap_or_default(),
-            by(node),
+            set_by(node),
             node.reason,
             node.message
         );
@@ -250,25 +252,25 @@ fn page(story: &Story) -> Page {
             page.row("Hold", &text, Tone::Odd);
         }
     }
-    story.fencing.show_policies(&mut page);
-    match &story.report {
+    explanation.fencing.show_policies(&mut page);
+    match &explanation.report {
         Some(report) => {
             verdict(&mut page, report);
             evidence(&mut page, report);
         }
         None => page.row("Verdict", "unknown: no aggregator responds", Tone::Bad),
     }
-    story.fencing.show_fence(&mut page);
-    if let Some(network) = &story.pod_network {
+    explanation.fencing.show_fence(&mut page);
+    if let Some(network) = &explanation.pod_network {
         network.show(&mut page);
     }
-    past(&mut page, story);
-    troubles(&mut page, &story.sight);
+    past(&mut page, explanation);
+    show_errors(&mut page, &explanation.discovery);
     page
 }
 
-/// Who wrote the condition, where that is a question.
-fn by(node: &NodeSeen) -> &'static str {
+/// Says whether Kubernetes or swimlet set `Ready=Unknown`.
+fn set_by(node: &NodeInfo) -> &'static str {
     match node.reason.as_str() {
         _ if node.ready != "Unknown" => "",
         IN_TREE_REASON => ", set by Kubernetes",
@@ -337,7 +339,7 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
     let Some(standing) = &report.standing else {
         return;
     };
-    page.head("Evidence");
+    page.heading("Evidence");
     let last = |verb: &str, ms: Option<u64>| match ms {
         Some(ms) => format!("last {verb} {} ago", age(ms)),
         None => format!("not {verb} since this aggregator started"),
@@ -398,11 +400,11 @@ fn evidence(page: &mut Page, report: &v1::NodeReport) {
         );
         page.row("Self-report", &text, Tone::Plain);
     }
-    others(page, report);
+    reporters_and_verifiers(page, report);
 }
 
-/// Who misses the node, and who tried to reach it.
-fn others(page: &mut Page, report: &v1::NodeReport) {
+/// Adds the tables of the members that reported the node's failure, and of those that checked it.
+fn reporters_and_verifiers(page: &mut Page, report: &v1::NodeReport) {
     if !report.accusers.is_empty() {
         let mut rows = vec![["REPORTED BY", "ZONE", "SINCE"].map(str::to_owned)];
         rows.extend(report.accusers.iter().map(|accuser| {
@@ -425,10 +427,10 @@ fn others(page: &mut Page, report: &v1::NodeReport) {
     }
 }
 
-fn past(page: &mut Page, story: &Story) {
-    if !story.past.is_empty() {
-        page.head("Earlier decisions");
-        for past in &story.past {
+fn past(page: &mut Page, explanation: &Explanation) {
+    if !explanation.past.is_empty() {
+        page.heading("Earlier decisions");
+        for past in &explanation.past {
             let outcome = past.outcome.as_ref().map(|o| format!(" [{o}]"));
             page.row(
                 &format!("{} ago", age(past.ago_ms)),
@@ -444,9 +446,9 @@ fn past(page: &mut Page, story: &Story) {
             );
         }
     }
-    if !story.events.is_empty() {
-        page.head("Events");
-        for event in &story.events {
+    if !explanation.events.is_empty() {
+        page.heading("Events");
+        for event in &explanation.events {
             let ago = event.ago_s.map(|s| u64::try_from(s).unwrap_or_default());
             let ago = ago.map(|s| format!("{} ago", age(s * 1_000)));
             let text = format!("{}: {}", event.reason, event.note);
@@ -486,7 +488,7 @@ mod tests {
         );
     }
 
-    /// Guards the page for an open case, also with an aggregator that has no heartbeat requests.
+    /// Also covers an older aggregator that has no heartbeat requests.
     #[test]
     fn a_node_with_an_open_case_is_suspect_and_shows_its_request() {
         let mut standing = json!({"verdict": "Alive", "suspected": true});

@@ -17,7 +17,7 @@ use swimlet_process::terminal::{say, switch};
 use swimlet_protocol::NodeName;
 
 use super::cluster::Cluster;
-use super::text::{Page, Tone, clean};
+use super::text::{Page, Tone, sanitize};
 use crate::config::Output;
 
 const PERMISSIONS: &str =
@@ -120,7 +120,12 @@ pub(super) async fn run(
                 ensure!(
                     open,
                     "{node} has no open fence: {}{hint}",
-                    clean(&status.message)
+                    sanitize(&status.message)
+                );
+                let answers = (status.repair.as_ref()).is_some_and(|it| it.silent_time.is_none());
+                ensure!(
+                    !answers,
+                    "{node} is unhealthy, but not unreachable. Switch it off first"
                 );
                 if prompt {
                     confirm(&node)?;
@@ -133,7 +138,10 @@ pub(super) async fn run(
             .call(api.patch(&node, &PatchParams::default(), &patch))
             .await;
         written.map_err(|fault| {
-            anyhow!("cannot update the NodeFence: {}", clean(&fault.to_string()))
+            anyhow!(
+                "cannot update the NodeFence: {}",
+                sanitize(&fault.to_string())
+            )
         })?;
     }
     for _ in 0..POLLS {
@@ -167,7 +175,10 @@ async fn read(
             "{node} has no NodeFence. The fencer creates one for an unreachable node that exactly \
              one NodeLivenessPolicy selects, if that policy has fencing"
         ),
-        Err(fault) => bail!("cannot read the NodeFence: {}", clean(&fault.to_string())),
+        Err(fault) => bail!(
+            "cannot read the NodeFence: {}",
+            sanitize(&fault.to_string())
+        ),
     }
 }
 

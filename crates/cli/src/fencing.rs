@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use swimlet_cluster::Fault;
 use swimlet_policy::NodeFence;
 
-use crate::aggregators::Sight;
+use crate::aggregators::Discovery;
 use crate::cluster::Cluster;
 use crate::text::Page;
 pub(crate) use fence::Fence;
@@ -63,19 +63,19 @@ where
 
 /// Whether a failed list may hide something. The API server answers 403 even without the CRD, and a
 /// cluster without policies needs no permission for them.
-pub(crate) fn may_have_policies(sight: &Sight) -> bool {
-    sight
+pub(crate) fn may_have_policies(discovery: &Discovery) -> bool {
+    discovery
         .best()
         .is_none_or(|status| !status.policies.is_empty())
 }
 
 /// Returns the objects, or adds the reason to the errors that the command prints.
-pub(crate) fn or_report<K>(listed: Listed<K>, sight: &mut Sight) -> Vec<K> {
+pub(crate) fn or_report<K>(listed: Listed<K>, discovery: &mut Discovery) -> Vec<K> {
     listed.unwrap_or_else(|why| {
         match why {
-            _ if !may_have_policies(sight) => {}
-            Unreadable::Forbidden(request) => sight.missing_rights.push(request),
-            Unreadable::Failed(..) => sight.troubles.push(why.to_string()),
+            _ if !may_have_policies(discovery) => {}
+            Unreadable::Forbidden(request) => discovery.missing_rights.push(request),
+            Unreadable::Failed(..) => discovery.errors.push(why.to_string()),
         }
         Vec::new()
     })
@@ -94,7 +94,7 @@ pub(crate) fn table(page: &mut Page, fences: &[Fence]) {
     if fences.is_empty() {
         return;
     }
-    page.head("Fences");
+    page.heading("Fences");
     let mut rows = vec![["NODE", "FOR", "PHASE"].map(str::to_owned)];
     rows.extend(fences.iter().take(LISTED_MAX).map(|fence| {
         let stalled = if fence.stalled { ", stalled" } else { "" };

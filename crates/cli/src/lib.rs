@@ -31,7 +31,7 @@ use cluster::Cluster;
 pub use network::command as network_command;
 use swimlet_process::settings::{For, arguments};
 use swimlet_process::terminal::out;
-use text::{Page, clean};
+use text::{Page, sanitize};
 
 /// A client command with its own arguments.
 enum Request {
@@ -110,7 +110,7 @@ pub async fn run(
     }
     // The message may contain text from the server.
     let connected = Cluster::connect(&config).await;
-    let cluster = connected.map_err(|error| anyhow::anyhow!(clean(&error.to_string())))?;
+    let cluster = connected.map_err(|error| anyhow::anyhow!(sanitize(&error.to_string())))?;
     match request {
         Request::Explain(node) => explain::run(&cluster, &node, config.output).await,
         Request::Network => Ok(network::run(&cluster, config.output).await),
@@ -140,11 +140,11 @@ pub fn pages(json: &[u8]) -> Vec<String> {
     pages.into_iter().map(Page::into_text).collect()
 }
 
-/// Prints a document for programs, or a page for people.
+/// Prints `document` as JSON, or `page` as text.
 fn print(output: Output, document: &impl Serialize, page: impl FnOnce() -> Page) {
     match output {
         Output::Text => page().print(),
-        // Plain structures of texts and numbers always have a JSON form.
+        // These types have only strings, numbers and string keys, so serializing cannot fail.
         Output::Json => out(&format!(
             "{}\n",
             serde_json::to_string_pretty(document).unwrap_or_default()

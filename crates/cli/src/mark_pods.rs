@@ -16,9 +16,9 @@ use swimlet_cluster::pods::manual::{UnknownNode, unknown_nodes};
 use swimlet_cluster::pods::{NODES_AT_ONCE, SPARED_FOR};
 use swimlet_verdict::Verdict;
 
-use super::aggregators::Sight;
+use super::aggregators::Discovery;
 use super::cluster::Cluster;
-use super::text::{Page, Tone, as_u64, clean, count};
+use super::text::{Page, Tone, as_u64, count, sanitize};
 use crate::config::Output;
 use swimlet_api::v1;
 use swimlet_process::settings::{For, arguments};
@@ -44,7 +44,7 @@ struct Report {
 #[derive(Debug, Serialize)]
 struct NodeReport {
     name: String,
-    result: Ended,
+    result: Outcome,
     /// The number of pods that were marked, or in a dry run would be.
     pods: u64,
     /// Why the Node was skipped or failed.
@@ -53,7 +53,7 @@ struct NodeReport {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Ended {
+enum Outcome {
     Done,
     Skipped,
     Failed,
@@ -107,37 +107,39 @@ pub(super) async fn run(
     // Nodes first, so that the leader's evidence is newer than their conditions.
     let mut unknown = unknown_nodes(&cluster.client)
         .await
-        .map_err(|fault| anyhow!("cannot list Nodes: {}", clean(&advice(&fault))))?;
-    let sight = Sight::take(cluster).await;
-    let verdicts = sight.ask_best::<v1::Verdicts>(cluster, "verdicts").await;
+        .map_err(|fault| anyhow!("cannot list Nodes: {}", sanitize(&advice(&fault))))?;
+    let discovery = Discovery::run(cluster).await;
+    let verdicts = discovery
+        .query_best::<v1::Verdicts>(cluster, "verdicts")
+        .await;
     let evidence = evidence(&verdicts.unwrap_or_default());
 
     let named = &options.nodes;
     unknown.retain(|it| named.is_empty() || named.contains(&it.node().name.to_string()));
     let reports = stream::iter(&unknown).map(|node| {
         let evidence = evidence.get(node.node().uid.as_str()).copied();
-        let objection = objection(node.is_ours(), evidence.unwrap_or_default());
-        handle(cluster, node, objection, options.dry_run)
+        let skip_reason = skip_reason(node.is_ours(), evidence.unwrap_or_default());
+        handle(cluster, node, skip_reason, options.dry_run)
     });
     let mut nodes: Vec<_> = reports.buffer_unordered(NODES_AT_ONCE).collect().await;
     for name in named {
         if nodes.iter().all(|node| node.name != *name) {
             nodes.push(NodeReport {
                 name: name.clone(),
-                result: Ended::Skipped,
+                result: Outcome::Skipped,
                 pods: 0,
                 reason: Some("no Node of this name is Ready=Unknown".to_owned()),
             });
         }
     }
-    nodes.retain(|node| !named.is_empty() || node.pods > 0 || node.result != Ended::Done);
+    nodes.retain(|node| !named.is_empty() || node.pods > 0 || node.result != Outcome::Done);
     nodes.sort_by(|a, b| a.name.cmp(&b.name));
     let report = Report {
         dry_run: options.dry_run,
         nodes,
     };
     super::print(output, &report, || page(&report));
-    let done = report.nodes.iter().all(|node| node.result == Ended::Done);
+    let done = report.nodes.iter().all(|node| node.result == Outcome::Done);
     Ok(ExitCode::from(u8::from(!done)))
 }
 
@@ -174,7 +176,7 @@ fn evidence(verdicts: &v1::Verdicts) -> BTreeMap<String, Evidence> {
 }
 
 /// Returns why an Unknown Node's pods must be left alone. These are the aggregator's rules.
-const fn objection(ours: bool, evidence: Evidence) -> Option<&'static str> {
+const fn skip_reason(ours: bool, evidence: Evidence) -> Option<&'static str> {
     if evidence.recovering {
         Some("its agent responds again, so its kubelet should soon set it Ready")
     } else if ours || evidence.pending {
@@ -187,13 +189,13 @@ const fn objection(ours: bool, evidence: Evidence) -> Option<&'static str> {
 async fn handle(
     cluster: &Cluster,
     node: &UnknownNode,
-    objection: Option<&str>,
+    skip_reason: Option<&str>,
     dry_run: bool,
 ) -> NodeReport {
-    let (pods, skipped) = if objection.is_some() || dry_run {
+    let (pods, skipped) = if skip_reason.is_some() || dry_run {
         match node.ready_pods(&cluster.client).await {
-            Ok(ready) if ready == 0 || objection.is_none() => (as_u64(ready), Ok(None)),
-            Ok(_) => (0, Ok(objection)),
+            Ok(ready) if ready == 0 || skip_reason.is_none() => (as_u64(ready), Ok(None)),
+            Ok(_) => (0, Ok(skip_reason)),
             Err(fault) => (0, Err(fault)),
         }
     } else {
@@ -203,9 +205,9 @@ async fn handle(
         (outcome.marked, skipped)
     };
     let (result, reason) = match skipped {
-        Ok(None) => (Ended::Done, None),
-        Ok(Some(reason)) => (Ended::Skipped, Some(reason.to_owned())),
-        Err(fault) => (Ended::Failed, Some(advice(&fault))),
+        Ok(None) => (Outcome::Done, None),
+        Ok(Some(reason)) => (Outcome::Skipped, Some(reason.to_owned())),
+        Err(fault) => (Outcome::Failed, Some(advice(&fault))),
     };
     NodeReport {
         name: node.node().name.to_string(),
@@ -228,18 +230,18 @@ fn page(report: &Report) -> Page {
     let mut page = Page::default();
     for node in &report.nodes {
         let (word, tone) = match node.result {
-            Ended::Done => ("ok", Tone::Good),
-            Ended::Skipped => ("skipped", Tone::Odd),
-            Ended::Failed => ("FAILED", Tone::Bad),
+            Outcome::Done => ("ok", Tone::Good),
+            Outcome::Skipped => ("skipped", Tone::Odd),
+            Outcome::Failed => ("FAILED", Tone::Bad),
         };
         let text = node.reason.clone().unwrap_or_else(|| marked(node.pods));
         page.row(word, &format!("{}: {text}", node.name), tone);
     }
     if report.nodes.is_empty() {
-        page.head("No Unknown node has Ready pods.");
+        page.heading("No Unknown node has Ready pods.");
     } else {
         let pods = report.nodes.iter().map(|node| node.pods).sum();
-        page.head(&format!("In total, {}.", marked(pods)));
+        page.heading(&format!("In total, {}.", marked(pods)));
     }
     page
 }
@@ -271,8 +273,8 @@ mod tests {
                 pods_pending: Some(pending.then(|| "a".to_owned()).into_iter().collect()),
                 ..v1::Verdicts::default()
             };
-            let objection = objection(ours, evidence(&verdicts)["u"]);
-            assert_eq!(objection.is_none(), marks, "{ours} {verdict} {age}");
+            let skip_reason = skip_reason(ours, evidence(&verdicts)["u"]);
+            assert_eq!(skip_reason.is_none(), marks, "{ours} {verdict} {age}");
             verdicts.pods_pending = None;
             assert!(
                 evidence(&verdicts).is_empty(),

@@ -10,9 +10,9 @@ use serde::Serialize;
 use swimlet_api::v1::network::{Finding, PathQuality, PathTable, PodNetwork, Quality};
 use swimlet_process::settings::{For, arguments};
 
-use super::aggregators::Sight;
+use super::aggregators::Discovery;
 use super::cluster::Cluster;
-use super::status::troubles;
+use super::status::show_errors;
 use super::text::{Page, Tone, age, count};
 use crate::config::Output;
 use overview::Overview;
@@ -25,7 +25,8 @@ const LISTED_MAX: usize = 20;
 struct Report {
     #[serde(flatten)]
     overview: Overview,
-    sight: Sight,
+    #[serde(rename = "sight")]
+    discovery: Discovery,
 }
 
 /// The subcommand `network` with its flags.
@@ -39,9 +40,12 @@ pub fn command() -> Command {
 
 /// Queries all aggregators and prints the result.
 pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
-    let sight = Sight::take(cluster).await;
-    let overview = Overview::gather(cluster, &sight).await;
-    let report = Report { overview, sight };
+    let discovery = Discovery::run(cluster).await;
+    let overview = Overview::gather(cluster, &discovery).await;
+    let report = Report {
+        overview,
+        discovery,
+    };
     super::print(output, &report, || page(&report));
     if report.overview.measured_by.is_empty() {
         ExitCode::FAILURE
@@ -50,50 +54,55 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
     }
 }
 
-/// Whether the aggregator that knows most has pod-network monitoring on.
-fn is_enabled(sight: &Sight) -> bool {
-    let settings = sight.best().map(|status| &status.settings);
+/// Whether pod-network monitoring is on, according to the leader or the best standby.
+fn is_enabled(discovery: &Discovery) -> bool {
+    let settings = discovery.best().map(|status| &status.settings);
     settings.is_some_and(|settings| settings["pod-network"]["value"] == "true")
 }
 
 /// Fetches the leader's results, or the reason why there are none; `None` if monitoring is off.
 pub(super) async fn pod_network(
     cluster: &Cluster,
-    sight: &Sight,
+    discovery: &Discovery,
 ) -> Option<Result<PodNetwork, String>> {
-    if !is_enabled(sight) {
+    if !is_enabled(discovery) {
         return None;
     }
-    let answer = sight.ask_best(cluster, "network").await;
-    let overview = answer.map(|answer| Overview::merge(true, vec![Ok(answer)]));
+    let response = discovery.query_best(cluster, "network").await;
+    let overview = response.map(|response| Overview::merge(true, vec![Ok(response)]));
     Some(overview.and_then(|it| it.pod_network.ok_or(it.pod_network_note)))
 }
 
 /// The page for this response of one aggregator, for the fuzz targets.
 #[cfg(feature = "test-hooks")]
-pub(super) fn page_of(answer: swimlet_api::v1::network::Network) -> Page {
+pub(super) fn page_of(response: swimlet_api::v1::network::Network) -> Page {
     page(&Report {
-        overview: Overview::merge(true, vec![Ok(answer)]),
-        sight: Sight::default(),
+        overview: Overview::merge(true, vec![Ok(response)]),
+        discovery: Discovery::default(),
     })
 }
 
-fn page(Report { overview, sight }: &Report) -> Page {
+fn page(
+    Report {
+        overview,
+        discovery,
+    }: &Report,
+) -> Page {
     let mut page = Page::default();
-    page.head("Pod network");
+    page.heading("Pod network");
     page.row("Data", &overview.pod_network_note, Tone::Plain);
     if let Some(pods) = &overview.pod_network {
         findings(&mut page, pods);
         tables(&mut page, "Pod network", &pods.paths);
     }
-    page.head("Host network");
+    page.heading("Host network");
     page.row("Data", &overview.host_network_note, Tone::Plain);
     tables(&mut page, "Host network", &overview.host_network);
     if !overview.errors.is_empty() {
-        page.head("Missing data");
-        overview.errors.iter().for_each(|error| page.point(error));
+        page.heading("Missing data");
+        overview.errors.iter().for_each(|error| page.bullet(error));
     }
-    troubles(&mut page, sight);
+    show_errors(&mut page, discovery);
     page
 }
 
@@ -142,11 +151,11 @@ fn tables(page: &mut Page, network: &str, paths: &PathTable) {
         ("worst pairs", "PATH", pairs),
     ];
     for (title, column, rows) in tables.into_iter().filter(|it| !it.2.is_empty()) {
-        page.head(&format!("{network}: {title}"));
+        page.heading(&format!("{network}: {title}"));
         let head = ["LOSS", "RTT", "PACKETS", column].map(str::to_owned);
         page.table(&[&[head], &rows[..rows.len().min(LISTED_MAX)]].concat());
         if rows.len() > LISTED_MAX {
-            page.point(&more(rows.len()));
+            page.bullet(&more(rows.len()));
         }
     }
 }

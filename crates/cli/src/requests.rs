@@ -10,12 +10,12 @@ pub(super) fn is_suspect(node: &v1::Standing) -> bool {
 
 /// Describes one node's latest request and its answer.
 pub(super) fn of_node(request: &v1::HeartbeatRequest) -> String {
-    let asked = request
+    let sent = request
         .asked_ms_ago
         .map(|ms| format!("sent {} ago; ", age(ms)));
     let took = request.answered_in_ms.map(|ms| format!(" in {ms} ms"));
-    let (asked, took) = (asked.unwrap_or_default(), took.unwrap_or_default());
-    format!("{asked}{}{took}", request.summary)
+    let (sent, took) = (sent.unwrap_or_default(), took.unwrap_or_default());
+    format!("{sent}{}{took}", request.summary)
 }
 
 /// The number of unmarked nodes with an agent.
@@ -36,7 +36,7 @@ pub(super) fn shared_cause(nodes: u64) -> String {
     format!("{nodes} lack proof of life at once, so swimlet does not mark them for that")
 }
 
-/// Says how many nodes can be asked.
+/// Describes how many nodes can receive a heartbeat request.
 pub(super) fn coverage(requests: &v1::HeartbeatRequests) -> String {
     let all = count(with_agent(requests), "node");
     format!("{} of {all} with an agent can be asked", requests.askable)

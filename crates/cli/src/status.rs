@@ -1,4 +1,4 @@
-//! `swimlet status`: the cluster at a glance.
+//! `swimlet status`: an overview of the cluster.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use serde::Serialize;
 use swimlet_verdict::Verdict;
 
-use super::aggregators::{LeaseSeen, Seen, Sight};
+use super::aggregators::{self, AggregatorPod, Discovery, LeaseInfo};
 use super::cluster::Cluster;
 use super::down::{is_down, is_unchecked, unchecked_and_unknown};
 use super::fencing::{self, Fence};
@@ -15,22 +15,22 @@ use super::text::{Page, Tone, age, as_u64, count};
 use crate::config::Output;
 use swimlet_api::v1;
 
-/// Zones that are listed; a cluster has a handful.
+/// The maximum number of zones listed.
 const ZONES_MAX: usize = 24;
 
-/// Nodes that are listed by name; `-o json` has them all.
+/// The maximum number of nodes listed; `-o json` has them all.
 const NODES_MAX: usize = 20;
 
 /// The meaning of `covered-by-none`.
 pub(super) const AGENTS_LEFT: &str =
     "most agents shut down, so failures of their nodes take longer to detect";
 
-/// All that was seen.
+/// The command's data, and its JSON output.
 #[derive(Debug, Serialize)]
-struct Glance {
+struct Overview {
     #[serde(flatten)]
-    sight: Sight,
-    /// Every Node that is not simply alive, the latest change first.
+    discovery: Discovery,
+    /// Every Node that is suspected or not Alive, the latest change first.
     nodes: Vec<v1::Standing>,
     /// The fences that have not ended, stalled ones first.
     fences: Vec<Fence>,
@@ -39,16 +39,19 @@ struct Glance {
     unknown: BTreeSet<String>,
 }
 
-/// Asks and prints.
+/// Queries the cluster and prints the result.
 pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
-    let (mut sight, fences) = tokio::join!(Sight::take(cluster), fencing::list(cluster));
-    let fences = fencing::open(&fencing::or_report(fences, &mut sight), cluster.now());
+    let (mut discovery, fences) = tokio::join!(Discovery::run(cluster), fencing::list(cluster));
+    let fences = fencing::open(&fencing::or_report(fences, &mut discovery), cluster.now());
     let mut nodes = Vec::new();
-    if sight.best().is_some() {
-        match sight.ask_best::<v1::Verdicts>(cluster, "verdicts").await {
+    if discovery.best().is_some() {
+        match discovery
+            .query_best::<v1::Verdicts>(cluster, "verdicts")
+            .await
+        {
             Ok(verdicts) => nodes = verdicts.nodes,
-            Err(why) => sight
-                .troubles
+            Err(why) => discovery
+                .errors
                 .push(format!("cannot get the verdicts: {why}")),
         }
     }
@@ -56,71 +59,72 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
     nodes.sort_by_key(|node| node.since_ms);
     let mut unknown = BTreeSet::new();
     if nodes.iter().any(|node| is_unchecked(&node.verdict)) {
-        match sight.ask_best(cluster, "live").await {
+        match discovery.query_best(cluster, "live").await {
             Ok(live) => unknown = unchecked_and_unknown(live),
-            Err(why) => sight
-                .troubles
+            Err(why) => discovery
+                .errors
                 .push(format!("cannot get the Ready conditions: {why}")),
         }
     }
-    let glance = Glance {
-        sight,
+    let overview = Overview {
+        discovery,
         nodes,
         fences,
         unknown,
     };
-    super::print(output, &glance, || page(&glance));
-    if glance.sight.best().is_some() {
+    super::print(output, &overview, || page(&overview));
+    if overview.discovery.best().is_some() {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     }
 }
 
-/// The page for these answers of one aggregator, for the fuzz targets.
+/// Renders one aggregator's responses, for tests and the fuzz targets.
 #[cfg(any(test, feature = "test-hooks"))]
 pub(super) fn page_of(status: v1::Status, verdicts: v1::Verdicts) -> Page {
-    let mut sight = Sight::default();
-    sight.aggregators.push(Seen {
+    let mut discovery = Discovery::default();
+    discovery.aggregators.push(AggregatorPod {
         status: Some(status),
-        ..Seen::default()
+        ..AggregatorPod::default()
     });
     let nodes = verdicts.nodes;
-    page(&Glance {
-        sight,
+    page(&Overview {
+        discovery,
         nodes,
         fences: Vec::new(),
         unknown: BTreeSet::new(),
     })
 }
 
-fn page(glance: &Glance) -> Page {
-    let sight = &glance.sight;
+fn page(overview: &Overview) -> Page {
+    let discovery = &overview.discovery;
     let mut page = Page::default();
-    let best = sight.best();
+    let best = discovery.best();
     match best {
-        Some(status) => page.head(&format!(
+        Some(status) => page.heading(&format!(
             "swimlet {} in cluster {}, as seen by aggregator {}",
             status.version, status.cluster, status.name
         )),
-        None => page.head("swimlet: no aggregator responds"),
+        None => page.heading("swimlet: no aggregator responds"),
     }
-    let (state, tone) = state(best, as_u64(glance.unknown.len()));
+    let (state, tone) = state(best, as_u64(overview.unknown.len()));
     page.row("State", &state, tone);
-    leader(&mut page, sight);
+    leader(&mut page, discovery);
     if let Some(status) = best {
-        judging(&mut page, status);
-        cluster_seen(&mut page, status);
+        show_marking(&mut page, status);
+        show_nodes_and_zones(&mut page, status);
     }
-    not_alive(&mut page, &glance.nodes, &glance.unknown);
-    fencing::table(&mut page, &glance.fences);
-    aggregators(&mut page, &sight.aggregators);
-    troubles(&mut page, sight);
+    show_unhealthy_nodes(&mut page, &overview.nodes, &overview.unknown);
+    fencing::table(&mut page, &overview.fences);
+    aggregators(&mut page, &discovery.aggregators);
+    show_errors(&mut page, discovery);
     page
 }
 
-/// Whether swimlet is right, wrong or silent: what somebody who was woken must know first. The
-/// status page begins with the same words. `unknown` nodes are down by their Ready condition alone.
+/// Returns the first line, which says whether swimlet can mark nodes and how many are down. The
+/// status page uses the same terms. `unknown` counts the nodes that are down only by their Ready
+/// condition.
 fn state(best: Option<&v1::Status>, unknown: u64) -> (String, Tone) {
     let in_tree = "Kubernetes' own, slower detection still applies";
     let Some(status) = best else {
@@ -156,7 +160,7 @@ fn state(best: Option<&v1::Status>, unknown: u64) -> (String, Tone) {
             format!("Restricted: {nodes}; many nodes lack proof of life from a shared cause"),
             Tone::Bad,
         )
-    } else if !brakes(status).is_empty() {
+    } else if !restricting_breakers(status).is_empty() {
         (
             format!("Restricted: {nodes}; a circuit breaker has tripped"),
             Tone::Bad,
@@ -169,9 +173,9 @@ fn state(best: Option<&v1::Status>, unknown: u64) -> (String, Tone) {
     }
 }
 
-/// Brakes that hold writes back. The graded one stays on for a minute after many fell, also when all of them
-/// were written.
-fn brakes(status: &v1::Status) -> Vec<&str> {
+/// Returns the circuit breakers that suppress marks. `graded` stays on for a minute after a mass
+/// failure even if all its nodes were marked, so it counts only while a mark is suppressed.
+fn restricting_breakers(status: &v1::Status) -> Vec<&str> {
     let withheld = status.nodes.by_verdict.get(Verdict::Withheld.as_str());
     let withheld = withheld.is_some_and(|count| *count > 0);
     breakers(status, |brake| brake != "graded" || withheld)
@@ -193,21 +197,21 @@ pub(super) fn agents_left(status: &v1::Status) -> bool {
     status.brakes.iter().any(|brake| brake == "covered-by-none")
 }
 
-fn leader(page: &mut Page, sight: &Sight) {
-    let leads = sight
+fn leader(page: &mut Page, discovery: &Discovery) {
+    let leads = discovery
         .aggregators
         .iter()
-        .find(|seen| seen.status.as_ref().is_some_and(|status| status.leads));
-    let (text, tone) = match (leads, &sight.lease) {
+        .find(|pod| pod.status.as_ref().is_some_and(|status| status.leads));
+    let (text, tone) = match (leads, &discovery.lease) {
         (Some(leader), _) => (format!("{} (pod {})", leader.node, leader.pod), Tone::Good),
-        (None, Some(lease)) => (nobody_leads(lease), Tone::Bad),
+        (None, Some(lease)) => (describe_missing_leader(lease), Tone::Bad),
         (None, None) => ("unknown".to_owned(), Tone::Bad),
     };
     page.row("Leader", &text, tone);
 }
 
-/// Why nobody leads, by the Lease alone.
-pub(super) fn nobody_leads(lease: &LeaseSeen) -> String {
+/// Describes the Lease when no aggregator responds as the leader.
+pub(super) fn describe_missing_leader(lease: &LeaseInfo) -> String {
     let seconds = lease
         .renewed_s_ago
         .map(|s| u64::try_from(s).unwrap_or_default());
@@ -236,7 +240,7 @@ pub(super) fn nobody_leads(lease: &LeaseSeen) -> String {
     }
 }
 
-fn judging(page: &mut Page, status: &v1::Status) {
+fn show_marking(page: &mut Page, status: &v1::Status) {
     let mode = match status.mode.as_str() {
         "observe" => "observe: changes no Node or Pod, only reports what it would do",
         "enforce" => "enforce: marks nodes Ready=Unknown and their pods NotReady",
@@ -260,7 +264,7 @@ fn judging(page: &mut Page, status: &v1::Status) {
             Tone::Odd,
         );
     }
-    let brakes = brakes(status);
+    let brakes = restricting_breakers(status);
     if brakes.is_empty() {
         page.row("Breakers", "none", Tone::Plain);
     } else {
@@ -296,8 +300,7 @@ fn judging(page: &mut Page, status: &v1::Status) {
 }
 
 fn node_mark_delay(page: &mut Page, status: &v1::Status) {
-    let delay = status.settings["node-mark-delay"]["value"].as_str();
-    if let Some(delay) = delay.filter(|it| !matches!(*it, "0" | "0s")) {
+    if let Some((delay, _)) = aggregators::node_mark_delay(status) {
         let text = format!("pods are marked first, and the Node {delay} after a failure began");
         page.row("Delay", &text, Tone::Plain);
     }
@@ -308,11 +311,11 @@ fn proof(page: &mut Page, seen: &v1::ProofOfLife) {
     if all > 0 {
         let nodes = count(all, "node");
         let text = format!("the check passes on {} of {nodes}", seen.passing);
-        let is_well = seen.passing == all;
+        let all_pass = seen.passing == all;
         page.row(
             "Proof",
             &text,
-            if is_well { Tone::Plain } else { Tone::Odd },
+            if all_pass { Tone::Plain } else { Tone::Odd },
         );
     }
 }
@@ -354,12 +357,12 @@ fn regime(page: &mut Page, seen: &v1::RegimeStatus) {
     }
 }
 
-/// Writes a second that slow Leases save the API server.
+/// Returns the Lease writes per second that longer Leases save.
 pub(super) fn saved(seen: &v1::RegimeStatus) -> f64 {
     (seen.leases_standard_per_s - seen.leases_per_s).max(0.0)
 }
 
-fn cluster_seen(page: &mut Page, status: &v1::Status) {
+fn show_nodes_and_zones(page: &mut Page, status: &v1::Status) {
     let nodes = &status.nodes;
     let mut shown = nodes.by_verdict.clone();
     let suspect = u32::try_from(nodes.suspected).unwrap_or(u32::MAX);
@@ -391,7 +394,7 @@ fn cluster_seen(page: &mut Page, status: &v1::Status) {
     );
     page.row("Mesh", &text, Tone::Plain);
     if status.zones.len() > 1 {
-        page.head("Zones");
+        page.heading("Zones");
         let mut rows = vec![["ZONE".to_owned(), "NODES".to_owned(), "ALIVE".to_owned()]];
         rows.extend(status.zones.iter().take(ZONES_MAX).map(|zone| {
             let name = if zone.name.is_empty() {
@@ -409,11 +412,11 @@ fn cluster_seen(page: &mut Page, status: &v1::Status) {
     }
 }
 
-fn not_alive(page: &mut Page, nodes: &[v1::Standing], unknown: &BTreeSet<String>) {
+fn show_unhealthy_nodes(page: &mut Page, nodes: &[v1::Standing], unknown: &BTreeSet<String>) {
     if nodes.is_empty() {
         return;
     }
-    page.head("Nodes that need attention");
+    page.heading("Nodes that need attention");
     let mut rows = vec![["NODE", "FOR", "VERDICT"].map(str::to_owned)];
     rows.extend(nodes.iter().take(NODES_MAX).map(|node| {
         // `since_ms` is the age of the verdict, not of the suspicion.
@@ -446,14 +449,14 @@ fn not_alive(page: &mut Page, nodes: &[v1::Standing], unknown: &BTreeSet<String>
     page.paragraph("Run `swimlet explain NODE` for details.");
 }
 
-fn aggregators(page: &mut Page, aggregators: &[Seen]) {
+fn aggregators(page: &mut Page, aggregators: &[AggregatorPod]) {
     if aggregators.is_empty() {
         return;
     }
-    page.head("Aggregators");
+    page.heading("Aggregators");
     let mut rows = vec![["NODE", "VERSION", "RESPONDS"].map(str::to_owned)];
-    rows.extend(aggregators.iter().map(|seen| {
-        let (version, answers) = match (&seen.status, &seen.silence) {
+    rows.extend(aggregators.iter().map(|pod| {
+        let (version, responds) = match (&pod.status, &pod.error) {
             (Some(status), _) if status.leads => {
                 (status.version.clone(), "yes (leader)".to_owned())
             }
@@ -461,43 +464,42 @@ fn aggregators(page: &mut Page, aggregators: &[Seen]) {
             (None, Some(why)) => (String::new(), format!("no: {why}")),
             (None, None) => (
                 String::new(),
-                format!("not queried; its pod is {}", seen.state),
+                format!("not queried; its pod is {}", pod.state),
             ),
         };
-        [seen.node.clone(), version, answers]
+        [pod.node.clone(), version, responds]
     }));
     page.table(&rows);
 }
 
-/// What could not be had, and the rights that would help.
-pub(super) fn troubles(page: &mut Page, sight: &Sight) {
-    if !sight.troubles.is_empty() {
-        page.head("Errors");
-        for trouble in &sight.troubles {
-            page.point(trouble);
+/// Adds the failed requests and the missing permissions.
+pub(super) fn show_errors(page: &mut Page, discovery: &Discovery) {
+    if !discovery.errors.is_empty() {
+        page.heading("Errors");
+        for error in &discovery.errors {
+            page.bullet(error);
         }
     }
-    if !sight.missing_rights.is_empty() {
-        page.head("Your account is not allowed to");
-        for right in &sight.missing_rights {
-            page.point(right);
+    if !discovery.missing_rights.is_empty() {
+        page.heading("Your account is not allowed to");
+        for permission in &discovery.missing_rights {
+            page.bullet(permission);
         }
-        page.paragraph(&format!("{GRANT}."));
+        page.paragraph(&format!("{GRANT_HINT}."));
     }
-    if sight.best().is_none() {
+    if discovery.best().is_none() {
         page.paragraph("Run `swimlet doctor` to diagnose the problem.");
     }
 }
 
-/// How a person gets his rights.
-pub(super) const GRANT: &str = "To grant access, an admin binds the ClusterRole swimlet-cli to \
+/// How a user obtains the missing permissions.
+pub(super) const GRANT_HINT: &str = "To grant access, an admin binds the ClusterRole swimlet-cli to \
     you, and the Role swimlet-cli in the namespaces swimlet-system and default";
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Guards the first line: a shared cause restricts marking, and departed agents do not.
     #[test]
     fn a_shared_cause_restricts_and_departed_agents_only_warn() {
         let words = |shared_cause: Option<u64>| {
@@ -520,7 +522,7 @@ mod tests {
         }
     }
 
-    /// Guards the counts and the list: a node with an open case is in neither as Alive.
+    /// A suspected node must not appear as Alive in the counts or in the list.
     #[test]
     fn a_node_with_an_open_case_is_suspect_and_shows_its_request() {
         let status = serde_json::json!({
@@ -556,9 +558,8 @@ mod tests {
         }
     }
 
-    /// The first line answers the first question, as the status page does.
     #[test]
-    fn the_state_says_whether_it_works() {
+    fn the_state_line_reports_working_paused_restricted_degraded_or_unavailable() {
         let status = |change: fn(&mut v1::Status)| {
             let mut status = v1::Status {
                 leads: true,
@@ -578,14 +579,14 @@ mod tests {
         assert_eq!(status(|_| ()), "Working: 2 of 5 nodes down");
         let paused = status(|status| status.paused = Some(String::new()));
         assert!(paused.starts_with("Paused: 2 of 5"), "{paused}");
-        let braked = status(|status| status.brakes.push("share".to_owned()));
-        assert!(braked.starts_with("Restricted"), "{braked}");
-        let blind = status(|status| status.edge.nodes_fresh = false);
-        assert!(blind.starts_with("Degraded"), "{blind}");
-        let silent = status(|status| status.leads = false);
+        let restricted = status(|status| status.brakes.push("share".to_owned()));
+        assert!(restricted.starts_with("Restricted"), "{restricted}");
+        let stale = status(|status| status.edge.nodes_fresh = false);
+        assert!(stale.starts_with("Degraded"), "{stale}");
+        let leaderless = status(|status| status.leads = false);
         assert!(
-            silent.starts_with("Unavailable: there is no leader"),
-            "{silent}"
+            leaderless.starts_with("Unavailable: there is no leader"),
+            "{leaderless}"
         );
         assert!(state(None, 0).0.starts_with("Unavailable"));
     }

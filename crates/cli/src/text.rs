@@ -1,71 +1,70 @@
-//! Text for people: 80 columns, colour only on a terminal, and nothing in it that a terminal
-//! would obey but what we put there.
+//! Terminal output: wrapped at 80 columns, coloured only on a terminal, and with control characters
+//! in untrusted text escaped.
 
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 
-/// Widest line.
 const WIDTH: usize = 80;
-/// Where what follows a label begins.
+/// The column at which the text of a labelled row starts.
 const INDENT: usize = 13;
 
-/// How a word is meant.
+/// The style of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tone {
-    /// As it stands.
+    /// Unstyled.
     Plain,
-    /// All is well.
+    /// Green, for a healthy state.
     Good,
-    /// Worth a look.
+    /// Yellow, for a warning.
     Odd,
-    /// Wrong.
+    /// Red, for a failure.
     Bad,
-    /// A heading.
+    /// Bold, for a heading.
     Head,
 }
 
-/// A page that grows line by line.
+/// A buffer of formatted output.
 #[derive(Debug, Default)]
 pub(super) struct Page(String);
 
 impl Page {
-    /// A heading, with an empty line before it unless it is the first.
-    pub(super) fn head(&mut self, text: &str) {
+    /// Adds a heading, after an empty line unless it is the first.
+    pub(super) fn heading(&mut self, text: &str) {
         if !self.0.is_empty() {
             self.0.push('\n');
         }
         self.line("", text, "", Tone::Head);
     }
 
-    /// `label  text`, wrapped, with the rest of the text under its beginning.
+    /// Adds `label  text`, wrapped with a hanging indent.
     pub(super) fn row(&mut self, label: &str, text: &str, tone: Tone) {
-        let label = format!("{:<width$}", clean(label), width = INDENT - 1);
+        let label = format!("{:<width$}", sanitize(label), width = INDENT - 1);
         self.line(&format!("{label} "), text, &" ".repeat(INDENT), tone);
     }
 
-    /// A point of a list.
-    pub(super) fn point(&mut self, text: &str) {
+    /// Adds a list item.
+    pub(super) fn bullet(&mut self, text: &str) {
         self.line("  - ", text, "    ", Tone::Plain);
     }
 
-    /// A paragraph, with an empty line before it.
+    /// Adds a paragraph after an empty line.
     pub(super) fn paragraph(&mut self, text: &str) {
         self.0.push('\n');
         self.line("", text, "", Tone::Plain);
     }
 
-    /// A command to be copied: never wrapped.
+    /// Adds a command. It is never wrapped, so that it can be copied.
     pub(super) fn command(&mut self, command: &str) {
-        let _ = writeln!(self.0, "{}{}", " ".repeat(INDENT), clean(command));
+        let _ = writeln!(self.0, "{}{}", " ".repeat(INDENT), sanitize(command));
     }
 
-    /// A table whose columns are as wide as what is in them; the last may be wrapped.
+    /// Adds a table whose first row is the header. Only the last column wraps.
     pub(super) fn table<const N: usize>(&mut self, rows: &[[String; N]]) {
         let rows: Vec<[String; N]> = rows
             .iter()
-            .map(|row| row.each_ref().map(|c| clean(c)))
+            .map(|row| row.each_ref().map(|c| sanitize(c)))
             .collect();
         let width = |column: usize| {
             let cells = rows
@@ -86,20 +85,20 @@ impl Page {
         }
     }
 
-    /// What is on it, for the fuzz targets.
+    /// Returns the text with its styles, for the fuzz targets.
     #[cfg(feature = "test-hooks")]
     pub(super) fn into_text(self) -> String {
         self.0
     }
 
-    /// Prints it, without colour where nobody sees it.
+    /// Prints to standard output, without styles unless that is a terminal.
     pub(super) fn print(self) {
         use std::io::Write as _;
-        // A reader that has seen enough closes the pipe.
+        // A reader such as `head` may close the pipe early.
         drop(anstream::stdout().write_all(self.0.as_bytes()));
     }
 
-    /// It as it is printed where nobody sees colour.
+    /// Returns the text without styles.
     #[cfg(test)]
     pub(super) fn plain(&self) -> String {
         anstream::adapter::strip_str(&self.0).to_string()
@@ -108,11 +107,11 @@ impl Page {
     fn line(&mut self, first: &str, text: &str, rest: &str, tone: Tone) {
         let style = tone.style();
         let options = textwrap::Options::new(WIDTH)
-            // Names of nodes have hyphens, and people copy them.
+            // Do not split node names at hyphens, because operators copy them.
             .word_splitter(textwrap::WordSplitter::NoHyphenation)
             .initial_indent(first)
             .subsequent_indent(rest);
-        for line in textwrap::wrap(&clean(text), options) {
+        for line in textwrap::wrap(&sanitize(text), options) {
             let line = line.trim_end();
             let _ = writeln!(self.0, "{style}{line}{style:#}");
         }
@@ -131,22 +130,22 @@ impl Tone {
     }
 }
 
-/// Text from elsewhere, with what a terminal would obey, or show in another order, spelt out.
-pub(super) fn clean(text: &str) -> String {
-    let mut clean = String::with_capacity(text.len());
+/// Escapes control characters, and the invisible ones that can hide or reorder text.
+pub(super) fn sanitize(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        // Marks and overrides of the writing direction, and what has no width at all.
+        // Bidirectional marks and overrides, and zero-width characters.
         let hidden = matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{feff}');
         if c.is_control() || hidden {
-            clean.extend(c.escape_default());
+            escaped.extend(c.escape_default());
         } else {
-            clean.push(c);
+            escaped.push(c);
         }
     }
-    clean
+    escaped
 }
 
-/// A duration in the two largest units that matter.
+/// Formats a duration in one unit that fits its size.
 pub(super) fn age(ms: u64) -> String {
     let duration = Duration::from_millis(ms);
     let seconds = duration.as_secs();
@@ -159,7 +158,7 @@ pub(super) fn age(ms: u64) -> String {
     }
 }
 
-/// A length as the wire's numbers are.
+/// Converts a length to the integer type of the `/v1` responses.
 pub(super) fn as_u64(number: usize) -> u64 {
     u64::try_from(number).unwrap_or(u64::MAX)
 }
@@ -174,15 +173,14 @@ pub(super) fn count(number: u64, what: &str) -> String {
 mod tests {
     use super::*;
 
-    /// Guards the terminal of whoever asks: a Node's condition, an Event or an annotation may be
-    /// written by somebody who wants to move his cursor.
+    /// A Node's condition, an Event or an annotation may contain terminal escape sequences.
     #[test]
-    fn what_a_terminal_would_obey_is_spelt_out() {
+    fn control_and_bidi_characters_are_escaped() {
         assert_eq!(
-            clean("a\u{1b}[2Jb\r\n\u{202e}c"),
+            sanitize("a\u{1b}[2Jb\r\n\u{202e}c"),
             "a\\u{1b}[2Jb\\r\\n\\u{202e}c"
         );
-        assert_eq!(clean("Zürich, 東京"), "Zürich, 東京");
+        assert_eq!(sanitize("Zürich, 東京"), "Zürich, 東京");
         let mut page = Page::default();
         page.row("\u{7}", "\u{9b}31m", Tone::Plain);
         assert!(
@@ -196,7 +194,7 @@ mod tests {
         let mut page = Page::default();
         let long = "a silent node and its kubelet ".repeat(20);
         page.row("Because", &long, Tone::Plain);
-        page.point(&long);
+        page.bullet(&long);
         page.table(&[
             ["NODE".into(), "WHY".into()],
             ["node-1".into(), long.clone()],
@@ -210,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn ages_are_as_exact_as_they_matter() {
+    fn ages_use_a_unit_that_fits_their_size() {
         let ages = [900, 59_000, 300_000, 10_000_000, 900_000_000].map(age);
         assert_eq!(ages, ["0.9 s", "59 s", "5 min", "2 h", "10 days"]);
     }

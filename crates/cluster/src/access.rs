@@ -21,7 +21,7 @@ use crate::mode::Mode;
 use crate::pools::Summaries;
 use swimlet_protocol::Backoff;
 
-/// Longest wait for one review.
+/// The timeout for one access review.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An RBAC permission that the aggregator needs.
@@ -82,8 +82,8 @@ impl Access {
             ..SelfSubjectAccessReview::default()
         };
         let api: Api<SelfSubjectAccessReview> = Api::all(client.clone());
-        let answer = fault::timed(TIMEOUT, api.create(&PostParams::default(), &review)).await?;
-        Ok(answer.status.is_some_and(|status| status.allowed))
+        let response = fault::timed(TIMEOUT, api.create(&PostParams::default(), &review)).await?;
+        Ok(response.status.is_some_and(|status| status.allowed))
     }
 }
 
@@ -123,7 +123,7 @@ fn needed_with(config: &EdgeConfig, pools: &Summaries) -> Vec<Access> {
         Access::lease("get", NODE_LEASE_NAMESPACE, None),
         Access::lease("get", namespace, Some(lease)),
         Access::lease("update", namespace, Some(lease)),
-        // RBAC cannot confine a create to a name: the name is not known when it decides.
+        // RBAC cannot restrict `create` by name, because the name is unknown at authorization time.
         Access::lease("create", namespace, None),
         Access {
             group: "events.k8s.io",

@@ -1,4 +1,4 @@
-//! Whether this process may write at this very moment.
+//! Whether this process may write to the cluster right now.
 
 use std::sync::Arc;
 
@@ -6,7 +6,8 @@ use tokio::sync::watch;
 
 use crate::election::Leadership;
 
-/// Asked right before every write: leadership, by the clock, and no pause.
+/// Checked just before every write: leadership must not have expired, and marking must not be
+/// paused.
 #[derive(Clone, Debug)]
 pub(crate) struct Authority {
     leadership: watch::Receiver<Leadership>,
@@ -29,10 +30,10 @@ impl Authority {
         self.leads() && self.pause.borrow().is_none()
     }
 
-    /// Returns when the answer may have changed. Leadership is published anew with every
-    /// renewal, so this returns every few seconds on a leader.
+    /// Returns when leadership or the pause may have changed. Every renewal publishes leadership
+    /// again, so on a leader this returns every few seconds.
     pub(crate) async fn changed(&mut self) {
-        // A closed channel keeps its last value: then nothing ever changes again.
+        // Once both channels are closed, nothing can change.
         tokio::select! {
             Ok(()) = self.leadership.changed() => {}
             Ok(()) = self.pause.changed() => {}

@@ -1,7 +1,7 @@
 //! The Kubernetes API client that all tasks of this crate use.
 
+mod middleware;
 mod pool;
-mod surface;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use http::{HeaderValue, Uri};
 use kube::config::AuthInfo;
 use kube::{Client, Config};
 
+use self::middleware::Middleware;
+pub use self::middleware::RETRY_AFTER_MAX;
 use self::pool::{Generation, Pool};
-pub use self::surface::RETRY_AFTER_MAX;
-use self::surface::Surface;
 use crate::kubeconfig;
 use crate::limits::{NODES_AT_ONCE, PODS_AT_ONCE, READS_AT_ONCE, REQUESTS_AT_ONCE, WRITES_AT_ONCE};
 
@@ -27,13 +27,13 @@ use crate::limits::{NODES_AT_ONCE, PODS_AT_ONCE, READS_AT_ONCE, REQUESTS_AT_ONCE
 /// Throughput was 660 patches per second with 16 in flight and no higher with 64, so each task
 /// has 16. The election has [a client of its own](Clients::election).
 pub const IN_FLIGHT_MAX: usize = WRITES_AT_ONCE + READS_AT_ONCE + NODES_AT_ONCE * PODS_AT_ONCE + 4;
-/// Requests under way of the election: it makes one at a time.
+/// The election's request limit. It sends one request at a time.
 const ELECTION_IN_FLIGHT_MAX: usize = 2;
 /// The concurrent heartbeat requests, plus one for the agent pod watch.
 const HEARTBEATS_IN_FLIGHT_MAX: usize = REQUESTS_AT_ONCE + 1;
-/// Time to a connection, TLS handshake included.
+/// The timeout for connecting, including the TLS handshake.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest silence on a connection. A watch of 30 s may be silent all the time.
+/// The read timeout. It must exceed the 30 s for which a watch may be idle.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The source of the API server's address and the client's credentials.
@@ -77,10 +77,10 @@ pub const CODES: [&str; 15] = [
     "none", "other",
 ];
 
-/// Counters of the client.
+/// The counters of API requests.
 #[derive(Debug, Default)]
 pub struct ClientStats {
-    /// Requests that had to wait because [`IN_FLIGHT_MAX`] were under way.
+    /// Requests that had to wait because [`IN_FLIGHT_MAX`] were in flight.
     pub waited: AtomicU64,
     by_code: [AtomicU64; CODES.len()],
 }
@@ -105,7 +105,7 @@ impl ClientStats {
 /// An error creating a Kubernetes client.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The pod has no ServiceAccount token, or this is no pod.
+    /// The process is not in a pod, or the pod has no ServiceAccount token.
     #[error("no in-cluster configuration: {0}; outside a cluster, specify a kubeconfig file")]
     InCluster(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The kubeconfig cannot be used.
@@ -117,16 +117,16 @@ pub enum ClientError {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The configuration was read, but no client comes of it.
+    /// The configuration was read, but building a client from it failed.
     #[error("cannot create a Kubernetes client: {0}")]
     Build(#[source] Box<kube::Error>),
 }
 
 impl Clients {
-    /// Reads the configuration and builds the clients. Nothing is sent yet.
+    /// Reads the configuration and builds the clients, without sending a request.
     ///
     /// # Errors
-    /// If the configuration is missing, unreadable or makes no sense.
+    /// If the configuration is missing, unreadable or invalid.
     pub async fn connect(source: &Source) -> Result<Self, ClientError> {
         let config = match source {
             Source::InCluster => {
@@ -144,13 +144,13 @@ impl Clients {
         Self::from_config(config)
     }
 
-    /// Builds the clients from a kube configuration, whose retries, timeouts and user agent are
-    /// replaced by ours.
+    /// Builds the clients from a kube configuration, and overrides its retries, timeouts and user
+    /// agent.
     ///
     /// # Errors
-    /// If the configuration makes no sense.
+    /// If the configuration is invalid.
     pub fn from_config(config: Config) -> Result<Self, ClientError> {
-        let config = ours(config);
+        let config = with_overrides(config);
         let stats = Arc::new(ClientStats::default());
         let generation = Generation::default();
         let client = |in_flight, reports_hangs| {
@@ -196,17 +196,16 @@ impl Clients {
 /// credential plugin again.
 ///
 /// # Errors
-/// If the configuration makes no sense.
+/// If the configuration is invalid.
 pub fn client_of(config: Config) -> Result<Client, ClientError> {
     build(
-        Client::try_from(ours(config)),
+        Client::try_from(with_overrides(config)),
         IN_FLIGHT_MAX,
         &Arc::default(),
     )
 }
 
-/// A configuration with our timeouts and user agent.
-fn ours(mut config: Config) -> Config {
+fn with_overrides(mut config: Config) -> Config {
     // kube's own retry layer replays a 429, 503 or 504 up to 15 times: a decision would be
     // written long after it was made.
     config.default_retry = false;
@@ -229,6 +228,6 @@ fn build(
 ) -> Result<Client, ClientError> {
     let inner = inner.map_err(|error| ClientError::Build(Box::new(error)))?;
     let namespace = inner.default_namespace().to_owned();
-    let service = Surface::new(inner, in_flight, Arc::clone(stats));
+    let service = Middleware::new(inner, in_flight, Arc::clone(stats));
     Ok(Client::new(service, namespace))
 }

@@ -1,13 +1,11 @@
-//! The edge's clock: the one place where the pure parts' moments meet the runtime's clock.
+//! Converts between tokio's clock and the `Moment`s that the state machines use.
 
 use std::time::Duration;
 
 use swimlet_protocol::Moment;
 use tokio::time::Instant;
 
-/// A monotonic clock with an origin of its own.
-///
-/// It follows tokio's clock, so tests may pause it.
+/// A monotonic clock that starts at its creation. It follows tokio's clock, so tests can pause it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     origin: Instant,
@@ -29,7 +27,7 @@ impl Clock {
     }
 }
 
-/// Sleeps until `deadline`; for ever if there is none.
+/// Sleeps until `deadline`, or forever if there is none.
 pub(crate) async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,

@@ -19,18 +19,20 @@ use crate::client::Clients;
 use crate::clock::sleep_until;
 pub use crate::config::EdgeConfig;
 use crate::context::Context;
-use crate::election::{Candidate, Leadership, Notices, Wish};
-use crate::events::{Announcer, EventSink};
+use crate::election::{Candidacy, Candidate, ElectionStatus, Leadership};
+use crate::events::{EventSink, NoticeRecorder};
 use crate::heartbeats::{self, HeartbeatRequests};
 use crate::nodes::{self, Fate, FateTeller};
 use crate::pod_network::{self, PodNetwork};
+use crate::pools::PolicyDefaults;
 use crate::store::{Change, NodeStore};
+use crate::writer::deadlines::Deadlines;
 use crate::{access, leases, pods, policy_watch, regime, writer};
 
 /// The maximum number of inputs that wait for the judge. When the queue is full the watch waits, so
 /// nothing is lost, and a cache that lags far behind becomes stale.
 const INPUTS_MAX: usize = 1024;
-/// How long the tasks have to end: the election's release takes at most three calls of 3 s.
+/// The shutdown timeout. Releasing the Lease takes at most three calls of 3 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The aggregator's Kubernetes client tasks, built but not yet running.
@@ -42,7 +44,7 @@ pub struct Edge {
     tasks: Mutex<Vec<(&'static str, BoxFuture<'static, ()>)>>,
     context: Arc<Context>,
     heartbeat_requests: watch::Sender<HeartbeatRequests>,
-    policy_defaults: watch::Sender<Option<(Profile, Duration)>>,
+    policy_defaults: watch::Sender<Option<PolicyDefaults>>,
 }
 
 /// The reason that the Kubernetes client tasks stopped unexpectedly.
@@ -63,12 +65,30 @@ impl Edge {
     /// Builds the tasks, which do nothing until [`Edge::run`]. The receiver yields the judge's
     /// inputs, in order.
     pub fn new(clients: Clients, config: EdgeConfig) -> (Self, EdgeHandle, mpsc::Receiver<Input>) {
+        Self::build(clients, config, Deadlines::DEFAULT)
+    }
+
+    /// Like [`Self::new`], with other time limits for the writer.
+    #[cfg(feature = "test-hooks")]
+    pub fn with_deadlines(
+        clients: Clients,
+        config: EdgeConfig,
+        deadlines: Deadlines,
+    ) -> (Self, EdgeHandle, mpsc::Receiver<Input>) {
+        Self::build(clients, config, deadlines)
+    }
+
+    fn build(
+        clients: Clients,
+        config: EdgeConfig,
+        deadlines: Deadlines,
+    ) -> (Self, EdgeHandle, mpsc::Receiver<Input>) {
         let (out, inputs) = mpsc::channel(INPUTS_MAX);
         let stats = EdgeStats {
             client: Arc::clone(&clients.stats),
             ..EdgeStats::default()
         };
-        let notices = Notices::new();
+        let status = ElectionStatus::new();
         let backlog = watch::Sender::new(0);
         let (events, event_sender) = EventSink::new(
             clients.main.clone(),
@@ -78,7 +98,7 @@ impl Edge {
         );
         let context = Arc::new(Context {
             store: Arc::new(NodeStore::new(config.mode)),
-            authority: Authority::new(notices.leadership.subscribe(), notices.pause.subscribe()),
+            authority: Authority::new(status.leadership.subscribe(), status.pause.subscribe()),
             clients,
             config,
             events,
@@ -87,13 +107,13 @@ impl Edge {
             pools: watch::Sender::new(None),
             out,
         });
-        let wish = watch::Sender::new(Wish::AT_START);
+        let candidacy = watch::Sender::new(Candidacy::INITIAL);
         let mut edge = Self {
             election: Candidate::new(
                 context.clients.election.clone(),
                 context.config.election.clone(),
-                wish.subscribe(),
-                notices.clone(),
+                candidacy.subscribe(),
+                status.clone(),
                 Arc::clone(&stats.election),
                 context.config.seed,
             ),
@@ -103,7 +123,7 @@ impl Edge {
             policy_defaults: watch::Sender::new(None),
         };
         edge.add("events", event_sender.run());
-        let handle = edge.add_tasks(&context, &notices, wish, stats);
+        let handle = edge.add_tasks(&context, &status, candidacy, stats, deadlines);
         (edge, handle, inputs)
     }
 
@@ -111,15 +131,16 @@ impl Edge {
     fn add_tasks(
         &mut self,
         context: &Arc<Context>,
-        notices: &Notices,
-        wish: watch::Sender<Wish>,
+        status: &ElectionStatus,
+        candidacy: watch::Sender<Candidacy>,
         stats: EdgeStats,
+        deadlines: Deadlines,
     ) -> EdgeHandle {
         let (health, watch) = watch::channel(WatchHealth::Stale);
         self.add("node watch", nodes::task(context, health, &stats.watch));
         let policies = policy_watch::run(Arc::clone(context), self.policy_defaults.subscribe());
         self.add("policies", policies);
-        let (decisions, task) = writer::task(context, &stats.writer);
+        let (decisions, task) = writer::task(context, &stats.writer, deadlines);
         self.add("writer", task);
         self.add("pod marker", pods::task(context, &stats.pods));
         let (regime, task) = regime::task(context);
@@ -130,31 +151,31 @@ impl Edge {
         self.add("heartbeats", task);
         let (access, task) = access::task(context);
         self.add("access check", task);
-        let announcer = Announcer::new(
+        let recorder = NoticeRecorder::new(
             context.events.clone(),
             Arc::clone(&context.store),
             &context.config.election,
-            notices.uid.subscribe(),
+            status.uid.subscribe(),
         );
         let handle = EdgeHandle {
             store: Arc::clone(&context.store),
-            announcer: announcer.clone(),
-            leadership: notices.leadership.subscribe(),
-            pause: notices.pause.subscribe(),
-            holder: notices.holder.subscribe(),
-            api: notices.api.subscribe(),
+            recorder: recorder.clone(),
+            leadership: status.leadership.subscribe(),
+            pause: status.pause.subscribe(),
+            holder: status.holder.subscribe(),
+            api: status.api.subscribe(),
             pools: context.pools.subscribe(),
             decisions,
             lease_reads,
             requests,
-            wish,
+            candidacy,
             watch,
             access,
             regime,
             stats,
         };
         let leadership = &handle.leadership;
-        self.add("holds", announcer.report_invalid_holds(leadership.clone()));
+        self.add("holds", recorder.report_invalid_holds(leadership.clone()));
         let (pause, api) = (handle.pause.clone(), handle.api.clone());
         let out = context.out.clone();
         self.add("relay", relay(out, leadership.clone(), pause, api));
@@ -190,8 +211,11 @@ impl Edge {
 
     /// Like [`Self::with_policies`], with a node mark delay for policies that set none.
     pub fn with_policy_defaults(self, profile: Profile, node_mark_delay: Duration) -> Self {
-        self.policy_defaults
-            .send_replace(Some((profile, node_mark_delay)));
+        let defaults = PolicyDefaults {
+            profile,
+            node_mark_delay,
+        };
+        self.policy_defaults.send_replace(Some(defaults));
         self
     }
 
@@ -257,7 +281,8 @@ async fn relay(
         let now = *leadership.borrow_and_update();
         // Read first: if leadership expires after this, the timer below fires at once.
         let expiry = now.remaining().map(|left| Instant::now() + left);
-        // What forbids comes before what permits.
+        // Sent in this order, so that the judge learns of an outage or pause before it learns that
+        // it leads.
         let inputs = [
             Input::Api(*api.borrow_and_update()),
             Input::Paused(pause.borrow_and_update().is_some()),

@@ -1,10 +1,10 @@
-//! Leader election over a Lease of our own; the holder is the one that writes.
+//! Leader election over swimlet's own Lease. Only the leader writes.
 //!
-//! [`state`] decides, this module reads and writes: [`Election`] is the whole of the rules, without
-//! a clock or a socket, and whoever wants to run elections in virtual time drives it as this
-//! module does. The election is no fence by itself: two
-//! processes may believe in their leadership at the same time when one was frozen between a look
-//! at its clock and its write. The write's resourceVersion precondition is the fence.
+//! This module makes the API calls. The rules are in [`Election`], which does no I/O and reads no
+//! clock, so a simulator can drive it too.
+//!
+//! The election alone does not exclude a second writer: a leader can be frozen between checking its
+//! clock and sending a write. The write's resourceVersion precondition covers that case.
 
 mod standalone;
 pub mod state;
@@ -34,10 +34,9 @@ use crate::health::CallHealth;
 /// reason for the pause. It is read at each renewal, so it takes effect within one.
 pub const PAUSE_ANNOTATION: &str = "swimlet.dev/pause";
 
-/// Whether this process may write, and until when.
+/// Whether this process is the leader, and until when.
 ///
-/// A copy may be kept: it answers by the clock, so a stale copy never claims a leadership that
-/// has run out.
+/// A copy may be kept: it checks the clock, so it never reports an expired leadership.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     until: Option<Instant>,
@@ -56,42 +55,41 @@ pub struct ElectionConfig {
     pub timing: Timing,
 }
 
-/// What the outside wants of the candidate.
+/// The process's requests to its election task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Wish {
-    /// Whether it stands at all.
-    pub(crate) standing: bool,
-    /// Grows with each wish to step down.
+pub(crate) struct Candidacy {
+    /// Whether to run for leader.
+    pub(crate) is_candidate: bool,
+    /// Incremented for each request to step down.
     pub(crate) step_downs: u64,
     /// The aggregators whose hosts are silent.
     pub(crate) suspects: Vec<String>,
 }
 
-impl Wish {
-    /// Whoever starts stands for election.
-    pub(crate) const AT_START: Self = Self {
-        standing: true,
+impl Candidacy {
+    pub(crate) const INITIAL: Self = Self {
+        is_candidate: true,
         step_downs: 0,
         suspects: Vec::new(),
     };
 }
 
-/// What the election makes known.
+/// The channels on which the election publishes its state.
 #[derive(Clone, Debug)]
-pub(crate) struct Notices {
+pub(crate) struct ElectionStatus {
     pub(crate) leadership: watch::Sender<Leadership>,
-    /// The reason of a pause; `None` while writes go on.
+    /// The reason for the pause, if marking is paused.
     pub(crate) pause: watch::Sender<Option<Arc<str>>>,
-    /// Who holds the Lease, by the last look.
+    /// The Lease holder as of the last read.
     pub(crate) holder: watch::Sender<Option<Arc<str>>>,
-    /// The UID of the Lease, for what is said about it.
+    /// The UID of the Lease, which Events about it need.
     pub(crate) uid: watch::Sender<Option<Arc<str>>>,
-    /// Whether our calls are answered, by [`CallHealth`]: with one every 2 s or so, the
-    /// election's show it first.
+    /// The API server's health, from [`CallHealth`]. The election calls about every 2 s, so it
+    /// notices an outage first.
     pub(crate) api: watch::Sender<ApiHealth>,
 }
 
-impl Notices {
+impl ElectionStatus {
     pub(crate) fn new() -> Self {
         Self {
             leadership: watch::Sender::default(),
@@ -103,7 +101,7 @@ impl Notices {
     }
 }
 
-/// Counters of the election.
+/// The counters of the leader election.
 #[derive(Debug, Default)]
 pub struct ElectionStats {
     /// Times this process became the leader.
@@ -122,29 +120,28 @@ pub(crate) struct Candidate {
     config: ElectionConfig,
     clock: Clock,
     election: Election,
-    /// The Lease as the API server gave it last: the base of the next write, so that labels,
-    /// annotations and fields that we do not know survive.
+    /// The Lease as last returned by the API server. The next write starts from it, which preserves
+    /// labels, annotations and other writers' fields.
     base: Option<Lease>,
     health: CallHealth,
-    wish: watch::Receiver<Wish>,
+    candidacy: watch::Receiver<Candidacy>,
     step_downs: u64,
-    notices: Notices,
+    status: ElectionStatus,
     stats: Arc<ElectionStats>,
 }
 
 impl Leadership {
-    /// Leads until then.
     pub(crate) fn until(until: Instant) -> Self {
         Self { until: Some(until) }
     }
 
-    /// Whether the holder of this value may write now.
+    /// Returns whether the leadership is still valid.
     #[must_use]
     pub fn leads(&self) -> bool {
         self.remaining().is_some()
     }
 
-    /// How much longer the holder of this value may write; `None` if it may not.
+    /// Returns the time until the leadership expires; `None` without leadership.
     #[must_use]
     pub fn remaining(&self) -> Option<Duration> {
         let left = self.until?.saturating_duration_since(Instant::now());
@@ -156,14 +153,14 @@ impl Candidate {
     pub(crate) fn new(
         client: kube::Client,
         config: ElectionConfig,
-        wish: watch::Receiver<Wish>,
-        notices: Notices,
+        candidacy: watch::Receiver<Candidacy>,
+        status: ElectionStatus,
         stats: Arc<ElectionStats>,
         seed: u64,
     ) -> Self {
         let clock = Clock::new();
         let election = Election::new(clock.now(), config.identity.clone(), config.timing, seed);
-        let step_downs = wish.borrow().step_downs;
+        let step_downs = candidacy.borrow().step_downs;
         Self {
             api: Api::namespaced(client, &config.namespace),
             config,
@@ -171,17 +168,17 @@ impl Candidate {
             election,
             base: None,
             health: CallHealth::new(),
-            wish,
+            candidacy,
             step_downs,
-            notices,
+            status,
             stats,
         }
     }
 
-    /// Stands for election until `stop`, then releases the Lease and returns.
+    /// Runs for leader until `stop`, and then releases the Lease.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut stopping = false;
-        self.take_wish();
+        self.apply_candidacy();
         loop {
             if stop.is_cancelled() && !stopping {
                 stopping = true;
@@ -195,7 +192,7 @@ impl Candidate {
                     tokio::select! {
                         () = tokio::time::sleep_until(self.clock.instant(until)) => {}
                         () = stop.cancelled(), if !stopping => {}
-                        Ok(()) = self.wish.changed() => self.take_wish(),
+                        Ok(()) = self.candidacy.changed() => self.apply_candidacy(),
                     }
                 }
                 call => {
@@ -204,7 +201,7 @@ impl Candidate {
                     }
                     let sent = self.clock.now();
                     let seen = self.call_while_leading(call).await;
-                    self.take_wish();
+                    self.apply_candidacy();
                     let now = self.clock.now();
                     self.election.handle(sent, now, call, seen);
                 }
@@ -212,10 +209,11 @@ impl Candidate {
         }
     }
 
-    /// Makes the call, and says in time that the leadership ran out if it does so meanwhile.
+    /// Makes the call. If leadership expires meanwhile, publishes that without waiting for the
+    /// response.
     async fn call_while_leading(&mut self, action: Action) -> Seen {
-        let remaining = self.notices.leadership.borrow().remaining();
-        let leadership = self.notices.leadership.clone();
+        let remaining = self.status.leadership.borrow().remaining();
+        let leadership = self.status.leadership.clone();
         let call = self.call(action);
         tokio::pin!(call);
         if let Some(remaining) = remaining {
@@ -232,7 +230,7 @@ impl Candidate {
     async fn call(&mut self, action: Action) -> Seen {
         let name = self.config.lease.clone();
         let timeout = self.config.timing.call;
-        let answer = match action {
+        let result = match action {
             Action::Read => fault::timed(timeout, self.api.get(&name)).await,
             Action::Create => {
                 let lease = Lease {
@@ -257,27 +255,27 @@ impl Candidate {
                 fault::timed(timeout, self.api.replace(&name, &params, &lease)).await
             }
         };
-        self.seen(action, answer)
+        self.seen(action, result)
     }
 
-    fn seen(&mut self, action: Action, answer: Result<Lease, Fault>) -> Seen {
-        let answered = !matches!(&answer, Err(fault) if fault.is_passing());
+    fn seen(&mut self, action: Action, result: Result<Lease, Fault>) -> Seen {
+        let answered = !matches!(&result, Err(fault) if fault.is_passing());
         let health = self.health.note(self.clock.now(), answered);
-        self.notices
+        self.status
             .api
             .send_if_modified(|seen| std::mem::replace(seen, health) != health);
-        match answer {
+        match result {
             Ok(lease) => {
                 if action == Action::Renew {
                     self.stats.renewals.fetch_add(1, Ordering::Relaxed);
                 }
-                self.notices.pause.send_if_modified(|pause| {
+                self.status.pause.send_if_modified(|pause| {
                     let seen = pause_reason(&lease);
                     let changed = *pause != seen;
                     *pause = seen;
                     changed
                 });
-                self.notices.uid.send_if_modified(|known| {
+                self.status.uid.send_if_modified(|known| {
                     let seen = lease.metadata.uid.as_deref();
                     let changed = known.as_deref() != seen;
                     if changed {
@@ -298,7 +296,7 @@ impl Candidate {
                     );
                 }
                 self.base = None;
-                self.notices
+                self.status
                     .pause
                     .send_if_modified(|pause| pause.take().is_some());
                 Seen::Absent
@@ -330,14 +328,14 @@ impl Candidate {
         }
     }
 
-    /// The spec to write: what the base has, with the fields of the election record replaced.
+    /// Returns `base` with the election record's fields set for `action`.
     fn spec(&self, action: Action, base: Option<&LeaseSpec>) -> LeaseSpec {
         let now = MicroTime(Timestamp::now());
         let mut spec = base.cloned().unwrap_or_default();
         let transitions = spec.lease_transitions.unwrap_or_default();
         spec.renew_time = Some(now.clone());
         if action == Action::Release {
-            // As client-go: an empty holder, respected for the shortest time there is.
+            // As in client-go: an empty holder and the shortest possible duration.
             spec.holder_identity = Some(String::new());
             spec.lease_duration_seconds = Some(1);
             spec.acquire_time = Some(now);
@@ -355,13 +353,13 @@ impl Candidate {
         spec
     }
 
-    fn take_wish(&mut self) {
-        let wish = self.wish.borrow_and_update().clone();
+    fn apply_candidacy(&mut self) {
+        let candidacy = self.candidacy.borrow_and_update().clone();
         let now = self.clock.now();
-        self.election.stand(now, wish.standing);
-        self.election.suspect(now, wish.suspects);
-        if wish.step_downs != self.step_downs {
-            self.step_downs = wish.step_downs;
+        self.election.stand(now, candidacy.is_candidate);
+        self.election.suspect(now, candidacy.suspects);
+        if candidacy.step_downs != self.step_downs {
+            self.step_downs = candidacy.step_downs;
             self.election.step_down(now);
         }
     }
@@ -372,7 +370,7 @@ impl Candidate {
             Some(until) => Leadership::until(self.clock.instant(until)),
             None => Leadership::default(),
         };
-        let before = self.notices.leadership.send_replace(next);
+        let before = self.status.leadership.send_replace(next);
         if before.until.is_none() && next.leads() {
             self.stats.acquired.fetch_add(1, Ordering::Relaxed);
             tracing::info!(identity = self.config.identity, "became the leader");
@@ -381,7 +379,7 @@ impl Candidate {
             tracing::info!(identity = self.config.identity, "stopped leading");
         }
         let holder = self.election.record().map(|record| record.holder.as_str());
-        self.notices.holder.send_if_modified(|seen| {
+        self.status.holder.send_if_modified(|seen| {
             let changed = seen.as_deref() != holder;
             if changed {
                 *seen = holder.map(Arc::from);
@@ -391,7 +389,7 @@ impl Candidate {
     }
 }
 
-/// The reason of the pause that the Lease bears, if it bears one.
+/// Returns the reason in the Lease's pause annotation; `None` if marking is not paused.
 pub(crate) fn pause_reason(lease: &Lease) -> Option<Arc<str>> {
     let value = lease.metadata.annotations.as_ref()?.get(PAUSE_ANNOTATION)?;
     match value.as_str() {
@@ -414,7 +412,6 @@ pub(crate) fn record_of(lease: &Lease) -> Record {
     }
 }
 
-/// An action as a log field.
 const fn action_name(action: Action) -> &'static str {
     match action {
         Action::Read => "read",

@@ -22,111 +22,108 @@ use swimlet_verdict::NodeRef;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-pub(crate) use self::notices::Announcer;
+pub(crate) use self::notices::NoticeRecorder;
 use crate::clock::Clock;
 use crate::fault::{self, Fault};
 use crate::hold::HOLD_ANNOTATION;
 use crate::mode::Mode;
-use crate::pod_network::Problem;
 
-/// Events that wait, in each of the two queues: one for each pod of 40 Nodes with 100 pods, as a
-/// rack may lose; or one for each Node of four fifths of the largest cluster.
+/// The capacity of each of the two queues: enough for the pods of a rack (40 Nodes with 100 pods),
+/// or for 80% of the Nodes of the largest cluster.
 const QUEUE_MAX: usize = 4096;
-/// Events a second, when the burst is used up: the QPS of the in-tree node lifecycle controller.
+/// The sustained rate, equal to the in-tree node lifecycle controller's QPS.
 const RATE_PER_SECOND: u32 = 20;
-/// Events that go out at once.
 const BURST: u32 = 100;
-/// The same Event is not repeated within this time.
-const REPEAT_AFTER: Duration = Duration::from_secs(600);
-/// Events that are remembered for that: a fall of 2,000 Nodes; beyond it the oldest is forgotten,
-/// and repeated at worst.
-const REMEMBERED_MAX: usize = 2048;
-/// No Node has waited to be written for so long: then it is the Events' turn.
-const QUIET: Duration = Duration::from_millis(500);
-/// After so long Events go out all the same, until no Node waits again: people are to hear of a
-/// brake also while a slow server is written to for minutes.
-const PUT_OFF_MAX: Duration = Duration::from_secs(10);
-/// Longest wait for the server.
+/// The window within which duplicate Events are suppressed.
+const DEDUP_WINDOW: Duration = Duration::from_secs(600);
+/// The size of the deduplication cache: enough for 2,000 failed Nodes. Evicting the oldest entry
+/// causes at worst a duplicate.
+const DEDUP_ENTRIES_MAX: usize = 2048;
+/// Events resume once the writer has been idle for this long.
+const WRITER_IDLE: Duration = Duration::from_millis(500);
+/// The longest time for which Events yield to the writer. Operators must learn of a circuit breaker
+/// even if marking takes minutes.
+const YIELD_MAX: Duration = Duration::from_secs(10);
+/// The timeout for creating one Event.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Longest note (`NoteLengthLimit` in `pkg/apis/core/validation/events.go`).
+/// `NoteLengthLimit` in `pkg/apis/core/validation/events.go`.
 const NOTE_BYTES_MAX: usize = 1024;
-/// Longest part of the regarded object's name in the Event's own name, which has 253 in all.
+/// How much of an object's name is used in its Event's name, which is limited to 253 bytes.
 const NAME_BYTES_MAX: usize = 220;
-/// Longest instance (`ReportingInstanceLengthLimit`).
+/// `ReportingInstanceLengthLimit` in the same file.
 const INSTANCE_BYTES_MAX: usize = 128;
-/// Who reports, as a qualified name.
+/// The Event's `reportingController`.
 const CONTROLLER: &str = "swimlet.dev/aggregator";
-/// Where Events about objects without a namespace go.
+/// The namespace of Events about cluster-scoped objects.
 const CLUSTER_NAMESPACE: &str = "default";
 
-/// Counters of Events.
+/// The counters of the Event sender.
 #[derive(Debug, Default)]
 pub struct EventStats {
     /// Events created.
     pub created: AtomicU64,
     /// Events suppressed as duplicates.
     pub repeated: AtomicU64,
-    /// Events dropped because 4,096 waited.
+    /// Events dropped because their queue already held 4,096.
     pub overflow: AtomicU64,
     /// Events that the API server did not accept.
     pub failed: AtomicU64,
 }
 
-/// What an Event says.
+/// The type, reason, action and message of an Event, and how it is deduplicated.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Note {
+pub(crate) struct EventContent {
     kind: &'static str,
     reason: &'static str,
     action: &'static str,
     note: String,
-    /// What tells it from others of the same reason about the same object.
-    same: String,
-    /// Times that it is told within [`REPEAT_AFTER`].
-    told_max: u32,
+    /// Distinguishes Events that have the same object and reason.
+    dedup_key: String,
+    /// How many duplicates may be sent within [`DEDUP_WINDOW`], including the first.
+    sends_max: u32,
 }
 
-/// An Event that waits for its turn.
 #[derive(Debug)]
-struct Waiting {
-    /// When it happened.
+struct QueuedEvent {
+    /// When it was queued, which becomes its `eventTime`.
     at: Timestamp,
     regarding: ObjectReference,
-    note: Note,
+    note: EventContent,
 }
 
-/// Where Events are handed in.
+/// The sending side of the two Event queues.
 #[derive(Clone, Debug)]
 pub(crate) struct EventSink {
-    first: mpsc::Sender<Waiting>,
-    second: mpsc::Sender<Waiting>,
+    high_priority: mpsc::Sender<QueuedEvent>,
+    low_priority: mpsc::Sender<QueuedEvent>,
     stats: Arc<EventStats>,
 }
 
-/// The task that sends them.
+/// The task that creates the queued Events.
 pub(crate) struct EventSender {
     client: kube::Client,
     instance: String,
-    first: mpsc::Receiver<Waiting>,
-    second: mpsc::Receiver<Waiting>,
-    nodes_first: NodesFirst,
-    memory: Memory,
+    high_priority: mpsc::Receiver<QueuedEvent>,
+    low_priority: mpsc::Receiver<QueuedEvent>,
+    writer_priority: WriterPriority,
+    dedup: DedupCache,
     stats: Arc<EventStats>,
 }
 
-impl Note {
-    /// A condition was written.
+impl EventContent {
+    /// A Node was marked.
     pub(crate) fn written(reason: &'static str, message: &str) -> Self {
         Self {
             kind: "Warning",
             reason,
             action: "SetReadyUnknown",
             note: format!("Marked the node Ready=Unknown: {message}"),
-            same: message.to_owned(),
-            told_max: 1,
+            dedup_key: message.to_owned(),
+            sends_max: 1,
         }
     }
 
-    /// A condition would have been written.
+    /// Enforce mode would have marked a Node.
     pub(crate) fn would_write(reason: &'static str, message: &str) -> Self {
         Self {
             kind: "Normal",
@@ -136,8 +133,8 @@ impl Note {
                 "Observe mode: nothing was changed. In enforce mode swimlet would have marked the \
                  node Ready=Unknown ({reason}): {message}"
             ),
-            same: message.to_owned(),
-            told_max: 1,
+            dedup_key: message.to_owned(),
+            sends_max: 1,
         }
     }
 
@@ -148,8 +145,8 @@ impl Note {
             reason: "NodeMarkDelayed",
             action: "MarkPodsNotReady",
             note: format!("Marking the node's pods NotReady: {message}"),
-            same: message.to_owned(),
-            told_max: 1,
+            dedup_key: message.to_owned(),
+            sends_max: 1,
         }
     }
 
@@ -163,30 +160,31 @@ impl Note {
                 "Observe mode: nothing was changed. In enforce mode swimlet would have marked the \
                  node's pods NotReady: {message}"
             ),
-            same: message.to_owned(),
-            told_max: 1,
+            dedup_key: message.to_owned(),
+            sends_max: 1,
         }
     }
 
-    /// A hold was given an end that is no time.
-    pub(crate) fn hold_without_end(word: &str) -> Self {
+    /// A hold has an invalid expiry.
+    pub(crate) fn invalid_hold_expiry(expiry: &str) -> Self {
         Self {
             kind: "Warning",
             reason: "HoldUnreadable",
             action: "WithholdUnknown",
             note: format!(
-                "Invalid expiry {word:?} in the {HOLD_ANNOTATION} annotation; the hold will not \
+                "Invalid expiry {expiry:?} in the {HOLD_ANNOTATION} annotation; the hold will not \
                  expire, so swimlet will not mark or fence this node. Use a timestamp such as \
                  2026-12-17T20:00:00Z, or remove the annotation when you are done."
             ),
-            same: word.to_owned(),
-            told_max: 1,
+            dedup_key: expiry.to_owned(),
+            sends_max: 1,
         }
     }
 
     /// The pod-network condition was set to True or to False, or would have been set to True.
-    pub(crate) fn pod_network(problem: Option<&Problem>, mode: Mode) -> Self {
-        let message = problem.map_or("", |it| &it.message);
+    /// `problem` is the message of a True condition.
+    pub(crate) fn pod_network(problem: Option<&str>, mode: Mode) -> Self {
+        let message = problem.unwrap_or_default();
         let (kind, reason, note) = match (problem, mode) {
             (None, _) => (
                 "Normal",
@@ -205,78 +203,82 @@ impl Note {
             reason,
             action: "ReportPodNetwork",
             note,
-            same: message.to_owned(),
-            told_max: 3,
+            dedup_key: message.to_owned(),
+            sends_max: 3,
         }
     }
 
-    /// A pod was marked: the in-tree controller's words (`MarkPodsNotReady`).
+    /// A pod was marked. The reason and message are those of the in-tree `MarkPodsNotReady`.
     pub(crate) fn pod_marked() -> Self {
         Self {
             kind: "Warning",
             reason: "NodeNotReady",
             action: "MarkPodNotReady",
             note: "Node is not ready".to_owned(),
-            same: String::new(),
-            told_max: 1,
+            dedup_key: String::new(),
+            sends_max: 1,
         }
     }
 }
 
 impl EventSink {
-    /// A queue and the task that empties it.
     pub(crate) fn new(
         client: kube::Client,
         instance: &str,
         backlog: watch::Receiver<usize>,
         stats: Arc<EventStats>,
     ) -> (Self, EventSender) {
-        let (first, first_waiting) = mpsc::channel(QUEUE_MAX);
-        let (second, second_waiting) = mpsc::channel(QUEUE_MAX);
+        let (high_priority, high_receiver) = mpsc::channel(QUEUE_MAX);
+        let (low_priority, low_receiver) = mpsc::channel(QUEUE_MAX);
         let sender = EventSender {
             client,
-            instance: cut(instance, INSTANCE_BYTES_MAX).to_owned(),
-            first: first_waiting,
-            second: second_waiting,
-            nodes_first: NodesFirst::new(backlog),
-            memory: Memory::default(),
+            instance: truncate(instance, INSTANCE_BYTES_MAX).to_owned(),
+            high_priority: high_receiver,
+            low_priority: low_receiver,
+            writer_priority: WriterPriority::new(backlog),
+            dedup: DedupCache::default(),
             stats: Arc::clone(&stats),
         };
         let sink = Self {
-            first,
-            second,
+            high_priority,
+            low_priority,
             stats,
         };
         (sink, sender)
     }
 
-    /// Says what was, or would have been, written to a Node.
-    pub(crate) fn node(&self, node: &NodeRef, note: Note) {
-        self.put(&self.first, reference_to(node), note);
+    /// Queues a high-priority Event about a Node that was marked, or would have been.
+    pub(crate) fn node(&self, node: &NodeRef, note: EventContent) {
+        self.put(&self.high_priority, reference_to(node), note);
     }
 
-    /// Says something that concerns the whole cluster, about an object that stands for it.
-    pub(crate) fn cluster(&self, regarding: ObjectReference, note: Note) {
-        self.put(&self.first, regarding, note);
+    /// Queues a high-priority Event about the whole cluster, recorded on `regarding`.
+    pub(crate) fn cluster(&self, regarding: ObjectReference, note: EventContent) {
+        self.put(&self.high_priority, regarding, note);
     }
 
-    /// Remarks on a Node to which nothing was written.
-    pub(crate) fn remark(&self, node: &NodeRef, note: Note) {
-        self.put(&self.second, reference_to(node), note);
+    /// Queues a low-priority Event about a Node.
+    pub(crate) fn node_info(&self, node: &NodeRef, note: EventContent) {
+        self.put(&self.low_priority, reference_to(node), note);
     }
 
-    /// Says what was written to a pod.
-    pub(crate) fn pod(&self, pod: ObjectReference, note: Note) {
-        self.put(&self.second, pod, note);
+    /// Queues a low-priority Event about a pod.
+    pub(crate) fn pod(&self, pod: ObjectReference, note: EventContent) {
+        self.put(&self.low_priority, pod, note);
     }
 
-    fn put(&self, queue: &mpsc::Sender<Waiting>, regarding: ObjectReference, note: Note) {
-        let waiting = Waiting {
+    fn put(
+        &self,
+        queue: &mpsc::Sender<QueuedEvent>,
+        regarding: ObjectReference,
+        note: EventContent,
+    ) {
+        let queued = QueuedEvent {
             at: Timestamp::now(),
             regarding,
             note,
         };
-        if queue.try_send(waiting).is_err() {
+        if queue.try_send(queued).is_err() {
             self.stats.overflow.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -300,29 +302,29 @@ impl EventSender {
         loop {
             let next = tokio::select! {
                 biased;
-                next = self.first.recv() => next,
-                next = self.second.recv() => next,
+                next = self.high_priority.recv() => next,
+                next = self.low_priority.recv() => next,
             };
             let Some(next) = next else {
                 return;
             };
             let note = &next.note;
             let uid = next.regarding.uid.clone().unwrap_or_default();
-            let key = (uid, note.reason, note.same.clone());
-            if !self.memory.may_tell(Instant::now(), key, note.told_max) {
+            let key = (uid, note.reason, note.dedup_key.clone());
+            if !self.dedup.admit(Instant::now(), key, note.sends_max) {
                 self.stats.repeated.fetch_add(1, Ordering::Relaxed);
                 continue;
             }
-            self.nodes_first.pass().await;
+            self.writer_priority.wait().await;
             tokio::time::sleep(limiter.reserve(clock.now(), 1)).await;
             self.send(next).await;
         }
     }
 
-    async fn send(&self, waiting: Waiting) {
-        let namespace = waiting.regarding.namespace.clone();
+    async fn send(&self, queued: QueuedEvent) {
+        let namespace = queued.regarding.namespace.clone();
         let namespace = namespace.as_deref().unwrap_or(CLUSTER_NAMESPACE);
-        let event = self.event(namespace, waiting);
+        let event = self.event(namespace, queued);
         let api: Api<Event> = Api::namespaced(self.client.clone(), namespace);
         match fault::timed(TIMEOUT, api.create(&PostParams::default(), &event)).await {
             Ok(_) => {
@@ -342,14 +344,14 @@ impl EventSender {
         }
     }
 
-    fn event(&self, namespace: &str, waiting: Waiting) -> Event {
-        let Waiting {
+    fn event(&self, namespace: &str, queued: QueuedEvent) -> Event {
+        let QueuedEvent {
             at,
             regarding,
             note,
-        } = waiting;
+        } = queued;
         let now = Timestamp::now();
-        let regarded = cut(
+        let regarded = truncate(
             regarding.name.as_deref().unwrap_or("object"),
             NAME_BYTES_MAX,
         );
@@ -361,7 +363,7 @@ impl EventSender {
             },
             action: Some(note.action.to_owned()),
             event_time: Some(MicroTime(at)),
-            note: Some(cut(&note.note, NOTE_BYTES_MAX).to_owned()),
+            note: Some(truncate(&note.note, NOTE_BYTES_MAX).to_owned()),
             reason: Some(note.reason.to_owned()),
             regarding: Some(regarding),
             reporting_controller: Some(CONTROLLER.to_owned()),
@@ -372,16 +374,16 @@ impl EventSender {
     }
 }
 
-/// Lets the Nodes that wait to be written go before Events.
+/// Delays Events while the writer has Nodes to mark.
 #[derive(Debug)]
-struct NodesFirst {
-    /// How many wait, or are being written.
+struct WriterPriority {
+    /// The number of Nodes that are queued or being marked.
     backlog: watch::Receiver<usize>,
-    /// When Events no longer stand back, if they do.
+    /// When Events stop yielding to the current backlog.
     until: Option<Instant>,
 }
 
-impl NodesFirst {
+impl WriterPriority {
     fn new(backlog: watch::Receiver<usize>) -> Self {
         Self {
             backlog,
@@ -389,63 +391,63 @@ impl NodesFirst {
         }
     }
 
-    /// Returns when no Node waits, and none has for [`QUIET`] if any did; or when Events have
-    /// stood back for [`PUT_OFF_MAX`].
-    async fn pass(&mut self) {
+    /// Returns at once if the writer has been idle since the last call. Otherwise waits until it
+    /// has been idle for [`WRITER_IDLE`], or until Events have yielded for [`YIELD_MAX`].
+    async fn wait(&mut self) {
         while self.backlog.has_changed().unwrap_or(false) || *self.backlog.borrow() > 0 {
-            let until = *self.until.get_or_insert(Instant::now() + PUT_OFF_MAX);
-            let written = self.backlog.wait_for(|waiting| *waiting == 0);
-            // A closed channel is one of a process on its way out.
+            let until = *self.until.get_or_insert(Instant::now() + YIELD_MAX);
+            let written = self.backlog.wait_for(|queued| *queued == 0);
+            // The channel closes only at shutdown.
             let Ok(Ok(_)) = tokio::time::timeout_at(until, written).await else {
                 return;
             };
-            tokio::time::sleep(QUIET).await;
+            tokio::time::sleep(WRITER_IDLE).await;
         }
         self.until = None;
     }
 }
 
-/// What tells Events apart: the object's UID, the reason, and [`Note::same`].
+/// An Event's identity: the object's UID, the reason and [`EventContent::dedup_key`].
 type Key = (String, &'static str, String);
 
-/// Which Events went out lately.
+/// The Events of the last [`DEDUP_WINDOW`].
 #[derive(Debug, Default)]
-struct Memory {
-    /// How often each was told since it was first.
-    told: BTreeMap<Key, u32>,
-    /// When each was first told, the oldest first.
+struct DedupCache {
+    /// How often each occurred in its window.
+    counts: BTreeMap<Key, u32>,
+    /// When each window began, oldest first.
     order: VecDeque<(Instant, Key)>,
 }
 
-impl Memory {
-    /// Whether this may be told, once more; if so, it is noted as told.
-    fn may_tell(&mut self, now: Instant, key: Key, told_max: u32) -> bool {
-        while let Some((first, _)) = self.order.front()
-            && now.duration_since(*first) >= REPEAT_AFTER
+impl DedupCache {
+    /// Counts an occurrence, and returns whether it is within the limit.
+    fn admit(&mut self, now: Instant, key: Key, sends_max: u32) -> bool {
+        while let Some((began, _)) = self.order.front()
+            && now.duration_since(*began) >= DEDUP_WINDOW
         {
             self.forget_oldest();
         }
-        if let Some(told) = self.told.get_mut(&key) {
-            *told = told.saturating_add(1);
-            return *told <= told_max;
+        if let Some(count) = self.counts.get_mut(&key) {
+            *count = count.saturating_add(1);
+            return *count <= sends_max;
         }
-        while self.order.len() >= REMEMBERED_MAX {
+        while self.order.len() >= DEDUP_ENTRIES_MAX {
             self.forget_oldest();
         }
-        self.told.insert(key.clone(), 1);
+        self.counts.insert(key.clone(), 1);
         self.order.push_back((now, key));
         true
     }
 
     fn forget_oldest(&mut self) {
         if let Some((_, oldest)) = self.order.pop_front() {
-            self.told.remove(&oldest);
+            self.counts.remove(&oldest);
         }
     }
 }
 
-/// The beginning of a text, at a character's boundary.
-fn cut(text: &str, bytes_max: usize) -> &str {
+/// Truncates `text` at a character boundary.
+fn truncate(text: &str, bytes_max: usize) -> &str {
     let mut end = text.len().min(bytes_max);
     while !text.is_char_boundary(end) {
         end -= 1;
@@ -458,41 +460,36 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_not_repeated_within_its_time_and_the_memory_is_bounded() {
+    fn duplicates_are_suppressed_within_the_window_and_the_cache_is_bounded() {
         let start = Instant::now();
-        let mut memory = Memory::default();
+        let mut dedup = DedupCache::default();
         let key = |uid: usize| (uid.to_string(), "NodeNotReady", String::new());
-        assert!(memory.may_tell(start, key(0), 1));
-        assert!(!memory.may_tell(start + Duration::from_secs(599), key(0), 1));
-        assert!(memory.may_tell(start + REPEAT_AFTER, key(0), 1));
+        assert!(dedup.admit(start, key(0), 1));
+        assert!(!dedup.admit(start + Duration::from_secs(599), key(0), 1));
+        assert!(dedup.admit(start + DEDUP_WINDOW, key(0), 1));
         for uid in 1..5000 {
-            assert!(memory.may_tell(start + REPEAT_AFTER, key(uid), 1));
+            assert!(dedup.admit(start + DEDUP_WINDOW, key(uid), 1));
         }
-        assert!(memory.told.len() <= REMEMBERED_MAX && memory.order.len() <= REMEMBERED_MAX);
+        assert!(dedup.counts.len() <= DEDUP_ENTRIES_MAX && dedup.order.len() <= DEDUP_ENTRIES_MAX);
     }
 
-    /// Guards what goes on and off: it is told a few times, and a flutter is silenced.
     #[test]
-    fn what_may_be_told_more_often_is_told_that_often() {
+    fn an_event_may_repeat_up_to_its_limit() {
         let start = Instant::now();
-        let mut memory = Memory::default();
+        let mut dedup = DedupCache::default();
         let key = || ("u".to_owned(), "BrakeOn", "share".to_owned());
-        let told = (0..100)
-            .filter(|_| memory.may_tell(start, key(), 5))
-            .count();
-        assert_eq!(told, 5);
-        assert!(memory.may_tell(start + REPEAT_AFTER, key(), 5));
+        let sent = (0..100).filter(|_| dedup.admit(start, key(), 5)).count();
+        assert_eq!(sent, 5);
+        assert!(dedup.admit(start + DEDUP_WINDOW, key(), 5));
     }
 
-    /// Guards the Nodes: those that fall together are written first, also if there is a moment
-    /// between two of them.
     #[tokio::test(start_paused = true)]
-    async fn an_event_waits_until_the_nodes_are_written() {
-        let (backlog, waiting) = watch::channel(0);
-        let mut nodes_first = NodesFirst::new(waiting);
+    async fn events_wait_until_the_writer_is_idle() {
+        let (backlog, queued) = watch::channel(0);
+        let mut writer_priority = WriterPriority::new(queued);
         let start = Instant::now();
-        nodes_first.pass().await;
-        assert_eq!(start.elapsed(), Duration::ZERO, "none waits");
+        writer_priority.wait().await;
+        assert_eq!(start.elapsed(), Duration::ZERO, "the writer is idle");
         backlog.send_replace(1);
         let write = async {
             for (after_ms, nodes) in [(2_000, 0), (100, 7), (2_000, 0)] {
@@ -500,33 +497,32 @@ mod tests {
                 backlog.send_replace(nodes);
             }
         };
-        tokio::join!(nodes_first.pass(), write);
-        assert_eq!(start.elapsed(), Duration::from_millis(4_100) + QUIET);
+        tokio::join!(writer_priority.wait(), write);
+        assert_eq!(start.elapsed(), Duration::from_millis(4_100) + WRITER_IDLE);
     }
 
-    /// Guards the Events behind a server that never has a moment: they stand back once, and not
-    /// each for itself.
+    /// The limit applies once per backlog, not once per Event.
     #[tokio::test(start_paused = true)]
-    async fn events_do_not_wait_for_ever() {
-        let (backlog, waiting) = watch::channel(0);
-        let mut nodes_first = NodesFirst::new(waiting);
+    async fn events_yield_to_a_busy_writer_for_a_limited_time() {
+        let (backlog, queued) = watch::channel(0);
+        let mut writer_priority = WriterPriority::new(queued);
         let start = Instant::now();
         backlog.send_replace(7);
         for _ in 0..3 {
-            nodes_first.pass().await;
-            assert_eq!(start.elapsed(), PUT_OFF_MAX);
+            writer_priority.wait().await;
+            assert_eq!(start.elapsed(), YIELD_MAX);
         }
         backlog.send_replace(0);
-        nodes_first.pass().await;
-        assert_eq!(start.elapsed(), PUT_OFF_MAX + QUIET);
+        writer_priority.wait().await;
+        assert_eq!(start.elapsed(), YIELD_MAX + WRITER_IDLE);
         backlog.send_replace(7);
-        nodes_first.pass().await;
-        assert_eq!(start.elapsed(), PUT_OFF_MAX * 2 + QUIET);
+        writer_priority.wait().await;
+        assert_eq!(start.elapsed(), YIELD_MAX * 2 + WRITER_IDLE);
     }
 
     #[test]
-    fn a_text_is_cut_between_characters() {
-        assert_eq!(cut("aü", 2), "a");
-        assert_eq!(cut("aü", 3), "aü");
+    fn text_is_truncated_at_a_character_boundary() {
+        assert_eq!(truncate("aü", 2), "a");
+        assert_eq!(truncate("aü", 3), "aü");
     }
 }

@@ -1,4 +1,4 @@
-//! What can go wrong with a call to the API server, sorted by what to do about it.
+//! Errors of API server calls, classified by how the caller should react.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ pub enum Fault {
     /// 409: the object changed since it was read, or has a different UID. Decide again.
     #[error("the object has changed since it was read")]
     Conflict,
-    /// 409 with reason `AlreadyExists`: a create came second.
+    /// 409 with reason `AlreadyExists`: another client created the object first.
     #[error("the object already exists")]
     AlreadyExists,
     /// 404: the object is gone.
@@ -31,7 +31,7 @@ pub enum Fault {
         /// The server's error message.
         message: String,
     },
-    /// 429, or a 5xx: the server is there and wants to be asked later.
+    /// 429 or 5xx: the server is overloaded or failing. Retry later.
     #[error("the API server returned {code}: {message}")]
     Busy {
         /// The HTTP status.
@@ -41,7 +41,7 @@ pub enum Fault {
         /// The server's Retry-After.
         after: Option<Duration>,
     },
-    /// Any other refusal: the request itself is wrong for this server.
+    /// Any other error status: the server considers the request invalid.
     #[error("the API server rejected the request with {code}: {message}")]
     Refused {
         /// The HTTP status.
@@ -49,14 +49,14 @@ pub enum Fault {
         /// The server's message, truncated to 256 characters.
         message: String,
     },
-    /// An object that the API server never gives out like this: something between it and us is
-    /// broken.
+    /// The response contains an object that no API server returns, so a proxy is probably at fault.
     #[error("invalid object: {0}")]
     Unusable(String),
-    /// No answer in time; a write may have happened.
+    /// The call timed out. A write may still have been applied.
     #[error("no response within {0:?}")]
     Timeout(Duration),
-    /// No connection, or it broke, or the answer could not be read; a write may have happened.
+    /// The connection failed or the response could not be decoded. A write may still have been
+    /// applied.
     #[error("no valid response: {0}")]
     Transport(String),
 }
@@ -71,10 +71,10 @@ impl Fault {
         }
     }
 
-    /// Whether a write that ended so may nevertheless have happened.
+    /// Returns whether a write may have been applied despite this fault.
     ///
-    /// A 5xx counts: an API server whose storage timed out answers 500 or 504 for writes that
-    /// etcd went on to commit.
+    /// That includes 5xx: after a storage timeout, the API server returns 500 or 504 for writes
+    /// that etcd later commits.
     #[must_use]
     pub fn leaves_doubt(&self) -> bool {
         match self {
@@ -94,7 +94,7 @@ impl Fault {
         )
     }
 
-    /// Whether the API server gave an answer at all.
+    /// Returns whether the API server responded.
     #[must_use]
     pub fn is_answer(&self) -> bool {
         !matches!(self, Self::Timeout(_) | Self::Transport(_))
@@ -105,7 +105,7 @@ impl From<kube::Error> for Fault {
     fn from(error: kube::Error) -> Self {
         match error {
             kube::Error::Api(status) => Self::from(*status),
-            other => Self::Transport(short(&chain(&other))),
+            other => Self::Transport(truncate(&with_causes(&other))),
         }
     }
 }
@@ -118,7 +118,7 @@ impl From<Status> for Fault {
             .map(|details| details.retry_after_seconds)
             .filter(|seconds| *seconds > 0)
             .map(|seconds| Duration::from_secs(seconds.into()));
-        let message = short(&status.message);
+        let message = truncate(&status.message);
         match status.code {
             401 => Self::Unauthorized { message },
             403 => Self::Forbidden { message },
@@ -136,35 +136,35 @@ impl From<Status> for Fault {
     }
 }
 
-/// Waits for a call, for `limit` at most.
+/// Awaits a call with the timeout `limit`.
 ///
 /// # Errors
-/// What the call ended with, or [`Fault::Timeout`].
+/// The call's error, or [`Fault::Timeout`].
 pub async fn timed<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, kube::Error>>,
 ) -> Result<T, Fault> {
     match tokio::time::timeout(limit, call).await {
-        Ok(answer) => answer.map_err(Fault::from),
+        Ok(result) => result.map_err(Fault::from),
         Err(_) => Err(Fault::Timeout(limit)),
     }
 }
 
-/// An error with its causes: kube's and hyper's outermost words say little.
-fn chain(error: &dyn std::error::Error) -> String {
+/// Formats an error with its causes, because the outermost messages of kube and hyper are vague.
+fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(inner) = cause {
-        let words = inner.to_string();
-        if !text.contains(&words) {
+        let message = inner.to_string();
+        if !text.contains(&message) {
             text.push_str(": ");
-            text.push_str(&words);
+            text.push_str(&message);
         }
         cause = inner.source();
     }
     text
 }
 
-fn short(message: &str) -> String {
+fn truncate(message: &str) -> String {
     message.chars().take(256).collect()
 }

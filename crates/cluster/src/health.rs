@@ -7,12 +7,12 @@ use std::time::Duration;
 use swimlet_protocol::Moment;
 use swimlet_verdict::ApiHealth;
 
-/// Failures in a row that make an outage. One alone is a connection that a load balancer closed,
-/// an API server that is being rolled, or a lost packet, and costs nothing but itself: an outage
-/// makes the judge forget every silence that it was measuring.
+/// Consecutive failures that count as an outage. A single one may be a connection closed by a load
+/// balancer, a rolling restart or a lost packet, and an outage resets all of the judge's failure
+/// timers.
 const FAILURES_MIN: u32 = 2;
-/// A failure this long after the last answer is an outage by itself: two of the election's
-/// periods of 2 s, within which a working API server answers twice.
+/// A single failure this long after the last response is an outage too. It is two of the election's
+/// 2 s periods.
 const UNANSWERED_MAX: Duration = Duration::from_secs(4);
 
 /// Derives the API server's health, as sent in [`swimlet_verdict::Input::Api`], from the results of
@@ -71,7 +71,7 @@ mod tests {
         Moment::ORIGIN + Duration::from_millis(ms)
     }
 
-    /// Guards the silences that the judge measures: one lost call does not throw them away.
+    /// An outage would reset the judge's failure timers.
     #[test]
     fn one_failed_call_is_no_outage() {
         let mut health = CallHealth::new();
@@ -83,10 +83,8 @@ mod tests {
         }
     }
 
-    /// Guards the other side: an outage is told with the second failure, and with the first when
-    /// that took long; and only an answer ends it.
     #[test]
-    fn two_failures_or_a_long_one_are_an_outage() {
+    fn two_failures_or_one_after_a_long_silence_are_an_outage() {
         let mut health = CallHealth::new();
         assert_eq!(
             health.note(at(0), false),

@@ -24,7 +24,7 @@ pub use crate::limits::REQUESTS_AT_ONCE;
 use crate::list_watch::Collection;
 
 /// The selector of the agent DaemonSet.
-const AGENTS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=agent";
+pub const AGENTS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=agent";
 /// The key of the agent pod's toleration whose `tolerationSeconds` a request changes. Admission
 /// may have removed it; [`request_patch`] handles that.
 pub const HEARTBEAT_TOLERATION: &str = "swimlet.dev/heartbeat";

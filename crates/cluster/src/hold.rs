@@ -12,7 +12,7 @@ use jiff::Timestamp;
 /// The annotation that stops swimlet from marking one Node: `[[until] TIME] [REASON]`. There is no
 /// hold if it is absent, `false` or expired. A value that cannot be parsed is a hold.
 pub const HOLD_ANNOTATION: &str = "swimlet.dev/hold";
-/// Longest reason that is kept, in characters: an annotation may have 256 KiB.
+/// Longer reasons are truncated, because an annotation may have 256 KiB.
 const REASON_CHARS_MAX: usize = 200;
 
 /// A parsed `swimlet.dev/hold` annotation, which stops swimlet from marking a Node.
@@ -33,35 +33,35 @@ impl Hold {
         Self::parse(annotations.get(HOLD_ANNOTATION)?)
     }
 
-    /// Reads the annotation's value; `None` if it says that there is no hold.
+    /// Parses the annotation's value; `None` if it is `false`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         if text == "false" {
             return None;
         }
-        let open = |unreadable, reason: &str| Self {
+        let without_expiry = |unreadable, reason: &str| Self {
             until: None,
-            reason: short(reason),
+            reason: truncate(reason),
             unreadable,
         };
         let (first, rest) = split_word(text);
-        let (time, reason, meant) = if first.eq_ignore_ascii_case("until") {
+        let (time, reason, expects_time) = if first.eq_ignore_ascii_case("until") {
             let (time, reason) = split_word(rest);
             (time, reason, true)
         } else {
             (first, rest, looks_like_a_time(first))
         };
-        // `until 20:00: disk swap` reads well too.
+        // Allow punctuation after the time, as in `until 2026-12-17T20:00Z: disk swap`.
         match time.trim_end_matches([':', ',', ';']).parse() {
             Ok(until) => Some(Self {
                 until: Some(until),
-                reason: short(reason),
+                reason: truncate(reason),
                 unreadable: None,
             }),
-            Err(_) if meant => Some(open(Some(short(time)), text)),
-            Err(_) if text == "true" => Some(open(None, "")),
-            Err(_) => Some(open(None, text)),
+            Err(_) if expects_time => Some(without_expiry(Some(truncate(time)), text)),
+            Err(_) if text == "true" => Some(without_expiry(None, "")),
+            Err(_) => Some(without_expiry(None, text)),
         }
     }
 
@@ -85,7 +85,8 @@ impl fmt::Display for Hold {
     }
 }
 
-/// A date, or the beginning of one: who writes that means a time, and believes that it will end.
+/// Returns whether `word` starts like a date or a time of day. Its author then expects the hold to
+/// expire, and must be warned if it will not.
 fn looks_like_a_time(word: &str) -> bool {
     let digits = word.bytes().take_while(u8::is_ascii_digit).count();
     let next = word.as_bytes().get(digits);
@@ -97,7 +98,7 @@ fn split_word(text: &str) -> (&str, &str) {
     (word, rest.trim_start())
 }
 
-fn short(text: &str) -> String {
+fn truncate(text: &str) -> String {
     text.chars().take(REASON_CHARS_MAX).collect()
 }
 

@@ -1,7 +1,8 @@
-//! A kubeconfig, read as kubectl reads it.
+//! Loads a kubeconfig the way kubectl does.
 //!
-//! kube alone does it differently: a file in `KUBECONFIG` that is not there is an error, an empty
-//! `current-context` hides that of the next file, and `NO_PROXY` is held against the proxy's own address.
+//! kube differs in three ways: a missing file in `KUBECONFIG` is an error, an empty
+//! `current-context` overrides that of the next file, and `NO_PROXY` is matched against the proxy's
+//! address instead of the server's.
 
 use std::path::{Path, PathBuf};
 
@@ -10,8 +11,8 @@ use hyper_util::client::proxy::matcher::Matcher;
 use kube::Config;
 use kube::config::{Context, KubeConfigOptions, Kubeconfig, KubeconfigError};
 
-/// Where no proxy leads to, as for programs in Go.
-const OWN_HOST: &str = "localhost,127.0.0.0/8,::1";
+/// Hosts that are never proxied, as in Go.
+const LOOPBACK: &str = "localhost,127.0.0.0/8,::1";
 
 /// A client configuration, and where in the kubeconfig its credentials are stored.
 #[derive(Debug)]
@@ -25,12 +26,12 @@ pub struct Loaded {
     pub files: Vec<PathBuf>,
 }
 
-/// Reads the file at `path`, or else those that `KUBECONFIG` names, or the one in the home directory, and takes
-/// `context` or else its current one.
+/// Reads the file at `path`, or else the files in `KUBECONFIG`, or else `~/.kube/config`. Uses
+/// `context`, or else the current context.
 ///
 /// # Errors
-/// If there is no such file or context, or it makes no sense; and if a proxy is set and kube cannot read what
-/// `NO_PROXY` says.
+/// If the file or context is missing or invalid, or if a proxy is set and kube cannot parse
+/// `NO_PROXY`.
 pub async fn read(path: Option<&Path>, context: Option<String>) -> Result<Config, KubeconfigError> {
     Ok(load(path, context).await?.config)
 }
@@ -42,7 +43,7 @@ pub async fn read(path: Option<&Path>, context: Option<String>) -> Result<Config
 pub async fn load(path: Option<&Path>, context: Option<String>) -> Result<Loaded, KubeconfigError> {
     let files = match path {
         Some(path) => vec![path.to_owned()],
-        None => of_environment()?,
+        None => default_paths()?,
     };
     let file = merged(&files)?;
     let configured = proxy_in(&file, context.as_deref());
@@ -69,13 +70,13 @@ pub fn proxy_to(server: &Uri) -> Option<Uri> {
     proxy(server, |name| std::env::var(name).ok())
 }
 
-/// The files that `KUBECONFIG` names and that are there, or else the one in the home directory.
-fn of_environment() -> Result<Vec<PathBuf>, KubeconfigError> {
+/// Returns the existing files in `KUBECONFIG`, or else `~/.kube/config`.
+fn default_paths() -> Result<Vec<PathBuf>, KubeconfigError> {
     let listed = std::env::var_os("KUBECONFIG").unwrap_or_default();
     let listed = std::env::split_paths(&listed).filter(|path| !path.as_os_str().is_empty());
-    let (there, missing): (Vec<_>, Vec<_>) = listed.partition(|path| path.exists());
-    if !there.is_empty() {
-        return Ok(there);
+    let (existing, missing): (Vec<_>, Vec<_>) = listed.partition(|path| path.exists());
+    if !existing.is_empty() {
+        return Ok(existing);
     }
     if !missing.is_empty() {
         // Reading them fails with an error that names the first.
@@ -85,7 +86,7 @@ fn of_environment() -> Result<Vec<PathBuf>, KubeconfigError> {
     Ok(vec![home.join(".kube").join("config")])
 }
 
-/// All of them as one, where the first word counts.
+/// Merges the files. The first to set a value wins.
 fn merged(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
     paths.iter().try_fold(Kubeconfig::default(), |all, path| {
         let mut next = Kubeconfig::read_from(path)?;
@@ -94,7 +95,7 @@ fn merged(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
     })
 }
 
-/// The context of that name, or else the current one.
+/// Returns the named context, or else the current one.
 fn context_in<'a>(file: &'a Kubeconfig, context: Option<&str>) -> Option<&'a Context> {
     let context = context.or(file.current_context.as_deref())?;
     let mut contexts = file.contexts.iter();
@@ -102,7 +103,7 @@ fn context_in<'a>(file: &'a Kubeconfig, context: Option<&str>) -> Option<&'a Con
     context.context.as_ref()
 }
 
-/// The `proxy-url` of the cluster that is meant.
+/// Returns the `proxy-url` of the context's cluster.
 fn proxy_in(file: &Kubeconfig, context: Option<&str>) -> Option<String> {
     let cluster = &context_in(file, context)?.cluster;
     let mut clusters = file.clusters.iter();
@@ -111,7 +112,7 @@ fn proxy_in(file: &Kubeconfig, context: Option<&str>) -> Option<String> {
     url.filter(|url| !url.is_empty())
 }
 
-/// The environment's proxy on the way to `server`.
+/// Returns the proxy that the environment variables select for `server`.
 fn proxy(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Option<Uri> {
     let either = |name: &str| {
         let names = [name.to_owned(), name.to_lowercase()];
@@ -129,12 +130,12 @@ fn proxy(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Option<Uri>
     } else {
         format!("http://{proxy}")
     };
-    let without = either("NO_PROXY").unwrap_or_default();
-    let mut direct = vec![OWN_HOST];
-    for entry in without.split(',').map(str::trim) {
+    let no_proxy = either("NO_PROXY").unwrap_or_default();
+    let mut direct = vec![LOOPBACK];
+    for entry in no_proxy.split(',').map(str::trim) {
         match entry.rsplit_once(':') {
             _ if entry == "*" => return None,
-            // A port of its own; what has more colons is an address.
+            // `host:port`. An entry with more colons is an IPv6 address.
             Some((host, port)) if !host.contains(':') => {
                 if port.parse().ok() == server.port_u16() {
                     direct.push(host);
@@ -143,7 +144,7 @@ fn proxy(server: &Uri, variable: impl Fn(&str) -> Option<String>) -> Option<Uri>
             _ => direct.push(entry),
         }
     }
-    // Go's `*.name` is written `.name` here.
+    // The matcher spells Go's `*.name` as `.name`.
     let direct = direct.join(",").replace("*.", ".");
     let matcher = Matcher::builder().all(&proxy).no(direct).build();
     matcher.intercept(server)?;
@@ -165,9 +166,8 @@ clusters: [{name: home, cluster: {server: https://home:6443}}]
 contexts: [{name: home, context: {cluster: home}}]
 ";
 
-    /// Guards people with a file for each cluster.
     #[test]
-    fn files_are_merged_and_an_empty_current_context_is_none() {
+    fn files_are_merged_and_an_empty_current_context_is_ignored() {
         let folder = std::env::temp_dir().join(format!("swimlet-kube-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let paths = [("work", WORK), ("home", HOME)].map(|(name, text)| {
@@ -183,9 +183,8 @@ contexts: [{name: home, context: {cluster: home}}]
         assert_eq!(proxy.as_deref(), Some("http://bastion:3128"));
     }
 
-    /// Guards people behind a proxy, on the way to the cluster on their own machine too.
     #[test]
-    fn a_proxy_leads_where_it_would_for_kubectl() {
+    fn proxy_variables_are_applied_as_by_kubectl() {
         let through = |server: &str, variables: &[(&str, &str)]| {
             let variable = |name: &str| {
                 let mut variables = variables.iter();

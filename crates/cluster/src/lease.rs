@@ -11,10 +11,11 @@ use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
 /// The namespace of the kubelets' Leases.
 pub const NODE_LEASE_NAMESPACE: &str = "kube-node-lease";
 
-/// Whether a kubelet renews this Lease. One with `enableNodeLease: false` leaves its old Lease
-/// behind, and reports its status all the same: its Node's `lastHeartbeatTime` then runs ahead of
-/// the Lease's `renewTime` by more than the Lease's duration, while a kubelet in order renews
-/// every quarter of that. Both are the node's own clock, and so comparable.
+/// Returns whether a kubelet still renews this Lease.
+///
+/// With `enableNodeLease: false` the old Lease remains while status reports continue, so
+/// `lastHeartbeatTime` passes the Lease's expiry. A kubelet that uses its Lease renews it four
+/// times per duration. Both times come from the node's clock, so they are comparable.
 pub(crate) fn is_in_use(lease: &Lease, heartbeat_us: Option<i64>) -> bool {
     let Some(renewed) = lease
         .spec
@@ -29,12 +30,12 @@ pub(crate) fn is_in_use(lease: &Lease, heartbeat_us: Option<i64>) -> bool {
     heartbeat_us.is_none_or(|heartbeat| heartbeat <= runs_out)
 }
 
-/// A fingerprint of `renewTime` alone: an annotation that someone puts on the Lease changes its
-/// resourceVersion, and is no heartbeat. The UID is in it because a Lease that was re-created
-/// was written by a living kubelet, even one whose clock stands still.
+/// Returns a fingerprint of the Lease's `renewTime` and UID. The resourceVersion is left out,
+/// because an annotation changes it and is no heartbeat. The UID is included because only a live
+/// kubelet re-creates its Lease, even if its clock is stuck.
 ///
-/// `heartbeat_us` is the Node's last status report where kubelets may be told to renew no more; it
-/// has whole seconds.
+/// `heartbeat_us` is the Node's last status report, in whole seconds. It is given only if kubelets
+/// may have been reconfigured to stop renewing.
 pub(crate) fn renewed(lease: &Lease, heartbeat_us: Option<i64>) -> LeaseRead {
     let mut hasher = SipHasher13::new_with_keys(0, 0);
     hasher.write(lease.metadata.uid.as_deref().unwrap_or_default().as_bytes());
@@ -53,7 +54,7 @@ pub(crate) fn renewed(lease: &Lease, heartbeat_us: Option<i64>) -> LeaseRead {
     }
 }
 
-/// `spec.leaseDurationSeconds`; a server lets no negative one in.
+/// Returns `spec.leaseDurationSeconds`. The API server rejects negative values.
 pub(crate) fn lease_duration(lease: &Lease) -> Option<Duration> {
     let seconds = lease.spec.as_ref()?.lease_duration_seconds?;
     u64::try_from(seconds).ok().map(Duration::from_secs)

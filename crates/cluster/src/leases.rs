@@ -30,16 +30,16 @@ use crate::regime::RegimeReport;
 /// reads per second. If a third of 5,000 Nodes fail at once, their Leases are read in 1.3 s.
 pub const LEASE_READS_MAX: usize = 64;
 const _: () = assert!(swimlet_verdict::constants::LEASE_READS_MAX <= LEASE_READS_MAX);
-/// Longest time from a question to its answer, the time in the queue included. A slower read
-/// counts as failed, and says nothing of the node.
+/// The timeout for a read, including its time in the queue. A failed read is no evidence about the
+/// node.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Counters of the reads.
+/// The counters of Lease reads.
 #[derive(Debug, Default)]
 pub struct LeaseStats {
-    /// Leases read, those that do not exist included.
+    /// Successful reads, including those that found no Lease.
     pub read: AtomicU64,
-    /// Leases that exist and are not in use.
+    /// Reads of a Lease that its kubelet no longer renews.
     pub leftover: AtomicU64,
     /// Reads that failed.
     pub failed: AtomicU64,
@@ -47,49 +47,48 @@ pub struct LeaseStats {
     pub overflow: AtomicU64,
 }
 
-/// Where Leases are asked for. Cheap to clone.
+/// The sending side of the queue of reads. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct LeaseQuestions {
-    places: Arc<Semaphore>,
-    queue: mpsc::Sender<Question>,
+pub(crate) struct LeaseReadQueue {
+    permits: Arc<Semaphore>,
+    queue: mpsc::Sender<ReadRequest>,
     stats: Arc<LeaseStats>,
 }
 
-/// The task that reads.
+/// The task that serves the queue.
 struct LeaseReader {
     context: Arc<Context>,
-    asked: mpsc::Receiver<Question>,
+    requests: mpsc::Receiver<ReadRequest>,
     regime: watch::Receiver<Arc<RegimeReport>>,
     stats: Arc<LeaseStats>,
 }
 
-/// One question, with its place among those that await an answer.
+/// A pending read. Its permit counts toward [`LEASE_READS_MAX`].
 #[derive(Debug)]
-struct Question {
+struct ReadRequest {
     node: NodeRef,
-    answer_by: Instant,
-    place: OwnedSemaphorePermit,
+    deadline: Instant,
+    permit: OwnedSemaphorePermit,
 }
 
-impl LeaseQuestions {
-    /// Asks for a Lease.
+impl LeaseReadQueue {
+    /// Queues a read.
     ///
     /// # Errors
-    /// If too many questions await their answers; the Node comes back.
-    pub(crate) fn ask(&self, node: NodeRef) -> Result<(), NodeRef> {
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
+    /// Returns the Node if too many reads are pending.
+    pub(crate) fn push(&self, node: NodeRef) -> Result<(), NodeRef> {
+        let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             self.stats.overflow.fetch_add(1, Ordering::Relaxed);
             return Err(node);
         };
-        let question = Question {
+        let request = ReadRequest {
             node,
-            answer_by: Instant::now() + TIMEOUT,
-            place,
+            deadline: Instant::now() + TIMEOUT,
+            permit,
         };
-        // There is room for every question that has a place; the reader is gone only when the
-        // process is on its way out.
+        // The channel has a slot for every permit, so this fails only at shutdown.
         self.queue
-            .try_send(question)
+            .try_send(request)
             .map_err(|error| error.into_inner().node)
     }
 }
@@ -99,20 +98,20 @@ pub(crate) fn task(
     context: &Arc<Context>,
     regime: watch::Receiver<Arc<RegimeReport>>,
     stats: &Arc<LeaseStats>,
-) -> (LeaseQuestions, impl Future<Output = ()> + use<>) {
-    let (queue, asked) = mpsc::channel(LEASE_READS_MAX);
-    let questions = LeaseQuestions {
-        places: Arc::new(Semaphore::new(LEASE_READS_MAX)),
+) -> (LeaseReadQueue, impl Future<Output = ()> + use<>) {
+    let (queue, requests) = mpsc::channel(LEASE_READS_MAX);
+    let sender = LeaseReadQueue {
+        permits: Arc::new(Semaphore::new(LEASE_READS_MAX)),
         queue,
         stats: Arc::clone(stats),
     };
     let reader = LeaseReader {
         context: Arc::clone(context),
-        asked,
+        requests,
         regime,
         stats: Arc::clone(stats),
     };
-    (questions, reader.run())
+    (sender, reader.run())
 }
 
 impl LeaseReader {
@@ -122,24 +121,24 @@ impl LeaseReader {
         let mut reads = JoinSet::new();
         loop {
             tokio::select! {
-                asked = self.asked.recv(), if reads.len() < READS_AT_ONCE => {
-                    let Some(question) = asked else { return };
+                received = self.requests.recv(), if reads.len() < READS_AT_ONCE => {
+                    let Some(request) = received else { return };
                     let api = api.clone();
                     reads.spawn(async move {
-                        let left = question.answer_by.saturating_duration_since(Instant::now());
-                        let name = question.node.name.as_str();
+                        let left = request.deadline.saturating_duration_since(Instant::now());
+                        let name = request.node.name.as_str();
                         let read = fault::timed(left, api.get(name)).await;
-                        (question, read)
+                        (request, read)
                     });
                 }
-                Some(Ok((question, read))) = reads.join_next() => {
-                    let Question { node, answer_by, place } = question;
-                    let mut read = self.sort(&node, read);
-                    if Instant::now() > answer_by {
-                        // This process did not run meanwhile: the kubelet may have renewed since.
+                Some(Ok((request, read))) = reads.join_next() => {
+                    let ReadRequest { node, deadline, permit } = request;
+                    let mut read = self.classify(&node, read);
+                    if Instant::now() > deadline {
+                        // This process was frozen, and the kubelet may have renewed since the read.
                         read = LeaseRead::Failed;
                     }
-                    drop(place);
+                    drop(permit);
                     if self.context.send(Input::Lease { node, read }).await.is_err() {
                         return;
                     }
@@ -148,7 +147,7 @@ impl LeaseReader {
         }
     }
 
-    fn sort(&self, node: &NodeRef, read: Result<Lease, Fault>) -> LeaseRead {
+    fn classify(&self, node: &NodeRef, read: Result<Lease, Fault>) -> LeaseRead {
         match read {
             Ok(lease) => {
                 self.stats.read.fetch_add(1, Ordering::Relaxed);

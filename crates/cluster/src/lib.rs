@@ -82,6 +82,8 @@ pub use policy::PolicyResolver;
 pub use regime::RegimeReport;
 pub use swimlet_protocol::Backoff;
 pub use trust::{KeptCa, TrustError, TrustStore};
+#[cfg(feature = "test-hooks")]
+pub use writer::deadlines::Deadlines;
 
 /// The field manager name of swimlet's patches in `managedFields`.
 pub const FIELD_MANAGER: &str = "swimlet";

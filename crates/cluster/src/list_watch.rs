@@ -1,4 +1,4 @@
-//! Lists a collection in pages and then watches it, for ever.
+//! Lists a collection in pages and then watches it, forever.
 //!
 //! `kube::runtime::watcher` is not used because it hides bookmarks and reconnects, so a quiet
 //! cluster looks like a dead connection. `kube::Api::watch` reports a cut connection as a normal

@@ -1,7 +1,7 @@
-//! A Node, as far as we decode it.
+//! The fields of a Node that swimlet decodes.
 //!
-//! A Node of a real cluster has tens of kilobytes, most of them images, annotations of others
-//! and managed fields. What is decoded here is what is used: under 1 KB a Node in memory.
+//! A real Node has tens of kilobytes, mostly images, annotations and managed fields. Decoding only
+//! what is used keeps it under 1 KB in memory.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,19 +25,20 @@ use crate::policy::Labels;
 /// detect that itself.
 pub const AGENT_LABEL: &str = "swimlet.dev/agent";
 
-/// Labels of Nodes that no DaemonSet of ours runs on: virtual kubelets, Fargate, Windows.
+/// Labels of Nodes on which the agent DaemonSet does not run: virtual kubelets, Fargate and
+/// Windows.
 const AGENTLESS_LABELS: [(&str, &str); 4] = [
     (AGENT_LABEL, "false"),
     ("type", "virtual-kubelet"),
     ("eks.amazonaws.com/compute-type", "fargate"),
     ("kubernetes.io/os", "windows"),
 ];
-/// Put on by virtual kubelets (`virtual-kubelet` project, its default taint).
+/// The default taint of the `virtual-kubelet` project.
 const AGENTLESS_TAINT: &str = "virtual-kubelet.io/provider";
-/// Put on by the cluster autoscaler before it removes a Node (its `taints` package).
+/// The taint that the cluster autoscaler sets before it removes a Node (its `taints` package).
 const DELETION_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// Labels of Nodes that the control plane runs on (kubeadm; the older one is still about).
+/// kubeadm's labels for control-plane Nodes. Older clusters still have the second.
 const CONTROL_PLANE_LABELS: [&str; 2] = [
     "node-role.kubernetes.io/control-plane",
     "node-role.kubernetes.io/master",
@@ -113,8 +114,8 @@ struct EndpointView {
     port: u16,
 }
 
-/// Why an object is not a Node that we can speak of. The API server lets no such Node in, so
-/// this is a proxy's or a server's fault.
+/// A Node without a valid name or UID. The API server rejects those, so the server or a proxy is at
+/// fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid Node {name:?} with UID {uid:?}: {why}")]
 pub(crate) struct NodeError {
@@ -124,7 +125,6 @@ pub(crate) struct NodeError {
 }
 
 impl NodeView {
-    /// Name and UID.
     pub(crate) fn node_ref(&self) -> Result<NodeRef, NodeError> {
         let name = self.metadata.name.as_deref().unwrap_or_default();
         let uid = self.metadata.uid.as_deref().unwrap_or_default();
@@ -142,12 +142,12 @@ impl NodeView {
         })
     }
 
-    /// The Node as the judge sees it.
+    /// Returns the summary that the judge receives.
     pub(crate) fn seen(&self, cluster: &ClusterId) -> Result<NodeSeen, NodeError> {
         let node = self.node_ref()?;
         Ok(NodeSeen {
             key: MemberKey::of(cluster, Role::Agent, &node.name),
-            // A label value always parses; one from elsewhere counts as unknown.
+            // Every valid label value parses. Anything else counts as an unknown zone.
             zone: self.label(ZONE_LABEL).parse::<Zone>().unwrap_or_default(),
             addresses: self.addresses(),
             kubelet_port: self.status.daemon_endpoints.kubelet_endpoint.port,
@@ -160,7 +160,6 @@ impl NodeView {
         })
     }
 
-    /// The Ready condition.
     pub(crate) fn ready(&self) -> Option<&ConditionView> {
         self.condition("Ready")
     }
@@ -185,7 +184,6 @@ impl NodeView {
         self.metadata.labels.as_ref().unwrap_or(&NONE)
     }
 
-    /// Whether the control plane runs there.
     pub(crate) fn is_control_plane(&self) -> bool {
         let has = |label: &&str| self.labels().contains_key(*label);
         CONTROL_PLANE_LABELS.iter().any(has)
@@ -239,7 +237,7 @@ impl NodeView {
 }
 
 impl ConditionView {
-    /// The condition as the judge compares it.
+    /// Converts the condition to the judge's type.
     pub(crate) fn ready(&self) -> ReadyCondition {
         ReadyCondition {
             status: match self.status.as_str() {
@@ -291,7 +289,7 @@ impl Resource for NodeView {
     }
 }
 
-/// Whether a reason is one that only we write.
+/// Returns whether `reason` is one of swimlet's.
 pub(crate) fn is_ours(reason: &str) -> bool {
     Verdict::is_reason(reason)
 }
@@ -312,13 +310,13 @@ pub fn readable_time<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Time>,
     Ok(text.and_then(|text| text.parse().ok()).map(Time))
 }
 
-/// The same for a port: 0 is none.
+/// Decodes a port. One that is out of range becomes 0, which means none.
 fn readable_port<'de, D: Deserializer<'de>>(from: D) -> Result<u16, D::Error> {
     let port = i64::deserialize(from)?;
     Ok(u16::try_from(port).unwrap_or_default())
 }
 
-/// Decodes of the metadata what is used, and passes over the rest (managed fields above all).
+/// Decodes only the metadata that is used. Above all, it skips the managed fields.
 pub(crate) fn slim_metadata<'de, D: Deserializer<'de>>(from: D) -> Result<ObjectMeta, D::Error> {
     #[derive(Default, Deserialize)]
     #[serde(rename_all = "camelCase", default)]

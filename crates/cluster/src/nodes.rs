@@ -25,18 +25,18 @@ use crate::store::Full;
 /// The longest sleep before the wall clock is read again, since it may be set meanwhile.
 const WALL_CLOCK_POLL: Duration = Duration::from_secs(60);
 
-/// Counters of the watch.
+/// The counters of the Node watch.
 #[derive(Debug, Default)]
 pub struct WatchStats {
-    /// Lists read to their end.
+    /// Completed lists.
     pub lists: AtomicU64,
-    /// Lists that a 410 made necessary.
+    /// Lists that were repeated after a 410.
     pub expired: AtomicU64,
-    /// Events, bookmarks not included.
+    /// Watch events, excluding bookmarks.
     pub events: AtomicU64,
     /// Lists and watches that failed.
     pub failures: AtomicU64,
-    /// Objects that were no usable Node.
+    /// Nodes ignored because their name or UID is invalid.
     pub unusable: AtomicU64,
     /// Nodes ignored because [`NODES_MAX`] were already tracked.
     pub overflow: AtomicU64,
@@ -231,8 +231,8 @@ impl NodeWatch {
     }
 }
 
-/// Returns the Nodes in whose place a list shows another of the same name. It returns none if that
-/// is true of most: then a proxy or a DNS name leads to another cluster by mistake.
+/// Returns the Nodes that the list shows with a new UID. If that is half of them or more, it
+/// returns none: a proxy or DNS name then probably points to another cluster.
 fn replaced<'a>(before: &'a [NodeRef], listed: &BTreeMap<NodeName, NodeUid>) -> Vec<&'a NodeRef> {
     let shown = before.iter().filter(|node| listed.contains_key(&node.name));
     let (same, others): (Vec<_>, Vec<_>) =
@@ -291,7 +291,7 @@ fn count(counter: &AtomicU64) {
 mod tests {
     use super::*;
 
-    /// Guards a whole mesh from a proxy that leads to another cluster, whose Nodes have the same names.
+    /// A misdirected proxy may list another cluster's Nodes under the same names.
     #[test]
     fn a_list_shows_that_a_node_was_replaced_only_if_most_others_were_not() {
         let node = |name: &str, uid: &str| NodeRef {
@@ -306,7 +306,7 @@ mod tests {
             names.map(|node| node.name.to_string()).collect::<Vec<_>>()
         };
         assert_eq!(replaced(&[("a", "a"), ("b", "new"), ("c", "c")]), ["b"]);
-        // What is not shown was not seen to go.
+        // A Node that is missing from the list is not known to be deleted.
         assert!(replaced(&[("a", "a")]).is_empty() && replaced(&[]).is_empty());
         assert!(replaced(&[("a", "x"), ("b", "y"), ("c", "c")]).is_empty());
     }

@@ -54,6 +54,8 @@ pub struct PodNetwork(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     nodes: BTreeMap<NodeName, Node>,
+    /// The reason of each Node whose condition is True.
+    reasons: BTreeMap<NodeName, String>,
     /// The probe pods by name; `None` while they cannot be watched.
     pods: Option<BTreeMap<String, pods::Probe>>,
     /// `None` while this aggregator evaluates no reports.
@@ -65,7 +67,15 @@ struct Node {
     node: NodeRef,
     zone: Zone,
     is_ready: bool,
-    reason: Option<String>,
+}
+
+impl State {
+    fn set_reason(&mut self, name: &NodeName, reason: Option<&str>) {
+        match reason.filter(|_| self.nodes.contains_key(name)) {
+            Some(reason) => self.reasons.insert(name.clone(), reason.to_owned()),
+            None => self.reasons.remove(name),
+        };
+    }
 }
 
 impl PodNetwork {
@@ -79,16 +89,16 @@ impl PodNetwork {
             *address = address.or(pod.address);
         }
         let entries = state.nodes.iter().filter_map(|(name, node)| {
-            let address = addresses.get(name);
+            let (address, reason) = (addresses.get(name), state.reasons.get(name));
             let entry = || RosterEntry {
                 uid: node.node.uid.clone(),
                 zone: node.zone.clone(),
                 is_ready: node.is_ready,
                 has_pod: address.is_some(),
                 address: address.copied().flatten(),
-                reason: node.reason.clone(),
+                reason: reason.cloned(),
             };
-            (address.is_some() || node.reason.is_some()).then(|| (name.clone(), entry()))
+            (address.is_some() || reason.is_some()).then(|| (name.clone(), entry()))
         });
         Some(entries.collect())
     }
@@ -100,7 +110,7 @@ impl PodNetwork {
     }
 
     fn apply(&self, change: Change<'_>) {
-        let nodes = &mut self.lock().nodes;
+        let mut state = self.lock();
         match change {
             Change::Applied { seen, view } => {
                 let condition = view.condition(CONDITION).filter(|it| it.status == "True");
@@ -109,13 +119,18 @@ impl PodNetwork {
                     node: seen.node.clone(),
                     zone: seen.zone.clone(),
                     is_ready: ready == Some(ReadyStatus::True),
-                    reason: condition.map(|it| it.reason.clone()),
                 };
-                nodes.insert(seen.node.name.clone(), node);
+                state.nodes.insert(seen.node.name.clone(), node);
+                state.set_reason(&seen.node.name, condition.map(|it| it.reason.as_str()));
             }
             Change::Removed(node, _) => {
-                if nodes.get(&node.name).is_some_and(|it| it.node == *node) {
-                    nodes.remove(&node.name);
+                if state
+                    .nodes
+                    .get(&node.name)
+                    .is_some_and(|it| it.node == *node)
+                {
+                    state.nodes.remove(&node.name);
+                    state.set_reason(&node.name, None);
                 }
             }
         }

@@ -33,7 +33,7 @@ use swimlet_verdict::NodeUid;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::mark::{Marked, Pass, may_mark};
+use self::mark::{Pass, PassResult, may_mark};
 use crate::client::RETRY_AFTER_MAX;
 use crate::clock::sleep_until;
 use crate::context::Context;
@@ -54,13 +54,14 @@ pub const BACKSTOP_AFTER: Duration = Duration::from_secs(10);
 /// Counters of the pod marker.
 #[derive(Debug, Default)]
 pub struct PodStats {
-    /// Nodes whose pods were all dealt with.
+    /// Nodes whose pods were all handled.
     pub nodes: AtomicU64,
-    /// Nodes that recovered, or went, before their pods were all dealt with.
+    /// Passes that ended early because the Node recovered or was deleted, or writes were no longer
+    /// allowed.
     pub overtaken: AtomicU64,
     /// Pods marked.
     pub marked: AtomicU64,
-    /// Pods that had nothing to mark.
+    /// Pods that needed no change.
     pub unmarked: AtomicU64,
     /// Patches refused because the pod had changed.
     pub conflicts: AtomicU64,
@@ -76,9 +77,9 @@ struct PodMarker {
     stats: Arc<PodStats>,
     /// The state of each failed Node that may still have Ready pods.
     progress: BTreeMap<NodeUid, Progress>,
-    passes: JoinSet<(Outage, Result<Marked, Fault>)>,
-    /// A server that asked for it is left alone until then.
-    rests_until: Option<Instant>,
+    passes: JoinSet<(Outage, Result<PassResult, Fault>)>,
+    /// No pass starts before this time, because of a Retry-After.
+    backoff_until: Option<Instant>,
     seed: u64,
 }
 
@@ -94,7 +95,7 @@ enum Stage {
     Waiting(Instant),
     /// Writes were not allowed. The next pass starts once they are, and at this time at the latest.
     Blocked(Instant),
-    Underway,
+    Running,
 }
 
 /// Returns the task. For a Node in observe mode it only lists pods.
@@ -107,7 +108,7 @@ pub(crate) fn task(
         stats: Arc::clone(stats),
         progress: BTreeMap::new(),
         passes: JoinSet::new(),
-        rests_until: None,
+        backoff_until: None,
         seed: context.seed(3),
     };
     marker.run()
@@ -118,27 +119,26 @@ impl PodMarker {
         let context = Arc::clone(&self.context);
         let mut backlog = context.backlog.subscribe();
         let mut authority = context.authority.clone();
-        let mut news = true;
+        let mut has_changes = true;
         loop {
             let may_begin = *backlog.borrow_and_update() == 0 && context.authority.leads();
             let mut wake = None;
             if may_begin {
                 // Thousands may fail within seconds. No pass starts meanwhile, so they are
                 // read from the store together.
-                if std::mem::take(&mut news) {
-                    self.take_in(&context.store.unfinished());
+                if std::mem::take(&mut has_changes) {
+                    self.sync(&context.store.unfinished());
                 }
                 wake = self.begin(&context);
             }
             tokio::select! {
-                () = context.store.outages_changed() => news = true,
+                () = context.store.outages_changed() => has_changes = true,
                 () = authority.changed() => {}
                 Ok(()) = backlog.changed() => {}
                 () = sleep_until(wake) => {}
                 Some(joined) = self.passes.join_next() => match joined {
                     Ok((outage, result)) => self.finish(&outage, result),
-                    // A pass is never aborted, so it panicked: a fault of ours, which ends the
-                    // process.
+                    // Passes are never aborted, so this one panicked. Returning ends the process.
                     Err(error) => {
                         tracing::error!(%error, "a task that sets a failed node's pods to NotReady crashed");
                         return;
@@ -149,7 +149,7 @@ impl PodMarker {
     }
 
     /// Adds the Nodes that have failed, and drops those that have recovered.
-    fn take_in(&mut self, all: &BTreeMap<NodeUid, Outage>) {
+    fn sync(&mut self, all: &BTreeMap<NodeUid, Outage>) {
         for outage in all.values() {
             let known = self.progress.get(&outage.node.uid);
             if known.is_none_or(|progress| progress.outage != *outage) {
@@ -167,10 +167,10 @@ impl PodMarker {
         self.progress.retain(|uid, _| all.contains_key(uid));
     }
 
-    /// Begins passes; returns when the next one is due.
+    /// Starts the passes that are due, and returns when the next one is.
     fn begin(&mut self, context: &Arc<Context>) -> Option<Instant> {
         let now = Instant::now();
-        if let Some(until) = self.rests_until.filter(|until| *until > now) {
+        if let Some(until) = self.backoff_until.filter(|until| *until > now) {
             return Some(until);
         }
         let mut wake = None::<Instant>;
@@ -185,12 +185,12 @@ impl PodMarker {
                     now
                 }
                 Stage::Waiting(due) | Stage::Blocked(due) => due,
-                Stage::Underway => continue,
+                Stage::Running => continue,
             };
             if due > now {
                 wake = Some(wake.map_or(due, |wake| wake.min(due)));
             } else {
-                progress.stage = Stage::Underway;
+                progress.stage = Stage::Running;
                 let (context, stats) = (Arc::clone(context), Arc::clone(&self.stats));
                 let outage = progress.outage.clone();
                 self.passes.spawn(async move {
@@ -208,7 +208,7 @@ impl PodMarker {
         wake
     }
 
-    fn finish(&mut self, outage: &Outage, result: Result<Marked, Fault>) {
+    fn finish(&mut self, outage: &Outage, result: Result<PassResult, Fault>) {
         let stats = &self.stats;
         let unfinished = u32::try_from(self.progress.len()).unwrap_or(u32::MAX);
         let progress = self
@@ -217,7 +217,7 @@ impl PodMarker {
             .filter(|progress| progress.outage == *outage);
         let node = &outage.node;
         match result {
-            Ok(Marked::All { pods }) => {
+            Ok(PassResult::All { pods }) => {
                 self.context.store.set_pods(outage, Pods::Done);
                 if progress.is_some() {
                     self.progress.remove(&node.uid);
@@ -227,13 +227,13 @@ impl PodMarker {
                     tracing::info!(%node, pods, "marked pods NotReady");
                 }
             }
-            Ok(Marked::Blocked) => {
+            Ok(PassResult::Blocked) => {
                 if let Some(progress) = progress {
                     let delay = progress.backoff.next(None).max(RELIST_SPACING * unfinished);
                     progress.stage = Stage::Blocked(Instant::now() + delay);
                 }
             }
-            Ok(Marked::Overtaken) => {
+            Ok(PassResult::Interrupted) => {
                 stats.overtaken.fetch_add(1, Ordering::Relaxed);
                 // The watch may lag, or a pause or hold began: check again shortly.
                 if let Some(progress) = progress {
@@ -243,13 +243,13 @@ impl PodMarker {
             }
             Err(fault) => {
                 stats.failed.fetch_add(1, Ordering::Relaxed);
-                let asked = fault.retry_after();
-                if let Some(asked) = asked {
-                    let until = Instant::now() + asked.min(RETRY_AFTER_MAX);
-                    self.rests_until = self.rests_until.max(Some(until));
+                let retry_after = fault.retry_after();
+                if let Some(retry_after) = retry_after {
+                    let until = Instant::now() + retry_after.min(RETRY_AFTER_MAX);
+                    self.backoff_until = self.backoff_until.max(Some(until));
                 }
                 let Some(progress) = progress else { return };
-                let pause = progress.backoff.next(asked);
+                let pause = progress.backoff.next(retry_after);
                 progress.stage = Stage::Waiting(Instant::now() + pause);
                 if let Fault::Forbidden { message } = &fault {
                     tracing::error!(

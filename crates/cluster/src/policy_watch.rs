@@ -16,14 +16,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use swimlet_policy::NodeLivenessPolicy;
 use swimlet_protocol::Backoff;
-use swimlet_verdict::Profile;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::context::Context;
 use crate::fault::Fault;
 use crate::list_watch::{Collection, Event, Failure, ListWatch, Watched};
-use crate::pools::{self, PoolSummary, Pools};
+use crate::pools::{self, PolicyDefaults, PoolSummary, Pools};
 
 /// The longest delay between attempts while the CRD or the permission is missing.
 const UNAVAILABLE_RETRY_MAX: Duration = Duration::from_secs(30);
@@ -56,12 +55,8 @@ struct Known {
     missing_since: Option<Instant>,
 }
 
-/// Runs the watch. `defaults` are the aggregator's profile and node mark delay; `None`
-/// turns policies off.
-pub(crate) async fn run(
-    context: Arc<Context>,
-    defaults: watch::Receiver<Option<(Profile, Duration)>>,
-) {
+/// Runs the watch. Without `defaults`, policies are off.
+pub(crate) async fn run(context: Arc<Context>, defaults: watch::Receiver<Option<PolicyDefaults>>) {
     let Some(defaults) = *defaults.borrow() else {
         context.pools.send_replace(Some(Arc::default()));
         return std::future::pending().await;
@@ -182,7 +177,7 @@ impl Known {
 fn apply(
     context: &Context,
     known: &Known,
-    defaults: (Profile, Duration),
+    defaults: PolicyDefaults,
     applied: &mut Pools,
 ) -> Vec<(NodeLivenessPolicy, PoolSummary)> {
     let store = &context.store;

@@ -31,6 +31,13 @@ pub struct PoolSummary {
     pub overlaps_with: BTreeSet<String>,
 }
 
+/// The aggregator's values for the settings that a policy leaves unset.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PolicyDefaults {
+    pub(crate) profile: Profile,
+    pub(crate) node_mark_delay: Duration,
+}
+
 /// The settings of all policies that affect marking.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Pools {
@@ -41,10 +48,7 @@ pub(crate) struct Pools {
 }
 
 impl Pools {
-    pub(crate) fn new(
-        policies: &[NodeLivenessPolicy],
-        (default_profile, default_delay): (Profile, Duration),
-    ) -> Self {
+    pub(crate) fn new(policies: &[NodeLivenessPolicy], fallback: PolicyDefaults) -> Self {
         let settings = |policy: &NodeLivenessPolicy| {
             let mut spec = policy.spec.clone();
             spec.fencing = None;
@@ -53,7 +57,7 @@ impl Pools {
         let defaults = Defaults {
             // Unused: the Node store has the mode of nodes without a policy.
             mode: crd::Mode::Observe,
-            profile: match default_profile {
+            profile: match fallback.profile {
                 Profile::Fast => crd::Profile::Fast,
                 Profile::Default => crd::Profile::Default,
                 Profile::Cautious => crd::Profile::Cautious,
@@ -63,7 +67,7 @@ impl Pools {
         Self {
             policies,
             defaults,
-            default_delay,
+            default_delay: fallback.node_mark_delay,
         }
     }
 
@@ -167,6 +171,13 @@ mod tests {
         keys.split(' ').map(label).collect()
     }
 
+    fn defaults(profile: Profile, delay_s: u64) -> PolicyDefaults {
+        PolicyDefaults {
+            profile,
+            node_mark_delay: Duration::from_secs(delay_s),
+        }
+    }
+
     fn example() -> (Pools, Vec<PoolSummary>) {
         let policies = [
             policy(
@@ -181,7 +192,7 @@ mod tests {
         let nodes = nodes.map(|(keys, is_marked)| (labels(keys), is_marked));
         let summaries = summarize(&policies, nodes.into_iter());
         (
-            Pools::new(&policies, (Profile::Cautious, Duration::ZERO)),
+            Pools::new(&policies, defaults(Profile::Cautious, 0)),
             summaries,
         )
     }
@@ -223,20 +234,20 @@ mod tests {
             policy("long", "long", delayed(60)),
             policy("unset", "unset", json!({ "mode": "Enforce" })),
         ];
-        let pools = Pools::new(&policies, (Profile::Default, Duration::from_secs(40)));
+        let pools = Pools::new(&policies, defaults(Profile::Default, 40));
         let delay = |keys| pools.resolve(&labels(keys)).unwrap().node_mark_delay;
         let delays = ["none", "unset", "none unset", "none long unset"].map(delay);
         assert_eq!(delays, [0, 40, 40, 60].map(Duration::from_secs));
     }
 
-    /// Guards the Node store's lock: every status write would otherwise resolve all Nodes again.
+    /// Otherwise every status write would resolve all Nodes again, under the Node store's lock.
     #[test]
     fn status_and_fencing_are_no_change_of_settings() {
         let old = policy("a", "a", json!({ "mode": "Enforce" }));
         let mut new = policy("a", "a", json!({ "mode": "Enforce", "fencing": {} }));
         new.metadata.generation = Some(2);
         new.status = Some(crd::NodeLivenessPolicyStatus::default());
-        let settings = |policy| Pools::new(&[policy], (Profile::Default, Duration::ZERO));
+        let settings = |policy| Pools::new(&[policy], defaults(Profile::Default, 0));
         assert_eq!(settings(old), settings(new));
     }
 }

@@ -1,18 +1,18 @@
-//! Which regime the cluster is in, by what can be observed: how often kubelets renew their
-//! Leases and report their status, and when the in-tree controller gives a node up.
+//! Detects the cluster's heartbeat configuration (its regime) from how often kubelets renew their
+//! Leases and report their status, and from when the in-tree controller marks a node.
 //!
-//! | file | holds |
+//! | file | responsibility |
 //! | --- | --- |
-//! | `observer` | the pure core: what was seen, and which Lease to read next |
-//! | `kubelet` | what is remembered of one kubelet |
-//! | `report` | the conclusion, with its evidence |
-//! | `controller` | what a controller manager's command line says |
-//! | `gauge` | what a controller manager's metrics say |
-//! | `task` | the reads |
+//! | `observer` | the state machine: observations so far, and the next Lease to sample |
+//! | `kubelet` | the heartbeat history of one kubelet |
+//! | `report` | the detected regime and its evidence |
+//! | `controller` | parsing the controller managers' flags |
+//! | `gauge` | reading the controller managers' metrics |
+//! | `task` | the API calls |
 //!
-//! Leases are read one at a time, [`LOOKS_BURST`] after a start and then one in
-//! [`LOOK_INTERVAL`]: three aggregators together cost the API server 0.15 reads a second, at any
-//! size of the cluster.
+//! Leases are sampled one at a time: [`LOOKS_BURST`] after a start, and then one per
+//! [`LOOK_INTERVAL`]. Three aggregators together make 0.15 reads per second, whatever the cluster's
+//! size.
 
 mod controller;
 mod gauge;
@@ -35,51 +35,51 @@ pub(crate) use self::task::task;
 pub const LOOK_INTERVAL: Duration = Duration::from_secs(20);
 /// The size of the initial burst of Lease reads: a sample of 16 kubelets, each read twice.
 pub const LOOKS_BURST: u32 = 32;
-/// Kubelets that wait for their second look at a time: half of the burst, so that it is there
-/// for them.
-const SECOND_LOOKS_MAX: usize = 16;
-/// How long a look counts. 180 kubelets are looked at meanwhile, and a roll-out of other
-/// settings shows in half of that time.
-const LOOK_KEPT: Duration = Duration::from_secs(3600);
-/// A kubelet is not looked at again sooner, unless something is the matter with it.
-const LOOK_AGAIN: Duration = Duration::from_secs(600);
-/// The same for one whose node flapped: whether it was mended is worth a look.
-const LOOK_AGAIN_FLAPPED: Duration = Duration::from_secs(120);
-/// When a kubelet without a Lease is looked at for the second time: the default Lease is there by
-/// then, and one of 240 s.
-const ABSENT_AGAIN: Duration = Duration::from_secs(60);
-/// Looks that a conclusion needs, where there are that many kubelets.
-const LOOKS_MIN: usize = 8;
-/// Time between the first Node and the first look: a list of thousands arrives meanwhile, so
-/// the sample is not one of the first names.
-const SETTLE: Duration = Duration::from_secs(1);
-/// How often there is anything to do without news.
+/// Kubelets that may await their second sample at once: half of the burst, so that the other half
+/// is left for them.
+const FOLLOW_UPS_MAX: usize = 16;
+/// How long a sample is valid. That allows 180 samples, and a rollout of new settings shows in half
+/// of this time.
+const SAMPLE_TTL: Duration = Duration::from_secs(3600);
+/// The minimum interval before a healthy kubelet is sampled again.
+const RESAMPLE_AFTER: Duration = Duration::from_secs(600);
+/// The same for a node that flapped, so that a fix is noticed soon.
+const RESAMPLE_FLAPPED_AFTER: Duration = Duration::from_secs(120);
+/// The delay before a missing Lease is checked again. By then a new kubelet has created any Lease
+/// of up to 240 s.
+const RECHECK_ABSENT_AFTER: Duration = Duration::from_secs(60);
+/// The samples needed to detect a regime, unless there are fewer kubelets.
+const SAMPLES_MIN: usize = 8;
+/// The delay between the first Node and the first sample. It lets a large list finish, so that the
+/// sample is not biased toward the first names.
+const INITIAL_DELAY: Duration = Duration::from_secs(1);
+/// The longest time between two polls.
 const TICK: Duration = Duration::from_secs(5);
 
-/// `nodeStatusReportFrequency` unless it, or `nodeStatusUpdateFrequency`, is set.
+/// The default `nodeStatusReportFrequency`, if `nodeStatusUpdateFrequency` is not set either.
 const REPORT_FREQUENCY: Duration = Duration::from_secs(300);
-/// Reports that follow each other within this time are not the default's.
-const EAGER_REPORTS: Duration = Duration::from_secs(60);
-/// So many of them in a row are a setting, and no change of the node.
-const EAGER_REPORTS_MIN: u8 = 3;
+/// Status reports at most this far apart are more frequent than the default.
+const FREQUENT_REPORTS: Duration = Duration::from_secs(60);
+/// This many frequent reports in a row indicate a setting, and not changes of the node's status.
+const FREQUENT_REPORTS_MIN: u8 = 3;
 
-/// The shortest default of `--node-monitor-grace-period` among the releases that we run on.
-const GRACE_LEAST: Duration = Duration::from_secs(40);
-/// Where the in-tree controller gives a node up within this time of its last heartbeat, it
-/// has its default grace period (50 s, 5 s between two looks, the time of a pass).
-const GRACE_DEFAULT_MOST: Duration = Duration::from_secs(65);
-/// The longest pause between two heartbeats must stay below this share of the grace period, in
-/// percent: 460 s of a status report under 10 min are the closest that is recommended.
-const GRACE_SHARE: u32 = 80;
-/// A live kubelet takes an Unknown back within about 10 s (8.9 s seen): its next look at
-/// its own Node, twice if the first one fails.
-const TAKEN_BACK_WITHIN: Duration = Duration::from_secs(25);
-/// Flaps of live nodes with slow Leases that are no chance.
+/// The shortest default `--node-monitor-grace-period` among the supported releases.
+const GRACE_DEFAULT_MIN: Duration = Duration::from_secs(40);
+/// If the in-tree controller marks a node within this time of its last heartbeat, it has the
+/// default grace period: 50 s, plus its 5 s monitor period and the time of a pass.
+const GRACE_DEFAULT_MAX: Duration = Duration::from_secs(65);
+/// The longest heartbeat gap must stay below this percentage of the grace period. The tightest
+/// recommended setting is 460 s between status reports with a grace period of 10 min.
+const GRACE_PERCENT: u32 = 80;
+/// A live kubelet reverts an Unknown at its next status sync, within about 10 s (8.9 s measured).
+/// This allows for one failed sync.
+const REVERTED_WITHIN: Duration = Duration::from_secs(25);
+/// This many flaps of live nodes with slow Leases count as a misconfiguration.
 const FLAPS_MIN: usize = 2;
-/// Flaps are remembered this long. Kubelets with Leases of 400 s under a default controller
-/// manager flapped once in 100 s.
+/// How long a flap counts. Kubelets with 400 s Leases flapped once per 100 s under a default
+/// controller manager.
 const FLAPS_WITHIN: Duration = Duration::from_secs(900);
-/// Flaps remembered; the oldest goes first.
+/// The maximum number of stored flaps. The oldest is dropped first.
 const FLAPS_KEPT: usize = 64;
 
 #[cfg(test)]

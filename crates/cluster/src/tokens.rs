@@ -13,12 +13,12 @@ use swimlet_verdict::NodeRef;
 use crate::fault::{Fault, timed};
 use crate::node::NodeView;
 
-/// Longest wait for a review.
+/// The timeout for one call.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// Where a TokenReview names the node of the pod that a token is bound to (Kubernetes 1.30 and
-/// later, `ServiceAccountTokenPodNodeInfo`).
+/// The `extra` key for the node of the token's pod (`ServiceAccountTokenPodNodeInfo`, since
+/// Kubernetes 1.30).
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
-/// The same for its UID, as it was when the token was made.
+/// The `extra` key for that Node's UID at the time the token was issued.
 const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
 
 /// The reason that a token was not accepted.
@@ -41,19 +41,19 @@ pub enum TokenError {
     /// The token is not bound to a pod on a node.
     #[error("the token is not bound to a pod on a node; mount it as a projected volume")]
     Unbound,
-    /// The Node that it names is gone.
+    /// The token's Node was deleted.
     #[error(
         "Node {0:?} was deleted; restart its kubelet to register it again, or shut down the \
          machine"
     )]
     Deleted(String),
-    /// There is another Node of that name.
+    /// The token's Node was deleted, and a new one has its name.
     #[error(
         "the token belongs to a Node {0:?} that was deleted and created again; the new Node's \
          kubelet issues a new token within an hour"
     )]
     Replaced(String),
-    /// The API server gave no answer.
+    /// The request to the API server failed.
     #[error("the TokenReview failed: {0}")]
     Unreviewed(Fault),
 }
@@ -77,15 +77,15 @@ pub async fn review(client: &Client, token: &str, audience: &str) -> Result<User
     accepted(answer.status.unwrap_or_default(), audience)
 }
 
-/// Whose token was reviewed, if the API server takes it for one for `audience`.
+/// Returns the token's user, if the review authenticated it for `audience`.
 pub(crate) fn accepted(status: TokenReviewStatus, audience: &str) -> Result<UserInfo, TokenError> {
     let audiences = status.audiences.unwrap_or_default();
     if status.authenticated != Some(true) {
         let why = status.error.unwrap_or_else(|| "it is not valid".to_owned());
         return Err(TokenError::Unknown(why));
     }
-    // An authenticator that knows no audiences names none: then the token is for the API
-    // server, and whoever sent it should not have.
+    // An authenticator without audience support returns none. The token is then meant for the API
+    // server, and must not be accepted here.
     if !audiences.iter().any(|known| known == audience) {
         let why = format!("it was not issued for the audience {audience:?}");
         return Err(TokenError::Unknown(why));
@@ -93,11 +93,11 @@ pub(crate) fn accepted(status: TokenReviewStatus, audience: &str) -> Result<User
     Ok(status.user.unwrap_or_default())
 }
 
-/// The Node on which the pod runs that a token of `account` is bound to, as it was when the token
-/// was made: see [`is_there`].
+/// Returns the Node of the pod to which a token of `account` is bound, as of the token's issue.
+/// [`is_there`] checks that it still exists.
 ///
 /// # Errors
-/// [`TokenError::OtherAccount`] and [`TokenError::Unbound`].
+/// [`TokenError::OtherAccount`], [`TokenError::Unbound`] and [`TokenError::Deleted`].
 pub fn node_of(user: &UserInfo, account: &str) -> Result<NodeRef, TokenError> {
     let found = user.username.as_deref().unwrap_or_default();
     if found != account {
@@ -117,7 +117,7 @@ pub fn node_of(user: &UserInfo, account: &str) -> Result<NodeRef, TokenError> {
             name,
             uid: uid.into(),
         }),
-        // There was no such Node when the token was made.
+        // The Node did not exist when the token was issued.
         None => Err(TokenError::Deleted(name.to_string())),
     }
 }
@@ -146,9 +146,8 @@ mod tests {
 
     const ACCOUNT: &str = "system:serviceaccount:swimlet-system:swimlet-agent";
 
-    /// Guards a node's name from whoever runs no agent there.
     #[test]
-    fn a_token_gives_the_name_of_its_own_node_alone() {
+    fn only_a_bound_token_of_the_agents_account_identifies_a_node() {
         let user = |username: &str, nodes: &[&str]| UserInfo {
             username: Some(username.to_owned()),
             extra: Some(BTreeMap::from([

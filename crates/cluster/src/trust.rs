@@ -29,9 +29,9 @@ pub const ROTATE_ANNOTATION: &str = "swimlet.dev/rotate-ca";
 /// The Secret annotation that records the progress of a CA rotation. The ConfigMap has a copy for
 /// operators.
 pub const ROTATION_ANNOTATION: &str = "swimlet.dev/ca-rotation";
-/// Longest wait for one call.
+/// The timeout for one call.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Aggregators that start together make as many CAs at most, and one of them stays.
+/// Attempts of an update that conflicts, as when aggregators start together.
 const TRIES_MAX: usize = 8;
 
 /// What the Secret holds: a CA's certificates and private keys, as PEM.
@@ -60,7 +60,7 @@ pub struct Published {
 /// An error loading, creating or publishing the mesh CA.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TrustError {
-    /// The Secret or the ConfigMap is not there.
+    /// The Secret or the ConfigMap does not exist.
     #[error(
         "{kind} {name:?} is missing in namespace {namespace:?}; it is part of the swimlet \
          manifests, so apply them again"
@@ -102,7 +102,7 @@ pub struct TrustStore {
 }
 
 impl TrustStore {
-    /// The Secret and the ConfigMap `name` in `namespace`.
+    /// Creates a store for the Secret and the ConfigMap `name` in `namespace`.
     #[must_use]
     pub fn new(client: Client, namespace: &str, name: &str) -> Self {
         Self {
@@ -173,7 +173,7 @@ impl TrustStore {
         change: impl Fn(Option<&KeptCa>) -> Result<Option<KeptCa>, E>,
     ) -> Result<KeptCa, TrustError> {
         let put = |secret: &mut Secret| {
-            let kept = self.kept_in(secret)?;
+            let kept = self.stored_ca(secret)?;
             let new = change(kept.as_ref()).map_err(|error| TrustError::Unmade(error.to_string()));
             let Some(new) = new? else {
                 return Ok(false);
@@ -193,7 +193,7 @@ impl TrustStore {
             Ok(true)
         };
         let (secret, _) = self.update(&self.secrets, "Secret", put).await?;
-        let kept = self.kept_in(&secret)?;
+        let kept = self.stored_ca(&secret)?;
         kept.ok_or_else(|| self.garbage("it is empty"))
     }
 
@@ -220,8 +220,8 @@ impl TrustStore {
         Ok(Published { is_new, asked })
     }
 
-    /// Reads an object and writes it back under its resourceVersion if `change` says that it
-    /// changed it, anew each time that somebody else was first. Gives it, and whether it was written.
+    /// Reads an object, applies `change` and, if that returns `true`, writes it back under its
+    /// resourceVersion. Retries on a conflict. Returns the object and whether it was written.
     async fn update<K>(
         &self,
         api: &Api<K>,
@@ -247,7 +247,7 @@ impl TrustStore {
         Err(Fault::Conflict.into())
     }
 
-    fn kept_in(&self, secret: &Secret) -> Result<Option<KeptCa>, TrustError> {
+    fn stored_ca(&self, secret: &Secret) -> Result<Option<KeptCa>, TrustError> {
         let Some(data) = secret.data.as_ref().filter(|data| !data.is_empty()) else {
             return Ok(None);
         };
@@ -288,7 +288,7 @@ impl TrustStore {
     }
 }
 
-/// Sets an annotation, or takes it away.
+/// Sets an annotation; `None` removes it.
 fn set(annotations: &mut Option<BTreeMap<String, String>>, key: &str, value: Option<String>) {
     match (value, annotations) {
         (Some(value), annotations) => {
@@ -303,7 +303,7 @@ fn set(annotations: &mut Option<BTreeMap<String, String>>, key: &str, value: Opt
 }
 
 impl std::fmt::Debug for KeptCa {
-    /// Shows no key.
+    /// Omits the private keys.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("KeptCa")
             .field("certificates", &self.certificates)

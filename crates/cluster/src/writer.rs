@@ -10,48 +10,46 @@
 //! decision is returned. The patch's resourceVersion precondition covers a later change of labels.
 //!
 //! The rules do no I/O: [`schedule`] decides what to write and when, [`machine`] runs one attempt,
-//! and [`overtaken()`] checks a decision against a live read of its Node.
+//! and [`overtaken`] checks a decision against a live read of its Node.
 
 mod attempt;
+pub(crate) mod deadlines;
 #[cfg(test)]
 pub(crate) mod fixtures;
 pub mod machine;
-mod overtaken;
 mod queue;
 pub mod schedule;
+mod staleness;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
 
 use swimlet_verdict::{Decision, Input, WriteOutcome};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use self::attempt::attempt;
-pub use self::overtaken::{overtaken, renewed};
+pub use self::deadlines::CALL_TIMEOUT;
+use self::deadlines::Deadlines;
 pub(crate) use self::queue::Queue;
 use self::schedule::{Ended, LOOK_EVERY};
+pub use self::staleness::{overtaken, renewed};
 use crate::clock::sleep_until;
 use crate::context::Context;
 use crate::fault::Fault;
 
-/// Longest time for one patch or read. The election leaves 3 s between the moment a leader stops
-/// and the moment another can follow, so a patch begun at the last moment is over by then.
-pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Counters of the writer.
+/// The counters of the condition writer.
 #[derive(Debug, Default)]
 pub struct WriterStats {
     /// Decisions submitted.
     pub decisions: AtomicU64,
-    /// Decisions replaced by a newer one before they were begun.
+    /// Decisions replaced by a newer one while they were queued.
     pub replaced: AtomicU64,
     /// Decisions refused because the queue already held the maximum number of Nodes.
     pub overflow: AtomicU64,
-    /// Conditions written.
+    /// Nodes marked.
     pub written: AtomicU64,
-    /// Conditions that `observe` would have written.
+    /// Nodes that enforce mode would have marked.
     pub would_write: AtomicU64,
     /// Decisions passed to the pod marker, because the Node's mark is delayed.
     pub pods_only: AtomicU64,
@@ -63,11 +61,11 @@ pub struct WriterStats {
     pub superseded: AtomicU64,
     /// Patches that the API server refused because the Node had changed.
     pub conflicts: AtomicU64,
-    /// Nodes that were gone, or others of the same name.
+    /// Decisions whose Node was deleted or re-created.
     pub gone: AtomicU64,
-    /// Attempts that failed or stayed in doubt.
+    /// Attempts that failed, or whose outcome is unknown.
     pub failed: AtomicU64,
-    /// Attempts that stopped because we no longer led, or writes were paused.
+    /// Decisions dropped because leadership was lost or marking was paused.
     pub unauthorized: AtomicU64,
     /// Decisions returned unwritten after the writer had backed off.
     pub asked_anew: AtomicU64,
@@ -91,8 +89,9 @@ struct Finished {
 pub(crate) fn task(
     context: &Arc<Context>,
     stats: &Arc<WriterStats>,
+    deadlines: Deadlines,
 ) -> (Arc<Queue>, impl Future<Output = ()> + use<>) {
-    let queue = Arc::new(Queue::new(stats, context.seed(2)));
+    let queue = Arc::new(Queue::new(stats, context.seed(2), deadlines));
     let writer = Writer {
         context: Arc::clone(context),
         queue: Arc::clone(&queue),
@@ -105,8 +104,8 @@ impl Writer {
     async fn run(mut self) {
         let queue = Arc::clone(&self.queue);
         let mut authority = self.context.authority.clone();
-        let mut pulse = tokio::time::interval(LOOK_EVERY);
-        pulse.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = tokio::time::interval(LOOK_EVERY);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let rests_until = self.begin().await;
             tokio::select! {
@@ -114,25 +113,26 @@ impl Writer {
                 () = authority.changed() => {}
                 Some(joined) = self.attempts.join_next() => match joined {
                     Ok(finished) => self.finish(finished).await,
-                    // An attempt is never aborted, so it panicked: that is a fault of ours, and
-                    // the whole task ends for it, which ends the process.
+                    // Attempts are never aborted, so this one panicked. Returning ends the process.
                     Err(error) => {
                         tracing::error!("the task that updates a Node condition failed: {error}");
                         return;
                     }
                 },
                 () = sleep_until(rests_until) => {}
-                _ = pulse.tick() => {}
+                _ = ticker.tick() => {}
             }
         }
     }
 
-    /// Does what is due; gives back until when the writer rests.
+    /// Starts the attempts that are due and returns dropped decisions to the judge. Returns the end
+    /// of the back-off, if any.
     async fn begin(&mut self) -> Option<Instant> {
         let clock = self.queue.clock();
-        let may_act = self.context.authority.may_act();
         let (due, rests_until, backlog) = {
             let mut schedule = self.queue.schedule();
+            // Read under the lock, so that it is no older than any queued decision.
+            let may_act = self.context.authority.may_act();
             let due = schedule.due(clock.now(), may_act);
             (due, schedule.rests_until(), schedule.len())
         };
@@ -158,7 +158,7 @@ impl Writer {
     async fn finish(&mut self, finished: Finished) {
         let Finished { decision, result } = finished;
         if let Err(fault) = &result {
-            warn_of(&decision, fault);
+            log_fault(&decision, fault);
         }
         let now = self.queue.clock().now();
         let ended = self
@@ -182,12 +182,12 @@ impl Writer {
             episode: decision.episode,
             outcome,
         };
-        // The receiver is gone only when the process is on its way out.
+        // The channel closes only at shutdown.
         let _ = self.context.send(written).await;
     }
 }
 
-fn warn_of(decision: &Decision, fault: &Fault) {
+fn log_fault(decision: &Decision, fault: &Fault) {
     let node = &decision.node;
     if let Fault::Forbidden { message } = fault {
         tracing::error!(

@@ -11,6 +11,7 @@ pub mod loopback;
 mod observed;
 mod outcome;
 mod printer;
+mod run;
 mod runner;
 mod scenario;
 mod snapshot;
@@ -20,7 +21,7 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use scenario::Scenario;
 use swimlet_process::terminal::switch;
 
-pub use runner::run;
+pub use run::run;
 
 /// The minimum cluster size. With two nodes, each is the other's only witness besides the
 /// aggregators.

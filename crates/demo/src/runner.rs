@@ -1,10 +1,10 @@
-//! Runs the demo: waits for the mesh to form, and then either runs a scenario, or crashes nodes,
-//! waits until they are marked and restores them.
+//! Narrates a running demo: waits for the mesh to form, and by default crashes nodes, waits until
+//! they are marked and restores them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{anyhow, bail};
+use anyhow::bail;
 use kube::Client;
 use serde_json::json;
 use swimlet_mesh::Event as MeshEvent;
@@ -17,14 +17,9 @@ use tokio::time::{Instant, sleep};
 use super::Options;
 use super::cluster::DemoCluster;
 use super::printer::{Printer, Tone, format_names, format_seconds, millis};
-use super::scenario::Scenario;
 use super::snapshot::{self, Snapshot};
-use swimlet_member::activity::{Activity, Notification, Subscriber};
-use swimlet_process::supervisor::Shutdown;
+use swimlet_member::activity::{Activity, Notification};
 
-/// The capacity of the queue of member notifications. Forming a mesh of 100 nodes produces a few
-/// thousand. An overflow only omits lines from the output.
-const NOTIFICATIONS_MAX: usize = 65_536;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout for forming the mesh, electing a leader and building the baseline. It grows with the
 /// number of nodes, because they all share this process.
@@ -36,40 +31,6 @@ const MARK_TIMEOUT: Duration = Duration::from_secs(30);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The maximum number of failure reports printed per node, each from a different observer.
 const REPORTS_PRINTED_MAX: usize = 3;
-
-/// Runs the demo. Fails unless exactly the crashed nodes were marked, or if a scenario's checks
-/// fail.
-pub async fn run(options: Options) -> anyhow::Result<()> {
-    let mut shutdown = Shutdown::listen()?;
-    let (sender, notifications) = mpsc::channel(NOTIFICATIONS_MAX);
-    let printer = Printer::new(options.json);
-    let started = Instant::now();
-    let fencing = options.scenario == Some(Scenario::Failover);
-    let starting = DemoCluster::start(options.nodes, fencing, Subscriber::new(sender));
-    let cluster = tokio::select! {
-        cluster = starting => cluster?,
-        signal = shutdown.signalled() => bail!("interrupted by {signal}"),
-    };
-    let client = cluster.standin.client()?;
-    let mut runner = Runner {
-        options,
-        printer,
-        started,
-        client,
-        notifications,
-        history: History::default(),
-        names: cluster.names.clone(),
-    };
-    let result = tokio::select! {
-        result = runner.run(&cluster) => result,
-        signal = shutdown.signalled() => {
-            printer.clear_progress();
-            Err(anyhow!("interrupted by {signal}"))
-        }
-    };
-    cluster.stop().await;
-    result
-}
 
 pub(super) struct Runner {
     pub(super) client: Client,
@@ -103,7 +64,26 @@ struct Times {
 }
 
 impl Runner {
-    async fn run(&mut self, cluster: &DemoCluster) -> anyhow::Result<()> {
+    pub(super) fn new(
+        options: Options,
+        printer: Printer,
+        started: Instant,
+        cluster: &DemoCluster,
+        notifications: mpsc::Receiver<Notification>,
+    ) -> anyhow::Result<Self> {
+        Ok(Self {
+            options,
+            printer,
+            started,
+            client: cluster.standin.client()?,
+            notifications,
+            history: History::default(),
+            names: cluster.names.clone(),
+        })
+    }
+
+    /// Describes the cluster, and waits until it is ready for a fault.
+    pub(super) async fn start(&mut self, cluster: &DemoCluster) -> anyhow::Result<()> {
         let nodes = self.options.nodes;
         self.print(
             Tone::Neutral,
@@ -113,15 +93,11 @@ impl Runner {
             ),
             json!({ "nodes": nodes }),
         );
-        self.wait_until_ready(cluster).await?;
-        match self.options.scenario {
-            Some(scenario) => scenario.run(self, cluster).await,
-            None => self.crash_and_recover(cluster).await,
-        }
+        self.wait_until_ready(cluster).await
     }
 
     /// The default demo: crashes `--kill` nodes, waits until they are marked, and restores them.
-    async fn crash_and_recover(&mut self, cluster: &DemoCluster) -> anyhow::Result<()> {
+    pub(super) async fn crash_and_recover(&mut self, cluster: &DemoCluster) -> anyhow::Result<()> {
         let kill = self.options.kill;
         let victims: Vec<_> = cluster.nodes.iter().rev().take(kill.into()).collect();
         let names: Vec<_> = victims.iter().map(|node| node.name.to_string()).collect();

@@ -1,10 +1,16 @@
 //! The next action of one fence.
+//!
+//! `repair` adds when the power of a host that answers may be cut, and `deletion` when a released
+//! Node is deleted.
+
+mod deletion;
+pub(crate) mod repair;
 
 use std::time::Duration;
 
 use crate::{
     Device, Facts, Fence, OFF_MUST_LAST, OPERATOR, Other, Phase, Policy, Power, PowerOn, Ready,
-    Reason, Verdict, budget,
+    Reason, Repair, Verdict, budget,
 };
 
 /// How long a power reading is proof, counted from its request. A machine that is powered on right
@@ -43,6 +49,11 @@ pub enum Action {
     ReleasePods,
     /// Remove swimlet's taint, and no other.
     Untaint,
+    /// Record in the policy that the Node is deleted now, unless the policy has changed since it
+    /// was read.
+    ReserveDeletion,
+    /// Delete the Node by UID, unless it has changed since it was read.
+    DeleteNode,
 }
 
 /// Returns the next action for a node. `fence` is `None` if the node has no stored fence.
@@ -68,6 +79,9 @@ pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
     if released {
         return step.await_return();
     }
+    if fence.is_repairing() {
+        return step.repair();
+    }
     if let Some(action) = step.on_sign_of_life() {
         return action;
     }
@@ -79,8 +93,18 @@ pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
     next.unwrap_or_else(|reason| step.wait(reason))
 }
 
-/// Opens a new episode if the node is Unknown, is not known to run, and its policy has fencing. It
-/// does not matter who marked the node, or why: only the leader's live verdict counts.
+/// Returns whether the node is Unknown and is not known to run. It does not matter who marked the
+/// node, or why: only the leader's live verdict counts.
+fn is_silent(facts: &Facts) -> bool {
+    matches!(facts.node.ready, Ready::Marked | Ready::Unknown)
+        && facts.leader.map(|leader| leader.verdict) != Some(Verdict::Running)
+}
+
+fn is_unreachable(facts: &Facts) -> bool {
+    facts.leader.map(|leader| leader.verdict) == Some(Verdict::Unreachable)
+}
+
+/// Opens a new episode if the node is silent or unhealthy, and its policy has fencing.
 fn begin(previous: Option<&Fence>, facts: &Facts) -> Action {
     let node = &facts.node;
     let unfenced = |it: &Fence| it.reason == Reason::Unfenced && it.heartbeat == node.heartbeat;
@@ -90,17 +114,26 @@ fn begin(previous: Option<&Fence>, facts: &Facts) -> Action {
         Err(Reason::OverlappingPolicies) => None,
         Err(_) => return Action::Idle,
     };
-    if matches!(node.ready, Ready::True | Ready::False) || previous.is_some_and(unfenced) {
+    if previous.is_some_and(unfenced) {
         return Action::Idle;
     }
-    if facts.leader.map(|leader| leader.verdict) == Some(Verdict::Running) {
-        return Action::Wait;
-    }
+    let symptom = match repair::cause(previous, facts) {
+        // A dead kubelet looks silent whenever the leader does not answer. A new fence would
+        // forget that an operator has ended the repair.
+        _ if is_silent(facts) && repair::is_unfenced(previous, facts) && !is_unreachable(facts) => {
+            return Action::Wait;
+        }
+        _ if is_silent(facts) => None,
+        Some(symptom) => Some(symptom),
+        None if matches!(node.ready, Ready::True | Ready::False) => return Action::Idle,
+        // The leader's verdict can change without a change of the Node.
+        None => return Action::Wait,
+    };
     Action::Save(Fence {
         phase: Phase::Pending,
-        reason: Reason::NotConfirmed,
+        reason: symptom.map_or(Reason::NotConfirmed, |_| Reason::Unhealthy),
         episode: previous.map_or(1, |it| it.episode.saturating_add(1)),
-        heartbeat: node.heartbeat.clone(),
+        heartbeat: symptom.map_or(&node.heartbeat, |it| &it.onset).clone(),
         boot_id: node.boot_id.clone(),
         policy,
         method: None,
@@ -108,6 +141,11 @@ fn begin(previous: Option<&Fence>, facts: &Facts) -> Action {
         start_times: previous
             .map(|it| it.start_times.clone())
             .unwrap_or_default(),
+        repair: symptom.map(|it| Repair {
+            condition: it.condition.clone(),
+            silent_time: None,
+        }),
+        last_repair_time: previous.and_then(|it| it.last_repair_time),
     })
 }
 
@@ -141,7 +179,12 @@ impl<'a> Step<'a> {
     }
 
     fn enter(&self, phase: Phase, reason: Reason) -> Action {
-        self.save(|next| (next.phase, next.reason) = (phase, reason))
+        self.save(|next| {
+            if next.repair.is_some() && next.phase.is_acting() && phase.has_ended() {
+                next.last_repair_time = Some(self.facts.now);
+            }
+            (next.phase, next.reason) = (phase, reason);
+        })
     }
 
     /// Records why the fence cannot continue. If it has not acted yet, it gives up its place.
@@ -169,9 +212,16 @@ impl<'a> Step<'a> {
     }
 
     fn is_running(&self) -> bool {
-        let leader = self.facts.leader;
-        matches!(self.facts.node.ready, Ready::True | Ready::False)
-            || leader.is_some_and(|leader| leader.verdict == Verdict::Running)
+        !is_silent(self.facts)
+    }
+
+    /// A power command cannot be recalled. While one may still take effect, the fence keeps its
+    /// place in the budget.
+    fn is_command_in_flight(&self) -> bool {
+        let (fence, facts) = (self.fence, self.facts);
+        let timeout = facts.policy.as_ref().map_or(0, |it| it.longest_timeout_s);
+        let in_flight = |began: i64| facts.now - began < timeout + LATE_POWER_OFF_S;
+        fence.phase == Phase::PoweringOff && fence.power_off_time.is_some_and(in_flight)
     }
 
     /// Returns whether the node sent a heartbeat or answered a peer during this episode.
@@ -187,11 +237,7 @@ impl<'a> Step<'a> {
         if !running && !self.has_answered() && fence.reason != Reason::NodeAlive {
             return None;
         }
-        // A power command cannot be recalled. While one may still take effect, the fence keeps its
-        // place in the budget.
-        let timeout = facts.policy.as_ref().map_or(0, |it| it.longest_timeout_s);
-        let in_flight = |began: i64| facts.now - began < timeout + LATE_POWER_OFF_S;
-        if fence.phase != Phase::PoweringOff || !fence.power_off_time.is_some_and(in_flight) {
+        if !self.is_command_in_flight() {
             return Some(self.enter(Phase::Aborted, Reason::NodeAlive));
         }
         if running {
@@ -210,8 +256,10 @@ impl<'a> Step<'a> {
         let node = &self.facts.node;
         let policy = self.facts.policy.as_ref().map_err(|reason| *reason)?;
         let leader = self.facts.leader;
-        // An operator who knows that the machine is off needs no leader to agree.
-        let confirmed = self.is_unreachable() || self.is_confirmed();
+        // An operator who knows that the machine is off needs no leader to agree. A repair asks the
+        // leader before each command.
+        let confirmed =
+            is_unreachable(self.facts) || self.is_confirmed() || self.fence.is_repairing();
         let blocks = [
             (node.held, Reason::Held),
             (leader.is_some_and(|it| it.paused), Reason::Paused),
@@ -231,13 +279,16 @@ impl<'a> Step<'a> {
         block.map_or(Ok(policy), |(_, reason)| Err(reason))
     }
 
-    fn is_unreachable(&self) -> bool {
-        self.facts.leader.map(|leader| leader.verdict) == Some(Verdict::Unreachable)
-    }
-
     fn is_confirmed(&self) -> bool {
+        // A confirmation is false if the host has answered since.
+        let follows_silence = |time| {
+            let repair = self.fence.repair.as_ref();
+            repair.is_none_or(|it| it.silent_time.is_some_and(|silent| silent <= time))
+        };
         self.facts.confirmed_off.is_some_and(|(episode, time)| {
-            episode == self.fence.episode && (self.facts.now - time).abs() <= CONFIRMATION_MAX_AGE_S
+            episode == self.fence.episode
+                && follows_silence(time)
+                && (self.facts.now - time).abs() <= CONFIRMATION_MAX_AGE_S
         })
     }
 
@@ -270,11 +321,15 @@ impl<'a> Step<'a> {
         let mut order = devices.iter().skip(from).chain(devices);
         let device = order.find(|device| device.can_switch && device.power == Power::On);
         let device = device.ok_or(Reason::StillOn)?;
-        if !self.is_unreachable() {
+        let repairing = self.fence.is_repairing();
+        if !repairing && !is_unreachable(self.facts) {
             return Err(Reason::NotConfirmed);
         }
         if self.facts.node.control_plane && !self.facts.node.quorum_without_it {
             return Err(Reason::QuorumAtRisk);
+        }
+        if repairing {
+            return self.may_cut_running_host(policy).map(|()| device);
         }
         // The delay counts from the first reading of `On`, so that a machine that an operator has
         // just powered on gets the time to boot.
@@ -310,6 +365,7 @@ impl<'a> Step<'a> {
         let (phase, reason, method) = match self.proof() {
             Proof::Unread => return Ok(Action::ReadPower),
             Proof::Missing => return Err(Reason::NoProof),
+            Proof::Off(_) if fence.is_repairing() => return Err(Reason::AwaitingSilence),
             Proof::Off(method) => (Phase::Releasing, Reason::ProvenOff, method),
             Proof::On(devices) => {
                 let device = self.switch(policy, devices, 0)?;
@@ -354,8 +410,11 @@ impl<'a> Step<'a> {
         };
         let since_command = facts.since_command.unwrap_or(facts.watched);
         let devices = match self.proof() {
+            // The pods of a repaired node are down from the command on.
+            Proof::Unread if fence.repair.is_some() => return Ok(Action::ReadPower),
             // The device gets time to obey, and the next command follows a new reading.
             Proof::Unread => return Ok(self.command(Action::ReadPower)),
+            Proof::Off(_) if fence.is_repairing() => return Err(Reason::AwaitingSilence),
             Proof::Off(method) => return Ok(self.act(Phase::Releasing, Reason::ProvenOff, method)),
             Proof::Missing if since_command < PROOF_EXPECTED_WITHIN => return Err(trying),
             Proof::Missing => return Err(Reason::NoProof),
@@ -410,10 +469,18 @@ impl<'a> Step<'a> {
             Ok(PowerOn::AfterPowerOff) => fence.power_off_time.is_some(),
             Ok(PowerOn::Never) | Err(_) => false,
         };
-        if !wanted || fence.phase == Phase::Returning || self.is_running() {
+        if fence.phase == Phase::Returning && fence.repair.is_some() {
+            return self.wait(Reason::AwaitingReady);
+        }
+        if fence.phase == Phase::Returning || self.is_running() {
             return self.wait(Reason::AwaitingReturn);
         }
-        self.power_on().unwrap_or_else(|reason| self.wait(reason))
+        let next = if wanted {
+            self.power_on()
+        } else {
+            self.delete_node()
+        };
+        next.unwrap_or_else(|reason| self.wait(reason))
     }
 
     fn power_on(&self) -> Result<Action, Reason> {

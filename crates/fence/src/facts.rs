@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Phase, Reason};
+use crate::{Health, Host, Phase, Reason};
 
 /// The state of one node and its surroundings. The caller reads all of it after `readings`, so
 /// that a sign of life is always newer than the proof that it refutes.
@@ -28,6 +28,36 @@ pub struct Facts {
     pub confirmed_off: Option<(i64, i64)>,
     /// The episode that an operator has asked to end.
     pub unfence: Option<i64>,
+    /// What a repair depends on.
+    pub health: Health,
+    /// What the deletion of the Node depends on.
+    pub deletion: Deletion,
+}
+
+/// The settings and the state of Node deletions. The default deletes nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Deletion {
+    /// How long after its release the Node is deleted, in seconds; `None` for never.
+    pub after_s: Option<i64>,
+    /// The minimum time between two deletions in the pool, in seconds.
+    pub interval_s: i64,
+    /// How long the fence has been in the phase `Released`, in seconds.
+    pub released_for_s: i64,
+    /// Whether the fencer may delete Nodes. Read only in the phase `Released`.
+    pub permitted: bool,
+    /// Whether the Node is deleted already, and waits for a finalizer.
+    pub has_begun: bool,
+    /// The latest deletion that was reserved in the pool.
+    pub last: Option<Reservation>,
+}
+
+/// A deletion that a policy records.
+#[derive(Clone, Copy, Debug)]
+pub struct Reservation {
+    /// When it was reserved, as Unix time.
+    pub time: i64,
+    /// Whether it is that of this very Node object.
+    pub of_this_node: bool,
 }
 
 /// The Node and the objects that belong to it.
@@ -118,6 +148,8 @@ pub enum PowerOn {
 pub struct Leader {
     /// Its verdict on this very Node object.
     pub verdict: Verdict,
+    /// What it knows about the host and its kubelet.
+    pub host: Host,
     /// The time since the node last answered a peer.
     pub last_answer: Option<Duration>,
     /// Whether an operator has paused swimlet.

@@ -12,9 +12,10 @@ pub struct Fence {
     pub phase: Phase,
     /// Why it is in that phase.
     pub reason: Reason,
-    /// Identifies one uninterrupted silence of the node.
+    /// Identifies one uninterrupted silence or repair of the node.
     pub episode: i64,
-    /// [`Node::heartbeat`](crate::Node::heartbeat) when the episode began.
+    /// [`Node::heartbeat`](crate::Node::heartbeat) when the episode began. For a repair, the
+    /// [`onset`](crate::Symptom::onset) of its symptom, until the node falls silent.
     pub heartbeat: String,
     /// The node's boot ID when the episode began.
     pub boot_id: String,
@@ -26,6 +27,28 @@ pub struct Fence {
     pub power_off_time: Option<i64>,
     /// When the latest fences of this node started, oldest first.
     pub start_times: Vec<i64>,
+    /// Set if the fence began for an unhealthy condition of a node whose host answered.
+    pub repair: Option<Repair>,
+    /// When the latest repair of this node that had begun to act ended.
+    pub last_repair_time: Option<i64>,
+}
+
+/// What a fence stores about a repair.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Repair {
+    /// The condition that the node matched first, as `TYPE=STATUS`.
+    pub condition: String,
+    /// When the node fell silent in the phase `PoweringOff`.
+    pub silent_time: Option<i64>,
+}
+
+impl Fence {
+    /// Returns whether this is a repair whose node has not fallen silent yet.
+    #[must_use]
+    pub fn is_repairing(&self) -> bool {
+        let repair = self.repair.as_ref();
+        repair.is_some_and(|it| it.silent_time.is_none())
+    }
 }
 
 /// How far a fence has got.

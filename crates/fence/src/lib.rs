@@ -10,23 +10,27 @@
 //!    └───────────┴─► Aborted ◄─┴──────────────┘          └► Completed ◄┘
 //! ```
 //!
-//! Silence only starts a fence. Only a fresh reading of `Off`, or an operator's confirmation,
-//! releases anything. [`Memory::assess`] decides which readings of `Off` count.
+//! Silence, or an unhealthy condition, only starts a fence. Only a fresh reading of `Off`, or an
+//! operator's confirmation, releases anything. [`Memory::assess`] decides which readings count.
 
 mod budget;
 mod decide;
 mod facts;
 mod fence;
+mod health;
 mod memory;
 pub mod names;
 mod proof;
 mod reason;
 
+pub use decide::repair::RECOVERY_S;
 pub use decide::{Action, COMMAND_INTERVAL, CONFIRMATION_MAX_AGE_S, PROOF_MAX_AGE, decide};
 pub use facts::{
-    Device, Facts, Leader, Node, Other, Policy, Power, PowerOn, Readings, Ready, Taint, Verdict,
+    Deletion, Device, Facts, Leader, Node, Other, Policy, Power, PowerOn, Readings, Ready,
+    Reservation, Taint, Verdict,
 };
-pub use fence::{Fence, OPERATOR, Phase};
+pub use fence::{Fence, OPERATOR, Phase, Repair};
+pub use health::{Health, Host, Peer, Symptom};
 pub use memory::Memory;
 pub use proof::{Doubt, Evidence, OFF_MUST_LAST};
 pub use reason::Reason;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use crate::health::Timers;
 use crate::proof::History;
-use crate::{Action, Device, Doubt, Evidence, Facts, Fence, Power, Readings};
+use crate::{Action, Device, Doubt, Evidence, Facts, Fence, OFF_MUST_LAST, Phase, Power, Readings};
 
 /// How long a reading serves a waiting fence, within [`ACTIVE_FOR`] of the episode's start or of a
 /// command. Later it serves until it expires. Many BMCs log every request as a login.
@@ -27,6 +28,9 @@ pub struct Memory {
     /// Whether the readings are proof that will expire.
     expiring: bool,
     history: History,
+    /// Whether the fence was a repair of a host that answers, when it was last read.
+    repairing: bool,
+    timers: Timers,
 }
 
 impl Memory {
@@ -57,6 +61,27 @@ impl Memory {
             on_for: self.on_since.map(age).unwrap_or_default(),
             devices,
         });
+    }
+
+    /// Fills in the facts that a repair needs. Call it after each [`recall`](Self::recall).
+    pub fn recall_repair(&mut self, now: Duration, fence: Option<&Fence>, facts: &mut Facts) {
+        let Some(fence) = fence.filter(|fence| fence.repair.is_some()) else {
+            return;
+        };
+        self.timers.update(now, facts);
+        // Signs of life and the power-off delay count from the start of the silence.
+        if self.repairing && !fence.is_repairing() {
+            (self.since, facts.watched) = (now, Duration::ZERO);
+            (self.on_since, self.readings, facts.readings) = (None, None, None);
+        }
+        self.repairing = fence.is_repairing();
+        // The pods served until the command, so the proof is read as soon as it can exist.
+        let just_cut = fence.phase == Phase::PoweringOff
+            && facts.since_command.is_some_and(|it| it < OFF_MUST_LAST * 2);
+        let is_due = |(began, _): &mut (Duration, _)| self.history.may_prove_more(*began, now);
+        if just_cut && self.waited && self.readings.take_if(is_due).is_some() {
+            facts.readings = None;
+        }
     }
 
     /// Records the result of [`Action::ReadPower`], whose first request was sent at `began`.
@@ -100,7 +125,7 @@ impl Memory {
     /// release step or command.
     pub fn attempted(&mut self, now: Duration, action: &Action) {
         match action {
-            Action::Save(_) | Action::ReadPower => {}
+            Action::Save(_) | Action::ReadPower | Action::ReserveDeletion => {}
             Action::Wait => self.waited = true,
             Action::PowerOff(_) | Action::PowerOn(_) => {
                 (self.last_command, self.readings) = (Some(now), None);

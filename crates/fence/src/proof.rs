@@ -73,6 +73,13 @@ impl History {
         self.off_since.clear();
     }
 
+    /// Returns whether a reading at `now` may prove more than the one at `began`: no method has
+    /// reported `Off` yet, or an `Off` has just lasted.
+    pub(crate) fn may_prove_more(&self, began: Duration, now: Duration) -> bool {
+        let mut lasted = self.off_since.values().map(|since| *since + OFF_MUST_LAST);
+        self.off_since.is_empty() || lasted.any(|at| began < at && at <= now)
+    }
+
     pub(crate) fn cut(&mut self, method: &str) {
         self.cut.insert(method.to_owned());
     }

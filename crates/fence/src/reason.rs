@@ -74,6 +74,18 @@ reasons! {
     AwaitingReturn, NEVER, "the pods are released; the taint stays until the node is Ready with a new boot ID";
     CannotPowerOn, AT_ONCE, "the pods are released, but no method can power the machine on";
     NotRebooted, AT_ONCE, "the node is back without a reboot, so it was not off; check the method, then run kubectl swimlet unfence";
+    Unhealthy, NEVER, "the node matches an unhealthy condition; waiting for its duration";
+    OthersUnhealthy, SHORTLY, "another node of the pool is unhealthy too, or has not recovered from its repair";
+    NotDiagnosed, SHORTLY, "the leading aggregator has not confirmed the state of the node's kubelet";
+    FencerHost, AT_ONCE, "the acting fencer runs on this node, so the power stays on";
+    AwaitingSilence, SHORTLY, "a method reports Off, but the node is not yet Unknown and unreachable";
+    Recovered, NEVER, "the node has rebooted, or no longer matches an unhealthy condition";
+    Exempt, NEVER, "the node is joining, is shutting down or has lost the API server, so it is not repaired";
+    AwaitingReady, EVENTUALLY, "the machine is on again after its repair; waiting for the node to be Ready";
+    NotDeleted, AT_ONCE, "the deletion of the Node has failed, or a finalizer blocks it";
+    CannotDelete, AT_ONCE, "the policy sets deleteNodeAfterSeconds, but the fencer may not delete Nodes";
+    DeletionRateLimited, NEVER, "the pods are released; the deletion of the Node waits for deleteNodeIntervalSeconds";
+    DeletingNode, NEVER, "the node has not returned; deleting its Node";
     NodeAlive, NEVER, "the node showed a sign of life";
     ProofLost, NEVER, "the machine was powered on during the release";
     Returned, NEVER, "the node is back with a new boot ID";

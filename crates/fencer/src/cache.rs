@@ -8,7 +8,7 @@ use kube::Resource;
 use kube::api::ObjectMeta;
 use serde::Deserialize;
 
-/// A Node with only its identity, labels, taints, provider ID, Ready condition, boot ID and system
+/// A Node with only its identity, labels, taints, provider ID, conditions, boot ID and system
 /// UUID. Managed fields and the image list make up most of a whole one.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(from = "Node")]
@@ -17,12 +17,12 @@ pub(crate) struct CachedNode(Node);
 impl From<Node> for CachedNode {
     fn from(node: Node) -> Self {
         let status = node.status.unwrap_or_default();
-        let mut conditions = status.conditions.into_iter().flatten();
-        let ready = conditions.find(|condition| condition.type_ == "Ready");
-        let ready = ready.map(|ready| NodeCondition {
-            message: None,
-            ..ready
-        });
+        let brief = |condition: NodeCondition| NodeCondition {
+            reason: condition.reason.filter(|_| condition.type_ == "Ready"),
+            type_: condition.type_,
+            status: condition.status,
+            ..NodeCondition::default()
+        };
         Self(Node {
             metadata: ObjectMeta {
                 name: node.metadata.name,
@@ -37,7 +37,7 @@ impl From<Node> for CachedNode {
                 ..NodeSpec::default()
             }),
             status: Some(NodeStatus {
-                conditions: ready.map(|ready| vec![ready]),
+                conditions: (status.conditions).map(|all| all.into_iter().map(brief).collect()),
                 node_info: status.node_info.map(|info| NodeSystemInfo {
                     boot_id: info.boot_id,
                     system_uuid: info.system_uuid,
@@ -95,10 +95,11 @@ mod tests {
     #[test]
     fn only_the_fields_that_the_fencer_reads_are_cached() {
         let ready = json!({"type": "Ready", "status": "Unknown", "reason": "r"});
+        let pressure = json!({"type": "DiskPressure", "status": "False"});
         let needed = json!({
             "metadata": {"name": "n", "uid": "u", "resourceVersion": "1", "labels": {"a": "b"}},
             "spec": {"taints": [{"key": "k", "effect": "NoSchedule"}], "providerID": "p"},
-            "status": {"conditions": [ready], "nodeInfo": {"bootID": "b", "systemUUID": "s"}},
+            "status": {"conditions": [pressure, ready], "nodeInfo": {"bootID": "b", "systemUUID": "s"}},
         });
         let mut whole = needed.clone();
         whole["metadata"]["annotations"] = json!({"c": "d"});
@@ -106,7 +107,8 @@ mod tests {
         whole["spec"]["podCIDR"] = json!("10.0.0.0/24");
         whole["status"]["images"] = json!([{"names": ["image"]}]);
         whole["status"]["nodeInfo"]["osImage"] = json!("Linux");
-        whole["status"]["conditions"] = json!([{"type": "DiskPressure", "status": "False"}, ready]);
+        whole["status"]["conditions"][0]["reason"] = json!("KubeletHasNoDiskPressure");
+        whole["status"]["conditions"][1]["message"] = json!("m");
         let cached: CachedNode = serde_json::from_value(whole).unwrap();
         assert_eq!(*cached, serde_json::from_value::<Node>(needed).unwrap());
     }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use crate::cache::CachedNode;
 use crate::device::{CHASSIS_ON, State, method};
 use crate::observe::{self, Observed};
-use crate::{Context, health, lock, release, status};
+use crate::{Context, deletion, health, lock, release, status};
 
 /// The nodes that are handled at once. A silent device blocks one of them for 10 s.
 const NODES_AT_ONCE: u16 = 16;
@@ -33,6 +33,8 @@ const SHUTDOWN_TAINT_MAX_AGE: Duration = Duration::from_secs(60);
 /// The polling interval while a workload waits, and otherwise.
 const SOON: Duration = Duration::from_secs(1);
 const LATER: Duration = Duration::from_secs(5);
+/// The polling interval around the power cut of a host that was serving.
+const AT_ONCE: Duration = Duration::from_millis(500);
 /// The polling interval of an unready node that has no fence, in case a policy appears.
 const RARELY: Duration = Duration::from_secs(30);
 
@@ -67,6 +69,11 @@ pub(crate) async fn run(controller: Controller<CachedNode>, context: Arc<Context
         Some(ObjectRef::new(&object.name_any()))
     };
     let fences = Api::<NodeFence>::all(context.client.clone());
+    // A node may have matched a condition since before a policy listed it.
+    let new_conditions =
+        futures::stream::unfold(context.watched.subscribe(), |mut watched| async {
+            watched.changed().await.ok().map(|()| ((), watched))
+        });
     let reconciler = Arc::new(Reconciler {
         context,
         origin: Instant::now(),
@@ -84,6 +91,7 @@ pub(crate) async fn run(controller: Controller<CachedNode>, context: Arc<Context
     let results = controller
         .with_config(controller::Config::default().concurrency(NODES_AT_ONCE))
         .watches(fences, crate::watch_config(), node_of)
+        .reconcile_all_on(new_conditions)
         .run(reconcile, retry, reconciler);
     results
         .for_each(|result| {
@@ -105,7 +113,11 @@ impl Reconciler {
     async fn reconcile(&self, node: &Node) -> Result<Next, Fault> {
         let name = node.name_any();
         let known = lock(&self.open).remove(&name);
-        let is_up = matches!(observe::ready(node), Ready::True | Ready::False);
+        if observe::ready(node) == Ready::True {
+            lock(&self.context.seen_ready).extend(node.uid());
+        }
+        let is_up = matches!(observe::ready(node), Ready::True | Ready::False)
+            && !self.context.watched.borrow().matches(node);
         if is_up && known.is_none() && !release::taint(node).ours {
             return Ok(Next::await_change());
         }
@@ -188,13 +200,18 @@ impl Reconciler {
             || matches!(
                 fence.reason,
                 Reason::NotConfirmed
+                    | Reason::AwaitingSilence
                     | Reason::Admitted
                     | Reason::PoweringOff
                     | Reason::PowerOffDelay
             );
         let has_given_up =
             fence.phase == Phase::Pending && seen.object.as_ref().is_some_and(status::is_stalled);
-        Ok(if urgent && !has_given_up { SOON } else { LATER })
+        Ok(match fence.reason {
+            Reason::PoweringOff | Reason::PowerOffDelay if fence.repair.is_some() => AT_ONCE,
+            _ if urgent && !has_given_up => SOON,
+            _ => LATER,
+        })
     }
 
     async fn save(&self, seen: &Observed, fence: &Fence, progress: &Progress) -> Result<(), Fault> {
@@ -269,6 +286,14 @@ impl Reconciler {
                 "release_pods",
                 until(deadline, release::release(context, &seen.pods)).await,
             ),
+            Action::ReserveDeletion => (
+                "reserve_deletion",
+                until(deadline, deletion::reserve(context, seen)).await,
+            ),
+            Action::DeleteNode => (
+                "delete_node",
+                until(deadline, deletion::delete(context, node)).await,
+            ),
             Action::Idle | Action::Wait | Action::Save(_) | Action::ReadPower => return true,
         };
         // A command can take many seconds, and the pause before the next counts from its end.
@@ -338,6 +363,7 @@ fn episode(seen: &Observed) -> Episode {
 impl Progress {
     fn recall(&mut self, now: Duration, seen: &mut Observed) {
         self.memory.recall(now, episode(seen), &mut seen.facts);
+        (self.memory).recall_repair(now, seen.fence.as_ref(), &mut seen.facts);
         if !release::has_shutdown_taint(&seen.node) {
             self.without_shutdown_taint = Some((episode(seen), Instant::now()));
         }
@@ -354,18 +380,22 @@ impl Progress {
     /// Returns the reason in words, with the errors that led to it.
     fn message(&self, seen: &Observed, fence: &Fence) -> String {
         let errors: Vec<_> = match fence.reason {
-            Reason::NotConfirmed => seen.leader_error.iter().collect(),
+            Reason::NotConfirmed | Reason::NotDiagnosed => seen.leader_error.iter().collect(),
             Reason::NoProof | Reason::StillOn | Reason::CannotPowerOn => {
                 self.read_errors.iter().collect()
             }
             Reason::PoweringOff | Reason::PowerOffTimedOut => {
                 self.action_error.iter().chain(&self.read_errors).collect()
             }
-            Reason::ProvenOff | Reason::AwaitingReturn => self.action_error.iter().collect(),
+            Reason::ProvenOff
+            | Reason::AwaitingReturn
+            | Reason::DeletingNode
+            | Reason::NotDeleted => self.action_error.iter().collect(),
             _ => Vec::new(),
         };
         let remaining = release::describe_remaining(seen.remaining_pods(fence));
-        let errors = errors.into_iter().chain(&remaining);
+        let cause = (fence.repair.as_ref()).map(|it| format!("repair of {}", it.condition));
+        let errors = cause.iter().chain(errors).chain(&remaining);
         let errors = errors.map(|error| format!(" ({error})"));
         fence.reason.message().to_owned() + &errors.collect::<String>()
     }

@@ -2,10 +2,14 @@
 
 mod agent;
 mod cloud;
+mod endpoint;
+mod http;
 mod logins;
 pub(crate) mod method;
+mod proxmox;
 mod redfish;
 mod tls;
+mod uuid;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +17,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 
 pub use self::agent::Agent;
+pub use self::http::Http;
 pub(crate) use self::logins::Logins;
+pub use self::proxmox::Proxmox;
 pub use self::redfish::{Identity, Redfish};
 
 /// The longest wait for a reading. It must stay below [`swimlet_fence::PROOF_MAX_AGE`], so that a
@@ -55,6 +61,10 @@ impl Problem {
 
     fn misconfigured(message: impl Into<String>) -> Self {
         Self::new("Misconfigured", message)
+    }
+
+    fn cannot_switch(why: &str) -> Self {
+        Self::new("CannotSwitch", format!("cannot switch the power: {why}"))
     }
 }
 

@@ -1,7 +1,8 @@
 //! Checks the fence devices while their nodes are Ready, so that a broken one is found before it is
 //! needed. The results go into each policy's status.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::slice::from_ref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,17 +16,17 @@ use kube::{Api, ResourceExt};
 use serde_json::json;
 use swimlet_cluster::Fault;
 use swimlet_cluster::fault::timed;
-use swimlet_fence::{Ready, Verdict};
+use swimlet_fence::{Ready, Reason, Verdict};
 use swimlet_policy::{
     DeviceProblem, FencingStatus, Method, MethodType, NodeFence, NodeLivenessPolicy,
 };
 use swimlet_telemetry::admin::Readiness;
-use swimlet_telemetry::catalogue::fencer::{DEVICES, FENCES, PHASES, STALLED};
+use swimlet_telemetry::catalogue::fencer::{DEVICES, FENCES, PHASES, REPAIRS_BLOCKED, STALLED};
 
 use crate::cache::CachedNode;
 use crate::device::{Problem, State, method};
 use crate::observe::{self, list};
-use crate::{CALL_TIMEOUT, Context, leader, status};
+use crate::{CALL_TIMEOUT, Context, deletion, leader, lock, repair, status};
 
 /// The readiness condition: the fencer can read both of its resources.
 pub(crate) const READY: &str = "api";
@@ -85,9 +86,19 @@ pub(crate) fn wrong_machine(
 
 async fn count(context: &Context) -> Result<(), Fault> {
     let (fences, policies) = tokio::try_join!(list::<NodeFence>(context), list(context))?;
+    let watched = repair::Watched::of(&policies);
+    if *context.watched.borrow() != watched {
+        context.watched.send_replace(watched);
+    }
+    let uids: HashSet<_> = (context.nodes.state().iter())
+        .filter_map(|it| it.uid())
+        .collect();
+    lock(&context.seen_ready).retain(|uid| uids.contains(uid));
     let stalled = fences.iter().filter(|fence| status::is_stalled(fence));
     metrics::gauge!(STALLED).set(stalled.count() as f64);
     let fences: Vec<_> = fences.iter().filter_map(status::fence).collect();
+    let blocked = (fences.iter()).filter(|it| it.reason == Reason::OthersUnhealthy);
+    metrics::gauge!(REPAIRS_BLOCKED).set(blocked.count() as f64);
     for phase in PHASES {
         let count = fences
             .iter()
@@ -138,12 +149,27 @@ async fn check_due(context: &Context) -> Result<(), Fault> {
 async fn still_runs(context: &Context, before: &Node) -> bool {
     let now = context.nodes.get(&ObjectRef::new(&before.name_any()));
     let same = |now: &Node| {
-        observe::ready(now) == Ready::True && observe::boot_id(now) == observe::boot_id(before)
+        observe::ready(now) == observe::ready(before)
+            && observe::boot_id(now) == observe::boot_id(before)
     };
     now.is_some_and(|now| same(&now))
         && leader::ask(context, before)
             .await
             .is_ok_and(|(leader, _)| leader.is_some_and(|it| it.verdict == Verdict::Running))
+}
+
+/// Returns the unhealthy nodes that answer although a device reports `Off`. That device must not be
+/// proof when such a node is later cut off.
+async fn awaiting_silence(context: &Context) -> Vec<String> {
+    let fences = list::<NodeFence>(context).await.unwrap_or_default();
+    let awaits = |it: &&NodeFence| {
+        status::fence(it).is_some_and(|fence| fence.reason == Reason::AwaitingSilence)
+    };
+    fences
+        .iter()
+        .filter(awaits)
+        .map(ResourceExt::name_any)
+        .collect()
 }
 
 /// The devices to check. A node that no method covers is listed with the first method, and fails.
@@ -170,9 +196,10 @@ async fn check(
     nodes.retain(|node| policy.spec.node_selector.matches(node.labels()));
     nodes.sort_by_key(|node| node.name_any());
     let devices = devices(methods, &nodes);
+    let doubted = awaiting_silence(context).await;
     let mut reads = Vec::new();
     for (index, &(method, node)) in devices.iter().enumerate() {
-        if observe::ready(node) == Ready::True {
+        if observe::ready(node) == Ready::True || doubted.contains(&node.name_any()) {
             reads.push(async move { (index, method::check(context, method, node).await) });
         }
     }
@@ -185,7 +212,9 @@ async fn check(
     }
 
     let generation = policy.metadata.generation.unwrap_or_default();
+    // The merge patch keeps `lastNodeDeletion`, which this status leaves out.
     let mut status = FencingStatus::new(generation, Time(Timestamp::now()));
+    status.node_deletion_forbidden = deletion::is_forbidden(context, from_ref(policy)).await;
     let warning = |it| method::warning(it, nodes.iter().map(|node| &***node));
     status.warnings = methods.iter().filter_map(warning).collect();
     for (index, (method, node)) in devices.into_iter().enumerate() {

@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use swimlet_api::v1;
 use swimlet_cluster::fault::timed;
 use swimlet_cluster::{Fault, PAUSE_ANNOTATION};
-use swimlet_fence::{Leader, Verdict};
+use swimlet_fence::{Host, Leader, Verdict};
 use tokio::net::TcpStream;
 
 use crate::{CALL_TIMEOUT, Context};
@@ -56,6 +56,7 @@ pub(crate) async fn ask(
         Err(error) => {
             let only_paused = Leader {
                 verdict: Verdict::Undecided,
+                host: Host::Unknown,
                 last_answer: None,
                 paused,
                 circuit_breaker: false,
@@ -87,6 +88,7 @@ async fn query(context: &Context, lease: &Lease, node: &Node) -> anyhow::Result<
     );
     let current = status.edge.api_answers && status.edge.nodes_fresh;
     ensure!(current, "the leading aggregator has lost the API server");
+    let host = host(&report, status.shared_cause.is_some());
     let standing = report
         .standing
         .filter(|it| Some(&it.uid) == node.metadata.uid.as_ref());
@@ -102,10 +104,32 @@ async fn query(context: &Context, lease: &Lease, node: &Node) -> anyhow::Result<
     };
     Ok(Leader {
         verdict,
+        host,
         last_answer: standing.heard_ms_ago.map(Duration::from_millis),
         paused: status.paused.is_some(),
         circuit_breaker: status.brakes.iter().any(|name| name != "paused"),
     })
+}
+
+/// Returns what the leader knows about the host. Its verdict rests on the agent's checks and on the
+/// peers' probes, so it needs no Lease, and does not depend on who wrote the Ready condition.
+fn host(report: &v1::NodeReport, shared_cause: bool) -> Host {
+    let verdict = report.standing.as_ref().map_or("", |it| &it.verdict);
+    let found = report.found.as_ref();
+    let says = |wanted| verdict == wanted || found.is_some_and(|it| it.verdict == wanted);
+    let has_left = (report.member.as_ref()).is_some_and(|it| it.state == "left")
+        || found.is_some_and(|it| it.agent == "said goodbye");
+    // A kubelet that cannot reach the API server may exit, and then counts as down.
+    let api_fails = (report.own_word.as_ref()).is_some_and(|it| it.api_fails_ms.is_some());
+    match verdict {
+        _ if has_left || says("Left") => Host::Leaving,
+        _ if api_fails || says("ApiCutOff") => Host::CutOffFromApi,
+        _ if shared_cause => Host::SharedCause,
+        _ if says("Unreachable") => Host::Unknown,
+        "KubeletDown" => Host::KubeletDown,
+        "Alive" | "AgentMissing" => Host::KubeletRuns,
+        _ => Host::Unknown,
+    }
 }
 
 /// Finds the admin port of an aggregator. The manifests name an aggregator after its node.
@@ -143,4 +167,31 @@ async fn get<T: DeserializeOwned>(
     let code = response.status();
     ensure!(code.is_success(), "the leading aggregator answered {code}");
     Ok(serde_json::from_slice(response.body())?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_dead_kubelet_is_told_from_a_lost_api_server_and_a_shutdown() {
+        let of = |verdict: &str, mut report: Value| {
+            report["standing"] = json!({"verdict": verdict});
+            host(&from_value(report).unwrap(), false)
+        };
+        let no_api = json!({"own_word": {"kubelet_fails_ms": 1, "api_fails_ms": 1}});
+        let left = json!({"member": {"state": "left"}});
+        let silent = json!({"found": {"verdict": "Unreachable"}});
+        assert_eq!(of("Alive", json!({})), Host::KubeletRuns);
+        assert_eq!(of("KubeletDown", json!({})), Host::KubeletDown);
+        assert_eq!(of("ApiCutOff", json!({})), Host::CutOffFromApi);
+        assert_eq!(of("KubeletDown", no_api), Host::CutOffFromApi);
+        assert_eq!(of("KubeletDown", left), Host::Leaving);
+        assert_eq!(of("KubeletDown", silent), Host::Unknown);
+        assert_eq!(of("Withheld", json!({})), Host::Unknown);
+        let down = from_value(json!({"standing": {"verdict": "KubeletDown"}})).unwrap();
+        assert_eq!(host(&down, true), Host::SharedCause);
+    }
 }

@@ -6,22 +6,27 @@
 //! | --- | --- |
 //! | `controller` | the loop for each node: read, decide, act |
 //! | `observe`, `leader` | the facts, from the API server and the leading aggregator |
+//! | `repair` | the facts about unhealthy conditions |
 //! | `cache` | what the Node watch keeps of each Node |
-//! | [`device`] | Redfish, fence agents and the cloud shutdown taint, and what each proves |
+//! | [`device`] | Redfish, Proxmox VE, HTTP, fence agents and the cloud shutdown taint, and what each proves |
 //! | `status`, `release` | writes to the `NodeFence`, and to the Node and its pods |
+//! | `deletion` | the facts and the writes of a Node's deletion |
 //! | `health` | periodic checks of the devices, and the gauges |
 
 mod cache;
 pub mod config;
 mod controller;
+mod deletion;
 pub mod device;
 mod health;
 mod http;
 mod leader;
 mod observe;
 mod release;
+mod repair;
 mod status;
 
+use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -56,6 +61,10 @@ struct Context {
     nodes: Store<CachedNode>,
     /// The election only avoids duplicate work. Safety comes from the preconditions of each write.
     leadership: watch::Sender<Leadership>,
+    /// The unhealthy conditions of all policies, at most ten seconds old.
+    watched: watch::Sender<repair::Watched>,
+    /// The UIDs of the cached Nodes that this process has seen Ready.
+    seen_ready: Mutex<HashSet<String>>,
     events: Recorder,
     logins: device::Logins,
 }
@@ -107,6 +116,8 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
         config,
         nodes: controller.store(),
         leadership: watch::Sender::default(),
+        watched: watch::Sender::default(),
+        seen_ready: Mutex::default(),
         events: Recorder::new(clients.main.clone(), reporter),
         logins: device::Logins::default(),
         client: clients.main,

@@ -18,7 +18,7 @@ use swimlet_policy::{Mode, NodeFence, NodeLivenessPolicy, PowerOn, resolve};
 use swimlet_verdict::{Lifecycle, Verdict};
 
 use crate::cache::CachedNode;
-use crate::{CALL_TIMEOUT, Context, leader, release, status};
+use crate::{CALL_TIMEOUT, Context, deletion, leader, release, repair, status};
 
 /// NodeRestriction keeps a kubelet from adding or removing these labels.
 const CONTROL_PLANE_LABELS: [&str; 3] = [
@@ -66,12 +66,9 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
         Some(phase) if phase.allows_taint() => release::pods(context, &name).await?,
         _ => Default::default(),
     };
-    let has_attachments = match &fence {
-        Some(fence) if fence.phase == Phase::Released => {
-            has_attachments(context, &name, &policies).await?
-        }
-        _ => false,
-    };
+    let released = phase == Some(Phase::Released);
+    let has_attachments = released && has_attachments(context, &name, &policies).await?;
+    let may_delete = released && !deletion::is_forbidden(context, &policies).await;
     // The signs of life come last, so that they are the newest facts.
     let (leader, leader_error) = leader::ask(context, cached).await?;
     let nodes = Api::<Node>::all(client.clone());
@@ -113,6 +110,8 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
             .and_then(|spec| spec.confirmed_off.as_ref())
             .map(|it| (it.episode, it.time.0.as_second())),
         unfence: spec.and_then(|spec| Some(spec.unfence.as_ref()?.episode)),
+        health: repair::health(context, &node, policy.as_ref(), &fences, &all),
+        deletion: deletion::facts(&node, object.as_ref(), policy.as_ref(), may_delete),
     };
     Ok(Some(Observed {
         node,
@@ -137,8 +136,8 @@ where
         .items)
 }
 
-/// The API server cannot filter attachments by node, so they are listed only if a power-on may
-/// depend on them.
+/// The API server cannot filter attachments by node, so they are listed only if a power-on or a
+/// deletion may depend on them.
 async fn has_attachments(
     context: &Context,
     node: &str,
@@ -147,14 +146,14 @@ async fn has_attachments(
     let mut settings = policies
         .iter()
         .filter_map(|policy| policy.spec.fencing.as_ref());
-    if settings.all(|fencing| fencing.power_on == PowerOn::Never) {
+    if settings.all(|it| it.power_on == PowerOn::Never && it.delete_node_after_seconds.is_none()) {
         return Ok(false);
     }
     let attachments = list::<VolumeAttachment>(context).await?;
     Ok(attachments.iter().any(|it| it.spec.node_name == node))
 }
 
-fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
+pub(crate) fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
     node.status
         .iter()
         .flat_map(|status| status.conditions.iter().flatten())

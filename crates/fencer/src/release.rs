@@ -16,7 +16,7 @@ use swimlet_fence::names::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE, is_fencer_taint
 
 use crate::{CALL_TIMEOUT, Context};
 
-const SHUTDOWN_TAINT: &str = "node.cloudprovider.kubernetes.io/shutdown";
+pub(crate) const SHUTDOWN_TAINT: &str = "node.cloudprovider.kubernetes.io/shutdown";
 /// The reason of the `DisruptionTarget` condition on a released pod.
 const POD_REASON: &str = "DeletionByNodeFence";
 /// The API server's write throughput does not grow beyond this.
@@ -24,7 +24,7 @@ const PODS_AT_ONCE: usize = 16;
 /// A message has to fit a line or two.
 const PODS_NAMED_MAX: usize = 3;
 
-fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
+pub(crate) fn taints(node: &Node) -> impl Iterator<Item = &Taint> {
     node.spec
         .iter()
         .flat_map(|spec| spec.taints.iter().flatten())

@@ -10,7 +10,7 @@ use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource, ResourceExt};
 use swimlet_cluster::Fault;
 use swimlet_cluster::fault::timed;
-use swimlet_fence::{Fence, Phase, Reason};
+use swimlet_fence::{Fence, Phase, Reason, Repair};
 use swimlet_policy::{self as api, Condition, NodeFence, NodeFenceSpec, NodeFenceStatus};
 
 use crate::observe::Observed;
@@ -54,6 +54,11 @@ pub(crate) fn fence(object: &NodeFence) -> Option<Fence> {
             .iter()
             .map(|time| time.0.as_second())
             .collect(),
+        repair: status.repair.as_ref().map(|repair| Repair {
+            condition: repair.condition.clone(),
+            silent_time: repair.silent_time.as_ref().map(|time| time.0.as_second()),
+        }),
+        last_repair_time: (status.last_repair_time.as_ref()).map(|time| time.0.as_second()),
     })
 }
 
@@ -100,6 +105,13 @@ fn update(status: &mut NodeFenceStatus, fence: &Fence, message: &str) {
     status.method.clone_from(&fence.method);
     status.power_off_time = fence.power_off_time.map(time);
     status.start_times = fence.start_times.iter().copied().map(time).collect();
+    status.repair = fence.repair.as_ref().map(|repair| {
+        let mut stored = api::RepairStatus::default();
+        stored.condition.clone_from(&repair.condition);
+        stored.silent_time = repair.silent_time.map(time);
+        stored
+    });
+    status.last_repair_time = fence.last_repair_time.map(time);
     let released = matches!(fence.phase, Phase::Released | Phase::Returning);
     for (type_, applies) in [("Released", released), (STALLED, stalls(status))] {
         Condition::new(type_, applies, &status.reason, message, now.clone())
@@ -192,6 +204,24 @@ mod tests {
     use jiff::SignedDuration;
 
     use super::*;
+
+    #[test]
+    fn a_repair_is_stored_whole_and_an_older_fence_is_none() {
+        let older = serde_json::json!({"metadata": {}, "spec": {"nodeUID": "uid"}, "status": {
+            "phase": "PoweringOff", "reason": "PoweringOff", "message": "",
+            "episode": 1, "heartbeat": "h", "bootID": "b",
+        }});
+        let mut object: NodeFence = serde_json::from_value(older).unwrap();
+        let mut state = fence(&object).unwrap();
+        assert_eq!((&state.repair, state.last_repair_time), (&None, None));
+        state.last_repair_time = Some(1);
+        state.repair = Some(Repair {
+            condition: "Ready=False".to_owned(),
+            silent_time: Some(2),
+        });
+        update(object.status.as_mut().unwrap(), &state, "m");
+        assert_eq!(fence(&object), Some(state));
+    }
 
     #[test]
     fn a_wait_that_outlasts_its_patience_is_stored_again_as_stalled() {

@@ -172,10 +172,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_lost_address_ends_readiness_at_once_and_the_process_only_if_it_stays_away() {
-        let (here, gone): (&[&str], &[&str]) = (&[A], &[]);
-        let checks = [vec![here], vec![gone; 6], vec![here], vec![gone; 7]].concat();
-        let ready = watched(here, &checks).await;
+    async fn a_lost_address_fails_readiness_at_once_and_exits_only_if_it_stays_lost() {
+        let (present, absent): (&[&str], &[&str]) = (&[A], &[]);
+        let checks = [
+            vec![present],
+            vec![absent; 6],
+            vec![present],
+            vec![absent; 7],
+        ]
+        .concat();
+        let ready = watched(present, &checks).await;
         let expected = [[true].as_slice(), &[false; 6], &[true], &[false; 6]].concat();
         assert_eq!(ready[1..], expected);
     }

@@ -1,7 +1,7 @@
-//! Whether an answer at a node's address came from that node (ADR 11).
+//! Decides whether a response at a node's address came from that node (ADR 11).
 //!
-//! An answer from another host is reported as [`PortAnswer::Untried`], which is neither life nor
-//! silence. In doubt the answer counts, because that can only delay marking.
+//! A response from another host is reported as [`PortAnswer::Untried`], which is evidence of
+//! neither life nor failure. In doubt the response counts, because that can only delay a mark.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -17,7 +17,7 @@ pub(super) enum OtherHost {
     Local,
 }
 
-/// What a member knows about who can answer.
+/// What a member knows about the hosts that might respond.
 pub(super) struct Hosts<'a> {
     /// This member's own addresses. An aggregator checks the node that it runs on at these.
     pub(super) advertised: &'a [SocketAddr],
@@ -28,8 +28,8 @@ pub(super) struct Hosts<'a> {
 }
 
 impl Hosts<'_> {
-    /// Returns who answered at `port`, if it was evidently not the checked node. `other_names` are
-    /// the names in a certificate that does not name that node.
+    /// Returns the host that responded at `port`, if it was evidently not the checked node.
+    /// `other_names` are the names in a certificate that does not name that node.
     pub(super) fn other_host(
         &self,
         port: SocketAddr,
@@ -57,7 +57,7 @@ mod tests {
 
     const UNNAMED: PortAnswer = PortAnswer::Tls { names_node: false };
     const OWN: &str = "10.0.0.1:10250";
-    const BORROWED: &str = "10.0.0.2:10250";
+    const MADE_LOCAL: &str = "10.0.0.2:10250";
     const REMOTE: &str = "10.0.0.3:10250";
 
     fn other_host(port: &str, answer: PortAnswer, names: &[&str]) -> Option<OtherHost> {
@@ -72,12 +72,12 @@ mod tests {
 
     /// Scenario 34: a floating address has moved to another node.
     #[test]
-    fn another_nodes_certificate_counts_for_nothing() {
+    fn another_nodes_certificate_identifies_another_host() {
         let other = other_host(REMOTE, UNNAMED, &["localhost", "n2"]);
         assert_eq!(other, Some(OtherHost::Node("n2".parse().unwrap())));
     }
 
-    /// Guards live nodes whose kubelets serve a certificate from the operator's own CA.
+    /// Live kubelets may serve a certificate from the operator's own CA.
     #[test]
     fn a_certificate_with_an_unusual_name_still_counts() {
         for port in [REMOTE, OWN, "127.0.0.2:10250"] {
@@ -91,11 +91,11 @@ mod tests {
     fn a_local_address_counts_only_if_the_certificate_names_the_node() {
         use PortAnswer::{Accepts, Refuses, Silent};
         for answer in [UNNAMED, Accepts, Refuses, Silent] {
-            assert_eq!(other_host(BORROWED, answer, &[]), Some(OtherHost::Local));
+            assert_eq!(other_host(MADE_LOCAL, answer, &[]), Some(OtherHost::Local));
             assert_eq!(other_host(OWN, answer, &[]), None);
             assert_eq!(other_host(REMOTE, answer, &[]), None);
         }
         let named = PortAnswer::Tls { names_node: true };
-        assert_eq!(other_host(BORROWED, named, &[]), None);
+        assert_eq!(other_host(MADE_LOCAL, named, &[]), None);
     }
 }

@@ -1,4 +1,4 @@
-//! What every member of the mesh is configured with.
+//! The settings that agents and aggregators share.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,15 +13,13 @@ use swimlet_telemetry::logs;
 use swimlet_process::settings::For;
 use swimlet_process::settings::{Errors, Layers};
 
-/// Mesh port of agents: outside the NodePort and ephemeral ranges, beside Kubernetes' own.
+/// Outside the NodePort and ephemeral ranges, and next to Kubernetes' own ports.
 const AGENT_PORT: u16 = 10_270;
-/// Mesh port of aggregators, so that one may share a host with an agent.
+/// Differs from the agents' port, so that an aggregator can share a host with an agent.
 const AGGREGATOR_PORT: u16 = 10_271;
-/// Admin port of agents.
 const AGENT_ADMIN_PORT: u16 = 10_272;
-/// Admin port of aggregators.
 const AGGREGATOR_ADMIN_PORT: u16 = 10_273;
-/// Most seeds: a name may stand for many addresses, so a few are plenty.
+/// A few seeds suffice, because one name can resolve to many addresses.
 const SEEDS_MAX: usize = 16;
 
 /// The settings that agents and aggregators share, parsed.
@@ -56,13 +54,13 @@ pub struct Seed {
     pub port: u16,
 }
 
-/// Why a text is no seed.
+/// The error for a seed that is not `HOST:PORT`.
 #[derive(Debug, thiserror::Error)]
 #[error("expected HOST:PORT (put an IPv6 address in brackets)")]
 pub struct SeedError;
 
 impl MemberConfig {
-    /// Parses the shared settings; what is wrong goes to `errors`.
+    /// Parses the shared settings, and adds each problem to `errors`.
     pub fn parse(layers: &Layers, errors: &mut Errors) -> Option<Self> {
         let role = match layers.role() {
             For::Aggregator => Role::Aggregator,
@@ -135,7 +133,7 @@ impl fmt::Display for Seed {
     }
 }
 
-/// The mesh port of a role, where none is configured.
+/// Returns a role's default mesh port.
 pub const fn mesh_port(role: Role) -> u16 {
     match role {
         Role::Agent => AGENT_PORT,
@@ -187,7 +185,7 @@ fn bind_addresses(
     bind
 }
 
-/// Every host address with the port that is bound for its family.
+/// Pairs each host address with the port that is bound for its IP family.
 fn advertised(hosts: &[IpAddr], bind: &[SocketAddr], port: u16) -> Vec<SocketAddr> {
     let port_of = |ip: &IpAddr| {
         bind.iter()

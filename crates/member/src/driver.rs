@@ -1,9 +1,8 @@
-//! The task that owns a member, which is sans-IO.
+//! The task that connects the sans-I/O member to the transport and the clock.
 //!
-//! Packets, commands and timers come in one at a time; what the member wants
-//! done is done before the next. Packets that have arrived are always handed in before
-//! a due timer fires, so that a pause of this process is not taken for the silence
-//! of others.
+//! It handles one packet, command or timer at a time, and executes the member's outputs before the
+//! next. Received packets are always handled before a due timer, so that a stall of this process is
+//! not mistaken for silent peers.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -24,10 +23,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use super::attribution::Hosts;
-use super::complaints::Complaints;
 use super::gauges;
 use super::handle::{Command, Handle};
 use super::log::{MeshLog, Name, port_result};
+use super::log_limiter::LogLimiter;
 use super::outbox::Outbox;
 use super::rejections::{Check, Rejections};
 use super::state::PEERS_MAX;
@@ -35,18 +34,16 @@ use super::state::PEERS_MAX;
 use crate::{round_trips::Stopwatch, swarm::Shared};
 use swimlet_api::v1;
 
-/// Commands waiting for the driver. The judge's orders, which come by the thousand, are
-/// handed over in batches, and wait with the judge when there is no room.
+/// The capacity of the command queue. The judge's inputs come by the thousand, so it sends them in
+/// batches and queues the rest itself.
 const COMMANDS_MAX: usize = 1_024;
-/// A wake-up later than this means that the process did not run; then packets
-/// that the kernel has queued need a moment to come through.
-const LATE: Duration = Duration::from_millis(300);
-/// That moment.
+/// A timer that fires later than this means that the process was stalled.
+const STALL_THRESHOLD: Duration = Duration::from_millis(300);
+/// The time after a stall for the packets in the kernel's queue to arrive.
 const CATCH_UP: Duration = Duration::from_millis(50);
-/// How often the gauges are brought up to date.
 const GAUGES_EVERY: Duration = Duration::from_secs(5);
 
-/// What a driver is started with.
+/// The arguments of [`Driver::new`].
 pub(crate) struct Setup {
     pub(crate) cluster: ClusterId,
     pub(crate) record: MemberRecord,
@@ -54,15 +51,15 @@ pub(crate) struct Setup {
     pub(crate) peers: Vec<SocketAddr>,
     pub(crate) seed: u64,
     pub(crate) clock: Clock,
-    /// Addresses that name resolution finds later.
+    /// Receives the seeds' addresses whenever they change.
     pub(crate) found: mpsc::Receiver<Vec<SocketAddr>>,
-    /// Whether it is to go on looking.
-    pub(crate) seeks: watch::Sender<bool>,
+    /// Publishes whether the member needs its seeds, which are then resolved more often.
+    pub(crate) needs_seeds: watch::Sender<bool>,
     #[cfg(feature = "test-hooks")]
     pub(crate) shared: Option<Shared>,
 }
 
-/// The driver: owns the member, borrows the transport.
+/// Owns the member, and shares the transport.
 pub(crate) struct Driver {
     member: Member,
     cluster: ClusterId,
@@ -71,13 +68,13 @@ pub(crate) struct Driver {
     transport: Transport,
     links: EventReceiver,
     found: Option<mpsc::Receiver<Vec<SocketAddr>>>,
-    seeks: watch::Sender<bool>,
+    needs_seeds: watch::Sender<bool>,
     commands: mpsc::Receiver<Command>,
     outbox: Outbox,
-    /// Checks of kubelet ports under way, with their tokens. The verifier bounds them.
-    checks: JoinSet<Checked>,
+    /// The kubelet port checks in flight. The verifier limits their number.
+    checks: JoinSet<CheckResult>,
     rejections: Rejections,
-    complaints: Complaints,
+    log_limiter: LogLimiter,
     log: MeshLog,
     gauges_due: Moment,
     #[cfg(feature = "test-hooks")]
@@ -87,7 +84,7 @@ pub(crate) struct Driver {
 }
 
 /// The result of a kubelet port check.
-struct Checked {
+struct CheckResult {
     token: u64,
     port: SocketAddr,
     node: Option<NodeName>,
@@ -95,16 +92,15 @@ struct Checked {
     reply: check::Reply,
 }
 
-/// What comes from the transport, or from this process.
-enum Taken {
+enum Received {
     Link(LinkEvent),
     Command(Command),
-    /// The transport is gone.
-    End,
+    /// The transport has shut down.
+    Closed,
 }
 
 impl Driver {
-    /// A driver over a started transport, its handle, and its events.
+    /// Returns a driver, its handle and the receiver of the member's events.
     pub(crate) fn new(
         setup: Setup,
         transport: Transport,
@@ -142,12 +138,12 @@ impl Driver {
             transport,
             links,
             found: Some(setup.found),
-            seeks: setup.seeks,
+            needs_seeds: setup.needs_seeds,
             commands: commands_receiver,
             outbox,
             checks: JoinSet::new(),
             rejections: Rejections::default(),
-            complaints: Complaints::default(),
+            log_limiter: LogLimiter::default(),
             log,
             gauges_due: Moment::ORIGIN,
             #[cfg(feature = "test-hooks")]
@@ -160,29 +156,29 @@ impl Driver {
         (driver, handle, events)
     }
 
-    /// Runs until `stop`, or until the transport is gone.
+    /// Runs until `stop`, or until the transport shuts down.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let transport = self.transport.clone();
         let (mut stop, mut stopped) = (pin!(stop.cancelled()), pin!(transport.stopped()));
         loop {
-            self.carry_out();
-            self.outbox.make_up(|| self.member.census());
-            self.show_gauges();
+            self.drain_outputs();
+            self.outbox.resync(|| self.member.census());
+            self.refresh_gauges();
             let wake = self.member.next_wake();
             if self.clock.now() >= wake {
-                // Packets and commands that never end must not starve the timers.
+                // Checked first, so that a flood of packets or commands cannot starve the timers.
                 self.on_timer(wake).await;
                 continue;
             }
             tokio::select! {
                 biased;
                 () = &mut stop => return,
-                // Its events would never end: this task itself could still send some.
+                // The event channel stays open after a shutdown, because this task holds a sender.
                 () = &mut stopped => return,
-                taken = take(&mut self.links, &mut self.commands) => match taken {
-                    Taken::Link(event) => self.on_link(event),
-                    Taken::Command(command) => self.on_command(command),
-                    Taken::End => return,
+                received = receive(&mut self.links, &mut self.commands) => match received {
+                    Received::Link(event) => self.on_link(event),
+                    Received::Command(command) => self.on_command(command),
+                    Received::Closed => return,
                 },
                 Some(done) = self.checks.join_next() => self.on_checked(done),
                 found = next(&mut self.found) => match found {
@@ -195,10 +191,10 @@ impl Driver {
     }
 
     async fn on_timer(&mut self, due: Moment) {
-        if self.clock.now().since(due) > LATE {
+        if self.clock.now().since(due) > STALL_THRESHOLD {
             sleep(CATCH_UP).await;
         }
-        // At most what the queue held when the timer fired: a flood must not starve timers.
+        // Handles only the events queued so far, so that a flood cannot starve the timers.
         for _ in 0..self.links.len() {
             match self.links.try_recv() {
                 Ok(event) => self.on_link(event),
@@ -208,7 +204,7 @@ impl Driver {
         while let Some(done) = self.checks.try_join_next() {
             self.on_checked(done);
         }
-        // Nor must timers that are always due starve the commands.
+        // Timers that are always due must not starve the commands either.
         if let Ok(command) = self.commands.try_recv() {
             self.on_command(command);
         }
@@ -255,7 +251,7 @@ impl Driver {
                 MeshInput::JoinFailed { address }
             }
             LinkEvent::Refused { remote, reason } => {
-                if let Some(suppressed) = self.complaints.due(self.clock.now()) {
+                if let Some(suppressed) = self.log_limiter.due(self.clock.now()) {
                     info!(%remote, %reason, suppressed, "rejected a connection");
                 }
                 return;
@@ -264,19 +260,20 @@ impl Driver {
         self.feed(Input::Mesh(input));
     }
 
-    fn on_checked(&mut self, done: Result<Checked, JoinError>) {
+    fn on_checked(&mut self, done: Result<CheckResult, JoinError>) {
         match done {
             Ok(checked) => {
                 let (token, answer) = (checked.token, self.attribute(&checked));
                 self.feed(Input::Checked { token, answer });
             }
-            // The verifier gives up what nobody answers.
+            // The verifier times out a check that has no result.
             Err(error) => warn!(%error, "the task that checks a kubelet port failed"),
         }
     }
 
-    /// Returns what a check says about the node that it was meant for.
-    fn attribute(&mut self, checked: &Checked) -> PortAnswer {
+    /// Returns a check's result, corrected for a response from another host and for a firewall that
+    /// rejects packets.
+    fn attribute(&mut self, checked: &CheckResult) -> PortAnswer {
         let hosts = Hosts {
             advertised: &self.advertised,
             is_local: &check::is_local,
@@ -288,7 +285,7 @@ impl Driver {
         let (port, node) = (checked.port, checked.node.as_ref().map(NodeName::as_str));
         let (now, reply) = (self.clock.now(), &checked.reply);
         if let Some(reason) = hosts.other_host(port, reply.answer, &reply.other_names) {
-            if let Some(suppressed) = self.complaints.due(now) {
+            if let Some(suppressed) = self.log_limiter.due(now) {
                 warn!(%port, node, %reason, suppressed, "ignored another host's answer at a node's address");
             }
             return PortAnswer::Untried;
@@ -310,35 +307,39 @@ impl Driver {
         let mesh = self.member.mesh();
         match command {
             Command::Feed(input) => self.feed(input),
-            Command::FeedAll(orders) => {
-                for order in orders {
-                    self.feed(order);
-                    // The member's outputs have a bound that a whole batch might exceed.
-                    self.carry_out();
+            Command::FeedBatch(inputs) => {
+                for input in inputs {
+                    self.feed(input);
+                    // A whole batch could overflow the member's output queue.
+                    self.drain_outputs();
                 }
             }
-            Command::KnowsOthers(reply) => answer(reply, mesh.members().next().is_some()),
-            Command::Stats(reply) => answer(reply, mesh.stats()),
+            Command::KnowsOthers(reply) => send_reply(reply, mesh.members().next().is_some()),
+            Command::Stats(reply) => send_reply(reply, mesh.stats()),
             Command::Paths(reply) => {
                 let baseline = self.member.verifier().baseline();
-                answer(reply, baseline.ports(self.clock.now()).collect());
+                send_reply(reply, baseline.ports(self.clock.now()).collect());
             }
-            Command::View(reply) => answer(reply, self.view()),
+            Command::View(reply) => send_reply(reply, self.view()),
+            Command::Alive(role, reply) => {
+                let alive = mesh.members().filter(|m| m.state == MemberState::Alive);
+                let records = alive.map(|m| m.record).filter(|it| it.role == role);
+                send_reply(reply, records.collect());
+            }
             Command::Peers(reply) => {
                 let alive = mesh.members().filter(|m| m.state == MemberState::Alive);
                 let addresses = alive.filter_map(|m| m.record.addresses.first().copied());
-                answer(reply, addresses.take(PEERS_MAX).collect());
+                send_reply(reply, addresses.take(PEERS_MAX).collect());
             }
             Command::Leave(reply) => {
                 self.feed(Input::Mesh(MeshInput::Leave));
-                self.carry_out();
-                answer(reply, ());
+                self.drain_outputs();
+                send_reply(reply, ());
             }
         }
     }
 
-    /// Does everything the member wants done.
-    fn carry_out(&mut self) {
+    fn drain_outputs(&mut self) {
         while let Some(output) = self.member.poll() {
             match output {
                 Output::Dial { peer, addresses } => self.transport.dial(&peer, &addresses),
@@ -353,7 +354,7 @@ impl Driver {
                     node,
                     limit,
                 } => self.check(token, port, node, limit),
-                Output::Event(event) => self.tell(event),
+                Output::Event(event) => self.emit(event),
             }
         }
     }
@@ -363,7 +364,7 @@ impl Driver {
         if let (Some(stopwatch), Frame::Probe(probe)) = (&mut self.stopwatch, frame) {
             stopwatch.sent(self.clock.now(), to, probe.seq);
         }
-        // The transport counts what it could not send; the core's timers cover the loss.
+        // The transport counts the failure, and the member's timers treat it as packet loss.
         if let Err(error) = self.transport.send(to, frame) {
             debug!(member = %self.name(to), %error, "cannot send a frame");
         }
@@ -371,20 +372,20 @@ impl Driver {
 
     fn check(&mut self, token: u64, port: SocketAddr, node: Option<NodeName>, limit: Duration) {
         let transport = self.transport.clone();
-        let (started, time_is_up) = (self.clock.now(), self.clock.sleep(limit));
+        let (started, deadline) = (self.clock.now(), self.clock.sleep(limit));
         #[cfg(feature = "test-hooks")]
-        let place = self
+        let permit = self
             .shared
             .as_ref()
             .map(|shared| shared.check_places.clone().try_acquire_owned());
         self.checks.spawn(async move {
-            let has_socket = cfg_select! { feature = "test-hooks" => !matches!(&place, Some(Err(_))), _ => true, };
+            let has_socket = cfg_select! { feature = "test-hooks" => !matches!(&permit, Some(Err(_))), _ => true, };
             let reply = if has_socket {
-                transport.check_kubelet(port, node.as_ref(), time_is_up).await
+                transport.check_kubelet(port, node.as_ref(), deadline).await
             } else {
                 PortAnswer::Untried.into()
             };
-            Checked {
+            CheckResult {
                 token,
                 port,
                 node,
@@ -394,9 +395,9 @@ impl Driver {
         });
     }
 
-    fn tell(&mut self, event: Event) {
+    fn emit(&mut self, event: Event) {
         if let Event::Refused { by } = event
-            && let Some(suppressed) = self.complaints.due(self.clock.now())
+            && let Some(suppressed) = self.log_limiter.due(self.clock.now())
         {
             warn!(
                 member = %self.name(by),
@@ -407,7 +408,7 @@ impl Driver {
         if let Event::Mesh(event) = &event {
             self.log.event(self.clock.now(), self.member.mesh(), event);
         }
-        self.outbox.tell(event);
+        self.outbox.emit(event);
     }
 
     fn name(&self, member: MemberKey) -> Name<'_> {
@@ -433,28 +434,28 @@ impl Driver {
         self.member.mesh().members().map(view).collect()
     }
 
-    fn show_gauges(&mut self) {
+    fn refresh_gauges(&mut self) {
         let now = self.clock.now();
         if now >= self.gauges_due {
             self.gauges_due = now + GAUGES_EVERY;
-            gauges::show(&self.member, &self.transport, now);
+            gauges::export(&self.member, &self.transport, now);
             self.rejections.expire(now);
-            self.seeks.send_replace(self.member.mesh().seeks());
+            self.needs_seeds.send_replace(self.member.mesh().seeks());
         }
     }
 }
 
-/// Takes what comes next, in fair turns: when half the cluster fails at once, claims and
-/// answers come without end, and the questions of the judge must get through all the same.
-async fn take(links: &mut EventReceiver, commands: &mut mpsc::Receiver<Command>) -> Taken {
+/// Receives from both channels fairly. In a mass failure the link events never pause, and must not
+/// starve the judge's commands.
+async fn receive(links: &mut EventReceiver, commands: &mut mpsc::Receiver<Command>) -> Received {
     tokio::select! {
-        link = links.recv() => link.map_or(Taken::End, Taken::Link),
-        Some(command) = commands.recv() => Taken::Command(command),
+        link = links.recv() => link.map_or(Received::Closed, Received::Link),
+        Some(command) = commands.recv() => Received::Command(command),
     }
 }
 
-/// A reader that is gone needs no answer.
-fn answer<T>(reply: oneshot::Sender<T>, value: T) {
+/// Ignores a requester that has stopped waiting.
+fn send_reply<T>(reply: oneshot::Sender<T>, value: T) {
     let _ = reply.send(value);
 }
 

@@ -1,12 +1,11 @@
-//! What a member holds and has counted, as metrics.
+//! Exports a member's state and counters as metrics.
 
 use swimlet_protocol::{MemberState, Moment};
 use swimlet_roles::Member;
 use swimlet_telemetry::catalogue;
 use swimlet_transport::Transport;
 
-/// Brings a member's gauges and counters up to date.
-pub(super) fn show(member: &Member, transport: &Transport, now: Moment) {
+pub(super) fn export(member: &Member, transport: &Transport, now: Moment) {
     let mesh = member.mesh();
     for state in [
         MemberState::Alive,
@@ -29,7 +28,7 @@ pub(super) fn show(member: &Member, transport: &Transport, now: Moment) {
     for (what, count) in transport.stats().iter() {
         metrics::counter!(catalogue::TRANSPORT, "what" => what).absolute(count);
     }
-    show_mesh(mesh.stats());
+    export_mesh(mesh.stats());
     metrics::counter!(catalogue::MESH_DROPS, "reason" => "port")
         .absolute(member.stats().ports_refused);
     let verifier = member.verifier().stats();
@@ -47,7 +46,7 @@ pub(super) fn show(member: &Member, transport: &Transport, now: Moment) {
     }
 }
 
-fn show_mesh(stats: swimlet_mesh::Stats) {
+fn export_mesh(stats: swimlet_mesh::Stats) {
     for (result, count) in [("acked", stats.acks), ("missed", stats.misses)] {
         metrics::counter!(catalogue::PROBES, "result" => result).absolute(count);
     }

@@ -1,18 +1,19 @@
-//! The handle to a driver, and what can be asked through it.
+//! The handle through which other tasks send inputs and queries to a member.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use swimlet_mesh::Stats;
-use swimlet_protocol::MemberKey;
+use swimlet_protocol::{MemberKey, MemberRecord, Role};
 use swimlet_roles::member::Input;
 use swimlet_telemetry::Clock;
 use tokio::sync::{mpsc, oneshot};
 
 use swimlet_api::v1::Member;
 
-/// Orders handed over at once. A burst of thousands takes a few places of the driver's queue,
-/// and a batch of frames to be sent holds the driver up for a few milliseconds at most.
+/// The maximum number of inputs in one command. A burst of thousands then takes few queue slots,
+/// and one batch occupies the driver for a few milliseconds at most.
 const BATCH_MAX: usize = 256;
 
 /// A handle to a running driver; cheap to clone.
@@ -23,82 +24,89 @@ pub struct Handle {
     pub(super) commands: mpsc::Sender<Command>,
 }
 
-/// An order or a question to the driver.
+/// An input or a query for the driver.
 pub(super) enum Command {
     Feed(Input),
-    FeedAll(Vec<Input>),
+    FeedBatch(Vec<Input>),
     KnowsOthers(oneshot::Sender<bool>),
     Paths(oneshot::Sender<BTreeSet<SocketAddr>>),
     Stats(oneshot::Sender<Stats>),
     View(oneshot::Sender<Vec<Member>>),
+    Alive(Role, oneshot::Sender<Vec<Arc<MemberRecord>>>),
     Peers(oneshot::Sender<Vec<SocketAddr>>),
     Leave(oneshot::Sender<()>),
 }
 
 impl Handle {
-    /// This member's own key.
+    /// Returns this member's key.
     pub const fn key(&self) -> MemberKey {
         self.me
     }
 
-    /// The clock that this member's moments are of.
+    /// Returns the clock of this member's timestamps.
     pub const fn clock(&self) -> Clock {
         self.clock
     }
 
-    /// Hands something to the member.
+    /// Sends one input to the member.
     pub async fn feed(&self, input: Input) {
-        // A driver that has stopped takes no orders, and its owner stops too.
+        // If the driver has stopped, its owner is stopping too.
         drop(self.commands.send(Command::Feed(input)).await);
     }
 
-    /// Hands the first of these orders to the member, as soon as the driver has room for
-    /// them. If this is given up before, they all stay.
-    pub async fn feed_first(&self, orders: &mut VecDeque<Input>) {
+    /// Waits for space in the driver's queue, and sends one batch from the front of `inputs`.
+    /// Cancel-safe: a cancelled call removes nothing.
+    pub async fn feed_first(&self, inputs: &mut VecDeque<Input>) {
         match self.commands.reserve().await {
-            Ok(room) => {
-                let count = orders.len().min(BATCH_MAX);
-                room.send(Command::FeedAll(orders.drain(..count).collect()));
+            Ok(permit) => {
+                let count = inputs.len().min(BATCH_MAX);
+                permit.send(Command::FeedBatch(inputs.drain(..count).collect()));
             }
-            // A driver that has stopped takes no orders, and its owner stops too.
-            Err(_) => orders.clear(),
+            // If the driver has stopped, its owner is stopping too.
+            Err(_) => inputs.clear(),
         }
     }
 
-    /// The kubelet ports that it has reached within the baseline window.
+    /// Returns the kubelet ports that this member has reached within the baseline window.
     pub async fn paths(&self) -> BTreeSet<SocketAddr> {
-        self.ask(Command::Paths).await.unwrap_or_default()
+        self.request(Command::Paths).await.unwrap_or_default()
     }
 
-    /// What the mesh's core has counted and holds; `None` if the driver has stopped.
+    /// Returns the mesh's counters; `None` if the driver has stopped.
     pub async fn stats(&self) -> Option<Stats> {
-        self.ask(Command::Stats).await
+        self.request(Command::Stats).await
     }
 
     /// Whether any other member is known.
     pub async fn knows_others(&self) -> bool {
-        self.ask(Command::KnowsOthers).await.unwrap_or_default()
+        self.request(Command::KnowsOthers).await.unwrap_or_default()
     }
 
-    /// Every known member, for people.
+    /// Returns every known member as `/v1` reports it.
     pub async fn view(&self) -> Vec<Member> {
-        self.ask(Command::View).await.unwrap_or_default()
+        self.request(Command::View).await.unwrap_or_default()
     }
 
-    /// Where living members are, to be remembered.
+    /// Returns the records of the other members that have this role and are alive.
+    pub async fn alive(&self, role: Role) -> Vec<Arc<MemberRecord>> {
+        let command = |reply| Command::Alive(role, reply);
+        self.request(command).await.unwrap_or_default()
+    }
+
+    /// Returns addresses of live members, to be saved for the next start.
     pub async fn peers(&self) -> Vec<SocketAddr> {
-        self.ask(Command::Peers).await.unwrap_or_default()
+        self.request(Command::Peers).await.unwrap_or_default()
     }
 
-    /// Says goodbye to the neighbours; returns when the frames are handed to the transport.
+    /// Leaves the mesh gracefully. Returns once the transport has the leave messages.
     pub async fn leave(&self) {
-        self.ask(Command::Leave).await;
+        self.request(Command::Leave).await;
     }
 
-    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
-        let (reply, answer) = oneshot::channel();
+    async fn request<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> Command) -> Option<T> {
+        let (reply, response) = oneshot::channel();
         self.commands.send(command(reply)).await.ok()?;
-        answer.await.ok()
+        response.await.ok()
     }
 }
 
@@ -108,43 +116,42 @@ mod tests {
 
     use super::*;
 
-    /// Guards the judge: a driver that does not read does not hold it up, and gets what
-    /// waited, all of it and in order, when it reads again.
+    /// A slow driver must neither block the judge nor lose its inputs.
     #[tokio::test]
-    async fn orders_wait_for_a_slow_driver_and_come_in_order() {
+    async fn inputs_stay_queued_for_a_slow_driver_and_arrive_in_order() {
         let (commands, mut received) = mpsc::channel(1);
         let handle = Handle {
             me: MemberKey(1),
             clock: Clock::start(),
             commands,
         };
-        let order = |index: u64| Input::Observers {
+        let input = |index: u64| Input::Observers {
             subject: MemberKey(index),
         };
         let count = BATCH_MAX as u64 * 2 + 1;
-        let mut orders: VecDeque<_> = (0..count).map(order).collect();
-        handle.feed_first(&mut orders).await;
-        assert_eq!(orders.len(), BATCH_MAX + 1);
-        let full = tokio::time::timeout(Duration::ZERO, handle.feed_first(&mut orders));
-        full.await.expect_err("there is no room");
-        assert_eq!(orders.len(), BATCH_MAX + 1, "given up, and they stay");
+        let mut inputs: VecDeque<_> = (0..count).map(input).collect();
+        handle.feed_first(&mut inputs).await;
+        assert_eq!(inputs.len(), BATCH_MAX + 1);
+        let full = tokio::time::timeout(Duration::ZERO, handle.feed_first(&mut inputs));
+        full.await.expect_err("the command queue is full");
+        assert_eq!(inputs.len(), BATCH_MAX + 1, "cancellation loses no input");
         let mut fed = Vec::new();
         while fed.len() < usize::try_from(count).unwrap() {
-            if let Some(Command::FeedAll(batch)) = received.recv().await {
+            if let Some(Command::FeedBatch(batch)) = received.recv().await {
                 fed.extend(batch);
             }
-            if !orders.is_empty() {
-                handle.feed_first(&mut orders).await;
+            if !inputs.is_empty() {
+                handle.feed_first(&mut inputs).await;
             }
         }
-        let subjects = fed.into_iter().map(|order| match order {
+        let subjects = fed.into_iter().map(|input| match input {
             Input::Observers { subject } => subject.0,
             other => panic!("{other:?}"),
         });
         assert!(subjects.eq(0..count));
         drop(received);
-        orders.push_back(order(0));
-        handle.feed_first(&mut orders).await;
-        assert!(orders.is_empty(), "nobody takes them any more");
+        inputs.push_back(input(0));
+        handle.feed_first(&mut inputs).await;
+        assert!(inputs.is_empty(), "a stopped driver discards them");
     }
 }

@@ -7,12 +7,12 @@ pub mod activity;
 pub mod addresses;
 mod attribution;
 pub mod certificate;
-mod complaints;
 pub mod config;
 mod driver;
 mod gauges;
 pub mod handle;
 mod log;
+mod log_limiter;
 mod outbox;
 mod rejections;
 #[cfg(feature = "test-hooks")]

@@ -177,8 +177,7 @@ mod tests {
         Moment::from_micros(seconds * 1_000_000)
     }
 
-    /// Guards the log from ten lines about one failed node, without hiding a second node or a
-    /// later failure.
+    /// One failed node must not produce ten lines, nor hide a second node or a later failure.
     #[test]
     fn repeated_misses_of_one_member_are_one_line() {
         let mut misses = Misses::default();
@@ -191,7 +190,7 @@ mod tests {
         assert_eq!(misses.due(at(60), MemberKey(1)), Some(1));
     }
 
-    /// Guards memory and the log when a whole zone fails.
+    /// The limit matters when a whole zone fails.
     #[test]
     fn remembered_misses_are_bounded_and_the_rest_is_counted() {
         let mut misses = Misses::default();
@@ -202,7 +201,7 @@ mod tests {
         assert_eq!(misses.logged.len(), 1);
     }
 
-    /// Guards against key hashes in the log: an operator searches it by node name.
+    /// Operators search the log by node name.
     #[test]
     fn members_are_logged_by_name() {
         let cluster: ClusterId = "test".parse().unwrap();

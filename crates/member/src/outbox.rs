@@ -1,50 +1,54 @@
-//! What a member tells its owner, through a channel that may be full.
+//! The bounded queue of a member's events, and the resync after an overflow.
 
 use swimlet_roles::member::Event;
 use swimlet_telemetry::catalogue;
 use tokio::sync::mpsc;
 
-/// Events waiting for their reader. Frames come at hundreds a second, and with Leases off, proofs at up
-/// to 2,000: one from each node in 10 s.
+/// Frames arrive at hundreds a second. With Leases off, proofs add up to 2,000 a second: one from
+/// each node in 10 s.
 const EVENTS_MAX: usize = 4_096;
-/// The last places are not for accusations: when a third of the cluster fails at once they
-/// come by the thousand, each is said again a second later, and an answer, which saves a
-/// node, may be said only once.
+/// Capacity that accusations and proofs cannot use. In a mass failure, accusations come by the
+/// thousand and are repeated every second. A response that clears a node may come only once.
 const RESERVED: usize = EVENTS_MAX / 4;
 
-/// The member's end of the channel.
+/// The sending end of the queue.
 pub(super) struct Outbox {
     events: mpsc::Sender<Event>,
-    /// Whether something was lost that nobody says again, since the owner was last told of
-    /// all members.
-    lost: bool,
+    /// Whether an event that is not repeated was dropped since the last snapshot of all members.
+    needs_resync: bool,
 }
 
 impl Outbox {
-    /// An outbox, and its owner's end.
+    /// Returns an outbox and its receiving end.
     pub(super) fn new() -> (Self, mpsc::Receiver<Event>) {
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
-        let lost = false;
-        (Self { events, lost }, receiver)
+        let needs_resync = false;
+        (
+            Self {
+                events,
+                needs_resync,
+            },
+            receiver,
+        )
     }
 
-    /// Tells the owner. What finds no room is counted, and made up for.
-    pub(super) fn tell(&mut self, event: Event) {
-        // Agents repeat their proofs, which must neither take an answer's place nor make the judge
-        // start over.
+    /// Queues an event, or drops and counts it if the queue is full.
+    pub(super) fn emit(&mut self, event: Event) {
+        // Agents repeat their proofs. A proof must neither displace a response nor cause a resync,
+        // which resets the judge's evidence.
         let is_proof = matches!(event, Event::Proof { .. } | Event::ProofsRelayed(_));
         let repeated = event.is_repeated() || is_proof;
-        let room = !repeated || self.events.capacity() > RESERVED;
-        if !room || self.events.try_send(event).is_err() {
-            self.lost |= !repeated;
+        let has_capacity = !repeated || self.events.capacity() > RESERVED;
+        if !has_capacity || self.events.try_send(event).is_err() {
+            self.needs_resync |= !repeated;
             metrics::counter!(catalogue::QUEUE_DROPS, "queue" => "member_events").increment(1);
         }
     }
 
-    /// Makes up for lost events, once their reader has caught up.
-    pub(super) fn make_up(&mut self, census: impl FnOnce() -> Event) {
-        if self.lost && self.events.capacity() > EVENTS_MAX / 2 {
-            self.lost = self.events.try_send(census()).is_err();
+    /// After a drop, queues a snapshot of all members once the queue is less than half full.
+    pub(super) fn resync(&mut self, snapshot: impl FnOnce() -> Event) {
+        if self.needs_resync && self.events.capacity() > EVENTS_MAX / 2 {
+            self.needs_resync = self.events.try_send(snapshot()).is_err();
         }
     }
 }
@@ -71,48 +75,47 @@ mod tests {
         }))
     }
 
-    /// Guards the accused: whatever number of accusations waits, an answer gets through, and
-    /// the judge, which loses nothing but what is said again, is not told to begin anew.
+    /// A response gets through however many accusations are queued, and dropped accusations cause
+    /// no resync.
     #[test]
-    fn accusations_leave_room_for_answers() {
+    fn accusations_cannot_use_the_reserved_capacity() {
         let (mut outbox, mut events) = Outbox::new();
         for _ in 0..2 * EVENTS_MAX {
-            outbox.tell(accusation());
+            outbox.emit(accusation());
         }
-        outbox.tell(Event::Heard(MemberKey(2)));
+        outbox.emit(Event::Heard(MemberKey(2)));
         assert_eq!(events.len(), EVENTS_MAX - RESERVED + 1);
         while let Ok(event) = events.try_recv() {
-            outbox.make_up(|| unreachable!("nothing was lost for good: {event:?}"));
+            outbox.resync(|| unreachable!("only repeated events were dropped: {event:?}"));
         }
     }
 
-    /// Guards the largest cluster: a second of proofs fits, and more of them cost only proofs.
+    /// One second of the largest cluster's proofs fits, and an overflow drops only proofs.
     #[test]
-    fn proofs_of_2000_nodes_fit_and_leave_room_for_answers() {
+    fn proofs_of_2000_nodes_fit_and_cannot_use_the_reserved_capacity() {
         let (mut outbox, mut events) = Outbox::new();
         let (by, proof) = (MemberKey(1), Proof::default());
         for (burst, queued) in [(2_000, 2_000), (20_000, EVENTS_MAX - RESERVED)] {
-            (0..burst).for_each(|_| outbox.tell(Event::Proof { by, proof }));
+            (0..burst).for_each(|_| outbox.emit(Event::Proof { by, proof }));
             assert_eq!(events.len(), queued);
         }
         while events.try_recv().is_ok() {
-            outbox.make_up(|| unreachable!("nothing was lost for good"));
+            outbox.resync(|| unreachable!("only repeated events were dropped"));
         }
     }
 
-    /// Guards the judge's picture: what was lost for good is made up for, once.
     #[test]
-    fn lost_events_are_made_up_for_once_there_is_room() {
+    fn one_resync_follows_dropped_events_once_the_reader_catches_up() {
         let (mut outbox, mut events) = Outbox::new();
         for _ in 0..=EVENTS_MAX {
-            outbox.tell(Event::Heard(MemberKey(2)));
+            outbox.emit(Event::Heard(MemberKey(2)));
         }
-        outbox.make_up(|| unreachable!("the reader has not caught up"));
+        outbox.resync(|| unreachable!("the reader has not caught up"));
         while events.len() >= EVENTS_MAX / 2 {
             events.try_recv().unwrap();
         }
-        outbox.make_up(|| Event::Members(Vec::new()));
-        outbox.make_up(|| unreachable!("it is told once"));
+        outbox.resync(|| Event::Members(Vec::new()));
+        outbox.resync(|| unreachable!("one resync suffices"));
         let last = std::iter::from_fn(|| events.try_recv().ok()).last();
         assert_eq!(last, Some(Event::Members(Vec::new())));
     }

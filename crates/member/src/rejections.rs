@@ -1,8 +1,9 @@
-//! Tells a host whose firewall rejects packets from a host that is silent.
+//! Distinguishes a host whose firewall rejects packets from a silent host.
 //!
-//! Linux sends each peer a burst of six ICMP errors and then one per second (`icmp_ratelimit`). Mesh
-//! packets use up most of those, so most port checks of a rejecting host time out. A timeout therefore
-//! counts as a refusal if the host has sent an ICMP error since the port stopped answering.
+//! Linux sends each peer a burst of six ICMP errors and then one per second (`icmp_ratelimit`).
+//! Mesh packets use up most of those, so most port checks of a rejecting host time out. A timeout
+//! therefore counts as a refusal if the host has sent an ICMP error since the port stopped
+//! answering.
 //!
 //! Earlier errors do not count, because a host without an agent sends them too, and may then fail.
 
@@ -177,7 +178,7 @@ mod tests {
         }
     }
 
-    /// Guards a rejecting host whose ICMP errors all go to the mesh, between two checks.
+    /// A rejecting host may spend all its ICMP errors on mesh packets, between two checks.
     #[test]
     fn an_error_for_a_mesh_packet_during_the_outage_is_a_rejection() {
         let checks = [
@@ -190,7 +191,7 @@ mod tests {
         assert_eq!(answers, [Silent, Refuses, Refuses, Silent]);
     }
 
-    /// Guards the detection time of a host that fails after its agent.
+    /// Otherwise a host that fails after its agent would be detected late.
     #[test]
     fn an_error_from_before_the_outage_is_ignored() {
         let answers = correct([timeout(1_000, Some(999)), timeout(2_000, Some(999))]);
@@ -205,7 +206,7 @@ mod tests {
         assert_eq!(answers, [Refuses, Refuses, Silent]);
     }
 
-    /// Guards the detection time where a firewall has always rejected the kubelet port.
+    /// Otherwise a crash would be detected late where a firewall always rejects the kubelet port.
     #[test]
     fn a_rejection_of_a_port_that_never_answered_counts_only_briefly() {
         let checks = [rejected(0), timeout(1_000, None), timeout(2_000, None)];

@@ -78,9 +78,8 @@ impl Stopwatch {
 mod tests {
     use super::*;
 
-    /// Guards the harness: an answer is held against its own probe, and the slow ones show.
     #[test]
-    fn each_answer_belongs_to_its_probe() {
+    fn an_ack_is_timed_against_its_own_probe() {
         let round_trips = Arc::new(RoundTrips::default());
         let mut stopwatch = Stopwatch::new(round_trips.clone());
         let (peer, at) = (MemberKey(7), |ms: u64| Moment::from_micros(ms * 1_000));
@@ -94,7 +93,7 @@ mod tests {
         stopwatch.sent(at(500), peer, 101);
         stopwatch.answered(at(700), peer, 101);
         let count = round_trips.histogram().len();
-        assert_eq!(count, 100, "the late one is left out");
+        assert_eq!(count, 100, "the late ack is ignored");
         let times = round_trips.take(&[50, 99, 100]).into_iter().flatten();
         let millis: Vec<_> = times.map(|time| time.as_millis()).collect();
         assert_eq!(millis, [1, 1, 200]);

@@ -1,4 +1,4 @@
-//! Looking seeds up: DNS names change, and DNS may be away.
+//! Resolves the seeds periodically, because DNS records change and DNS can be unavailable.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -10,20 +10,21 @@ use tracing::{debug, warn};
 
 use crate::config::Seed;
 
-/// Between two look-ups while the member needs its seeds.
+/// The interval between lookups while the member needs its seeds.
 const INTERVAL: Duration = Duration::from_secs(15);
-/// Otherwise each of so many: cluster DNS answers some six questions for one name, and it has every node to serve.
-const ROUNDS_AT_REST: u32 = 20;
-/// For one name.
+/// Otherwise only one in this many rounds does a lookup. One name costs cluster DNS about six
+/// queries, from every node.
+const STEADY_STATE_ROUNDS: u32 = 20;
+/// The timeout for one name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most addresses that all names together give: a headless Service of 5,000
-/// pods gives thousands, and a few are enough to join.
+/// The limit for all seeds together. A headless Service can return thousands of addresses, and a
+/// few suffice to join.
 const ADDRESSES_MAX: usize = 64;
 
 /// The aggregators' addresses from a source other than DNS.
 pub type Listed = watch::Receiver<Vec<SocketAddr>>;
 
-/// Seeds that are addresses already, for the first join.
+/// Returns the seeds that are IP addresses, for the first join.
 pub(crate) fn literal(seeds: &[Seed]) -> Vec<SocketAddr> {
     let address = |seed: &Seed| {
         let ip: IpAddr = seed.host.parse().ok()?;
@@ -32,12 +33,12 @@ pub(crate) fn literal(seeds: &[Seed]) -> Vec<SocketAddr> {
     seeds.iter().filter_map(address).collect()
 }
 
-/// Sends the addresses of `seeds` together with those that are `listed`, whenever they change. A
-/// DNS server that does not answer delays none of the listed ones. Ends when nobody listens.
+/// Sends the addresses of `seeds` and `listed` whenever they change. An unresponsive DNS server
+/// does not delay the listed ones. Returns when `found` is closed.
 pub(crate) async fn watch(
     seeds: Vec<Seed>,
     listed: Option<Listed>,
-    seeks: watch::Receiver<bool>,
+    needs_seeds: watch::Receiver<bool>,
     found: mpsc::Sender<Vec<SocketAddr>>,
 ) {
     let mut last = normalized(literal(&seeds));
@@ -61,23 +62,23 @@ pub(crate) async fn watch(
     };
     tokio::pin!(merge);
     tokio::select! {
-        () = resolve(&seeds, seeks, sender) => merge.await,
+        () = resolve(&seeds, needs_seeds, sender) => merge.await,
         () = &mut merge => {}
     }
 }
 
-/// Looks the seeds up again and again, often while the member `seeks` them. With literal addresses
-/// alone there is nothing to look up, and it ends at once.
+/// Resolves the seeds periodically, and more often while the member needs them. Returns at once if
+/// all seeds are IP addresses.
 async fn resolve(
     seeds: &[Seed],
-    seeks: watch::Receiver<bool>,
+    needs_seeds: watch::Receiver<bool>,
     resolved: watch::Sender<Vec<SocketAddr>>,
 ) {
     if literal(seeds).len() == seeds.len() {
         return;
     }
     for round in 0_u32.. {
-        if *seeks.borrow() || round.is_multiple_of(ROUNDS_AT_REST) {
+        if *needs_seeds.borrow() || round.is_multiple_of(STEADY_STATE_ROUNDS) {
             let addresses = look_up(seeds).await;
             if !addresses.is_empty() {
                 resolved.send_replace(addresses);
@@ -87,7 +88,8 @@ async fn resolve(
     }
 }
 
-/// Keeps `listed` at the addresses in `file`, or at the last ones while it has none. Never returns.
+/// Publishes the addresses in `file` periodically. An empty or missing file leaves the last ones in
+/// place. Never returns.
 pub async fn follow_file(file: PathBuf, listed: watch::Sender<Vec<SocketAddr>>) {
     loop {
         let addresses = read_file(&file).await;
@@ -115,7 +117,7 @@ pub async fn read_file(file: &Path) -> Vec<SocketAddr> {
     addresses.into_iter().flatten().collect()
 }
 
-/// All addresses that the seeds have now; none if DNS does not answer.
+/// Resolves the seeds. A seed whose lookup fails is skipped.
 pub async fn look_up(seeds: &[Seed]) -> Vec<SocketAddr> {
     let mut addresses = Vec::new();
     for seed in seeds {

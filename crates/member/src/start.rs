@@ -1,4 +1,4 @@
-//! Starting a member from its configuration: what agents and aggregators share.
+//! Starts a member and its tasks, for agents and aggregators alike.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,11 +24,11 @@ use crate::config::{MemberConfig, Seed};
 use crate::swarm::{self, Shared};
 
 /// How often the live peers are saved to the state directory.
-const REMEMBER_EVERY: Duration = Duration::from_secs(60);
+const SAVE_PEERS_EVERY: Duration = Duration::from_secs(60);
 /// The time for the leave messages to be sent, on as many links as an aggregator has.
 const LEAVE_GRACE: Duration = Duration::from_millis(250);
 
-/// What a member is started with.
+/// The inputs of [`start`].
 pub struct Spec {
     /// The identity in its certificate.
     pub identity: Identity,
@@ -107,7 +107,7 @@ impl Tasks {
         }
     }
 
-    /// Ends them all, and waits until they have ended.
+    /// Stops all tasks, and waits until they have ended.
     pub async fn end(mut self) {
         self.stop.cancel();
         while self.set.join_next().await.is_some() {}
@@ -125,7 +125,7 @@ impl Tasks {
         });
     }
 
-    /// Runs a task that is dropped when `stop` is called.
+    /// Spawns a task that is dropped when `stop` is cancelled.
     pub fn spawn_until_stop(
         &mut self,
         name: &'static str,
@@ -166,7 +166,7 @@ pub async fn start(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Started> {
     let config = swarm::slowed(config, clock);
     let (transport, links) = Transport::start(config, spec.credentials).await?;
     let (found_sender, found) = mpsc::channel(1);
-    let (seeks, seeking) = watch::channel(true);
+    let (needs_seeds, needs_seeds_receiver) = watch::channel(true);
     let setup = Setup {
         cluster: spec.identity.cluster,
         record: record.clone(),
@@ -175,7 +175,7 @@ pub async fn start(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Started> {
         seed: random_seed(),
         clock,
         found,
-        seeks,
+        needs_seeds,
         #[cfg(feature = "test-hooks")]
         shared: tasks.shared.clone(),
     };
@@ -183,10 +183,15 @@ pub async fn start(spec: Spec, tasks: &mut Tasks) -> anyhow::Result<Started> {
     tasks.spawn("member driver", driver.run(tasks.stop.clone()));
     tasks.spawn_until_stop(
         "seed look-up",
-        seeds::watch(spec.seeds, spec.listed_seeds, seeking, found_sender),
+        seeds::watch(
+            spec.seeds,
+            spec.listed_seeds,
+            needs_seeds_receiver,
+            found_sender,
+        ),
     );
-    let remember = remember_peers(state, handle.clone(), transport.clone());
-    tasks.spawn_until_stop("peer memory", remember);
+    let save = save_peers_forever(state, handle.clone(), transport.clone());
+    tasks.spawn_until_stop("peer memory", save);
     Ok(Started {
         handle,
         transport,
@@ -203,16 +208,16 @@ pub async fn leave(member: &Handle, transport: Transport) {
     transport.shutdown().await;
 }
 
-async fn remember_peers(mut state: StateFile, member: Handle, transport: Transport) {
+async fn save_peers_forever(mut state: StateFile, member: Handle, transport: Transport) {
     loop {
         let peers: Vec<SocketAddr> = member.peers().await;
-        state.remember(peers.into_iter());
+        state.save_peers(peers.into_iter());
         let validity = transport.certificate_validity();
         let expiry = validity.until.duration_since(UNIX_EPOCH);
         let expiry = expiry.unwrap_or_default().as_secs_f64();
         metrics::gauge!(catalogue::CERTIFICATE_EXPIRY).set(expiry);
         metrics::gauge!(catalogue::CERTIFICATE_LIFETIME).set(validity.lifetime().as_secs_f64());
-        sleep(REMEMBER_EVERY).await;
+        sleep(SAVE_PEERS_EVERY).await;
     }
 }
 
@@ -223,9 +228,9 @@ mod tests {
 
     use super::*;
 
-    /// Guards against a member that is mute for good and says that it lives.
+    /// Otherwise the process would pass its liveness probe although it can send nothing.
     #[tokio::test]
-    async fn without_its_transport_a_member_ends() {
+    async fn the_driver_exits_when_its_transport_shuts_down() {
         let identity: Identity = "spiffe://test/node/a".parse().unwrap();
         let authority = Authority::new(&identity.cluster).unwrap();
         let issued = authority

@@ -1,8 +1,8 @@
-//! What a member remembers over a restart: its generation, its last peers, and the
-//! secret by which peers notice the restart at once.
+//! The state that survives a restart: the member's generation, its recent peers, and the secret
+//! that lets peers detect the restart at once.
 //!
-//! The state directory is a convenience, never a need: an unreadable file costs a
-//! warning, and the member starts without it.
+//! The state is optional. If the file is unreadable, the member logs a warning and starts without
+//! it.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use swimlet_protocol::Generation;
 use tracing::warn;
 
-/// Most peers remembered: enough that some of them are still there after an outage.
+/// Enough saved peers that some are still reachable after an outage.
 pub(super) const PEERS_MAX: usize = 64;
-/// Largest state file that is read, in bytes: 64 peers take about 2 KB.
+/// The largest state file that is read. 64 peers take about 2 KB.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The state file of a member.
@@ -30,13 +30,13 @@ pub(crate) struct StateFile {
 struct Content {
     generation: u64,
     peers: Vec<SocketAddr>,
-    /// Keys QUIC's stateless resets. Known to nobody else: who has it can make
-    /// peers drop their links to us, and no more.
+    /// The secret for QUIC's stateless resets. If it leaks, an attacker can only make peers close
+    /// their links to this member.
     reset_seed: Option<[u8; 32]>,
 }
 
 impl StateFile {
-    /// Reads the file in `directory`; without a directory nothing is remembered.
+    /// Reads the file in `directory`. Without a directory nothing is saved.
     pub(crate) fn open(directory: Option<&Path>) -> Self {
         let path = directory.map(|directory| directory.join("member.json"));
         let content = path.as_deref().map_or_else(Content::default, |path| {
@@ -48,12 +48,12 @@ impl StateFile {
         Self { path, content }
     }
 
-    /// Peers that were there before the restart.
+    /// Returns the saved peers.
     pub(crate) fn peers(&self) -> &[SocketAddr] {
         &self.content.peers
     }
 
-    /// The secret of the stateless resets; drawn at the first start.
+    /// Returns the secret for stateless resets, which is generated at the first start.
     pub(crate) fn reset_seed(&mut self) -> [u8; 32] {
         if let Some(seed) = self.content.reset_seed {
             return seed;
@@ -64,8 +64,8 @@ impl StateFile {
         seed
     }
 
-    /// Takes the generation of this start and writes it down: the wall clock in
-    /// milliseconds, or one more than the last, if the clock was set back.
+    /// Saves and returns this start's generation: the wall clock in milliseconds, or the previous
+    /// generation plus one if the clock was set back.
     pub(crate) fn next_generation(&mut self) -> Generation {
         let next = wall_clock_ms().max(self.content.generation.saturating_add(1));
         self.content.generation = next;
@@ -73,8 +73,8 @@ impl StateFile {
         Generation(next)
     }
 
-    /// Remembers these peers, if they are others than before.
-    pub(crate) fn remember(&mut self, peers: impl Iterator<Item = SocketAddr>) {
+    /// Saves the peers, unless the list is empty or unchanged.
+    pub(crate) fn save_peers(&mut self, peers: impl Iterator<Item = SocketAddr>) {
         let peers: Vec<_> = peers.take(PEERS_MAX).collect();
         if !peers.is_empty() && peers != self.content.peers {
             self.content.peers = peers;
@@ -108,22 +108,21 @@ fn write(path: &Path, content: &Content) -> std::io::Result<()> {
     replace_file(path, &serde_json::to_vec(content)?)
 }
 
-/// Writes beside the file and renames, so that a crash leaves the old one and nobody reads half of
-/// the new. Nobody else may read it.
+/// Replaces a file atomically, through a temporary file and a rename. Only the owner can read it.
 pub fn replace_file(path: &Path, content: &[u8]) -> std::io::Result<()> {
-    let beside = path.with_added_extension("new");
-    // What a crash left there may have another mode.
-    match std::fs::remove_file(&beside) {
+    let temporary = path.with_added_extension("new");
+    // A file left by a crash may have other permissions.
+    match std::fs::remove_file(&temporary) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = swimlet_process::os::create_private(&beside)?;
+    let mut file = swimlet_process::os::create_private(&temporary)?;
     file.write_all(content)?;
     file.sync_all()?;
-    std::fs::rename(beside, path)
+    std::fs::rename(temporary, path)
 }
 
-/// The wall clock: a generation must grow over restarts, and a certificate expires by it.
+/// Reads the wall clock. Generations must grow across restarts, and certificates expire by it.
 #[expect(
     clippy::disallowed_methods,
     reason = "there are no other clocks for either"
@@ -149,7 +148,7 @@ mod tests {
         path
     }
 
-    /// Scenario 11: a clock in the past must not give a generation in the past.
+    /// Scenario 11.
     #[test]
     fn the_generation_grows_even_if_the_clock_was_set_back() {
         let directory = directory("grows");
@@ -165,10 +164,10 @@ mod tests {
     }
 
     #[test]
-    fn peers_survive_a_restart_and_garbage_costs_only_them() {
+    fn peers_survive_a_restart_and_a_corrupt_file_is_ignored() {
         let directory = directory("peers");
         let peer: SocketAddr = "10.0.0.1:10270".parse().unwrap();
-        StateFile::open(Some(&directory)).remember(std::iter::once(peer));
+        StateFile::open(Some(&directory)).save_peers(std::iter::once(peer));
         assert_eq!(StateFile::open(Some(&directory)).peers(), [peer]);
         std::fs::write(directory.join("member.json"), "{\"generation\": -1").unwrap();
         assert!(StateFile::open(Some(&directory)).peers().is_empty());
@@ -176,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_reset_seed_is_drawn_once() {
+    fn the_reset_seed_survives_a_restart() {
         let directory = directory("seed");
         let first = StateFile::open(Some(&directory)).reset_seed();
         assert_eq!(StateFile::open(Some(&directory)).reset_seed(), first);
@@ -187,7 +186,7 @@ mod tests {
     #[test]
     fn without_a_directory_nothing_is_written() {
         let mut state = StateFile::open(None);
-        state.remember(std::iter::once("10.0.0.1:1".parse().unwrap()));
+        state.save_peers(std::iter::once("10.0.0.1:1".parse().unwrap()));
         assert!(state.next_generation().0 > 0);
     }
 }

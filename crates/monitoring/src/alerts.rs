@@ -39,6 +39,7 @@ pub const ALL: &[Alert] = &[
     writes::WRITES_FAILING,
     writes::WRITES_WITHHELD,
     fencing::NO_FENCER_LEADER,
+    fencing::REPAIRS_BLOCKED,
     fencing::FENCE_OVERDUE,
     fencing::ACTIONS_FAILING,
     fencing::DEVICE_FAILING,

@@ -5,7 +5,7 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Condition;
+use crate::{Condition, RepairStatus};
 
 /// The node, and an operator's commands for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, CustomResource)]
@@ -116,6 +116,14 @@ pub struct NodeFenceStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(with = "Vec<String>", length(max = 32), extend("items" = {"type": "string", "format": "date-time"}))]
     pub start_times: Vec<Time>,
+    /// Set if the fence began for an unhealthy condition of a node whose host answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repair: Option<RepairStatus>,
+    /// When the latest repair of this node that had begun to act ended. For ten minutes after it, no
+    /// other node of the pool is repaired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>", extend("format" = "date-time"))]
+    pub last_repair_time: Option<Time>,
     /// The pods that stay on the node because they tolerate the taint, as NAMESPACE/NAME. At most
     /// 64 are listed, those of DaemonSets last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -134,7 +142,7 @@ pub struct NodeFenceStatus {
 /// The phase of a fence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 pub enum Phase {
-    /// The node is unreachable, and nothing has been done to it.
+    /// The node is unreachable or unhealthy, and nothing has been done to it.
     #[default]
     Pending,
     /// The fence has reserved a place in the budget.

@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::{Limit, Mode, OBJECT_NAME};
+use crate::{Http, Limit, Mode, NodeDeletion, OBJECT_NAME, Proxmox, UUID, UnhealthyCondition};
 
 /// When and how the nodes of a pool are fenced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -29,7 +29,7 @@ pub struct Fencing {
     #[schemars(with = "i32", range(min = 0, max = 86400))]
     pub cooldown_seconds: u32,
     /// How long a node must stay unreachable before its power is cut. A machine that is off already
-    /// is released without this delay.
+    /// is released without this delay. A repair waits this long after its condition's duration.
     #[serde(default = "number::<60>")]
     #[schemars(with = "i32", range(min = 0, max = 86400))]
     pub power_off_delay_seconds: u32,
@@ -46,6 +46,24 @@ pub struct Fencing {
     #[serde(default = "number::<86400>")]
     #[schemars(with = "i32", range(min = 1, max = 2592000))]
     pub repeat_window_seconds: u32,
+    /// The conditions for which a node is fenced although its host answers. This cuts the power of
+    /// machines that may be serving. Nothing is cut while another node of the pool matches.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(max = 16),
+        extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type", "status"])
+    )]
+    pub unhealthy_conditions: Vec<UnhealthyCondition>,
+    /// How long after its release a Node that has not returned is deleted, so that its machine is
+    /// replaced. By default never. Control-plane Nodes stay, and so do those that powerOn applies
+    /// to. The fencer needs the permission: set the Helm value fencer.deleteNodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<i32>", range(min = 0, max = 2592000))]
+    pub delete_node_after_seconds: Option<u32>,
+    /// The minimum time between two Node deletions in the pool.
+    #[serde(default = "number::<600>")]
+    #[schemars(with = "i32", range(min = 60, max = 2592000))]
+    pub delete_node_interval_seconds: u32,
     /// The ways to prove that a machine is off, in order of preference. An operator's confirmation
     /// is accepted too, so the list may be empty. Nothing is released while any method reports
     /// that the machine is on.
@@ -98,6 +116,18 @@ pub enum PowerOn {
         "message": "fenceAgent must be set for the type FenceAgent, and for no other",
     },
     {
+        "rule": "(self.type == 'Proxmox') == has(self.proxmox)",
+        "message": "proxmox must be set for the type Proxmox, and for no other",
+    },
+    {
+        "rule": "(self.type == 'HTTP') == has(self.http)",
+        "message": "http must be set for the type HTTP, and for no other",
+    },
+    {
+        "rule": "!has(self.http) || self.readOnly || (has(self.http.powerOff) && has(self.http.powerOn))",
+        "message": "http needs powerOff and powerOn, unless the method is readOnly",
+    },
+    {
         "rule": "self.name != 'operator'",
         "message": "the name operator is reserved for an operator's confirmation",
     },
@@ -107,7 +137,7 @@ pub struct Method {
     /// The method's name in status and Events.
     #[schemars(length(max = 63), pattern(OBJECT_NAME))]
     pub name: String,
-    /// Redfish, FenceAgent or CloudShutdownTaint.
+    /// Redfish, Proxmox, HTTP, FenceAgent or CloudShutdownTaint.
     #[serde(rename = "type")]
     pub type_: MethodType,
     /// Never change the power state: release a node only if its machine is off by itself.
@@ -121,7 +151,8 @@ pub struct Method {
     /// The cases in which the method's Off counts as proof, although the machine may run on or
     /// resume. Each can corrupt data. Suspended: the device reports a suspended machine as off.
     /// StaleCache: the cloud controller may taint an instance that has started again. ChassisOn:
-    /// the Redfish system is Off, and its chassis is On or unreadable.
+    /// the Redfish system is Off, and its chassis is On or unreadable. Unencrypted: the device's
+    /// URL is http, so its answers can be forged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8), extend("x-kubernetes-list-type" = "set"))]
     pub accept_risks: Vec<Risk>,
@@ -131,6 +162,12 @@ pub struct Method {
     /// The settings of the type FenceAgent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence_agent: Option<FenceAgent>,
+    /// The settings of the type Proxmox.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxmox: Option<Proxmox>,
+    /// The settings of the type HTTP.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http: Option<Http>,
 }
 
 /// A case in which a method's Off is not proof.
@@ -143,6 +180,8 @@ pub enum Risk {
     StaleCache,
     /// The Redfish system is Off, and its chassis is On or unreadable.
     ChassisOn,
+    /// The device's URL is http, so its answers can be forged.
+    Unencrypted,
 }
 
 /// The kind of a fencing method.
@@ -155,6 +194,11 @@ pub enum MethodType {
     FenceAgent,
     /// The taint that the cloud controller manager sets on a stopped instance.
     CloudShutdownTaint,
+    /// The Proxmox VE API.
+    Proxmox,
+    /// A JSON API that the policy describes.
+    #[serde(rename = "HTTP")]
+    Http,
 }
 
 /// The BMCs of a pool.
@@ -190,7 +234,7 @@ pub struct RedfishTarget {
     /// status.nodeInfo.systemUUID.
     #[serde(rename = "systemUUID")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(pattern(r"^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$"))]
+    #[schemars(pattern(UUID))]
     pub system_uuid: Option<String>,
     /// The SerialNumber that the BMC must report, for a system without a UUID. It replaces the
     /// default of systemUUID.
@@ -283,6 +327,12 @@ pub struct FencingStatus {
     #[serde(default)]
     #[schemars(extend("x-kubernetes-list-type" = "atomic"))]
     pub warnings: Vec<MethodWarning>,
+    /// True if the policy sets deleteNodeAfterSeconds, but the fencer may not delete Nodes.
+    #[serde(default)]
+    pub node_deletion_forbidden: bool,
+    /// The latest Node deletion in the pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_node_deletion: Option<NodeDeletion>,
 }
 
 impl FencingStatus {
@@ -295,6 +345,8 @@ impl FencingStatus {
             healthy_devices: 0,
             problems: Vec::new(),
             warnings: Vec::new(),
+            node_deletion_forbidden: false,
+            last_node_deletion: None,
         }
     }
 }

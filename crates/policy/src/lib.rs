@@ -15,8 +15,11 @@
 mod condition;
 mod fence;
 mod fencing;
+mod http;
 mod limit;
 mod policy;
+mod proxmox;
+mod repair;
 mod resolve;
 mod selector;
 
@@ -26,12 +29,19 @@ pub use fencing::{
     AgentDevice, AgentTarget, DeviceProblem, FenceAgent, Fencing, FencingStatus, Method,
     MethodType, MethodWarning, PowerOn, Redfish, RedfishTarget, Risk,
 };
+pub use http::{
+    Http, HttpAuthentication, HttpCommand, HttpMethod, HttpSetting, HttpStatus, HttpTarget,
+};
 pub use limit::Limit;
 pub use policy::{
     Mode, NodeLivenessPolicy, NodeLivenessPolicySpec, NodeLivenessPolicyStatus, Profile,
 };
+pub use proxmox::{Proxmox, ProxmoxTarget};
+pub use repair::{NodeDeletion, RepairStatus, UnhealthyCondition};
 pub use resolve::{Defaults, Resolved, resolve};
 pub use selector::{LabelSelector, Operator, Requirement};
 
 /// The pattern of a Kubernetes object's name.
 const OBJECT_NAME: &str = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$";
+/// The pattern of a UUID.
+const UUID: &str = r"^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$";

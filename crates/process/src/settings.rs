@@ -5,7 +5,9 @@
 //! once, and exits with status 64.
 
 mod layers;
+mod node_mark_delay;
 mod table;
 
 pub use layers::{Errors, Layers};
+pub use node_mark_delay::NodeMarkDelay;
 pub use table::{For, arguments, probe_arguments};

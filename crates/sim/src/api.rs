@@ -92,13 +92,13 @@ impl ApiServer {
 
 // Changes by kubelets, controllers and operators.
 impl ApiServer {
-    /// Creates the `life`th Node object of this name.
-    pub(crate) fn create_node(&mut self, env: &Env, node: NodeId, life: u32, agentless: bool) {
+    /// Creates a Node object. `instance` counts the objects that have had this name, from 1.
+    pub(crate) fn create_node(&mut self, env: &Env, node: NodeId, instance: u32, agentless: bool) {
         let lease = env.topology().lease.duration();
         let new = NewNode {
             cluster: env.members.cluster(),
             name: env.hosts.name(node),
-            life,
+            instance,
             zone: env.hosts.zone(node),
             address: env.hosts.address(node),
             agentless,
@@ -155,7 +155,7 @@ impl ApiServer {
     pub(crate) fn monitor_nodes(&mut self, env: &mut Env) {
         let grace = env.topology().in_tree_grace.duration();
         for node in env.hosts.ids() {
-            if !self.is_down() && self.store.in_tree(node, env.now(), grace) {
+            if !self.is_down() && self.store.mark_if_expired(node, env.now(), grace) {
                 env.record(What::InTree { node });
                 self.publish_node(env, node);
             }
@@ -203,15 +203,15 @@ impl ApiServer {
     /// Schedules `arrival` for when a request from `node` reaches the server, unless it is blocked.
     pub(crate) fn send_from(&self, env: &mut Env, node: NodeId, arrival: Event) {
         if env.net.api_open(node) {
-            let delay = env.net.api_way(node) + self.latency;
+            let delay = env.net.api_delay(node) + self.latency;
             env.scheduler.after(delay, arrival);
         }
     }
 
-    /// Sends an aggregator's request to the server, or delays it while its host is sick.
+    /// Sends an aggregator's request to the server, or delays it while its host is stalled.
     pub(crate) fn send(&self, env: &mut Env, request: Request) {
         let host = env.members.host(request.from.member);
-        if env.hosts.is_sick(host) {
+        if env.hosts.is_stalled(host) {
             env.hosts.stall(host, Stalled::Request(request));
         } else {
             self.send_from(env, host, Event::Request(request));

@@ -1,8 +1,8 @@
-//! Plain foca 2.0, for comparison: its own probes, suspicions and Downs, with its default
-//! configuration for the size of the cluster, on the network model that our members run on.
+//! The baseline for comparisons: plain foca 2.0 on the simulator's network model, with foca's
+//! default configuration for the cluster size.
 //!
-//! UDP instead of QUIC, one datagram a packet, no Kubernetes around it. It is what one
-//! gets by putting the library into a DaemonSet, and no criticism of it.
+//! It uses UDP instead of QUIC and has no Kubernetes integration, like a DaemonSet that only embeds
+//! the library.
 
 mod wire;
 
@@ -19,15 +19,14 @@ use rand::{RngExt, SeedableRng};
 use swimlet_protocol::Moment;
 
 use crate::fault::Port;
-use crate::host::HELD_MAX;
-use crate::net::{Fate, Net};
+use crate::host::BACKLOG_MAX;
+use crate::net::{Delivery, Net};
 use crate::queue::Queue;
 use crate::record::NodeId;
 use crate::topology::Network;
 pub use wire::{Wire, WireError};
 
-/// A member as foca knows it: its number, and how often it came back after it had been
-/// declared down.
+/// A foca identity: the node's index, and how often the member rejoined after it was declared down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Id {
     /// The index of the member's node.
@@ -61,9 +60,9 @@ pub struct Baseline {
 #[derive(Clone, Debug, Default)]
 struct Host {
     off: bool,
-    sick: bool,
-    /// Packets of and for it that wait until it is well. At most [`HELD_MAX`].
-    held: Vec<(u32, u32, Bytes)>,
+    stalled: bool,
+    /// The packets to and from this host that wait for its stall to end. At most [`BACKLOG_MAX`].
+    backlog: Vec<(u32, u32, Bytes)>,
 }
 
 enum Event {
@@ -77,13 +76,13 @@ enum Event {
         timer: Timer<Id>,
     },
     Crash(u32),
-    Sick {
+    StallBegins {
         node: u32,
         held: Duration,
         free: Duration,
         until: Moment,
     },
-    Well {
+    StallEnds {
         node: u32,
         held: Duration,
         free: Duration,
@@ -91,16 +90,16 @@ enum Event {
     },
 }
 
-/// What a member wants, until it is carried out.
+/// Collects the outputs of one call into foca.
 #[derive(Default)]
-struct Wanted {
+struct Outputs {
     sends: Vec<(Id, Bytes)>,
     timers: Vec<(Duration, Timer<Id>)>,
     downs: Vec<u32>,
 }
 
 impl Baseline {
-    /// A cluster whose members know each other, their timers out of phase.
+    /// Creates a cluster whose members know each other. Their timers have random phases.
     #[must_use]
     pub fn new(nodes: NonZeroU32, zones: u16, network: &Network, seed: u64) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
@@ -117,16 +116,17 @@ impl Baseline {
             errors: 0,
         };
         for node in 0..nodes.get() {
-            let rng_of = Xoshiro256PlusPlus::seed_from_u64(rng.random());
-            let mut member = Foca::new(id(node), config.clone(), rng_of, Wire);
+            let member_rng = Xoshiro256PlusPlus::seed_from_u64(rng.random());
+            let mut member = Foca::new(id(node), config.clone(), member_rng, Wire);
             let others = (0..nodes.get()).filter(|other| *other != node);
-            let mut wanted = Wanted::default();
-            let known = member.apply_many(others.map(|o| Member::alive(id(o))), false, &mut wanted);
+            let mut outputs = Outputs::default();
+            let known =
+                member.apply_many(others.map(|o| Member::alive(id(o))), false, &mut outputs);
             cluster.errors += u64::from(known.is_err());
             cluster.members.push(member);
             let period = u64::try_from(config.probe_period.as_micros()).unwrap_or(1);
             let phase = Duration::from_micros(rng.random_range(0..period));
-            for (after, timer) in wanted.timers {
+            for (after, timer) in outputs.timers {
                 let at = cluster.now + phase + after;
                 cluster.queue.push(at, Event::Timer { of: node, timer });
             }
@@ -134,29 +134,29 @@ impl Baseline {
         cluster
     }
 
-    /// A host loses its power at that time.
+    /// Schedules a host's loss of power.
     pub fn crash(&mut self, at: Duration, node: NodeId) {
         self.queue.push(Moment::ORIGIN + at, Event::Crash(node.0));
     }
 
-    /// From `at` to `until` all packets of and for a host are held for `held` and flow
-    /// for `free`, in turn.
+    /// Stalls a host's traffic periodically from `at` to `until`: all its packets are delayed for
+    /// `held`, and then flow for `free`.
     pub fn sicken(
         &mut self,
         node: NodeId,
         (at, until): (Duration, Duration),
         (held, free): (Duration, Duration),
     ) {
-        let sick = Event::Sick {
+        let stall_begins = Event::StallBegins {
             node: node.0,
             held,
             free,
             until: Moment::ORIGIN + until,
         };
-        self.queue.push(Moment::ORIGIN + at, sick);
+        self.queue.push(Moment::ORIGIN + at, stall_begins);
     }
 
-    /// Lets time pass, up to so long after the start.
+    /// Advances the simulation to `until` after the start.
     pub fn run_to(&mut self, until: Duration) {
         let until = Moment::ORIGIN + until;
         while let Some(at) = self.queue.next_at().filter(|at| *at <= until) {
@@ -168,13 +168,13 @@ impl Baseline {
         self.now = until;
     }
 
-    /// Every Down so far, in order.
+    /// Returns every Down event so far, in order.
     #[must_use]
     pub fn downs(&self) -> &[Down] {
         &self.downs
     }
 
-    /// Errors that foca gave back: packets for a former identity, mostly.
+    /// Returns the number of errors from foca, mostly for packets addressed to a former identity.
     #[must_use]
     pub fn errors(&self) -> u64 {
         self.errors
@@ -182,104 +182,106 @@ impl Baseline {
 
     fn handle(&mut self, event: Event) {
         match event {
-            Event::Packet { from, to, data } => self.arrives(from, to, data),
+            Event::Packet { from, to, data } => self.receive(from, to, data),
             Event::Timer { of, timer } => {
                 if !self.hosts[of as usize].off {
-                    self.act(of, |member, wanted| member.handle_timer(timer, wanted));
+                    self.with_member(of, |member, outputs| member.handle_timer(timer, outputs));
                 }
             }
             Event::Crash(node) => self.hosts[node as usize].off = true,
-            Event::Sick {
+            Event::StallBegins {
                 node,
                 held,
                 free,
                 until,
             } if self.now < until => {
-                self.hosts[node as usize].sick = true;
-                let well = Event::Well {
+                self.hosts[node as usize].stalled = true;
+                let stall_ends = Event::StallEnds {
                     node,
                     held,
                     free,
                     until,
                 };
-                self.queue.push((self.now + held).min(until), well);
+                self.queue.push((self.now + held).min(until), stall_ends);
             }
-            Event::Sick { .. } => {}
-            Event::Well {
+            Event::StallBegins { .. } => {}
+            Event::StallEnds {
                 node,
                 held,
                 free,
                 until,
             } => {
                 let host = &mut self.hosts[node as usize];
-                host.sick = false;
-                for (from, to, data) in std::mem::take(&mut host.held) {
+                host.stalled = false;
+                for (from, to, data) in std::mem::take(&mut host.backlog) {
                     self.send(from, to, data);
                 }
-                let sick = Event::Sick {
+                let stall_begins = Event::StallBegins {
                     node,
                     held,
                     free,
                     until,
                 };
-                self.queue.push(self.now + free, sick);
+                self.queue.push(self.now + free, stall_begins);
             }
         }
     }
 
-    fn arrives(&mut self, from: u32, to: u32, data: Bytes) {
+    fn receive(&mut self, from: u32, to: u32, data: Bytes) {
         let host = &mut self.hosts[to as usize];
         if host.off {
             return;
         }
-        if host.sick {
-            if host.held.len() < HELD_MAX {
-                host.held.push((from, to, data));
+        if host.stalled {
+            if host.backlog.len() < BACKLOG_MAX {
+                host.backlog.push((from, to, data));
             }
             return;
         }
-        self.act(to, |member, wanted| member.handle_data(&data, wanted));
+        self.with_member(to, |member, outputs| member.handle_data(&data, outputs));
     }
 
-    fn act(
+    fn with_member(
         &mut self,
         of: u32,
         action: impl FnOnce(
             &mut Foca<Id, Wire, Xoshiro256PlusPlus, NoCustomBroadcast>,
-            &mut Wanted,
+            &mut Outputs,
         ) -> Result<(), foca::Error>,
     ) {
-        let mut wanted = Wanted::default();
-        let done = action(&mut self.members[of as usize], &mut wanted);
+        let mut outputs = Outputs::default();
+        let done = action(&mut self.members[of as usize], &mut outputs);
         self.errors += u64::from(done.is_err());
-        for about in wanted.downs {
+        for about in outputs.downs {
             self.downs.push(Down {
                 at: self.now.since(Moment::ORIGIN),
                 by: NodeId(of),
                 about: NodeId(about),
             });
         }
-        for (after, timer) in wanted.timers {
+        for (after, timer) in outputs.timers {
             self.queue
                 .push(self.now + after, Event::Timer { of, timer });
         }
-        for (to, data) in wanted.sends {
+        for (to, data) in outputs.sends {
             self.send(of, to.node, data);
         }
     }
 
     fn send(&mut self, from: u32, to: u32, data: Bytes) {
         let host = &mut self.hosts[from as usize];
-        if host.sick {
-            if host.held.len() < HELD_MAX {
-                host.held.push((from, to, data));
+        if host.stalled {
+            if host.backlog.len() < BACKLOG_MAX {
+                host.backlog.push((from, to, data));
             }
             return;
         }
         let zone = |node: u32| u16::try_from(node % u32::from(self.zones)).unwrap_or_default();
         let ends = ((NodeId(from), zone(from)), (NodeId(to), zone(to)));
-        let fate = self.net.fate(ends.0, ends.1, Port::Mesh, Some(data.len()));
-        if let Fate::Arrives(after) = fate {
+        let delivery = self
+            .net
+            .delivery(ends.0, ends.1, Port::Mesh, Some(data.len()));
+        if let Delivery::Arrives(after) = delivery {
             self.queue
                 .push(self.now + after, Event::Packet { from, to, data });
         }
@@ -313,7 +315,7 @@ impl Identity for Id {
     }
 }
 
-impl Runtime<Id> for Wanted {
+impl Runtime<Id> for Outputs {
     fn notify(&mut self, notification: Notification<'_, Id>) {
         if let Notification::MemberDown(id) = notification {
             self.downs.push(id.node);

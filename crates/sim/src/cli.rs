@@ -1,8 +1,8 @@
 //! The command line.
 
 mod args;
-mod bars;
 mod explore;
+mod limits;
 mod list;
 mod measure;
 mod output;
@@ -15,18 +15,18 @@ use clap::Parser;
 
 use args::{Args, Command};
 
-/// Something was given that cannot be (sysexits.h: EX_USAGE).
+/// The exit code for invalid input (`EX_USAGE` in sysexits.h).
 const BAD_INPUT: u8 = 64;
-/// Something did not hold.
+/// The exit code for a failed check or an output error.
 const FAILED: u8 = 1;
 
-/// Why a command did not come to an end.
+/// An error that stops a command.
 #[derive(Debug, thiserror::Error)]
 enum CliError {
-    /// Something was given that cannot be.
+    /// An argument or a scenario file is invalid.
     #[error("{0}")]
     Input(String),
-    /// The result could not be shown or kept.
+    /// The result could not be printed or saved.
     #[error("{what}: {source}")]
     Output {
         what: String,
@@ -35,11 +35,11 @@ enum CliError {
     },
 }
 
-/// Whether what was run holds.
+/// Whether a command's checks passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    Holds,
-    Fails,
+enum Status {
+    Passed,
+    Failed,
 }
 
 pub(crate) fn main() -> ExitCode {
@@ -47,28 +47,27 @@ pub(crate) fn main() -> ExitCode {
         Ok(args) => args,
         Err(error) => {
             let code = if error.use_stderr() { BAD_INPUT } else { 0 };
-            // If even that cannot be shown, the exit code says it.
             return match error.print() {
                 Ok(()) => ExitCode::from(code),
                 Err(_) => ExitCode::from(FAILED),
             };
         }
     };
-    let done = match &args.command {
+    let result = match &args.command {
         Command::Run(args) => run::run(args),
         Command::List(args) => list::list(args),
         Command::Explore(args) => explore::explore(args),
         Command::Measure(args) => measure::measure(args),
     };
-    match done {
-        Ok(Verdict::Holds) => ExitCode::SUCCESS,
-        Ok(Verdict::Fails) => ExitCode::from(FAILED),
+    match result {
+        Ok(Status::Passed) => ExitCode::SUCCESS,
+        Ok(Status::Failed) => ExitCode::from(FAILED),
         Err(error) => {
             let code = match error {
                 CliError::Input(_) => BAD_INPUT,
                 CliError::Output { .. } => FAILED,
             };
-            output::complain(&error.to_string());
+            output::print_error(&error.to_string());
             ExitCode::from(code)
         }
     }

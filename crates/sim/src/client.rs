@@ -53,7 +53,7 @@ pub(crate) struct KubeClient {
     writes: Schedule,
 }
 
-/// What the judge was told last.
+/// The values last reported to the judge.
 #[derive(Default)]
 struct Reported {
     api: Option<ApiHealth>,
@@ -83,7 +83,8 @@ pub(crate) struct Work(VecDeque<Task>);
 
 /// A step of [`Work`]. The tasks that it returns run before those that follow it.
 enum Task {
-    Tell(Input),
+    /// Passes an input to the judge.
+    Notify(Input),
     /// Does whatever is due.
     Poll,
     PollWatch,
@@ -176,7 +177,7 @@ impl KubeClient {
                 None
             }
             Output::RequestHeartbeat(request) => {
-                Some(Task::Tell(Input::RequestFailed(request.node)))
+                Some(Task::Notify(Input::RequestFailed(request.node)))
             }
             Output::StepDown(reason) => {
                 env.record(What::StepsDown { member, reason });
@@ -210,7 +211,7 @@ impl KubeClient {
         loop {
             let now = self.now(env);
             let tasks = match work.0.pop_front()? {
-                Task::Tell(input) => {
+                Task::Notify(input) => {
                     if let Input::Leadership(leads) = input {
                         env.recorder.record_leadership(env.now(), self.me, leads);
                     }
@@ -253,7 +254,7 @@ impl KubeClient {
     /// Whether requests and watch events get through without delay.
     fn is_connected(&self, env: &Env, api: &ApiServer) -> bool {
         let host = env.members.host(self.me);
-        api.is_reachable(env, host) && !env.hosts.is_sick(host)
+        api.is_reachable(env, host) && !env.hosts.is_stalled(host)
     }
 
     /// Sends a request and returns its ID.
@@ -288,21 +289,21 @@ impl KubeClient {
             (Call::Elect, reply) => self.elector.call_ended(now, reply),
             (Call::List, Some(Reply::List(nodes, pods))) => {
                 tasks.extend(self.watch.listed(nodes, pods).into_iter().map(Task::Apply));
-                tasks.extend([Task::Tell(Input::NodesListed), Task::ListApplied]);
+                tasks.extend([Task::Notify(Input::NodesListed), Task::ListApplied]);
             }
             (Call::List, _) => {
                 self.watch.list_failed(now);
                 api.sessions().close_watch(self.me);
             }
             (Call::Heartbeat(_), Some(Reply::Heartbeat { accepted: true })) => {}
-            (Call::Heartbeat(node), _) => tasks.push(Task::Tell(Input::RequestFailed(node))),
+            (Call::Heartbeat(node), _) => tasks.push(Task::Notify(Input::RequestFailed(node))),
             (Call::ReadLease(node), reply) => {
                 self.lease_reads_in_flight -= 1;
                 let read = match reply {
                     Some(Reply::Lease(read)) => read,
                     _ => LeaseRead::Failed,
                 };
-                tasks.push(Task::Tell(Input::Lease { node, read }));
+                tasks.push(Task::Notify(Input::Lease { node, read }));
             }
             (Call::SampleLease(node), reply) => {
                 let sample = match reply {
@@ -352,7 +353,8 @@ impl KubeClient {
         ]
     }
 
-    /// Tells the judge what has changed. What can forbid a write comes before what permits one.
+    /// Reports status changes to the judge. Inputs that can forbid a mark come before those that
+    /// permit one.
     fn report_status(&mut self, now: Moment) -> Vec<Task> {
         fn changed<T: Copy + PartialEq>(reported: &mut Option<T>, value: T) -> Option<T> {
             (reported.replace(value) != Some(value)).then_some(value)
@@ -366,7 +368,7 @@ impl KubeClient {
             changed(&mut reported.leads, elector.leads(now)).map(Input::Leadership),
             changed(&mut reported.watch, self.watch.health(now)).map(Input::NodeWatch),
         ];
-        inputs.into_iter().flatten().map(Task::Tell).collect()
+        inputs.into_iter().flatten().map(Task::Notify).collect()
     }
 }
 
@@ -381,7 +383,7 @@ impl KubeClient {
             }
             watch::Next::Lost => {
                 api.sessions().close_watch(self.me);
-                vec![Task::Tell(Input::ApiServerLost)]
+                vec![Task::Notify(Input::ApiServerLost)]
             }
             watch::Next::Deliver(events) => events.into_iter().map(Task::Apply).collect(),
         }
@@ -409,7 +411,7 @@ impl KubeClient {
                 inputs.push(Input::AgentPod { node, pod });
             }
         }
-        let tasks = inputs.into_iter().map(Task::Tell);
+        let tasks = inputs.into_iter().map(Task::Notify);
         tasks.chain([Task::ReportStatus]).collect()
     }
 
@@ -437,7 +439,7 @@ impl KubeClient {
                     (reported.leases_suffice.replace(suffice) != Some(suffice))
                         .then_some(Input::LeasesSuffice(suffice)),
                 ];
-                return inputs.into_iter().flatten().map(Task::Tell).collect();
+                return inputs.into_iter().flatten().map(Task::Notify).collect();
             }
         }
         Vec::new()
@@ -446,7 +448,7 @@ impl KubeClient {
     fn queue_lease_read(&mut self, node: NodeRef) -> Task {
         if self.lease_reads.len() + self.lease_reads_in_flight >= LEASE_READS_MAX {
             let read = LeaseRead::Failed;
-            return Task::Tell(Input::Lease { node, read });
+            return Task::Notify(Input::Lease { node, read });
         }
         self.lease_reads.push_back(node);
         Task::StartLeaseReads
@@ -524,7 +526,7 @@ impl KubeClient {
             let by = self.me;
             env.record(What::NotWritten { by, node, outcome });
         }
-        vec![Task::Tell(Input::Written {
+        vec![Task::Notify(Input::Written {
             node: decision.node,
             episode: decision.episode,
             outcome,

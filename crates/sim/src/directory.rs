@@ -1,4 +1,4 @@
-//! Who the members are, where they run, and whether their process is up.
+//! The members' identities and hosts, and whether their processes are up.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};

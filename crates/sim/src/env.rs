@@ -9,7 +9,7 @@ use crate::directory::Directory;
 use crate::event::{Event, ProcessEvent};
 use crate::fault::Port;
 use crate::host::Hosts;
-use crate::net::{Fate, Net};
+use crate::net::{Delivery, Net};
 use crate::record::{MemberId, NodeId, What};
 use crate::recorder::Recorder;
 use crate::scheduler::Scheduler;
@@ -69,22 +69,22 @@ impl Env {
     }
 
     /// Decides what happens to a packet between two hosts.
-    pub(crate) fn fate(
+    pub(crate) fn delivery(
         &mut self,
         from: NodeId,
         to: NodeId,
         port: Port,
         bytes: Option<usize>,
-    ) -> Fate {
+    ) -> Delivery {
         let end = |node| (node, self.hosts.zone(node));
-        self.net.fate(end(from), end(to), port, bytes)
+        self.net.delivery(end(from), end(to), port, bytes)
     }
 
-    /// Notes that `reader` read a packet from a host. It counts as an answer only if it reached a
-    /// healthy process on another host.
+    /// Records that `reader` read a packet from a host. It counts as an answer only if the reader
+    /// is on another host that is not stalled.
     pub(crate) fn note_answer(&mut self, from: NodeId, reader: MemberId) {
         let reader = self.members.host(reader);
-        if from != reader && !self.hosts.is_sick(reader) {
+        if from != reader && !self.hosts.is_stalled(reader) {
             self.truth.note_answer(self.now(), from);
         }
     }

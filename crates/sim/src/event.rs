@@ -86,7 +86,7 @@ pub(crate) enum FaultEvent {
     Begin,
     /// The next step of a fault that alternates or has several phases.
     Step,
-    /// The turn of the node with this index, in a fault that is spread over time.
+    /// The fault reaches the node with this index, if it is spread over time.
     Turn(usize),
     End,
 }

@@ -1,5 +1,5 @@
-//! Random schedules of faults over random clusters, judged by the invariants alone, and
-//! the shrinking of one that violates them.
+//! Runs random fault schedules on random clusters, checks them against the invariants, and shrinks
+//! those that fail.
 
 mod generate;
 mod shrink;
@@ -13,10 +13,10 @@ pub use shrink::{Shrunk, shrink};
 use crate::invariants::Name;
 use crate::scenario::{Outcome, Scenario, run};
 
-/// Runs a generated scenario; which invariant it violates first, and all of what came.
+/// Runs a scenario. Returns the first invariant that it violates, if any, and the full outcome.
 ///
 /// # Errors
-/// If no such cluster can be: a generated one can.
+/// If the topology is invalid, which that of a generated scenario never is.
 pub fn violated(
     scenario: &Scenario,
     seed: u64,

@@ -1,7 +1,7 @@
-//! What can go wrong, as scenario files say it.
+//! The faults that scenario files can inject.
 //!
-//! Most faults last: [`World::schedule`](crate::World::schedule) takes for how long, and
-//! what was broken is mended then, on exactly the nodes that were hit.
+//! Most faults have a duration, which [`World::schedule`](crate::World::schedule) takes. When it
+//! ends, the fault is undone on exactly the nodes that it hit.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,8 +9,8 @@ use crate::units::{Ppm, Span};
 
 /// Which nodes a fault hits.
 ///
-/// `random` and `share` draw anew for each fault, by the world's seed, among nodes that
-/// host no aggregator and are not hit by an earlier fault as long as there are such.
+/// `random` and `share` are drawn for each fault from the world's seed, among the nodes that host
+/// no aggregator. They prefer nodes that no earlier fault has hit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Target {
@@ -85,9 +85,10 @@ pub enum Block {
 pub enum KubeletState {
     /// The kubelet works normally.
     Running,
-    /// It was killed: its ports refuse, nothing is renewed.
+    /// The kubelet was killed. Its ports refuse connections, and it sends no heartbeats.
     Dead,
-    /// It hangs: the kernel accepts connections, nothing answers, nothing is renewed.
+    /// The kubelet hangs. The kernel accepts connections, but the kubelet neither answers nor sends
+    /// heartbeats.
     Hung,
 }
 
@@ -100,15 +101,15 @@ pub enum Return {
     Same,
     /// The node keeps its Node object and gets a new address.
     OtherAddress,
-    /// As another Node object of the same name, with another address and UID.
+    /// The node registers a new Node object with the same name, a new UID and a new address.
     Replaced,
 }
 
-/// One thing that goes wrong, or is done to the cluster.
+/// A failure, or an operation on the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Fault {
-    /// Power is lost. Ends with a boot.
+    /// The hosts lose power. They boot when the fault ends.
     Crash {
         /// The nodes that lose power.
         target: Target,
@@ -116,7 +117,7 @@ pub enum Fault {
         #[serde(default)]
         returns: Return,
     },
-    /// Nothing is run; packets queue in the sockets. Ends with a resume.
+    /// Processes are suspended until the fault ends. Their packets queue in the sockets.
     Freeze {
         /// The nodes whose processes are frozen.
         target: Target,
@@ -124,12 +125,12 @@ pub enum Fault {
         #[serde(default)]
         part: Part,
     },
-    /// Lifeguard's anomaly (arXiv 1707.00788 §V): all packets to and from the host are held
-    /// while its timers go on, and released after it.
+    /// The host stalls: all packets to and from it are delayed while its timers keep running, and
+    /// are then released. This is the anomaly of the Lifeguard paper (arXiv 1707.00788 §V).
     Sick {
         /// The nodes whose packets are delayed.
         target: Target,
-        /// How long packets are held at a time; zero: as long as the fault lasts.
+        /// How long packets are delayed at a time; zero for the whole fault.
         #[serde(default)]
         held: Span,
         /// How long packets flow normally between two delays.
@@ -150,13 +151,13 @@ pub enum Fault {
         /// The CPU quota, as a fraction of one CPU.
         quota: Ppm,
     },
-    /// The kubelet fails. Ends with a start.
+    /// The kubelet fails. It restarts when the fault ends.
     Kubelet {
         /// The nodes whose kubelet fails.
         target: Target,
         /// The kubelet's state during the fault.
         state: KubeletState,
-        /// Whether it is started again with a configuration without `:10248`.
+        /// Whether the kubelet restarts without its health endpoint on port 10248.
         #[serde(default)]
         drops_healthz: bool,
     },
@@ -173,7 +174,7 @@ pub enum Fault {
         #[serde(default)]
         over: Span,
     },
-    /// An agent is killed and started again and again.
+    /// The agent is in a crash loop.
     RestartLoop {
         /// The nodes whose agent restarts.
         target: Target,
@@ -189,7 +190,7 @@ pub enum Fault {
         /// How long each agent is down.
         down: Span,
     },
-    /// The wall clock steps: seen in generations and heartbeat times.
+    /// The wall clock steps, which affects member generations and heartbeat timestamps.
     ClockStep {
         /// The nodes whose wall clock steps.
         target: Target,
@@ -199,7 +200,7 @@ pub enum Fault {
         #[serde(default)]
         back: bool,
     },
-    /// Packets from some nodes to others do not arrive.
+    /// A firewall blocks packets from some nodes to others.
     Cut {
         /// The source nodes of the blocked packets.
         from: Target,
@@ -215,7 +216,7 @@ pub enum Fault {
         #[serde(default)]
         block: Block,
     },
-    /// Some nodes and all others do not reach each other.
+    /// A network partition separates the target nodes from all others.
     Partition {
         /// The nodes on one side of the partition.
         target: Target,
@@ -247,7 +248,7 @@ pub enum Fault {
         #[serde(default)]
         reorder: Ppm,
     },
-    /// Network cards drop UDP payloads above so many bytes, in and out.
+    /// Network cards drop large UDP packets in both directions.
     Mtu {
         /// The nodes with the reduced MTU.
         target: Target,
@@ -273,11 +274,12 @@ pub enum Fault {
         /// The period over which the joins are spread.
         #[serde(default)]
         over: Span,
-        /// The first takes the address of this node, which keeps its Node object.
+        /// The first new node reuses the address of this node, whose Node object remains.
         #[serde(default)]
         address_of: Option<u32>,
     },
-    /// The autoscaler removes nodes: a deletion taint, then the machine and its Node object go.
+    /// The autoscaler removes nodes. It adds a deletion taint, and later deletes the machine and
+    /// its Node object.
     Remove {
         /// The nodes to remove.
         target: Target,
@@ -285,14 +287,14 @@ pub enum Fault {
         #[serde(default)]
         grace: Span,
     },
-    /// An agent claims that it reaches nobody: as an observer, a co-observer and a verifier.
+    /// An agent falsely reports every direct probe, indirect probe and verification as failed.
     Liar {
         /// The nodes whose agents send false reports.
         target: Target,
     },
-    /// `swimlet.dev/pause` on our Lease.
+    /// An operator sets `swimlet.dev/pause` on the leader Lease.
     Pause,
-    /// `swimlet.dev/hold` on Nodes.
+    /// An operator sets `swimlet.dev/hold` on Nodes.
     Hold {
         /// The nodes that get the annotation.
         target: Target,

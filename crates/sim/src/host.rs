@@ -1,4 +1,7 @@
-//! The machines: their addresses, power and clocks, and the traffic that a sick host delays.
+//! The machines: their addresses, power and clocks, and the traffic that waits while a host is
+//! stalled.
+//!
+//! A host is stalled while a `sick` fault delays all its traffic. Its timers keep running.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,9 +16,9 @@ use crate::record::{MemberId, NodeId};
 
 /// The kubelet's port.
 pub(crate) const KUBELET_PORT: u16 = 10_250;
-/// The most packets delayed for one sick host: a minute's worth for an aggregator of 5,000 nodes.
-/// Further ones are lost and counted.
-pub(crate) const HELD_MAX: usize = 131_072;
+/// The most packets delayed for one stalled host: a minute's worth for an aggregator of 5,000
+/// nodes. Further ones are lost and counted.
+pub(crate) const BACKLOG_MAX: usize = 131_072;
 
 /// Every host that exists or existed.
 #[derive(Default)]
@@ -35,7 +38,7 @@ struct Condition {
     zone: u16,
     power: bool,
     frozen: FaultCount,
-    sick: FaultCount,
+    stalls: FaultCount,
 }
 
 struct Host {
@@ -47,7 +50,7 @@ struct Host {
     backlog: Backlog,
 }
 
-/// The traffic that waits for a sick host to recover, in order.
+/// The traffic that waits for a host's stall to end, in order.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     /// Mesh packets with their sender and receiver.
@@ -55,7 +58,7 @@ pub(crate) struct Backlog {
     pub(crate) stalled: Vec<Stalled>,
 }
 
-/// TCP traffic of a sick host.
+/// The delayed TCP traffic of a stalled host.
 #[derive(Debug)]
 pub(crate) enum Stalled {
     PortCheck(PortCheck),
@@ -77,7 +80,7 @@ impl Hosts {
             zone: (node.0 % u32::from(zones)) as u16,
             power: true,
             frozen: FaultCount::default(),
-            sick: FaultCount::default(),
+            stalls: FaultCount::default(),
         });
         self.hosts.push(Host {
             name,
@@ -207,32 +210,38 @@ impl Hosts {
         self.has_power(node) && !self.is_frozen(node)
     }
 
-    /// Whether a host's traffic is delayed until it recovers.
-    pub(crate) fn is_sick(&self, node: NodeId) -> bool {
-        self.condition(node).sick.is_active()
+    /// Whether a host's traffic is being delayed.
+    pub(crate) fn is_stalled(&self, node: NodeId) -> bool {
+        self.condition(node).stalls.is_active()
     }
 
-    pub(crate) fn sicken(&mut self, node: NodeId) {
-        self.condition_mut(node).sick.set(true);
+    pub(crate) fn begin_stall(&mut self, node: NodeId) {
+        self.condition_mut(node).stalls.set(true);
     }
 
-    /// Ends one sickness. If it was the last, returns the delayed traffic.
-    pub(crate) fn recover(&mut self, node: NodeId) -> Option<Backlog> {
-        self.condition_mut(node).sick.set(false);
-        (!self.is_sick(node)).then(|| std::mem::take(&mut self.host_mut(node).backlog))
+    /// Ends one stall. If no other overlaps it, returns the delayed traffic.
+    pub(crate) fn end_stall(&mut self, node: NodeId) -> Option<Backlog> {
+        self.condition_mut(node).stalls.set(false);
+        (!self.is_stalled(node)).then(|| std::mem::take(&mut self.host_mut(node).backlog))
     }
 
-    /// Delays a packet of a sick host. Returns `false` if its backlog is full.
-    pub(crate) fn hold(&mut self, node: NodeId, from: MemberId, to: MemberId, it: Packet) -> bool {
+    /// Delays a packet of a stalled host. Returns `false` if its backlog is full.
+    pub(crate) fn delay_packet(
+        &mut self,
+        node: NodeId,
+        from: MemberId,
+        to: MemberId,
+        it: Packet,
+    ) -> bool {
         let packets = &mut self.host_mut(node).backlog.packets;
-        let has_room = packets.len() < HELD_MAX;
+        let has_room = packets.len() < BACKLOG_MAX;
         if has_room {
             packets.push((from, to, it));
         }
         has_room
     }
 
-    /// Delays TCP traffic of a sick host.
+    /// Delays TCP traffic of a stalled host.
     pub(crate) fn stall(&mut self, node: NodeId, stalled: Stalled) {
         self.host_mut(node).backlog.stalled.push(stalled);
     }

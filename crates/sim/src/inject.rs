@@ -70,7 +70,7 @@ impl Injector {
         match (event, it.state) {
             (FaultEvent::Begin, State::Scheduled) => self.begin(machines, id),
             (FaultEvent::Step, State::Active) => self.step(machines, id),
-            (FaultEvent::Turn(index), State::Active) => take_turn(machines, it, index),
+            (FaultEvent::Turn(index), State::Active) => apply_to_node(machines, it, index),
             (FaultEvent::End, State::Active) => self.end(machines, id),
             (FaultEvent::End, _) => it.state = State::Ended,
             _ => {}
@@ -127,7 +127,7 @@ impl Injector {
                 }
                 schedule(env, *grace, id, FaultEvent::Step);
             }
-            _ => self.switch(machines, &fault, &nodes, true),
+            _ => self.toggle(machines, &fault, &nodes, true),
         }
         machines.update_all_truths();
     }
@@ -146,7 +146,7 @@ impl Injector {
             Fault::Crash { returns, .. } => {
                 nodes.iter().for_each(|node| machines.boot(*node, returns));
             }
-            Fault::Sick { .. } if steps % 2 == 1 => set_sick(machines, &nodes, false),
+            Fault::Sick { .. } if steps % 2 == 1 => set_stalled(machines, &nodes, false),
             Fault::RestartLoop { .. } => machines.start_on(&nodes, Part::Agent),
             Fault::Kubelet { drops_healthz, .. } => {
                 for node in nodes {
@@ -158,13 +158,13 @@ impl Injector {
             | Fault::Partition { .. }
             | Fault::Loss { .. }
             | Fault::Mtu { .. } => machines.env.net.remove(id),
-            _ => self.switch(machines, &fault, &nodes, false),
+            _ => self.toggle(machines, &fault, &nodes, false),
         }
         machines.update_all_truths();
     }
 
     /// Begins or ends a fault whose end simply reverses its beginning.
-    fn switch(&self, machines: &mut Machines<'_>, fault: &Fault, nodes: &[NodeId], on: bool) {
+    fn toggle(&self, machines: &mut Machines<'_>, fault: &Fault, nodes: &[NodeId], on: bool) {
         match *fault {
             Fault::Freeze { part, .. } => set_frozen(machines, nodes, part, on),
             Fault::Slow { per_packet, .. } => {
@@ -199,7 +199,7 @@ impl Injector {
             Fault::DeafWatch { .. } => {
                 let now = machines.env.now();
                 for node in nodes {
-                    machines.kubelets.set_deaf_watch(now, *node, on);
+                    machines.kubelets.set_watch_stalled(now, *node, on);
                 }
             }
             Fault::TokenRejected { .. } => {
@@ -248,7 +248,10 @@ impl Injector {
                 _ => {}
             }
         }
-        machines.env.net.set_weather(lost, duplicated, reordered);
+        machines
+            .env
+            .net
+            .set_impairments(lost, duplicated, reordered);
         machines.api.set_delays(latency, watch_lag);
     }
 
@@ -259,7 +262,7 @@ impl Injector {
         let on = step.is_multiple_of(2);
         let wait = match it.fault {
             Fault::Sick { held, free, .. } => {
-                set_sick(machines, nodes, on);
+                set_stalled(machines, nodes, on);
                 if held == Span::ZERO {
                     return;
                 }
@@ -298,7 +301,7 @@ fn schedule(env: &mut Env, delay: Span, id: FaultId, event: FaultEvent) {
     env.scheduler.after(delay.duration(), event);
 }
 
-/// Schedules `count` turns at random times within `over`.
+/// Schedules a [`FaultEvent::Turn`] for each of `count` nodes, at random times within `over`.
 fn spread(env: &mut Env, id: FaultId, count: usize, over: Span, rng: &mut Xoshiro256PlusPlus) {
     for index in 0..count {
         let delay = match over.as_micros() {
@@ -309,7 +312,7 @@ fn spread(env: &mut Env, id: FaultId, count: usize, over: Span, rng: &mut Xoshir
     }
 }
 
-fn take_turn(machines: &mut Machines<'_>, it: &Injected, index: usize) {
+fn apply_to_node(machines: &mut Machines<'_>, it: &Injected, index: usize) {
     match it.fault {
         Fault::Stop { part, goodbye, .. } => {
             let node = it.nodes.get(index).copied();
@@ -343,12 +346,12 @@ fn set_frozen(machines: &mut Machines<'_>, nodes: &[NodeId], part: Part, on: boo
     });
 }
 
-fn set_sick(machines: &mut Machines<'_>, nodes: &[NodeId], on: bool) {
+fn set_stalled(machines: &mut Machines<'_>, nodes: &[NodeId], on: bool) {
     for node in nodes {
         if on {
-            machines.env.hosts.sicken(*node);
+            machines.env.hosts.begin_stall(*node);
         } else {
-            machines.recover(*node);
+            machines.end_stall(*node);
         }
     }
 }

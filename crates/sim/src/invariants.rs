@@ -1,10 +1,10 @@
-//! What must hold in every run, whatever goes wrong in it.
+//! The invariants that every run must satisfy, whatever faults it has.
 //!
 //! Each invariant is a checker over the records and the ground truth. The first three are those of
-//! `swimlet-checker`, which lists their exemptions. The others have none. A mark of pods alone is held
-//! to `NotWrong`, `NotHasty`, `Fresh` and `Obedient`, like the mark of a Node.
+//! `swimlet-checker`, which lists their exemptions. The others have none. A mark of pods alone is
+//! checked against `NotWrong`, `NotHasty`, `Fresh` and `Obedient`, like the mark of a Node.
 //!
-//! | invariant | says |
+//! | Invariant | Requirement |
 //! | --- | --- |
 //! | [`Name::NotLater`] | a node whose kubelet cannot renew a Lease is marked within 85 s |
 //! | [`Name::NotWrong`] | a node whose kubelet could renew a Lease is not marked |
@@ -13,15 +13,15 @@
 //! | [`Name::Once`] | one piece of evidence leads to one mark, by one aggregator |
 //! | [`Name::Obedient`] | a pause and a hold stop marks |
 //! | [`Name::Delayed`] | a Node is not marked before the node mark delay has passed |
-//! | [`Name::Newest`] | a member's entry for another does not stay older than it once was |
-//! | [`Name::Healed`] | every live member of a quiet network is seen by all |
-//! | [`Name::Recovered`] | in a quiet network an aggregator leads, and finds healthy nodes alive |
-//! | [`Name::Bounded`] | no member knows more members than there are names |
+//! | [`Name::Newest`] | a member table entry does not stay rolled back to an older version |
+//! | [`Name::Healed`] | after faults end, every live member sees every other |
+//! | [`Name::Recovered`] | after faults end, an aggregator leads and considers healthy nodes alive |
+//! | [`Name::Bounded`] | no member table has more entries than there are member names |
 
+mod marks;
 mod mesh;
 mod recovered;
 mod rules;
-mod writes;
 
 #[cfg(test)]
 mod tests;
@@ -51,20 +51,20 @@ pub enum Name {
     Innocent,
     /// No longer produced: see [`Name::NotHasty`].
     Patience,
-    /// Every write's evidence began after the last observed write of the kubelet.
+    /// The evidence of every mark began after the kubelet's last status update.
     Fresh,
-    /// At most one writer's decision per evidence, and none over another of ours.
+    /// The same evidence never marks a node twice, and swimlet never overwrites its own mark.
     Once,
-    /// No write under a pause, or about a node on hold.
+    /// No node is marked during a pause or while it is on hold.
     Obedient,
-    /// No word about a member is lost to an older one for longer than [`NEWEST_WITHIN`].
+    /// No member table entry stays rolled back to an older version for [`NEWEST_WITHIN`].
     Newest,
-    /// Every live member of a healed network is seen by all within [`HEALED_WITHIN`].
+    /// After [`HEALED_WITHIN`] without a disturbance, every live member sees every other.
     Healed,
-    /// In a network that has been quiet for [`RECOVERED_WITHIN`] an aggregator leads, and
-    /// holds every node with which nothing is wrong alive.
+    /// After [`RECOVERED_WITHIN`] without a disturbance, an aggregator leads and considers every
+    /// healthy node alive.
     Recovered,
-    /// Memory is bounded by names.
+    /// No member table has more entries than there are member names.
     Bounded,
     /// No longer produced: see [`Name::NotLater`].
     Complete,
@@ -80,20 +80,21 @@ pub enum Name {
     Delayed,
 }
 
-/// What is true of a node now, besides its [`Truth`].
+/// A node's current state that its [`Truth`] does not cover.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeFacts {
-    /// Since when it has had a running agent pod.
+    /// Since when the node has had a running agent pod.
     pub pod_since: Option<Moment>,
     /// When its kubelet last echoed a heartbeat request.
     pub echoed: Option<Moment>,
-    /// Whether a fault of its own makes it lose packets.
+    /// Whether a fault that targets this node makes it lose packets.
     pub is_lossy: bool,
     /// Whether its Ready condition is Unknown.
     pub is_unknown: bool,
 }
 
-/// What a checker may ask about a run. A [`World`](crate::World) knows it all; tests forge it.
+/// The state of a run that checkers can query. [`World`](crate::World) implements it, and tests
+/// fake it.
 pub trait Facts {
     /// Returns the current simulated time.
     fn now(&self) -> Moment;
@@ -101,35 +102,35 @@ pub trait Facts {
     fn topology(&self) -> &Topology;
     /// Returns the current packet loss rate that applies to every path.
     fn loss(&self) -> Ppm;
-    /// By how much a fault slows each request to the API server down now.
+    /// Returns the latency that faults currently add to each API request.
     fn api_slow(&self) -> Duration;
     /// Returns the number of nodes, including removed ones.
     fn nodes(&self) -> u32;
     /// Returns the number of members, including stopped ones.
     fn members(&self) -> u32;
-    /// What was true of a node from which moment on, oldest first.
+    /// Returns each change of a node's ground truth with its time, oldest first.
     fn history(&self, node: NodeId) -> &[(Moment, Truth)];
     /// Returns the node's current ground truth.
     fn truth(&self, node: NodeId) -> Option<Truth> {
         self.history(node).last().map(|(_, truth)| *truth)
     }
-    /// When a packet of that host last reached a healthy process elsewhere.
+    /// Returns when a packet from this node last reached a healthy process on another host.
     fn last_answer(&self, node: NodeId) -> Option<Moment>;
-    /// The host of a member that runs; `None` if it does not run.
+    /// Returns the member's host, or `None` if the member is not running.
     fn runs_on(&self, member: MemberId) -> Option<NodeId>;
-    /// How many others a member knows.
+    /// Returns the number of other members in this member's table.
     fn knows(&self, member: MemberId) -> usize;
     /// Returns the state of `about` in the member table of `by`.
     fn held(&self, by: MemberId, about: MemberId) -> Option<MemberState>;
-    /// How new a member's word about another is: generation, then incarnation.
+    /// Returns the generation and incarnation of `about` in the member table of `by`.
     fn age(&self, by: MemberId, about: MemberId) -> Option<(u64, u16)>;
-    /// Whether an aggregator acts as the leader.
+    /// Returns whether an aggregator acts as the leader.
     fn is_led(&self) -> bool;
-    /// What the leader holds a node to be, and by which rule.
+    /// Returns the leader's verdict for a node, and the rule that produced it.
     fn stands(&self, node: NodeId) -> Option<(Verdict, Rule)>;
-    /// The agent of a node, if it ever had one.
+    /// Returns the agent of a node, if it ever had one.
     fn agent_of(&self, node: NodeId) -> Option<MemberId>;
-    /// Whether a member is an aggregator: where others join.
+    /// Returns whether a member is an aggregator, and therefore a seed.
     fn is_aggregator(&self, member: MemberId) -> bool;
     /// Returns since when the node has had a running agent pod and a kubelet with a live watch.
     fn echoes_since(&self, _node: NodeId) -> Option<Moment> {
@@ -143,7 +144,7 @@ pub trait Facts {
     fn requests_postponed(&self) -> u64 {
         0
     }
-    /// Returns what is true of a node now, besides its [`Truth`].
+    /// Returns the node's current state that its [`Truth`] does not cover.
     fn node(&self, _node: NodeId) -> NodeFacts {
         NodeFacts::default()
     }
@@ -153,22 +154,23 @@ pub trait Facts {
     }
 }
 
-/// A member with which nothing was wrong for so long is innocent. The anomaly grid's
-/// measure of a false write: about a member not sick then or in the last 10 s.
+/// A member counts as healthy after this long without a fault. Benchmarks count a mark of a healthy
+/// node as a false positive.
 pub const INNOCENT_FOR: Duration = Duration::from_secs(10);
 /// No longer used.
 pub const PATIENCE: Duration = Duration::from_secs(40);
-/// Every live member of a network that has been quiet for so long is seen by all. A
-/// member that was held dead is dialled again within 60 s, and anti-entropy meets everyone in
-/// another minute.
+/// The time without a disturbance after which every live member must see every other. A member that
+/// was declared down is dialled again within 60 s, and anti-entropy reaches all members in another
+/// minute.
 pub const HEALED_WITHIN: Duration = Duration::from_secs(120);
-/// In a network that has been quiet for so long an aggregator leads, and holds whoever is well
-/// alive: a takeover of the Lease takes 14 s, standing aside for another 15 s, and an agent
-/// that nobody held a link to is dialled within 60 s.
+/// The time without a disturbance after which an aggregator must lead and consider healthy nodes
+/// alive. A Lease takeover takes 14 s, yielding to another aggregator takes 15 s, and an agent
+/// without links is dialled within 60 s.
 pub const RECOVERED_WITHIN: Duration = Duration::from_secs(120);
-/// An aggregator's word may replace what nobody confirmed, whichever start it is of, so
-/// that a clock that lied does not stay for ever; the member's own word ends that with the
-/// next link to it or the next anti-entropy, as in [`HEALED_WITHIN`].
+/// How long a member table entry may stay rolled back. An aggregator's record may replace an
+/// unconfirmed one of any generation, so that a generation from a wrong clock does not last
+/// forever. The member itself corrects that with the next link or anti-entropy round, as in
+/// [`HEALED_WITHIN`].
 pub const NEWEST_WITHIN: Duration = Duration::from_secs(120);
 /// No longer used.
 pub const ANSWER_ARRIVES_WITHIN: Duration = Duration::from_secs(2);
@@ -183,10 +185,10 @@ pub const HOLD_SEEN_WITHIN: Duration = Duration::from_secs(5);
 /// The maximum number of violations recorded per run; further ones add no information.
 pub const VIOLATIONS_MAX: usize = 32;
 
-/// An invariant that did not hold.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// When it was seen, on the world's clock.
+    /// When the violation was detected, on the world's clock.
     pub at: Moment,
     /// The invariant that was violated.
     pub name: Name,
@@ -200,16 +202,16 @@ pub struct Invariants {
     violations: Vec<Violation>,
 }
 
-/// One of them.
+/// Checks one or more invariants.
 trait Checker {
-    /// Takes a record, right after it happened.
-    fn record(&mut self, facts: &dyn Facts, record: &Record, found: &mut Found<'_>) {
-        let _ = (facts, record, found);
+    /// Checks a record right after its event happened.
+    fn record(&mut self, facts: &dyn Facts, record: &Record, reporter: &mut Reporter<'_>) {
+        let _ = (facts, record, reporter);
     }
 
-    /// Looks around. Called about once a second of the world.
-    fn look(&mut self, facts: &dyn Facts, found: &mut Found<'_>) {
-        let _ = (facts, found);
+    /// Checks the current state. Called about once per simulated second.
+    fn check_state(&mut self, facts: &dyn Facts, reporter: &mut Reporter<'_>) {
+        let _ = (facts, reporter);
     }
 
     /// Returns the counts of the three rules, if this checker has them.
@@ -218,14 +220,13 @@ trait Checker {
     }
 }
 
-/// Where violations go; what is beyond [`VIOLATIONS_MAX`] is not kept, since the run has
-/// failed long before.
-struct Found<'a> {
+/// Collects violations with the current time, and drops those beyond [`VIOLATIONS_MAX`].
+struct Reporter<'a> {
     at: Moment,
     violations: &'a mut Vec<Violation>,
 }
 
-impl Found<'_> {
+impl Reporter<'_> {
     fn add(&mut self, name: Name, text: String) {
         if self.violations.len() < VIOLATIONS_MAX {
             let at = self.at;
@@ -255,10 +256,10 @@ impl Invariants {
         Self {
             checkers: vec![
                 Box::new(rules::Rules::default()),
-                Box::new(writes::Fresh),
-                Box::new(writes::Once::default()),
-                Box::new(writes::Obedient::default()),
-                Box::new(writes::Delayed),
+                Box::new(marks::Fresh),
+                Box::new(marks::Once::default()),
+                Box::new(marks::Obedient::default()),
+                Box::new(marks::Delayed),
                 Box::new(mesh::Newest::default()),
                 Box::new(mesh::Healed::default()),
                 Box::new(recovered::Recovered::default()),
@@ -268,15 +269,15 @@ impl Invariants {
         }
     }
 
-    /// Takes what happened since the last call, right after it happened.
+    /// Checks the records since the last call. Call it right after their events happened.
     pub fn records(&mut self, facts: &dyn Facts, records: &[Record]) {
         for record in records {
             for checker in &mut self.checkers {
-                let mut found = Found {
+                let mut reporter = Reporter {
                     at: record.at,
                     violations: &mut self.violations,
                 };
-                checker.record(facts, record, &mut found);
+                checker.record(facts, record, &mut reporter);
             }
         }
     }
@@ -284,15 +285,16 @@ impl Invariants {
     /// Checks the invariants against the current state. Call it about once per simulated second.
     pub fn look(&mut self, facts: &dyn Facts) {
         for checker in &mut self.checkers {
-            let mut found = Found {
+            let mut reporter = Reporter {
                 at: facts.now(),
                 violations: &mut self.violations,
             };
-            checker.look(facts, &mut found);
+            checker.check_state(facts, &mut reporter);
         }
     }
 
-    /// Returns how many failures and marks were held to the three rules, and how many were exempt.
+    /// Returns how many failures and marks were checked against the three rules, and how many were
+    /// exempt.
     #[must_use]
     pub fn tally(&self) -> Tally {
         let tally = self.checkers.iter().find_map(|checker| checker.tally());
@@ -337,18 +339,20 @@ impl fmt::Display for Name {
     }
 }
 
-/// Whether a host does its work and its packets flow as the network's do.
-pub(crate) const fn is_well(truth: &Truth) -> bool {
+/// Whether a host is running and has no stall, CPU starvation or packet loss of its own.
+pub(crate) const fn is_host_healthy(truth: &Truth) -> bool {
     truth.exists && truth.power && !truth.frozen && !truth.sick && !truth.impaired
 }
 
-/// Whether nothing is wrong with a node that a write could be about. Its agent may be dead,
-/// or its kubelet's port closed, but not both: then nothing of it answers. Nor is one that
-/// only the small side of a partition reaches: whoever judges on the large side cannot know.
-pub(crate) fn is_innocent(truth: &Truth) -> bool {
+/// Whether a node has no failure that could justify a mark.
+///
+/// Its agent may be dead or its kubelet port closed, but not both, because then nothing on it
+/// answers. A node on the minority side of a partition is not healthy either, because a leader on
+/// the majority side cannot tell it from a failed one.
+pub(crate) fn is_node_healthy(truth: &Truth) -> bool {
     let agent_answers = truth.agent && !truth.agent_frozen && truth.mesh >= Reach::Most;
     let answers = agent_answers || truth.kubelet_port >= Reach::Most;
-    is_well(truth) && does_kubelet_work(truth) && answers
+    is_host_healthy(truth) && does_kubelet_work(truth) && answers
 }
 
 /// Whether a kubelet works and reaches the API server.

@@ -91,7 +91,8 @@ impl Kubelets {
         &mut self.kubelets[node.0 as usize]
     }
 
-    /// On while a formed cluster is set up: in one that has run for long, every Lease exists.
+    /// Enabled while a formed cluster is set up, because every node of a long-running cluster has a
+    /// Lease.
     pub(crate) fn register_with_lease(&mut self, on: bool) {
         self.registers_with_lease = on;
     }
@@ -132,8 +133,8 @@ impl Kubelets {
         kubelet.node_objects += 1;
     }
 
-    pub(crate) fn set_deaf_watch(&mut self, now: Moment, node: NodeId, on: bool) {
-        self.get_mut(node).watch.set_deaf(now, on);
+    pub(crate) fn set_watch_stalled(&mut self, now: Moment, node: NodeId, on: bool) {
+        self.get_mut(node).watch.set_stalled(now, on);
     }
 
     /// Interrupts the watches that go through the API server on `lost`, if it has one.
@@ -173,7 +174,7 @@ impl Kubelets {
             return false;
         }
         let can_ask =
-            api.is_reachable(env, node) && !env.hosts.is_sick(node) && api.latency() < timeout;
+            api.is_reachable(env, node) && !env.hosts.is_stalled(node) && api.latency() < timeout;
         if kubelet.denied_until.get() <= now && can_ask {
             kubelet.denied_until.set(now + DENIAL_CACHED);
         }
@@ -249,7 +250,7 @@ impl Kubelets {
         };
         self.schedule(env, node, task, delay);
         // A delayed request may find a different status when it arrives.
-        if renews || env.hosts.is_sick(node) || self.needs_report(env, api, node) {
+        if renews || env.hosts.is_stalled(node) || self.needs_report(env, api, node) {
             Self::send(env, api, job);
         }
     }
@@ -267,15 +268,15 @@ impl Kubelets {
             return;
         };
         self.schedule(env, node, KubeletTask::SyncPod, SYNC_RETRY);
-        if self.get(node).watch.is_live(env.now()) && !env.hosts.is_sick(node) {
+        if self.get(node).watch.is_live(env.now()) && !env.hosts.is_stalled(node) {
             let echo = KubeletTask::Echo { pod, generation };
             Self::send(env, api, self.job(node, echo));
         }
     }
 
-    /// Sends a request to the API server. A sick host delays one request of each kind.
+    /// Sends a request to the API server. A stalled host queues one request of each kind.
     pub(crate) fn send(env: &mut Env, api: &ApiServer, job: KubeletJob) {
-        if !env.hosts.is_sick(job.node) {
+        if !env.hosts.is_stalled(job.node) {
             return api.send_from(env, job.node, Event::KubeletRequest(job));
         }
         let is_same =

@@ -1,25 +1,24 @@
 //! A deterministic discrete-event simulator of a whole cluster.
 //!
-//! It runs the production code: the members of `swimlet-mesh`, the judges of
-//! `swimlet-verdict`, the roles around them, and the election and the write queue of
-//! `swimlet-cluster`. What it models is what those cores do not hold: hosts, the network
-//! with QUIC and TCP on it, kubelets, and the API server.
+//! It runs the production code: the members of `swimlet-mesh`, the judges of `swimlet-verdict`, the
+//! roles around them, and the election and the write queue of `swimlet-cluster`. It models their
+//! environment: hosts, the network with QUIC and TCP, kubelets, and the API server.
 //!
-//! One seed decides everything. Whatever decides is an integer, and no order comes from a
-//! hash map, so [`World::trace_hash`] is equal on every run and machine.
+//! The seed determines a run. Only integers affect it, and no order comes from a hash map, so
+//! [`World::trace_hash`] is the same on every run and machine.
 //!
-//! | module | holds |
+//! | Module | Contents |
 //! | --- | --- |
-//! | [`topology`] | the cluster and its network, as scenario files say it |
-//! | [`fault`] | what can go wrong |
+//! | [`topology`] | the cluster and network settings of a scenario |
+//! | [`fault`] | the faults that can be injected |
 //! | [`world`] | the engine: [`World`] |
-//! | [`record`] | what a run tells: records, truth, counters |
-//! | [`scenario`] | a world's faults and what must hold, as files say it, and their runs |
-//! | [`invariants`] | what must hold in every run |
+//! | [`record`] | a run's output: event records, ground truth and counters |
+//! | [`scenario`] | parsing and running scenario files, and checking their expectations |
+//! | [`invariants`] | the invariants that every run must satisfy |
 //! | [`baseline`] | plain foca on the same network, for comparison |
-//! | [`measure`] | the figures, each by one function of sizes and seeds |
-//! | [`explore`] | random schedules of faults, and the shrinking of one that breaks something |
-//! | [`units`] | lengths of time and shares, as files write them |
+//! | [`measure`] | the benchmarks |
+//! | [`explore`] | random fault schedules, and shrinking those that fail |
+//! | [`units`] | durations and ratios in scenario files |
 //!
 //! [`world`] lists the private parts of the engine and the state that each owns.
 

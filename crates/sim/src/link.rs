@@ -44,7 +44,7 @@ impl Links {
         &mut self.endpoints[member.0 as usize]
     }
 
-    /// Forgets a member's connections without telling its peers.
+    /// Drops a member's connections without notifying its peers.
     pub(crate) fn reset(&mut self, member: MemberId) {
         *self.endpoint(member) = Endpoint::new(member);
     }
@@ -62,7 +62,7 @@ impl Links {
         env.recorder.count_sent(from, 1, bytes as u64);
         env.recorder.count().frames_sent += 1;
         env.recorder.count().frames.count(&frame);
-        if let Some(delay) = env.net.doubled() {
+        if let Some(delay) = env.net.duplicate_delay() {
             let frame = frame.clone();
             path::send_after(env, from, to, Packet::Frame { connection, frame }, delay);
         }

@@ -131,9 +131,9 @@ impl Machines<'_> {
         self.update_truth(node);
     }
 
-    /// Ends one sickness of a host. After the last, its delayed traffic goes on in order.
-    pub(crate) fn recover(&mut self, node: NodeId) {
-        let Some(backlog) = self.env.hosts.recover(node) else {
+    /// Ends one stall of a host. After the last, its delayed traffic continues in order.
+    pub(crate) fn end_stall(&mut self, node: NodeId) {
+        let Some(backlog) = self.env.hosts.end_stall(node) else {
             return;
         };
         for (from, to, packet) in backlog.packets {
@@ -248,7 +248,7 @@ impl Machines<'_> {
             exists: self.api.store().exists(node),
             power: hosts.has_power(node),
             frozen: hosts.is_frozen(node),
-            sick: hosts.is_sick(node),
+            sick: hosts.is_stalled(node),
             kubelet: self.kubelets.state(node),
             kubelet_frozen: self.kubelets.is_frozen(node),
             agent: agent.is_some_and(|agent| self.env.members.is_up(agent)),

@@ -1,5 +1,4 @@
-//! `swimlet-sim`: runs scenarios in a simulated cluster, looks for schedules of faults
-//! that break the product, and measures it.
+//! `swimlet-sim`: runs scenarios, random fault schedules and benchmarks in a simulated cluster.
 
 mod cli;
 
@@ -7,8 +6,7 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 
-/// Large worlds spend their time waiting for memory, and this allocator's large pages make the way to
-/// it shorter.
+/// Large simulations are bound by memory latency, which this allocator's large pages reduce.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 

@@ -1,7 +1,6 @@
-//! What is measured: each measurement is a pure function of its sizes and seeds.
+//! The benchmarks. Each is a pure function of its sizes and seeds.
 //!
-//! Figures are kept as they are; whoever reads them judges. Times are in milliseconds of
-//! the simulated world.
+//! They return raw results, which the caller compares with its limits. Times are in simulated time.
 
 mod cluster;
 mod detection;
@@ -75,29 +74,28 @@ impl Times {
     }
 }
 
-/// Whether a write is false: about a node with which nothing was wrong then or in the
-/// last [`INNOCENT_FOR`]. Paths are not looked at, since nothing here cuts them: a node
-/// that others do not reach is itself crashed, frozen, sick or lossy.
-fn is_false(world: &World, node: NodeId, at: Moment) -> bool {
+/// Whether a mark at `at` is a false positive: the node's host was healthy throughout the preceding
+/// [`INNOCENT_FOR`]. Connectivity is not checked, because an unreachable node in these benchmarks
+/// is itself crashed, frozen, stalled or lossy.
+fn is_false_positive(world: &World, node: NodeId, at: Moment) -> bool {
     let from = at.before(INNOCENT_FOR);
     held_throughout(world.history(node), from, at, |truth| {
         truth.exists && truth.power && !truth.frozen && !truth.sick && !truth.impaired
     })
 }
 
-/// How many of these records are false writes.
-fn false_writes(world: &World, records: &[Record]) -> u64 {
-    let is_one = |record: &&Record| match record.what {
-        What::Written { node, .. } => is_false(world, node, record.at),
+fn count_false_positives(world: &World, records: &[Record]) -> u64 {
+    let is_false_mark = |record: &&Record| match record.what {
+        What::Written { node, .. } => is_false_positive(world, node, record.at),
         _ => false,
     };
-    records.iter().filter(is_one).count() as u64
+    records.iter().filter(is_false_mark).count() as u64
 }
 
-/// So many of the first `of` numbers, by the seed; all of them if there are no more.
-fn draw(of: u32, count: u32, seed: u64) -> Vec<u32> {
+/// Draws `count` distinct numbers below `total`, or all of them if there are fewer.
+fn draw(total: u32, count: u32, seed: u64) -> Vec<u32> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-    let mut all: Vec<u32> = (0..of).collect();
+    let mut all: Vec<u32> = (0..total).collect();
     all.shuffle(&mut rng);
     all.truncate(count as usize);
     all

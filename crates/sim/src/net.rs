@@ -1,4 +1,4 @@
-//! The network between hosts: who gets through to whom, after how long.
+//! The network between hosts: latency, packet loss, MTU and firewall rules.
 
 use std::time::Duration;
 
@@ -10,21 +10,21 @@ use crate::record::{FaultId, NodeId, Reach};
 use crate::topology::{Latency, Network};
 use crate::units::Ppm;
 
-/// How much later an overtaken packet arrives, at most.
-const OVERTAKEN_MAX: Duration = Duration::from_millis(20);
-/// One way between two processes of one host.
+/// The maximum extra delay of a reordered or duplicated packet.
+const REORDER_DELAY_MAX: Duration = Duration::from_millis(20);
+/// The one-way latency between two processes on one host.
 const LOOPBACK: Duration = Duration::from_micros(40);
 
-/// A set of nodes, as a bit a node.
+/// A bit set of nodes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Nodes(Vec<u64>);
 
 /// TCP's shortest retransmission timeout in Linux.
 pub(crate) const RTO: Duration = Duration::from_millis(200);
-/// Longer than any call waits.
+/// Retransmissions stop at this timeout, which is longer than that of any API call.
 const RTO_MAX: Duration = Duration::from_secs(60);
 
-/// Something that stands in the way from some nodes to others.
+/// A fault's effect on packets from some nodes to others.
 #[derive(Clone, Debug)]
 struct Rule {
     fault: FaultId,
@@ -43,30 +43,30 @@ pub(crate) enum Effect {
     Mtu(u16),
 }
 
-/// What becomes of a packet.
+/// The result of sending a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
-    /// It arrives after that time.
+pub(crate) enum Delivery {
+    /// The packet arrives after this delay.
     Arrives(Duration),
-    /// It is lost.
+    /// The packet is dropped silently.
     Lost,
-    /// A firewall answers in the host's place.
+    /// A firewall rejects the packet after this delay.
     Rejected(Duration),
-    /// It is larger than the path takes.
+    /// The packet exceeds the path's MTU.
     TooLarge,
 }
 
-/// The network.
+/// The network's configuration, active rules and random number generator.
 #[derive(Debug)]
 pub(crate) struct Net {
     /// The configuration without faults.
     base: Network,
-    /// The configuration with the current weather faults.
+    /// The configuration with the active `weather` faults applied.
     config: Network,
     rng: Xoshiro256PlusPlus,
     rules: Vec<Rule>,
-    /// Nodes that a rule names as a sender or receiver: all other paths are free.
-    touched: Nodes,
+    /// The nodes that any rule names, so that paths between other nodes skip the rules.
+    affected: Nodes,
 }
 
 impl Nodes {
@@ -95,7 +95,7 @@ impl Nodes {
         word.is_some_and(|word| word >> (node.0 % 64) & 1 == 1)
     }
 
-    fn join(&mut self, others: &Self) {
+    fn union_with(&mut self, others: &Self) {
         if self.0.len() < others.0.len() {
             self.0.resize(others.0.len(), 0);
         }
@@ -108,12 +108,12 @@ impl Nodes {
         self.0.iter().map(|word| word.count_ones()).sum()
     }
 
-    /// How many of `these` are not among ours.
-    fn count_without(&self, these: &Self) -> u32 {
+    /// The number of nodes in `others` that are not in this set.
+    fn count_without(&self, others: &Self) -> u32 {
         let word = |(index, word): (usize, &u64)| {
             (word & !self.0.get(index).copied().unwrap_or_default()).count_ones()
         };
-        these.0.iter().enumerate().map(word).sum()
+        others.0.iter().enumerate().map(word).sum()
     }
 }
 
@@ -132,7 +132,7 @@ impl Net {
             config,
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
             rules: Vec::new(),
-            touched: Nodes::default(),
+            affected: Nodes::default(),
         }
     }
 
@@ -146,13 +146,13 @@ impl Net {
     }
 
     /// Sets the rates on every path. The configured rates are the minimum.
-    pub(crate) fn set_weather(&mut self, loss: Ppm, duplicate: Ppm, reorder: Ppm) {
+    pub(crate) fn set_impairments(&mut self, loss: Ppm, duplicate: Ppm, reorder: Ppm) {
         self.config.loss = self.base.loss.max(loss);
         self.config.duplicate = self.base.duplicate.max(duplicate);
         self.config.reorder = self.base.reorder.max(reorder);
     }
 
-    /// Evenly from zero to below `span`; zero for an empty one.
+    /// Draws a uniform duration in `0..span`, or zero if `span` is zero.
     pub(crate) fn random(&mut self, span: Duration) -> Duration {
         let micros = u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
         if micros == 0 {
@@ -179,8 +179,8 @@ impl Net {
         Duration::from_micros(self.rng.random_range(low..=high))
     }
 
-    /// One way between two hosts in these zones, when all is well.
-    pub(crate) fn way(&mut self, same_host: bool, same_zone: bool) -> Duration {
+    /// Draws the one-way latency between two hosts, ignoring faults.
+    pub(crate) fn one_way_delay(&mut self, same_host: bool, same_zone: bool) -> Duration {
         if same_host {
             return LOOPBACK;
         }
@@ -192,9 +192,9 @@ impl Net {
         self.sample(latency)
     }
 
-    /// One way between a node and the API server over a connection that stands: TCP repeats what
-    /// is lost, later each time.
-    pub(crate) fn api_way(&mut self, node: NodeId) -> Duration {
+    /// Draws the one-way delay between a node and the API server on an established connection. Each
+    /// lost segment adds a TCP retransmission timeout, with exponential backoff.
+    pub(crate) fn api_delay(&mut self, node: NodeId) -> Duration {
         let lose = |rule: &Rule| match rule.effect {
             Effect::Lose(share)
                 if rule.ports & port_bit(Port::Api) != 0 && rule.from.contains(node) =>
@@ -205,13 +205,13 @@ impl Net {
         };
         let loss = self.rules.iter().filter_map(lose).max();
         let loss = loss.unwrap_or_default().max(self.config.loss);
-        let mut way = self.sample(self.config.api);
-        let mut again = RTO;
-        while again < RTO_MAX && self.chance(loss) {
-            way += again;
-            again *= 2;
+        let mut delay = self.sample(self.config.api);
+        let mut timeout = RTO;
+        while timeout < RTO_MAX && self.chance(loss) {
+            delay += timeout;
+            timeout *= 2;
         }
-        way
+        delay
     }
 
     /// The largest UDP payload that gets from one node to another.
@@ -225,57 +225,57 @@ impl Net {
         mtu
     }
 
-    /// What becomes of a packet that one host sends to another.
-    pub(crate) fn fate(
+    /// Decides whether and when a packet arrives. Each end is a node and its zone.
+    pub(crate) fn delivery(
         &mut self,
         from: (NodeId, u16),
         to: (NodeId, u16),
         port: Port,
         bytes: Option<usize>,
-    ) -> Fate {
+    ) -> Delivery {
         let ((from, from_zone), (to, to_zone)) = (from, to);
         if from == to {
-            return Fate::Arrives(LOOPBACK);
+            return Delivery::Arrives(LOOPBACK);
         }
-        let way = self.way(false, from_zone == to_zone);
-        if let Some(fate) = self.stopped(from, to, port, bytes, way) {
-            return fate;
+        let delay = self.one_way_delay(false, from_zone == to_zone);
+        if let Some(delivery) = self.apply_rules(from, to, port, bytes, delay) {
+            return delivery;
         }
         if self.chance(self.config.loss) {
-            return Fate::Lost;
+            return Delivery::Lost;
         }
         if self.chance(self.config.reorder) {
-            return Fate::Arrives(way + self.random(OVERTAKEN_MAX));
+            return Delivery::Arrives(delay + self.random(REORDER_DELAY_MAX));
         }
-        Fate::Arrives(way)
+        Delivery::Arrives(delay)
     }
 
-    /// Whether a datagram arrives a second time, and how much later.
-    pub(crate) fn doubled(&mut self) -> Option<Duration> {
-        let doubled = self.chance(self.config.duplicate);
-        doubled.then(|| self.random(OVERTAKEN_MAX))
+    /// Decides whether a datagram is duplicated, and returns the duplicate's extra delay.
+    pub(crate) fn duplicate_delay(&mut self) -> Option<Duration> {
+        let is_duplicated = self.chance(self.config.duplicate);
+        is_duplicated.then(|| self.random(REORDER_DELAY_MAX))
     }
 
-    /// What a rule makes of a packet, if any does.
-    fn stopped(
+    /// Returns the result of the first rule that stops the packet, if any does.
+    fn apply_rules(
         &mut self,
         from: NodeId,
         to: NodeId,
         port: Port,
         bytes: Option<usize>,
-        way: Duration,
-    ) -> Option<Fate> {
-        if self.is_free(from, to) {
+        delay: Duration,
+    ) -> Option<Delivery> {
+        if self.is_unaffected(from, to) {
             return None;
         }
         let effects: Vec<Effect> = self.effects(from, to, port_bit(port)).collect();
         for effect in effects {
             match effect {
-                Effect::Block(Block::Drop) => return Some(Fate::Lost),
-                Effect::Block(Block::Reject) => return Some(Fate::Rejected(way)),
-                Effect::Lose(share) if self.chance(share) => return Some(Fate::Lost),
+                Effect::Block(Block::Drop) => return Some(Delivery::Lost),
+                Effect::Block(Block::Reject) => return Some(Delivery::Rejected(delay)),
+                Effect::Lose(share) if self.chance(share) => return Some(Delivery::Lost),
                 Effect::Mtu(mtu) if bytes.is_some_and(|bytes| bytes > usize::from(mtu)) => {
-                    return Some(Fate::TooLarge);
+                    return Some(Delivery::TooLarge);
                 }
                 Effect::Lose(_) | Effect::Mtu(_) => {}
             }
@@ -283,19 +283,22 @@ impl Net {
         None
     }
 
-    /// Whether no rule is about a path.
-    pub(crate) fn is_free(&self, from: NodeId, to: NodeId) -> bool {
-        !(self.touched.contains(from) && self.touched.contains(to))
+    /// A fast check that no rule applies to a path. It may return `false` although none does.
+    pub(crate) fn is_unaffected(&self, from: NodeId, to: NodeId) -> bool {
+        !(self.affected.contains(from) && self.affected.contains(to))
     }
 
     fn effects(&self, from: NodeId, to: NodeId, port: u8) -> impl Iterator<Item = Effect> {
-        let concerned = move |rule: &&Rule| {
+        let matches_path = move |rule: &&Rule| {
             rule.ports & port != 0 && rule.from.contains(from) && rule.to.contains(to)
         };
-        self.rules.iter().filter(concerned).map(|rule| rule.effect)
+        self.rules
+            .iter()
+            .filter(matches_path)
+            .map(|rule| rule.effect)
     }
 
-    /// Puts something in the way.
+    /// Adds a rule for a fault.
     pub(crate) fn add(
         &mut self,
         fault: FaultId,
@@ -311,24 +314,24 @@ impl Net {
             ports,
             effect,
         });
-        self.note_touched();
+        self.update_affected();
     }
 
-    /// Takes away what a fault put there.
+    /// Removes a fault's rules.
     pub(crate) fn remove(&mut self, fault: FaultId) {
         self.rules.retain(|rule| rule.fault != fault);
-        self.note_touched();
+        self.update_affected();
     }
 
-    fn note_touched(&mut self) {
-        self.touched = Nodes::default();
+    fn update_affected(&mut self) {
+        self.affected = Nodes::default();
         for rule in &self.rules {
-            self.touched.join(&rule.from);
-            self.touched.join(&rule.to);
+            self.affected.union_with(&rule.from);
+            self.affected.union_with(&rule.to);
         }
     }
 
-    /// Whether a node's requests get to the API server.
+    /// Whether no rule blocks a node's requests to the API server.
     pub(crate) fn api_open(&self, node: NodeId) -> bool {
         let cut = |rule: &Rule| {
             rule.ports & port_bit(Port::Api) != 0
@@ -338,18 +341,18 @@ impl Net {
         !self.rules.iter().any(cut)
     }
 
-    /// Whether packets of a node are lost beyond what all lose.
+    /// Whether a loss or MTU rule names this node.
     pub(crate) fn is_lossy(&self, node: NodeId) -> bool {
         let lossy = |rule: &Rule| {
             !matches!(rule.effect, Effect::Block(_))
                 && (rule.from.contains(node) || rule.to.contains(node))
         };
-        self.touched.contains(node) && self.rules.iter().any(lossy)
+        self.affected.contains(node) && self.rules.iter().any(lossy)
     }
 
-    /// How many of `others` a node exchanges packets with, both ways.
+    /// The share of `others` with which a node has two-way connectivity.
     pub(crate) fn reach(&self, node: NodeId, others: &Nodes, port: Port) -> Reach {
-        if !self.touched.contains(node) {
+        if !self.affected.contains(node) {
             return Reach::All;
         }
         let mut cut = Nodes::default();
@@ -357,10 +360,10 @@ impl Net {
             let blocks =
                 rule.ports & port_bit(port) != 0 && matches!(rule.effect, Effect::Block(_));
             if blocks && rule.from.contains(node) {
-                cut.join(&rule.to);
+                cut.union_with(&rule.to);
             }
             if blocks && rule.to.contains(node) {
-                cut.join(&rule.from);
+                cut.union_with(&rule.from);
             }
         }
         let mut others = others.clone();
@@ -388,13 +391,12 @@ mod tests {
     }
 
     fn arrives(net: &mut Net, from: u32, to: u32, port: Port) -> bool {
-        let fate = net.fate((NodeId(from), 0), (NodeId(to), 0), port, None);
-        matches!(fate, Fate::Arrives(_))
+        let delivery = net.delivery((NodeId(from), 0), (NodeId(to), 0), port, None);
+        matches!(delivery, Delivery::Arrives(_))
     }
 
-    /// Guards that a one-way block is one, on its port alone, until its end.
     #[test]
-    fn a_rule_blocks_one_way_on_its_ports() {
+    fn a_rule_blocks_one_direction_and_port_until_it_is_removed() {
         let mut net = net();
         let (a, b) = (nodes(&[1, 70]), nodes(&[2, 3]));
         net.add(
@@ -419,9 +421,9 @@ mod tests {
         assert!(arrives(&mut net, 70, 2, Port::Mesh));
     }
 
-    /// Guards that loss is what it says, within four standard deviations.
+    /// The tolerance is four standard deviations.
     #[test]
-    fn packets_are_lost_at_the_rate() {
+    fn packets_are_lost_at_the_configured_rate() {
         let mut net = net();
         net.config.loss = Ppm::percent(10);
         let arrived = (0..10_000).filter(|_| arrives(&mut net, 1, 2, Port::Mesh));

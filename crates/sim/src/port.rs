@@ -12,7 +12,7 @@ use crate::event::{Event, PortCheck, ProcessEvent};
 use crate::fault::{KubeletState, Port};
 use crate::host::{KUBELET_PORT, Stalled};
 use crate::kubelet::Kubelets;
-use crate::net::{Fate, RTO};
+use crate::net::{Delivery, RTO};
 use crate::record::NodeId;
 
 /// TCP's first retransmission timeout for a SYN (RFC 6298 §2).
@@ -24,7 +24,7 @@ const RETRANSMITS_MAX: u32 = 2;
 
 pub(crate) fn send_syn(env: &mut Env, kubelets: &Kubelets, check: PortCheck) {
     if env.now() >= check.deadline {
-        // A sick host delayed it, and the prober has already timed out.
+        // A stall delayed the SYN, and the prober has already timed out.
         return;
     }
     let prober = env.members.host(check.by.member);
@@ -34,25 +34,27 @@ pub(crate) fn send_syn(env: &mut Env, kubelets: &Kubelets, check: PortCheck) {
     if prober == host {
         return receive_syn(env, kubelets, host, check);
     }
-    if env.hosts.is_sick(prober) {
+    if env.hosts.is_stalled(prober) {
         return stall(env, prober, check);
     }
-    match env.fate(prober, host, Port::Kubelet, None) {
-        Fate::Arrives(delay) => env.scheduler.after(delay, Event::Syn(host, check)),
-        Fate::Rejected(delay) => finish(env, &check, PortAnswer::Refuses, env.now() + delay * 2),
-        Fate::Lost | Fate::TooLarge => retransmit(env, check),
+    match env.delivery(prober, host, Port::Kubelet, None) {
+        Delivery::Arrives(delay) => env.scheduler.after(delay, Event::Syn(host, check)),
+        Delivery::Rejected(delay) => {
+            finish(env, &check, PortAnswer::Refuses, env.now() + delay * 2)
+        }
+        Delivery::Lost | Delivery::TooLarge => retransmit(env, check),
     }
 }
 
 pub(crate) fn receive_syn(env: &mut Env, kubelets: &Kubelets, host: NodeId, check: PortCheck) {
     let prober = env.members.host(check.by.member);
-    if prober != host && env.hosts.is_sick(host) {
+    if prober != host && env.hosts.is_stalled(host) {
         return stall(env, host, check);
     }
     if !env.hosts.runs(host) {
         return retransmit(env, check);
     }
-    let Fate::Arrives(delay) = env.fate(host, prober, Port::Kubelet, None) else {
+    let Delivery::Arrives(delay) = env.delivery(host, prober, Port::Kubelet, None) else {
         return retransmit(env, check);
     };
     let state = kubelets.state(host);
@@ -65,8 +67,8 @@ pub(crate) fn receive_syn(env: &mut Env, kubelets: &Kubelets, host: NodeId, chec
     // SYN-ACK, the two flights of TLS 1.3, the request and its response.
     let mut at = env.now() + delay * 5 + TLS_WORK;
     for _ in 0..4 {
-        let fate = env.fate(host, prober, Port::Kubelet, None);
-        if !matches!(fate, Fate::Arrives(_)) {
+        let delivery = env.delivery(host, prober, Port::Kubelet, None);
+        if !matches!(delivery, Delivery::Arrives(_)) {
             at += RTO;
         }
     }
@@ -79,7 +81,7 @@ pub(crate) fn receive_syn(env: &mut Env, kubelets: &Kubelets, host: NodeId, chec
     finish(env, &check, answer, at.min(check.deadline));
 }
 
-/// Delays a check at a sick host. The prober's timeout keeps running.
+/// Delays a check at a stalled host. The prober's timeout keeps running.
 fn stall(env: &mut Env, host: NodeId, check: PortCheck) {
     time_out(env, &check);
     env.hosts.stall(host, Stalled::PortCheck(check));

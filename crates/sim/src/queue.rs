@@ -1,4 +1,4 @@
-//! What happens next: a queue of events, and an index of wake-ups.
+//! The event queue, and the index of the members' next wake-ups.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-/// Events by time, those of one time in the order in which they were put in.
+/// A priority queue of events, ordered by time and then by insertion.
 ///
-/// The heaps move 24 bytes a level, whatever an event's size: the events themselves lie
-/// still in a slab. Packets, the most of all events, are few at a time and have a small
-/// heap for themselves. Bounded by what is in flight, and its peak is counted.
+/// The heaps hold 24-byte entries and the events stay in a slab, so large events are never moved.
+/// Packets are most of all events but few are in flight at once, so they get a small heap of their
+/// own. The size is bounded by the events in flight, and its peak is recorded.
 #[derive(Debug)]
 pub(crate) struct Queue<T> {
-    /// What was due within [`NEAR`] when it was put in.
+    /// The events that were due within [`NEAR`] when they were pushed.
     near: BinaryHeap<Entry>,
     far: BinaryHeap<Entry>,
-    /// When the last event that was taken out was due.
+    /// The time of the last event that was popped.
     now: Moment,
     slab: Vec<Option<T>>,
     free: Vec<u32>,
@@ -31,18 +31,18 @@ struct Entry {
     slot: u32,
 }
 
-/// The next wake-up of each of many sleepers: a tournament tree, so that the first is
-/// known at once and a change costs the height of the tree at most.
+/// Each member's next wake-up, in a tournament tree: reading the earliest time is O(1), and an
+/// update is O(log n).
 #[derive(Debug)]
 pub(crate) struct Wakes {
     /// Node `i` has the children `2i` and `2i + 1`; the leaves are the second half.
     tree: Vec<Moment>,
 }
 
-/// Longer than nearly all packets take.
+/// Longer than the latency of nearly all packets.
 const NEAR: Duration = Duration::from_millis(5);
 
-/// Sleeps for good.
+/// Marks a member without a wake-up.
 const NEVER: Moment = Moment::from_micros(u64::MAX);
 
 impl<T> Queue<T> {
@@ -85,7 +85,7 @@ impl<T> Queue<T> {
     }
 
     pub(crate) fn next_at(&self) -> Option<Moment> {
-        // The earliest is the greatest, and what there is greater than nothing.
+        // The earliest entry is the greatest, and `Some` is greater than `None`.
         let first = self.near.peek().max(self.far.peek());
         first.map(|entry| entry.at)
     }
@@ -101,14 +101,14 @@ impl<T> Queue<T> {
         self.slab[entry.slot as usize].take()
     }
 
-    /// The most events that ever waited.
+    /// The largest number of events that were queued at once.
     pub(crate) fn peak(&self) -> usize {
         self.peak
     }
 }
 
 impl Ord for Entry {
-    /// The earliest is the greatest, because the heap gives that.
+    /// Reversed, because `BinaryHeap` is a max-heap.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.serial).cmp(&(self.at, self.serial))
     }
@@ -127,12 +127,12 @@ impl Wakes {
         }
     }
 
-    /// Sets the wake-up of `sleeper`; `None` lets it sleep.
-    pub(crate) fn set(&mut self, sleeper: usize, at: Option<Moment>) {
-        while sleeper >= self.tree.len() / 2 {
-            self.double();
+    /// Sets a member's wake-up, or cancels it with `None`.
+    pub(crate) fn set(&mut self, member: usize, at: Option<Moment>) {
+        while member >= self.tree.len() / 2 {
+            self.grow();
         }
-        let mut node = self.tree.len() / 2 + sleeper;
+        let mut node = self.tree.len() / 2 + member;
         let mut first = at.unwrap_or(NEVER);
         while self.tree[node] != first {
             self.tree[node] = first;
@@ -144,12 +144,12 @@ impl Wakes {
         }
     }
 
-    /// When the first wake-up is due.
+    /// The time of the earliest wake-up.
     pub(crate) fn next_at(&self) -> Option<Moment> {
         Some(self.tree[1]).filter(|at| *at != NEVER)
     }
 
-    /// Whose it is; of several the one with the lowest index.
+    /// The member with the earliest wake-up. The lowest index wins a tie.
     pub(crate) fn first(&self) -> Option<usize> {
         let at = self.next_at()?;
         let mut node = 1;
@@ -162,7 +162,7 @@ impl Wakes {
         Some(node - self.tree.len() / 2)
     }
 
-    fn double(&mut self) {
+    fn grow(&mut self) {
         let leaves = self.tree.split_off(self.tree.len() / 2);
         let size = leaves.len() * 2;
         self.tree = vec![NEVER; size];
@@ -182,11 +182,10 @@ mod tests {
         Moment::from_micros(micros)
     }
 
-    /// Guards the order that everything else rests on.
     #[test]
-    fn events_come_by_time_and_then_as_they_were_put_in() {
+    fn events_pop_in_time_order_and_then_insertion_order() {
         let mut queue = Queue::new();
-        // Some of them are near when they are put in, and some become it later.
+        // The events are spread over the near and the far heap.
         for (time, name) in [(5_000, "c"), (1, "a"), (5_000, "d"), (1, "b"), (9_000, "f")] {
             queue.push(at(time), name);
         }
@@ -199,21 +198,20 @@ mod tests {
         assert_eq!(queue.peak(), 6);
     }
 
-    /// Guards the index against a plain search, over many changes.
     #[test]
-    fn the_first_wake_up_is_always_known() {
+    fn the_earliest_wake_up_matches_a_linear_search() {
         let mut wakes = Wakes::new();
-        let mut plain = vec![None; 100];
+        let mut expected = vec![None; 100];
         let mut random = 1_u64;
         for _ in 0..5_000 {
             random = random
                 .wrapping_mul(6_364_136_223_846_793_005)
                 .wrapping_add(1);
-            let sleeper = (random >> 33) as usize % plain.len();
+            let member = (random >> 33) as usize % expected.len();
             let due = (!(random >> 20).is_multiple_of(5)).then(|| at(random >> 58));
-            plain[sleeper] = due;
-            wakes.set(sleeper, due);
-            let first = plain
+            expected[member] = due;
+            wakes.set(member, due);
+            let first = expected
                 .iter()
                 .enumerate()
                 .filter_map(|(index, due)| Some((due.as_ref()?, index)))

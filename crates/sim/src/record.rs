@@ -1,5 +1,4 @@
-//! What a run tells: records in the order in which things happened, the truth about
-//! every node, and counters.
+//! The output of a run: event records in order, each node's ground truth, and counters.
 
 use std::time::Duration;
 
@@ -9,12 +8,11 @@ use swimlet_verdict::{Decision, Notice, StepDownReason, Verdict, WriteOutcome};
 
 use crate::fault::{Fault, KubeletState};
 
-/// A node, by its index in the world. Never used anew.
+/// A node's index in the world. IDs are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct NodeId(pub u32);
 
-/// A process that is a member of the mesh, by its index in the world: an agent or an
-/// aggregator, the same one over its restarts.
+/// The index of an agent or aggregator in the world. It stays the same across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct MemberId(pub u32);
 
@@ -34,7 +32,7 @@ pub struct Record {
 /// The kind and details of a recorded event.
 #[derive(Clone, Debug)]
 pub enum What {
-    /// A fault began; the nodes are those that it hits.
+    /// A fault began.
     FaultBegan {
         /// The ID of the fault that began.
         id: FaultId,
@@ -63,7 +61,7 @@ pub enum What {
         /// The node that joined.
         node: NodeId,
     },
-    /// A node's object is gone.
+    /// A Node object was deleted.
     Removed {
         /// The node whose Node object was deleted.
         node: NodeId,
@@ -147,7 +145,7 @@ pub enum What {
         /// When the kubelet last wrote the Node's status.
         kubelet_wrote: Option<Moment>,
     },
-    /// A decision was not written.
+    /// A decision did not result in a mark.
     NotWritten {
         /// The aggregator that made the decision.
         by: MemberId,
@@ -156,24 +154,24 @@ pub enum What {
         /// The outcome of the write attempt.
         outcome: WriteOutcome,
     },
-    /// The controller manager wrote an Unknown of its own.
+    /// The node lifecycle controller set `Ready=Unknown`.
     InTree {
         /// The node that the controller manager marked.
         node: NodeId,
     },
-    /// A kubelet wrote `Ready=True` over an Unknown.
+    /// A kubelet reverted `Ready=Unknown` to `Ready=True`.
     TakenBack {
         /// The node whose condition was reverted.
         node: NodeId,
         /// Whether swimlet had set the reverted condition.
         ours: bool,
     },
-    /// An aggregator leads now.
+    /// An aggregator became the leader.
     Leads {
         /// The aggregator that became the leader.
         member: MemberId,
     },
-    /// An aggregator does not lead any more.
+    /// An aggregator stopped leading.
     Follows {
         /// The aggregator that is no longer the leader.
         member: MemberId,
@@ -197,29 +195,30 @@ pub enum What {
 /// The ground truth about a node, regardless of what any member believes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Truth {
-    /// Its Node object exists.
+    /// Whether the Node object exists.
     pub exists: bool,
-    /// The host has power.
+    /// Whether the host has power.
     pub power: bool,
-    /// Nothing is run on the host.
+    /// Whether the whole host is suspended.
     pub frozen: bool,
-    /// Its packets are held: Lifeguard's anomaly.
+    /// Whether the host's packets are being delayed by [`Fault::Sick`].
     pub sick: bool,
-    /// What its kubelet does, frozen or not.
+    /// The kubelet's state, regardless of whether it is frozen.
     pub kubelet: KubeletState,
     /// Whether the kubelet process is frozen.
     pub kubelet_frozen: bool,
-    /// Its agent's process runs.
+    /// Whether the agent process is up.
     pub agent: bool,
     /// Whether the agent process is frozen.
     pub agent_frozen: bool,
-    /// Its agent gets too little CPU, or loses packets by a fault of its own.
+    /// Whether the agent is starved of CPU, or a fault that targets this node makes it lose
+    /// packets.
     pub impaired: bool,
-    /// How many of the other nodes with power it exchanges mesh packets with.
+    /// The share of other powered nodes with which the node exchanges mesh packets.
     pub mesh: Reach,
-    /// How many of the other nodes with power get through to its kubelet's port and back.
+    /// The share of other powered nodes that can connect to the node's kubelet port.
     pub kubelet_port: Reach,
-    /// Its kubelet gets through to the API server.
+    /// Whether the kubelet reaches the API server.
     pub api: bool,
 }
 
@@ -241,17 +240,17 @@ pub enum Reach {
 pub struct Counters {
     /// Events handled: packets, timers and calls.
     pub events: u64,
-    /// Inputs handed to meshes.
+    /// Packets and events that member processes read.
     pub inputs: u64,
     /// Mesh datagrams sent.
     pub frames_sent: u64,
     /// Mesh datagrams sent, by frame type.
     pub frames: Frames,
-    /// Bytes of them with QUIC, UDP and IP around, and of handshakes, streams and QUIC's acks.
+    /// Bytes sent, including QUIC, UDP and IP headers, handshakes, streams and acknowledgements.
     pub bytes_sent: u64,
     /// Datagrams on the wire: frames, handshakes, stream packets and acks.
     pub datagrams_sent: u64,
-    /// Frames lost on the way: by the network, a fault, or at a host that is off.
+    /// Frames lost to the network, a fault or a powered-off host.
     pub frames_lost: u64,
     /// Frames that a full socket buffer dropped.
     pub frames_overflow: u64,
@@ -263,29 +262,29 @@ pub struct Counters {
     pub dials_failed: u64,
     /// Streams opened.
     pub streams: u64,
-    /// Kubelet ports tried.
+    /// Checks of kubelet ports.
     pub port_checks: u64,
     /// The number of API read requests by aggregators.
     pub api_reads: u64,
-    /// Patches of Nodes by aggregators that were taken.
+    /// Node patches by aggregators that the API server accepted.
     pub api_patches: u64,
     /// Heartbeat requests that the API server accepted.
     pub heartbeat_requests: u64,
     /// Pod status updates that echoed a heartbeat request.
     pub heartbeat_echoes: u64,
-    /// Writes of the election's Lease.
+    /// Update requests for the leader Lease.
     pub api_elections: u64,
-    /// Times a member's table changed to Down about another.
+    /// The number of times any member declared another down.
     pub downs: u64,
-    /// Longest event queue.
+    /// The peak length of the event queue.
     pub queue_max: u64,
-    /// Most packets that waited at one process.
+    /// The most packets that were queued at one process.
     pub inbox_max: u64,
     /// The most bytes sent by any one member; [`crate::World::traffic`] has the figure per member.
     pub bytes_sent_max: u64,
 }
 
-/// Mesh datagrams by kind, and what they carried.
+/// Counts of mesh datagrams by frame type, and of the updates that they carried.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Frames {
     /// The number of probes sent.
@@ -308,7 +307,7 @@ pub struct Frames {
     pub verified: u64,
     /// The number of graceful leave messages.
     pub leaves: u64,
-    /// What aggregators tell each other of their views.
+    /// The number of frames in which aggregators share how many nodes they see.
     pub views: u64,
     /// The number of membership updates carried in frames of any type.
     pub news: u64,
@@ -355,19 +354,19 @@ impl Frames {
     }
 }
 
-/// What one member sent since the world began.
+/// The traffic that one member has sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Traffic {
     /// Datagrams on the wire.
     pub datagrams: u64,
-    /// Bytes with QUIC, UDP and IP around.
+    /// Bytes, including QUIC, UDP and IP headers.
     pub bytes: u64,
 }
 
 /// A snapshot of one member's state and its view of the mesh.
 #[derive(Clone, Debug)]
 pub struct MemberView {
-    /// Its process runs, and is not stopped.
+    /// Whether the member's process is up and not frozen.
     pub running: bool,
     /// The node that the member runs on.
     pub host: NodeId,
@@ -375,7 +374,7 @@ pub struct MemberView {
     pub aggregator: bool,
     /// The member's name in the mesh.
     pub name: NodeName,
-    /// Members it knows, itself not counted.
+    /// The number of other members in its table.
     pub members: usize,
     /// The number of known members that it considers alive or suspect.
     pub alive: usize,

@@ -1,8 +1,8 @@
-//! Scenarios: what a world consists of, what goes wrong in it, and what must hold.
+//! Scenarios: a cluster, its faults, and the expected results.
 //!
-//! A scenario is a TOML file that a person writes for an incident they had;
-//! `docs/simulator.md` explains it. It is a closed world: a write that no expectation
-//! speaks of fails it, and so does any of the [`crate::invariants`].
+//! A scenario is a TOML file, which `docs/simulator.md` describes. A run fails if it misses an
+//! expectation, marks a node that no expectation allows, or violates one of the
+//! [`crate::invariants`].
 
 mod expect;
 mod file;
@@ -25,23 +25,23 @@ pub use file::{ScenarioError, parse};
 pub use outcome::{Failure, Outcome, Summary, WriteSeen};
 pub use run::{run, run_with};
 
-/// One scenario, as its file says it.
+/// The contents of a scenario file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scenario {
     /// The scenario's name: its file name without the extension.
     pub name: String,
-    /// What it shows, in a sentence or two.
+    /// A description of the scenario, in a sentence or two.
     pub shows: String,
-    /// Rows of docs/scenarios.md that it is a check of.
+    /// The rows of docs/scenarios.md that the scenario tests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub numbers: Vec<u8>,
-    /// How long it runs, from the end of the start on.
+    /// The duration of the run after the cluster's setup.
     pub lasts: Span,
     /// The number of seeds with which tests run the scenario; 0 for one that is only run manually.
     #[serde(default = "one")]
     pub seeds: u32,
-    /// Whether writes that no expectation speaks of are left to the invariants.
+    /// Whether marks that no expectation allows are checked only against the invariants.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub open: bool,
     /// The topology of the simulated cluster.
@@ -67,7 +67,7 @@ pub struct Event {
     pub name: Option<String>,
     /// When the fault begins, from the start of the run.
     pub at: Span,
-    /// How long it lasts; to the end of the run without it.
+    /// The fault's duration; `None` lasts until the end of the run.
     #[serde(default, rename = "for", skip_serializing_if = "Option::is_none")]
     pub lasts: Option<Span>,
     /// The time from one occurrence's start to the next, if the fault repeats.
@@ -84,7 +84,10 @@ const fn one() -> u32 {
     1
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands a reference")]
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
 const fn is_one(times: &u32) -> bool {
     *times == 1
 }
@@ -110,7 +113,7 @@ impl Scenario {
     pub fn open(name: String, topology: Topology, network: Network, lasts: Span) -> Self {
         Self {
             name,
-            shows: "A schedule that was found by exploration.".to_owned(),
+            shows: "A fault schedule found by exploration.".to_owned(),
             numbers: Vec::new(),
             lasts,
             seeds: 1,
@@ -122,10 +125,10 @@ impl Scenario {
         }
     }
 
-    /// The scenario as a file.
+    /// Serializes the scenario as TOML.
     ///
     /// # Errors
-    /// If a value has no form in TOML; none of ours is such.
+    /// If TOML serialization fails, which it does not for a valid scenario.
     pub fn to_toml(&self) -> Result<String, toml::ser::Error> {
         toml::to_string(self)
     }

@@ -94,7 +94,7 @@ impl LocalClock {
 mod tests {
     use super::*;
 
-    /// Guards that a process reads what has arrived before its timers fire, as the binary does.
+    /// The production driver also reads its input before it fires timers.
     #[test]
     fn a_queued_event_precedes_a_wake_up_of_the_same_moment() {
         let at = Moment::from_micros;

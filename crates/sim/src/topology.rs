@@ -1,4 +1,4 @@
-//! What a world consists of, and what its network is like, as scenario files say it.
+//! The cluster and network settings of a scenario.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,29 +8,29 @@ use crate::units::{Ppm, Span};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Topology {
-    /// Nodes at the start, each with a kubelet and an agent.
+    /// The number of nodes at the start.
     pub nodes: u32,
     /// The number of zones. Nodes are assigned round-robin, so node `i` is in zone `i % zones`.
     pub zones: u16,
     /// The number of aggregators. The `i`th runs on node `i` next to its agent, so with as many
     /// zones each zone has one.
     pub aggregators: u16,
-    /// How fast and how cautious the judges are.
+    /// The judges' profile, which sets the failure threshold.
     pub profile: Profile,
     /// How long after a failure began its Node is marked. Above 50 s, marks may miss the deadline of
     /// the invariant `not_later`.
     pub node_mark_delay: Span,
-    /// `nodeLeaseDurationSeconds`; zero: kubelets write no Lease.
+    /// The kubelets' `nodeLeaseDurationSeconds`; zero disables node Leases.
     pub lease: Span,
     /// The kubelets' `nodeStatusReportFrequency`; at least 10 s.
     pub status_report: Span,
-    /// In-tree's `--node-monitor-grace-period`; zero: the controller manager writes no Unknown of its own.
+    /// The node lifecycle controller's `--node-monitor-grace-period`; zero disables the controller.
     pub in_tree_grace: Span,
     /// No longer used: the cluster has no limit on marked nodes. 1 to 100 percent.
     pub brake_share: Option<u8>,
     /// Whether the cluster starts already formed or cold.
     pub start: Start,
-    /// Nodes without an agent, the last ones.
+    /// The number of nodes without an agent. They have the highest indexes.
     pub agentless: u32,
     /// Whether kubelets serve `127.0.0.1:10248/healthz`; `healthzPort: 0` turns it off.
     pub healthz: bool,
@@ -39,42 +39,42 @@ pub struct Topology {
     /// The number of API servers that run on the first nodes; 0 for a managed control plane. With
     /// `n` of them, the kubelet of node `i` watches through server `i % n`.
     pub api_servers: u16,
-    /// Guards that are switched off, to show that tests go red without them.
+    /// The safeguards to disable, for tests that show that each is needed.
     pub without: Vec<Guard>,
 }
 
-/// Why no world can be built from a topology.
+/// An invalid topology setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopologyError {
-    /// No node, or more than the product knows.
-    #[error("nodes = {0}: a cluster has 1 to {NODES_MAX}")]
+    /// `nodes` is 0 or above [`NODES_MAX`].
+    #[error("nodes = {0}: a cluster has 1 to {NODES_MAX} nodes")]
     Nodes(u32),
-    /// No zone, or more zones than nodes.
+    /// `zones` is 0 or above the number of nodes.
     #[error("zones = {zones}: there are {nodes} nodes, so it must be 1 to {nodes}")]
     Zones {
-        /// The zones asked for.
+        /// The configured number of zones.
         zones: u16,
-        /// The nodes asked for.
+        /// The configured number of nodes.
         nodes: u32,
     },
-    /// More aggregators than nodes, or than a mesh keeps links to.
+    /// `aggregators` is above the number of nodes or [`AGGREGATORS_MAX`].
     #[error(
-        "aggregators = {aggregators}: it must be at most {AGGREGATORS_MAX}, one a node, and there are {nodes} nodes"
+        "aggregators = {aggregators}: it must be at most {AGGREGATORS_MAX} and at most one per node, and there are {nodes} nodes"
     )]
     Aggregators {
-        /// The aggregators asked for.
+        /// The configured number of aggregators.
         aggregators: u16,
-        /// The nodes asked for.
+        /// The configured number of nodes.
         nodes: u32,
     },
-    /// Aggregators need agents on their hosts here.
+    /// `agentless` would leave an aggregator's node without an agent.
     #[error(
-        "agentless = {agentless}: of {nodes} nodes those that host an aggregator have an agent"
+        "agentless = {agentless}: there are {nodes} nodes, and those that host an aggregator need an agent"
     )]
     Agentless {
-        /// The nodes without an agent asked for.
+        /// The configured number of nodes without an agent.
         agentless: u32,
-        /// The nodes asked for.
+        /// The configured number of nodes.
         nodes: u32,
     },
     /// `brake_share` is not between 1 and 100.
@@ -98,10 +98,10 @@ pub const AGGREGATORS_MAX: u16 = 8;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Start {
-    /// The mesh is joined, links stand, every path has its baseline, and an aggregator leads.
+    /// The mesh has converged, every member has its links and baselines, and an aggregator leads.
     #[default]
     Formed,
-    /// Everything is started at once and has to find together.
+    /// All processes start at once, and the mesh forms during the run.
     Cold,
 }
 
@@ -118,19 +118,19 @@ pub enum Profile {
     Cautious,
 }
 
-/// A guard that a world can do without.
+/// A safeguard or judge rule that a topology can disable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Guard {
     /// Lifeguard's local health in the mesh.
     LocalHealth,
-    /// Co-observers are asked before a subject is accused.
+    /// Indirect probes by other observers before a member reports a failure.
     IndirectProbes,
-    /// Several distinct accusers: before Down in the mesh, and before a decision.
+    /// Reports from several distinct members before a Down state and before a decision.
     DistinctAccusers,
     /// Active verification before a decision.
     Verification,
-    /// Only a path that worked can fail.
+    /// A failed check counts only on a path that has worked before.
     Baseline,
     /// The quorum circuit breaker, for a leader that sees half of the nodes or fewer.
     BrakeMinority,
@@ -250,10 +250,10 @@ impl Default for Network {
 }
 
 impl Topology {
-    /// Looks for what no world can be built from.
+    /// Validates the topology.
     ///
     /// # Errors
-    /// The first fault found.
+    /// The first invalid setting.
     pub fn check(&self) -> Result<(), TopologyError> {
         let Self {
             nodes,
@@ -292,7 +292,7 @@ impl Topology {
 }
 
 impl Latency {
-    /// Between `min` and `max`, without stragglers.
+    /// Creates a uniform distribution between `min` and `max`, without stragglers.
     #[must_use]
     pub const fn even(min: Span, max: Span) -> Self {
         Self {

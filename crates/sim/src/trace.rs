@@ -1,10 +1,10 @@
-//! The trace hash: every event that was handled, in one number.
+//! The trace hash, which fingerprints the events of a run.
 
 use swimlet_protocol::frame::Finding;
 use swimlet_protocol::{Frame, Moment};
 
-/// FNV-1a over 64-bit words instead of bytes, with the high half folded back: the
-/// multiplication alone carries nothing downwards.
+/// FNV-1a over 64-bit words instead of bytes. An xor-shift mixes the high bits into the low ones,
+/// which multiplication alone does not.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trace(u64);
 
@@ -41,8 +41,8 @@ impl Trace {
     }
 }
 
-/// What tells frames of one kind apart, in one word.
-pub(crate) fn frame_word(frame: &Frame) -> u64 {
+/// Condenses a frame's type and main fields into one word for the trace hash.
+pub(crate) fn frame_fingerprint(frame: &Frame) -> u64 {
     let of = |kind: u64, a: u64, b: u64| (kind << 60) ^ (a << 32) ^ b;
     match frame {
         Frame::Probe(probe) => probe.digest ^ of(0, probe.news.len() as u64, u64::from(probe.seq)),
@@ -72,7 +72,7 @@ pub(crate) fn frame_word(frame: &Frame) -> u64 {
     }
 }
 
-/// A frame's kind, for tables by kind.
+/// A frame's type, as an index below [`FRAME_KINDS`].
 pub(crate) const fn frame_kind(frame: &Frame) -> usize {
     match frame {
         Frame::Probe(_) => 0,
@@ -92,16 +92,14 @@ pub(crate) const fn frame_kind(frame: &Frame) -> usize {
     }
 }
 
-/// How many kinds there are.
 pub(crate) const FRAME_KINDS: usize = 14;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Guards that order counts, and the low bits of every word reach the whole.
     #[test]
-    fn order_and_every_bit_count() {
+    fn the_hash_depends_on_order_and_on_every_bit() {
         let hash = |words: &[u64]| {
             let mut trace = Trace::new(1);
             words.iter().for_each(|word| trace.word(*word));

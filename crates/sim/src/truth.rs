@@ -6,7 +6,7 @@ use swimlet_protocol::Moment;
 
 use crate::record::{NodeId, Truth};
 
-/// What was true of each node, and when it last answered. Both are indexed by node.
+/// Each node's history of ground truth, and when it last answered. Both are indexed by node.
 #[derive(Default)]
 pub(crate) struct GroundTruth {
     histories: Vec<Vec<(Moment, Truth)>>,

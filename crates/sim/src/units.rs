@@ -1,4 +1,5 @@
-//! Quantities as scenario files write them: `"1.5s"`, `"0.5%"`. Integers inside.
+//! Durations and ratios in scenario files, such as `"1.5s"` and `"0.5%"`. They are stored as
+//! integers.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,14 +7,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A length of time in whole microseconds, written as `"250us"`, `"500ms"`, `"1.5s"`, `"10m"` or `"2h"`.
+/// A duration in whole microseconds, written as `"250us"`, `"500ms"`, `"1.5s"`, `"10m"` or `"2h"`.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 #[serde(try_from = "String", into = "String")]
 pub struct Span(u64);
 
-/// A probability or a part of a whole in millionths, written as `"15%"`, `"0.25%"` or `"40ppm"`.
+/// A probability or fraction in millionths, written as `"15%"`, `"0.25%"` or `"40ppm"`.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -24,14 +25,14 @@ pub struct Ppm(u32);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnitError {
     /// The text is not a valid duration.
-    #[error("{0:?} is no length of time; write 250us, 500ms, 1.5s, 10m or 2h")]
+    #[error("{0:?} is not a duration; write 250us, 500ms, 1.5s, 10m or 2h")]
     Span(String),
     /// The text is not a valid fraction of at most 100%.
-    #[error("{0:?} is no share; write 15%, 0.25% or 40ppm, at most 100%")]
+    #[error("{0:?} is not a ratio; write 15%, 0.25% or 40ppm, at most 100%")]
     Ppm(String),
 }
 
-/// Microseconds of each unit; the longer suffix of two that fit comes first.
+/// Each duration suffix and its microseconds.
 const SPAN_UNITS: [(&str, u64); 5] = [
     ("us", 1),
     ("ms", 1_000),
@@ -101,14 +102,14 @@ impl Ppm {
         self.0
     }
 
-    /// This part of `whole`, rounded up.
+    /// Returns this fraction of `whole`, rounded up.
     #[must_use]
     pub fn of(self, whole: usize) -> usize {
         (whole * self.0 as usize).div_ceil(PPM_MAX as usize)
     }
 }
 
-/// A decimal number with one of the units, in the smallest unit.
+/// Parses a decimal number with a unit suffix into a count of the smallest unit.
 fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     let digits = text
         .find(|c: char| !c.is_ascii_digit() && c != '.')
@@ -123,7 +124,7 @@ fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     if !part.is_empty() {
         let tens = 10_u64.pow(u32::try_from(part.len()).ok()?);
         let scaled = part.parse::<u64>().ok()?.checked_mul(*scale)?;
-        // A part of the smallest unit cannot be kept, so it is refused.
+        // Reject a fraction of the smallest unit instead of rounding it.
         if !scaled.is_multiple_of(tens) {
             return None;
         }
@@ -132,7 +133,7 @@ fn parse(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     Some(value)
 }
 
-/// The largest unit that divides the value.
+/// Formats a value in the largest unit that divides it.
 fn write(value: u64, units: &[(&str, u64)]) -> String {
     let fits = |(_, scale): &&(&str, u64)| value.is_multiple_of(*scale);
     let (name, scale) = units
@@ -221,7 +222,6 @@ impl fmt::Display for Ppm {
 mod tests {
     use super::*;
 
-    /// Guards that files are read as people write them, and written as they are read.
     #[test]
     fn quantities_survive_a_round_trip() {
         for (text, micros) in [
@@ -249,9 +249,8 @@ mod tests {
         }
     }
 
-    /// Guards that a quantity that cannot be kept is refused and not rounded.
     #[test]
-    fn what_is_no_quantity_is_refused() {
+    fn malformed_or_unrepresentable_quantities_are_rejected() {
         for text in [
             "",
             "s",

@@ -6,7 +6,7 @@
 //! | --- | --- | --- |
 //! | `Scheduler` | `scheduler.rs` | The clock, the event queue and the members' wake-ups |
 //! | `Net` | `net.rs` | Latency, loss, firewall rules and the random number generator |
-//! | `Hosts` | `host.rs` | Addresses, power, wall clocks, and the traffic that a sick host delays |
+//! | `Hosts` | `host.rs` | Addresses, power, wall clocks, and the delayed traffic of stalled hosts |
 //! | `Directory` | `directory.rs` | The members' identities and hosts, and whether each process is up |
 //! | `Recorder`, `GroundTruth` | `recorder.rs`, `truth.rs` | Records, counters, the trace hash, and each node's true history |
 //! | `Env` | `env.rs` | The parts above, passed as one argument |
@@ -43,13 +43,13 @@ use crate::record::{FaultId, Record};
 use crate::topology::{Network, Topology, TopologyError};
 use crate::units::Span;
 
-/// The start of a world's clock: later than every age that is subtracted from it.
+/// The initial time of a world's clock. It is above zero so that ages can be subtracted from it.
 const BEGIN: Moment = Moment::from_micros(1_000_000);
 
 /// A cluster in virtual time.
 ///
-/// Times that go in are counted from the end of its setup ([`World::began`]); times that come out
-/// are moments of its clock.
+/// Times passed in are relative to the end of the setup ([`World::began`]). Times returned are
+/// moments on the world's clock.
 pub struct World {
     seed: u64,
     began: Moment,
@@ -156,7 +156,7 @@ impl World {
             Event::Process(to, event) => machines.deliver_event(to, event),
             Event::FromApi(to, event) => {
                 let host = env.members.host(to.member);
-                if env.hosts.is_sick(host) {
+                if env.hosts.is_stalled(host) {
                     env.hosts.stall(host, Stalled::FromApi(to, event));
                 } else {
                     machines.deliver_event(to, ProcessEvent::Client(event));

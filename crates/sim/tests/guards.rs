@@ -1,13 +1,11 @@
-//! Each guard is worth something: without it, the runs that it guards go wrong.
-//!
-//! A world is built twice from one seed, once as it is shipped and once without the
-//! guard. Users cannot do without: the switches are for tests alone.
+//! Shows that each safeguard is needed: a scenario passes with it, and fails with the same seeds
+//! without it. Only tests can disable safeguards.
 
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a test that cannot go on fails"
+    reason = "test helpers may panic"
 )]
 
 use swimlet_sim::invariants::Name;
@@ -15,52 +13,50 @@ use swimlet_sim::record::{MemberId, What};
 use swimlet_sim::scenario::{Outcome, Scenario, parse, run, run_with};
 use swimlet_sim::{Guard, Span};
 
-/// Seeds that are tried until one shows the difference; with the guard all must hold.
+/// With the guard, all of these seeds must pass. Without it, at least one must fail.
 const SEEDS: [u64; 4] = [1, 2, 3, 4];
 
-fn file(name: &str) -> Scenario {
+fn load(name: &str) -> Scenario {
     let path = format!("{}/scenarios/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     parse(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 
-fn scenario(name: &str) -> Scenario {
-    without_echoes(file(name))
+fn load_without_echoes(name: &str) -> Scenario {
+    without_echoes(load(name))
 }
 
-fn text(text: &str) -> Scenario {
+fn parse_without_echoes(text: &str) -> Scenario {
     without_echoes(parse(text).unwrap())
 }
 
-/// The mesh's guards must hold by themselves: an echo would save the node anyway.
+/// Disables echoes, which would prevent the false positive even without the guard under test.
 fn without_echoes(mut scenario: Scenario) -> Scenario {
     scenario.topology.kubelets_echo = false;
     scenario
 }
 
-fn runs(scenario: &Scenario) -> Vec<Outcome> {
+fn run_all_seeds(scenario: &Scenario) -> Vec<Outcome> {
     let run = |seed| run(scenario, seed).unwrap();
     SEEDS.into_iter().map(run).collect()
 }
 
-/// That the scenario holds with the guard and fails without.
-fn is_guarded(scenario: &Scenario, guard: Guard) {
-    for outcome in runs(scenario) {
+/// Asserts that the scenario passes with the guard and fails without it.
+fn assert_needs_guard(scenario: &Scenario, guard: Guard) {
+    for outcome in run_all_seeds(scenario) {
         assert!(outcome.holds(), "with {guard:?}: {:?}", outcome.failures);
     }
     let mut without = scenario.clone();
     without.topology.without = vec![guard];
-    // One is enough, and the others would only take time.
     let fails = SEEDS
         .into_iter()
         .any(|seed| !run(&without, seed).unwrap().holds());
     assert!(fails, "without {guard:?} nothing failed");
 }
 
-/// Two agents claim to reach nobody, while a third refutes too late because its packets
-/// are held.
+/// The stalled agent refutes the false reports too late.
 const LIARS: &str = r#"
 name = "liars"
-shows = "Two agents claim that they reach nobody, and a third has its packets held."
+shows = "Two agents falsely report every peer as failed, while a third node stalls."
 lasts = "2m"
 
 [topology]
@@ -82,31 +78,40 @@ what.liar = { target = { nodes = [7, 8] } }
 no_false_downs = {}
 "#;
 
-/// Local health keeps the sick from accusing the healthy. Behind it stand distinct accusers and
-/// indirect probes, which keep the accused alive without it, so accusations are counted.
+/// Counts failure reports instead of Down events, because distinct reporters and indirect probes
+/// keep healthy members alive even without local health.
 #[test]
-fn a_sick_member_with_local_health_accuses_nobody() {
+fn local_health_cuts_a_stalled_members_failure_reports_by_three_quarters() {
     let accusations = |without: &[Guard]| {
-        let mut scenario = text(SICK);
+        let mut scenario = parse_without_echoes(STALLED_NODE);
         scenario.topology.without = without.to_vec();
         let mut count = 0;
         for seed in SEEDS {
             let outcome = run_with(&scenario, seed, |record| {
-                count += u32::from(matches!(record.what, What::Accused { by: SICK_AGENT, .. }));
+                count += u32::from(matches!(
+                    record.what,
+                    What::Accused {
+                        by: STALLED_AGENT,
+                        ..
+                    }
+                ));
             });
             assert!(outcome.unwrap().holds());
         }
         count
     };
     let (with, without) = (accusations(&[]), accusations(&[Guard::LocalHealth]));
-    assert!(with * 4 < without, "{with} with it, {without} without");
+    assert!(
+        with * 4 < without,
+        "{with} reports with local health, {without} without"
+    );
 }
 
 /// The agent on node 9.
-const SICK_AGENT: MemberId = MemberId(9);
-const SICK: &str = r#"
+const STALLED_AGENT: MemberId = MemberId(9);
+const STALLED_NODE: &str = r#"
 name = "sick"
-shows = "One member has its packets held for seconds, again and again."
+shows = "One node repeatedly stalls for seconds."
 lasts = "90s"
 
 [topology]
@@ -122,24 +127,24 @@ no_false_downs = {}
 "#;
 
 #[test]
-fn distinct_accusers_keep_few_from_killing() {
-    is_guarded(&text(LIARS), Guard::DistinctAccusers);
+fn requiring_distinct_reporters_stops_two_liars_from_causing_a_false_down() {
+    assert_needs_guard(&parse_without_echoes(LIARS), Guard::DistinctAccusers);
 }
 
 #[test]
-fn verification_saves_a_node_whose_mesh_port_is_blocked() {
-    is_guarded(&scenario("udp-blocked"), Guard::Verification);
+fn verification_prevents_marking_a_node_whose_mesh_port_is_blocked() {
+    assert_needs_guard(&load_without_echoes("udp-blocked"), Guard::Verification);
 }
 
 #[test]
-fn only_a_path_that_worked_can_fail() {
-    is_guarded(&text(CLOSED_PORTS), Guard::Baseline);
+fn baselines_prevent_marking_a_node_whose_kubelet_port_was_never_reachable() {
+    assert_needs_guard(&parse_without_echoes(CLOSED_PORTS), Guard::Baseline);
 }
 
-/// Where workers may not knock at each other's kubelets, their silence says nothing.
+/// A kubelet port that was never reachable is no evidence of a failure.
 const CLOSED_PORTS: &str = r#"
 name = "closed-ports"
-shows = "No worker ever reached another's kubelet port, and a firewall takes one agent's mesh port away."
+shows = "Kubelet ports were never reachable between nodes, and a firewall blocks one agent's mesh port."
 lasts = "150s"
 
 [topology]
@@ -183,7 +188,7 @@ const RULES: [(Guard, &str, Option<Span>); 14] = [
     (Guard::BrakeGraded, "router-fails-with-deaf-watches", None),
 ];
 
-/// The test `scenarios` shows that each of these holds with all rules on.
+/// The test `scenarios` shows that each of these passes with all rules on.
 #[test]
 fn each_rule_has_a_scenario_that_fails_without_it() {
     let page = format!(
@@ -191,36 +196,36 @@ fn each_rule_has_a_scenario_that_fails_without_it() {
         env!("CARGO_MANIFEST_DIR")
     );
     let page = std::fs::read_to_string(page).unwrap();
-    let is_needless = |(rule, name, lease): &(Guard, &str, Option<Span>)| {
+    let passes_without_rule = |(rule, name, lease): &(Guard, &str, Option<Span>)| {
         assert!(page.contains(&format!("`{name}`")), "the page lacks {name}");
-        let mut scenario = file(name);
+        let mut scenario = load(name);
         if let Some(lease) = lease {
             scenario = scenario.with_lease(*lease);
         }
         scenario.topology.without = vec![*rule];
         (1..=u64::from(scenario.seeds)).all(|seed| run(&scenario, seed).unwrap().holds())
     };
-    let needless: Vec<_> = RULES.into_iter().filter(is_needless).collect();
-    assert_eq!(needless, []);
+    let unneeded_rules: Vec<_> = RULES.into_iter().filter(passes_without_rule).collect();
+    assert_eq!(unneeded_rules, []);
 }
 
 #[test]
 fn without_the_node_mark_delay_a_brief_outage_marks_the_node() {
-    let mut scenario = file("delay-cable-out");
+    let mut scenario = load("delay-cable-out");
     scenario.topology.node_mark_delay = Span::ZERO;
     assert_eq!(run(&scenario, 1).unwrap().summary.writes.len(), 3);
 }
 
-/// Without a guard the invariants see it too: they are what exploration judges by.
+/// Exploration has no expectations, so it depends on the invariants to catch this.
 #[test]
-fn invariants_see_what_a_missing_guard_lets_through() {
-    let mut scenario = scenario("udp-blocked");
+fn the_invariants_detect_a_false_positive_without_verification() {
+    let mut scenario = load_without_echoes("udp-blocked");
     scenario.open = true;
     scenario.expects.clear();
     scenario.topology.without = vec![Guard::Verification];
-    let is_wrong = |outcome: &Outcome| {
+    let has_false_positive = |outcome: &Outcome| {
         let mut failures = outcome.failures.iter();
         failures.any(|failure| failure.invariant == Some(Name::NotWrong))
     };
-    assert!(runs(&scenario).iter().any(is_wrong));
+    assert!(run_all_seeds(&scenario).iter().any(has_false_positive));
 }

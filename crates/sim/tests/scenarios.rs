@@ -1,13 +1,13 @@
-//! Every scenario file with every seed it asks for, one test each.
+//! Runs every scenario file, with one test per seed.
 //!
-//! `SWIMLET_SIM_SEEDS=20` runs so many seeds of each instead; a failing one prints the
-//! command that repeats it.
+//! `SWIMLET_SIM_SEEDS=20` overrides the number of seeds. A failing test prints the command that
+//! reproduces it.
 
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::panic,
-    reason = "a test that cannot go on fails"
+    reason = "test helpers may panic"
 )]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,9 +19,9 @@ use swimlet_sim::Span;
 use swimlet_sim::scenario::{Scenario, parse, run};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
+const SCENARIO_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
 
-/// The rows of docs/scenarios.md that a simulator can show.
+/// The rows of docs/scenarios.md that the simulator can test.
 const ROWS: [u8; 33] = [
     1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 23, 30, 31, 32, 33,
     34, 35, 36, 37, 38, 39, 40,
@@ -39,7 +39,7 @@ fn main() -> ExitCode {
         .ok()
         .map(|text| text.parse().expect("SWIMLET_SIM_SEEDS is a number"));
     let mut trials = vec![
-        Trial::test("each_row_has_a_scenario", each_row),
+        Trial::test("each_row_has_a_scenario", each_row_has_a_scenario),
         Trial::test("the_page_names_each_scenario", page_and_files_agree),
         Trial::test("the_page_names_tests_that_exist", tests_exist),
     ];
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
                 continue;
             }
         };
-        // None: it is too long for every day.
+        // A scenario with `seeds = 0` is too slow for this suite, whatever the override.
         let seeds = if scenario.seeds == 0 { None } else { seeds };
         let mut variants = vec![(name.clone(), scenario.clone())];
         if scenario.numbers.iter().any(|row| ANY_LEASE.contains(row)) {
@@ -74,24 +74,23 @@ fn main() -> ExitCode {
             for (name, scenario) in &variants {
                 let scenario = scenario.clone();
                 let name = format!("{name}::seed_{seed}");
-                trials.push(Trial::test(name, move || holds(&scenario, seed)));
+                trials.push(Trial::test(name, move || run_trial(&scenario, seed)));
             }
         }
     }
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-/// Guards that no row is forgotten.
-fn each_row() -> Result<(), Failed> {
-    let mut shown = BTreeSet::new();
+fn each_row_has_a_scenario() -> Result<(), Failed> {
+    let mut covered = BTreeSet::new();
     for path in files() {
-        shown.extend(read(&path)?.numbers);
+        covered.extend(read(&path)?.numbers);
     }
-    let missing: Vec<_> = ROWS.iter().filter(|row| !shown.contains(row)).collect();
+    let missing: Vec<_> = ROWS.iter().filter(|row| !covered.contains(row)).collect();
     if missing.is_empty() {
         Ok(())
     } else {
-        Err(format!("no scenario shows {missing:?}").into())
+        Err(format!("no scenario covers the rows {missing:?}").into())
     }
 }
 
@@ -100,7 +99,7 @@ fn page() -> String {
 }
 
 /// The last column of tests/scenarios.md, by the row's number.
-fn shown_by() -> BTreeMap<u8, String> {
+fn tests_by_row() -> BTreeMap<u8, String> {
     let row = |line: &str| {
         let mut cells = line.strip_prefix("| ")?.strip_suffix(" |")?.split(" | ");
         Some((cells.next()?.parse().ok()?, cells.last()?.to_owned()))
@@ -108,31 +107,31 @@ fn shown_by() -> BTreeMap<u8, String> {
     page().lines().filter_map(row).collect()
 }
 
-/// Guards the page: what it says that the simulator shows is what the files say they show.
+/// Checks that tests/scenarios.md lists each scenario in exactly the rows of its `numbers`.
 fn page_and_files_agree() -> Result<(), Failed> {
-    let mut said = BTreeSet::new();
-    for (row, cell) in shown_by() {
+    let mut on_page = BTreeSet::new();
+    for (row, cell) in tests_by_row() {
         for part in cell.split(';') {
             let names = part.split_once("`sim` ").map_or("", |(_, names)| names);
             let names = names.split(',').map(|name| name.trim().to_owned());
-            said.extend(
+            on_page.extend(
                 names
                     .filter(|name| !name.is_empty())
                     .map(|name| (row, name)),
             );
         }
     }
-    let mut are = BTreeSet::new();
+    let mut in_files = BTreeSet::new();
     for path in files() {
         let scenario = read(&path)?;
-        are.extend(
+        in_files.extend(
             scenario
                 .numbers
                 .iter()
                 .map(|row| (*row, scenario.name.clone())),
         );
     }
-    let differ: Vec<_> = said.symmetric_difference(&are).collect();
+    let differ: Vec<_> = on_page.symmetric_difference(&in_files).collect();
     if differ.is_empty() {
         Ok(())
     } else {
@@ -140,19 +139,19 @@ fn page_and_files_agree() -> Result<(), Failed> {
     }
 }
 
-/// Guards the page: a test that was renamed or dropped shows nothing.
+/// Checks that tests/scenarios.md names no test that was renamed or deleted.
 fn tests_exist() -> Result<(), Failed> {
     let mut sources = String::new();
-    let mut folders = vec![
+    let mut directories = vec![
         Path::new(ROOT).join("crates"),
         Path::new(ROOT).join("tests/e2e"),
     ];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder).unwrap() {
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
-            } else if path.extension().is_some_and(|ending| ending == "rs") {
+                directories.push(path);
+            } else if path.extension().is_some_and(|extension| extension == "rs") {
                 sources.push_str(&std::fs::read_to_string(path).unwrap());
             }
         }
@@ -168,12 +167,12 @@ fn tests_exist() -> Result<(), Failed> {
     if missing.is_empty() {
         Ok(())
     } else {
-        Err(format!("tests/scenarios.md names tests that are not there: {missing:?}").into())
+        Err(format!("tests/scenarios.md names tests that do not exist: {missing:?}").into())
     }
 }
 
 fn files() -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(FOLDER).expect("the scenarios are there");
+    let entries = std::fs::read_dir(SCENARIO_DIR).expect("the scenario directory is readable");
     let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
     files.sort_unstable();
     files
@@ -186,14 +185,14 @@ fn read(path: &Path) -> Result<Scenario, String> {
         Ok(scenario)
     } else {
         Err(format!(
-            "{} names itself {:?}",
+            "{} has the mismatched name {:?}",
             path.display(),
             scenario.name
         ))
     }
 }
 
-fn holds(scenario: &Scenario, seed: u64) -> Result<(), Failed> {
+fn run_trial(scenario: &Scenario, seed: u64) -> Result<(), Failed> {
     let outcome = run(scenario, seed).map_err(|error| error.to_string())?;
     if outcome.holds() {
         return Ok(());

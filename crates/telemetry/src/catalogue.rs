@@ -199,8 +199,15 @@ pub mod fencer {
         "Aborted",
     ];
     /// What a fencer does to a machine, a Node or its pods.
-    pub const ACTION_NAMES: &[&str] =
-        &["power_off", "power_on", "taint", "untaint", "release_pods"];
+    pub const ACTION_NAMES: &[&str] = &[
+        "power_off",
+        "power_on",
+        "taint",
+        "untaint",
+        "release_pods",
+        "reserve_deletion",
+        "delete_node",
+    ];
     /// How an action ends.
     pub const OUTCOMES: &[&str] = &["done", "conflict", "failed"];
 
@@ -208,8 +215,9 @@ pub mod fencer {
         LEADER = All Gauge "swimlet_fencer_leader" {} "1 if this fencer is the leader, otherwise 0.";
         FENCES = All Gauge "swimlet_fences" { "phase": PHASES } "NodeFence objects, by phase. Every fencer reports the same number.";
         STALLED = All Gauge "swimlet_fences_stalled" {} "Fences that are unlikely to continue without an operator.";
+        REPAIRS_BLOCKED = All Gauge "swimlet_fence_repairs_blocked" {} "Repairs that wait because another node of their pool is unhealthy, or has not recovered.";
         DEVICES = All Gauge "swimlet_fence_devices" { "state": &["healthy", "failing"] } "Fence devices, by the result of their latest check.";
-        ACTIONS = All Counter "swimlet_fencer_actions_total" { "action": ACTION_NAMES, "outcome": OUTCOMES } "Power commands, taint changes and pod releases, by outcome.";
+        ACTIONS = All Counter "swimlet_fencer_actions_total" { "action": ACTION_NAMES, "outcome": OUTCOMES } "Power commands, taint changes, pod releases and Node deletions, by outcome.";
     }
 }
 

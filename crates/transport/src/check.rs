@@ -181,6 +181,14 @@ struct ServerCertificate {
 #[derive(Debug)]
 struct AcceptAnyCertificate(Arc<ServerCertificate>);
 
+/// Returns the host check's TLS verifier, for tests that need a client without a CA. It
+/// authenticates nothing: it accepts any certificate, even with an invalid signature.
+#[doc(hidden)]
+#[must_use]
+pub fn accept_any_certificate() -> Arc<dyn ServerCertVerifier> {
+    Arc::new(AcceptAnyCertificate(Arc::default()))
+}
+
 impl ServerCertificate {
     /// The names in the certificate, if the server holds its key.
     fn verified_names(&self) -> Vec<NodeName> {

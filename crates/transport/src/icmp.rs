@@ -33,7 +33,9 @@ impl IcmpError {
     pub(crate) fn read(socket: &impl AsRawFd) -> io::Result<Option<Self>> {
         let mut control = vec![0; CONTROL_BYTES];
         let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
-        let message = recvmsg::<()>(socket.as_raw_fd(), &mut [], Some(&mut control), flags)?;
+        // Without any buffer, qemu-user reports success and never calls the kernel.
+        let mut payload = [io::IoSliceMut::new(&mut [])];
+        let message = recvmsg::<()>(socket.as_raw_fd(), &mut payload, Some(&mut control), flags)?;
         Ok(message.cmsgs().into_iter().flatten().find_map(|entry| {
             let (details, sender) = match entry {
                 ControlMessageOwned::Ipv4RecvErr(details, Some(sender)) => {

@@ -108,8 +108,8 @@ impl Api {
         self.recovered
     }
 
-    /// The last time that the API server failed for this aggregator. Missing heartbeats from before it
-    /// are no evidence.
+    /// When this aggregator's last API outage ended, or when it started. Heartbeats that were
+    /// missing before that are no evidence.
     pub(crate) const fn floor(&self) -> Moment {
         self.floor
     }

@@ -1,4 +1,6 @@
-//! What peers see of one node: the witnesses, and the row of the decision table that they select.
+//! Assesses a node from its peers' reports: counts the witnesses, and looks up the decision table.
+//!
+//! A verification round is *full* if enough hosts found the node silent in it.
 
 mod kubelet;
 
@@ -37,8 +39,10 @@ pub(crate) struct Assessment {
     pub(crate) needs_silence: bool,
     /// Whether enough hosts agreed in enough rounds.
     pub(crate) is_witnessed: bool,
-    /// Whether they missed both the agent and the kubelet port, on paths that had worked.
+    /// Whether the witnesses missed both the agent and the kubelet port, on paths that had worked.
     pub(crate) both_paths_failed: bool,
+    /// The node's lack of proof of life. Only [`rules::judge`] sets it.
+    pub(crate) doubt: Option<Doubt>,
     pub(crate) evidence: Evidence,
 }
 
@@ -52,6 +56,7 @@ impl Assessment {
             needs_silence: false,
             is_witnessed: false,
             both_paths_failed: false,
+            doubt: None,
             evidence,
         }
     }
@@ -70,7 +75,7 @@ pub(crate) struct View<'a> {
     pub(crate) echoes: &'a EchoHealth,
     pub(crate) breakers: &'a Breakers,
     /// The end of this aggregator's last API outage.
-    pub(crate) api_floor: Moment,
+    pub(crate) api_outage_ended: Moment,
     /// The end of this process's last pause. No evidence counts from before it.
     pub(crate) resumed: Moment,
     /// The heartbeat regime; `None` while it is unknown.
@@ -79,7 +84,7 @@ pub(crate) struct View<'a> {
     pub(crate) leases_suffice: bool,
 }
 
-/// Each host's vote in one round.
+/// Each host's vote in one round: the member that answered for it, and that member's findings.
 type Votes = BTreeMap<Host, (MemberKey, Findings)>;
 
 impl View<'_> {
@@ -88,7 +93,7 @@ impl View<'_> {
     }
 
     /// Whether only swimlet watches this node's heartbeats, and peers cannot check it.
-    pub(crate) fn is_left_to_heartbeats(&self, verdict: Verdict) -> bool {
+    pub(crate) fn relies_on_heartbeats(&self, verdict: Verdict) -> bool {
         self.watches_heartbeats() && rules::is_unchecked(verdict)
     }
 
@@ -103,45 +108,45 @@ impl View<'_> {
     }
 
     /// Whether most of the cluster has answered since `began`, and does now.
-    pub(crate) fn majority_is_there(&self, began: Moment) -> bool {
+    pub(crate) fn has_quorum_since(&self, began: Moment) -> bool {
         self.census
-            .most_are_there(self.joined_after(began), self.now)
+            .has_quorum(self.new_node_cutoff(began), self.now)
     }
 
     /// The share of live nodes among those that existed at `began`.
     pub(crate) fn seen_since(&self, began: Moment) -> SeenShare {
-        self.census.seen_of_those_at(self.joined_after(began))
+        self.census.seen_of_nodes_at(self.new_node_cutoff(began))
     }
 
     /// The time after which a node counts as newer than evidence from `began`. The nodes of the first
     /// list never do.
-    fn joined_after(&self, began: Moment) -> Moment {
+    fn new_node_cutoff(&self, began: Moment) -> Moment {
         began.max(self.listed.unwrap_or(self.now))
     }
 
-    /// What peers see; `None` while a case is too young to say anything. A verdict that would mark
-    /// the node is never due.
+    /// Returns the verdict that the peers' reports support; `None` while a case is too new to
+    /// assess. A verdict that would mark the node is never due.
     pub(crate) fn assess(&self, node: &Node) -> Option<Assessment> {
         if !node.had_agent(self.now) {
-            return Some(self.plain(node, Verdict::Unmonitored, Rule::NoAgentEver));
+            return Some(self.without_evidence(node, Verdict::Unmonitored, Rule::NoAgentEver));
         }
         match &node.suspicion {
-            Some(case) => self.silent(node, case),
+            Some(case) => self.assess_case(node, case),
             None => {
                 let heard = node.agent.heard;
-                heard.map(|_| self.plain(node, Verdict::Alive, Rule::AgentAnswers))
+                heard.map(|_| self.without_evidence(node, Verdict::Alive, Rule::AgentAnswers))
             }
         }
     }
 
-    fn silent(&self, node: &Node, case: &Suspicion) -> Option<Assessment> {
+    fn assess_case(&self, node: &Node, case: &Suspicion) -> Option<Assessment> {
         let agent = if node.agent.left.is_some() {
             Agent::Left
         } else {
             Agent::Silent
         };
         let Some(port) = self.port(case) else {
-            return self.unanswered(node, case);
+            return self.assess_unverified(node, case);
         };
         let began = match port {
             Port::Silent | Port::NeverReachable => self.silence_began(node, case),
@@ -150,20 +155,20 @@ impl View<'_> {
                 .map(|since| since.max(node.first_seen).max(node.floor).max(self.resumed)),
             Port::AnswersTls => Some(case.opened),
         };
-        let heartbeats = node.heartbeats.column(began.unwrap_or(self.now));
+        let heartbeats = node.heartbeats.state_since(began.unwrap_or(self.now));
         let row = table::row(agent, port, heartbeats);
         let dead_port = matches!(port, Port::Refuses | Port::AcceptsOnly);
         let (rounds, witnesses) = self.full_rounds(node, case, dead_port);
-        let failed = |path: fn(&Findings) -> bool| witnesses.values().any(|(_, it)| path(it));
+        let failed = |path| self.path_failed(node, case, path);
         let evidence = Evidence {
             began: began.unwrap_or(case.opened),
             stood: self.now.since(began.unwrap_or(case.opened)),
             agent,
             port,
             heartbeats,
-            witnesses: self.name(&witnesses),
+            witnesses: self.list_witnesses(&witnesses),
             rounds,
-            ..self.nothing(node)
+            ..self.empty_evidence(node)
         };
         let mut found = Assessment {
             needs_silence: row.needs_silence,
@@ -178,14 +183,24 @@ impl View<'_> {
         Some(found)
     }
 
-    /// No verifier has answered yet.
-    fn unanswered(&self, node: &Node, case: &Suspicion) -> Option<Assessment> {
+    /// Whether a witness of this silence found that `path` had stopped working. Verifiers take turns,
+    /// and few of them have used both paths, so every kept round counts.
+    fn path_failed(&self, node: &Node, case: &Suspicion, path: fn(&Findings) -> bool) -> bool {
+        let floor = node.earliest_silence_start();
+        let rounds = case.rounds().rev().filter(|round| round.asked >= floor);
+        rounds.flat_map(Round::answers).any(|(member, found)| {
+            path(found) && found.is_silence() && self.counted_host(node, member).is_some()
+        })
+    }
+
+    /// Assesses a case in which no verifier has answered yet.
+    fn assess_unverified(&self, node: &Node, case: &Suspicion) -> Option<Assessment> {
         if node.agent.left.is_some() {
-            return Some(self.plain(node, Verdict::Left, Rule::SaidGoodbye));
+            return Some(self.without_evidence(node, Verdict::Left, Rule::SaidGoodbye));
         }
-        let patience = node.profile.persistence() + UNVERIFIABLE_AFTER;
-        (self.now.since(case.fast_since) >= patience)
-            .then(|| self.plain(node, Verdict::Unverifiable, Rule::TooFewVerifiers))
+        let timeout = node.profile.persistence() + UNVERIFIABLE_AFTER;
+        (self.now.since(case.fast_since) >= timeout)
+            .then(|| self.without_evidence(node, Verdict::Unverifiable, Rule::TooFewVerifiers))
     }
 
     /// Decides whether a verdict that marks no node is due.
@@ -216,7 +231,7 @@ impl View<'_> {
     /// its kubelet is silent.
     fn keep_cut_off(node: &Node, found: &mut Assessment) {
         found.verdict = Verdict::MeshCutOff;
-        found.rule = if node.cut_off.is_some_and(|state| state.taken_back) {
+        found.rule = if node.cut_off.is_some_and(|state| state.after_revert) {
             Rule::TakenBack
         } else {
             Rule::HeartbeatAfterEvidence
@@ -224,8 +239,8 @@ impl View<'_> {
         found.needs_silence = true;
     }
 
-    /// The table's column for the port, from the two latest rounds that anyone
-    /// answered; `None` if nobody did yet.
+    /// The state of the kubelet port in the two latest rounds with answers; `None` if there are
+    /// none.
     fn port(&self, case: &Suspicion) -> Option<Port> {
         if !self.switches.verification {
             return Some(Port::Silent);
@@ -247,19 +262,19 @@ impl View<'_> {
         Some(best.unwrap_or(Port::NeverReachable))
     }
 
-    /// When the silence began: the earliest unanswered probe that a second host
-    /// confirms, after the last packet anyone got.
+    /// When the silence began: the earliest unanswered probe that a second host confirms, after the
+    /// last packet that any member received from the node.
     pub(crate) fn silence_began(&self, node: &Node, case: &Suspicion) -> Option<Moment> {
-        let floor = node.silence_floor().max(self.resumed);
+        let floor = node.earliest_silence_start().max(self.resumed);
         let mut hosts: BTreeMap<Host, Moment> = BTreeMap::new();
         for (accuser, since) in case.accusers() {
             let Some(host) = self.counted_host(node, accuser) else {
                 continue;
             };
-            // What it missed while it was not heard itself says more of it.
+            // Probes that failed while the accuser itself was unreachable are no evidence.
             let accuser = self.world.by_key(accuser);
-            let there = accuser.and_then(|node| node.agent.heard_since);
-            let since = since.max(floor).max(there.unwrap_or(floor));
+            let heard_since = accuser.and_then(|node| node.agent.heard_since);
+            let since = since.max(floor).max(heard_since.unwrap_or(floor));
             let known = hosts.entry(host).or_insert(since);
             *known = since.min(*known);
         }
@@ -273,26 +288,26 @@ impl View<'_> {
         since.get(confirmed_by - 1).copied()
     }
 
-    /// The host of a member whose word against `node` counts.
+    /// The host of `member`, if its reports about `node` count.
     fn counted_host(&self, node: &Node, member: MemberKey) -> Option<Host> {
         let host = self.world.host_of(member)?;
         let own = host == Host::Node(node.seen.node.name.clone());
         (!own && self.world.may_accuse(&host)).then_some(host)
     }
 
-    /// How many rounds found it silent (or dead but for the kernel) at enough
-    /// hosts, and who said so in the latest of them.
+    /// Returns the number of full rounds, and the votes of the latest one. With `dead_port`, a
+    /// kubelet port that refuses or never answers counts as a vote too.
     fn full_rounds(&self, node: &Node, case: &Suspicion, dead_port: bool) -> (u32, Votes) {
         if !self.switches.verification {
             return (ROUNDS_MIN, Votes::new());
         }
-        let floor = node.silence_floor();
+        let floor = node.earliest_silence_start();
         // A refusal is a packet, so only a few need to see it.
         let need = |round| {
             if dead_port {
                 WITNESSES_MIN
             } else {
-                self.need_in(node, round)
+                self.witnesses_needed_in(node, round)
             }
         };
         let mut full = case.full_before();
@@ -310,41 +325,41 @@ impl View<'_> {
             }
         }
         if self.census.open > CO_OBSERVERS_COUNT_ABOVE && !dead_port {
-            // Their own probes alone: what they found as verifiers is in the rounds.
+            // Count only the observers' own probes: their answers as verifiers are in the rounds.
             let accusers = case
                 .claimants(floor)
                 .filter_map(|accuser| self.counted_host(node, accuser))
                 .collect::<BTreeSet<_>>();
-            full = full.saturating_add(u32::from(accusers.len() >= self.need(node)));
+            full = full.saturating_add(u32::from(accusers.len() >= self.witnesses_needed(node)));
         }
         (full, latest)
     }
 
     /// Whether a round found the node silent at enough hosts.
     pub(crate) fn is_full(&self, node: &Node, round: &Round) -> bool {
-        round.asked >= node.silence_floor()
-            && self.votes(node, round, false).len() >= self.need_in(node, round)
+        round.asked >= node.earliest_silence_start()
+            && self.votes(node, round, false).len() >= self.witnesses_needed_in(node, round)
     }
 
-    /// Whether most of the cluster was there when the latest round was asked that found the node silent
-    /// at enough hosts.
+    /// Whether this aggregator had a quorum when it sent the latest full round.
     pub(crate) fn majority_confirms(&self, node: &Node, case: &Suspicion) -> bool {
         let latest = case.rounds().rev().find(|round| self.is_full(node, round));
-        latest.is_some_and(|round| round.most_are_there)
+        latest.is_some_and(|round| round.had_quorum)
     }
 
     /// How many hosts must find a node silent.
-    fn need(&self, node: &Node) -> usize {
+    fn witnesses_needed(&self, node: &Node) -> usize {
         if self.switches.distinct_accusers {
-            self.census.need(&node.seen.node.name)
+            self.census.witnesses_needed(&node.seen.node.name)
         } else {
             1
         }
     }
 
-    /// The same in one round, not counting hosts that reported having no path to the node.
-    fn need_in(&self, node: &Node, round: &Round) -> usize {
-        let need = self.need(node);
+    /// How many hosts must find a node silent in this round. Hosts without a path to it are not
+    /// counted as available.
+    fn witnesses_needed_in(&self, node: &Node, round: &Round) -> usize {
+        let need = self.witnesses_needed(node);
         let hosts = |has_path: bool| -> BTreeSet<Host> {
             let answers = round
                 .answers()
@@ -356,10 +371,10 @@ impl View<'_> {
         if need <= WITNESSES_MIN || round.answers().all(|(_, found)| found.has_path()) {
             return need;
         }
-        let pathless = hosts(false).difference(&hosts(true)).count();
+        let without_path = hosts(false).difference(&hosts(true)).count();
         let available = self.census.other_hosts(&node.seen.node.name);
         available
-            .saturating_sub(pathless)
+            .saturating_sub(without_path)
             .clamp(WITNESSES_MIN, need)
     }
 
@@ -385,15 +400,15 @@ impl View<'_> {
             .collect()
     }
 
-    /// Whether a host in each of `zones` but the node's own found it silent in a kept round. A zone
-    /// that had no path to it in two rounds has no vote.
+    /// Whether each of `zones`, except the node's own, has a witness in a stored round. A zone that
+    /// had no path to the node in two rounds is exempt.
     pub(crate) fn zones_confirm(
         &self,
         node: &Node,
         case: &Suspicion,
         zones: &BTreeSet<Zone>,
     ) -> bool {
-        let floor = node.silence_floor();
+        let floor = node.earliest_silence_start();
         let rounds = || case.rounds().filter(|round| round.asked >= floor);
         let confirmed: BTreeSet<Zone> = rounds()
             .flat_map(|round| self.zones_of(&self.votes(node, round, false)))
@@ -408,8 +423,8 @@ impl View<'_> {
             })
     }
 
-    /// Whether anybody of that zone who answered in a round had a path to the node that had
-    /// worked; `None` if nobody did answer.
+    /// Whether any verifier of `zone` in this round had a path to the node that had worked; `None`
+    /// if no verifier of that zone answered.
     fn has_path(&self, node: &Node, round: &Round, zone: &Zone) -> Option<bool> {
         round
             .answers()
@@ -421,7 +436,7 @@ impl View<'_> {
             .reduce(|one, other| one || other)
     }
 
-    fn name(&self, witnesses: &Votes) -> Vec<Witness> {
+    fn list_witnesses(&self, witnesses: &Votes) -> Vec<Witness> {
         let mut named: Vec<Witness> = witnesses
             .iter()
             .map(|(host, (member, _))| Witness {
@@ -438,23 +453,23 @@ impl View<'_> {
         named
     }
 
-    fn plain(&self, node: &Node, verdict: Verdict, rule: Rule) -> Assessment {
-        Assessment::new(verdict, rule, self.nothing(node))
+    fn without_evidence(&self, node: &Node, verdict: Verdict, rule: Rule) -> Assessment {
+        Assessment::new(verdict, rule, self.empty_evidence(node))
     }
 
     /// Empty evidence, to be filled in.
-    pub(crate) fn nothing(&self, node: &Node) -> Evidence {
+    pub(crate) fn empty_evidence(&self, node: &Node) -> Evidence {
         Evidence {
             began: self.now,
             stood: Duration::ZERO,
             ready: node.seen.ready.clone(),
             agent: Agent::Answers,
             port: Port::NeverReachable,
-            heartbeats: node.heartbeats.column(self.now),
+            heartbeats: node.heartbeats.state_since(self.now),
             heartbeats_silent: node.heartbeats.silent_for(self.now),
             lease: node.heartbeats.fingerprint(),
             witnesses: Vec::new(),
-            need: self.census.need(&node.seen.node.name),
+            need: self.census.witnesses_needed(&node.seen.node.name),
             rounds: 0,
             weakness: None,
             lifecycle: node.seen.lifecycle.clone(),
@@ -463,9 +478,10 @@ impl View<'_> {
 
     /// The latest heartbeat, if it refuted the evidence and was followed by two missed periods or a
     /// missing echo. New evidence may start from there.
-    pub(crate) fn moved_then_silent(&self, node: &Node) -> Option<Moment> {
-        let moved = node.heartbeats.moved()?;
+    pub(crate) fn last_heartbeat_before_silence(&self, node: &Node) -> Option<Moment> {
+        let heartbeat = node.heartbeats.last_heartbeat()?;
         // A revert sets both at once, and the kubelet may have died right after it.
-        (moved >= node.floor && self.kubelet_is_silent(node, Support::Witnesses)).then_some(moved)
+        (heartbeat >= node.floor && self.kubelet_is_silent(node, Support::Witnesses))
+            .then_some(heartbeat)
     }
 }

@@ -72,7 +72,8 @@ impl Breakers {
         self.pools.add_mark(node);
     }
 
-    /// Takes in a new census. `before` is the share of live nodes in the previous one.
+    /// Updates the breakers from a new census. `before` is the share of live nodes in the previous
+    /// one.
     pub(crate) fn update(
         &mut self,
         now: Moment,
@@ -133,12 +134,12 @@ impl Breakers {
         };
         // In a partial partition the count crosses its threshold with every answer.
         let zone_confirmation = if self.tripped.contains(&Brake::Graded) {
-            census.many_fell()
+            census.is_confirmed_mass_failure()
                 || now.since(self.zone_confirmation_since) < GRADED_WITHIN
                 || suppressed_by(Rule::BrakeGraded)
         } else {
             self.zone_confirmation_since = now;
-            census.many_fell()
+            census.is_confirmed_mass_failure()
         };
         let states = [
             (Brake::Minority, minority),
@@ -175,7 +176,7 @@ impl Breakers {
             seen: census.seen,
             unknown: census.unknown,
             monitored: census.monitored,
-            fell: census.fell,
+            fell: census.silence_confirmed,
         }
     }
 }

@@ -32,9 +32,9 @@ pub enum Profile {
     /// A failure threshold of 1 s with two verification rounds per second; p50 detection is about
     /// 3 s.
     Fast,
-    /// 15 s of silence: longer than the default Lease renewal interval of 10 s, so a node that
-    /// only its peers have lost normally renews in time. With slower or late renewals it can
-    /// still be marked.
+    /// A failure threshold of 15 s. That exceeds the default Lease renewal interval of 10 s, so a
+    /// node that only its peers have lost normally renews in time. With slower or late renewals it
+    /// can still be marked.
     Cautious,
 }
 

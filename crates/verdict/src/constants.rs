@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::percent::Percent;
 
-// ---- when a silence is a death -------------------------------------------------
+// ---- failure thresholds and verification ---------------------------------------
 
 /// The failure threshold of the default profile. Transient outages, such as a switch failover or a
 /// live migration's pause, end within about 3 s.
@@ -112,8 +112,8 @@ pub const LEASE_FRESH: Duration = Duration::from_secs(1);
 /// The maximum duration of a Lease read whose result still counts as current. The Kubernetes
 /// client's timeout for a read is 3 s.
 pub const LEASE_UNDER_WAY_MAX: Duration = Duration::from_secs(3);
-/// A Lease read that is not answered within this time counts as failed: twice the
-/// call timeout that the edge is given.
+/// A Lease read that is not answered within this time counts as failed: twice the Kubernetes
+/// client's call timeout.
 pub const LEASE_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of Lease reads in flight. It matches the Kubernetes client's limit, so no
 /// read queues for long.
@@ -157,7 +157,7 @@ pub const ECHO_FLOOR: Duration = Duration::from_millis(1_500);
 pub const ECHO_WITHIN: Duration = Duration::from_secs(2);
 /// The longest stretch without any prompt echo that does not restart a node's silence.
 pub const ECHO_GAP_MAX: Duration = Duration::from_secs(5);
-/// The same across a change of leader, during which nobody sends control requests.
+/// Like [`ECHO_GAP_MAX`], across a change of leader, during which no control requests are sent.
 pub const ECHO_GAP_ELECTION: Duration = Duration::from_secs(20);
 /// The interval between control requests while a missing echo is being measured.
 pub const CONTROL_INTERVAL: Duration = Duration::from_millis(500);
@@ -174,8 +174,9 @@ pub const NO_ECHO_ALONE: Duration = Duration::from_secs(35);
 /// A silence that a deaf watch cannot explain: client-go pings an idle HTTP/2 connection after 30 s
 /// and closes it 15 s later.
 pub const NO_ECHO_LONG: Duration = Duration::from_secs(46);
-/// The same for a suspect while deaf watches are likely. It outlasts [`API_SERVER_LOST_FOR`] unless
-/// the request is much older than the loss, and with [`ASK_AGAIN_AFTER`] stays within 85 s.
+/// Like [`NO_ECHO_LONG`], for a suspect while deaf watches are likely. It outlasts
+/// [`API_SERVER_LOST_FOR`] unless the request is much older than the loss, and with
+/// [`ASK_AGAIN_AFTER`] stays within 85 s.
 pub const NO_ECHO_DEAF: Duration = Duration::from_secs(70);
 /// How long missing echoes lift no circuit breaker after an API server was lost.
 pub const API_SERVER_LOST_FOR: Duration = Duration::from_secs(50);
@@ -184,7 +185,7 @@ pub const API_SERVER_LOST_FOR: Duration = Duration::from_secs(50);
 pub const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of requests that may be sent at once.
 pub const REQUEST_BURST: u32 = 100;
-/// The minimum number of silent nodes that stand in for a node of their zone that was not asked.
+/// The minimum number of silent nodes that represent a node of their zone that was not asked.
 pub const SAMPLE_MIN: usize = 20;
 
 // ---- proof of life -------------------------------------------------------------
@@ -204,13 +205,13 @@ pub const PROOF_FORGOTTEN: Duration = Duration::from_secs(60);
 /// The time after which a lost request for an agent's proof check is repeated.
 pub const PROOF_RETRY: Duration = Duration::from_secs(2);
 /// How long a node must lack proof of life to count towards a shared cause. An echo or a default
-/// Lease ends a doubt sooner.
+/// Lease renewal restores the proof sooner.
 pub const SHARED_CAUSE_AFTER: Duration = Duration::from_secs(10);
 /// The number of nodes that fail within a minute from which one that cannot be asked must also miss
 /// two heartbeat periods.
 pub const SEVERAL: usize = 2;
 
-// ---- brakes --------------------------------------------------------------------
+// ---- circuit breakers ----------------------------------------------------------
 
 /// More than this share of the nodes is many: it trips the zone-confirmation circuit breaker, and
 /// makes a shared cause.
@@ -252,7 +253,7 @@ pub const STAND_ASIDE: Duration = Duration::from_secs(15);
 /// lost view; a dead leader's last one must not keep its successor out of the election for long.
 pub const PEER_VIEW_FRESH: Duration = Duration::from_secs(12);
 
-// ---- memory of episodes --------------------------------------------------------
+// ---- flap damping, reverts and refuted reports ---------------------------------
 
 /// The window in which flap damping counts a node's episodes.
 pub const DAMPING_WINDOW: Duration = Duration::from_secs(30 * 60);
@@ -309,7 +310,7 @@ pub const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// The maximum number of unanswered verification requests: three rounds of a mass failure in a
 /// cluster of 5,000, with every node acting as a verifier.
 pub const ASKS_MAX: usize = 16_384;
-/// Nodes verified in one round at most: with 8 verifiers each that is 210 datagrams.
+/// The maximum number of nodes verified in one round; with 8 verifiers each that is 210 datagrams.
 pub const CASES_PER_ROUND_MAX: usize = 1_000;
 /// The maximum number of addresses checked per node: two IP families with two interfaces each.
 pub const ADDRESSES_MAX: usize = swimlet_protocol::member::ADDRESSES_MAX;
@@ -329,7 +330,7 @@ pub const ORPHAN_AFTER: Duration = Duration::from_secs(300);
 /// only a mass failure fills the queue; dropped outputs are decided again at the next tick.
 pub const OUTPUTS_MAX: usize = 65_536;
 
-// ---- pace ----------------------------------------------------------------------
+// ---- tick scheduling -----------------------------------------------------------
 
 /// The interval between evaluations of open cases; new input brings the next one forward.
 pub const TICK_OPEN: Duration = Duration::from_millis(100);
@@ -337,8 +338,7 @@ pub const TICK_OPEN: Duration = Duration::from_millis(100);
 /// cases takes a few milliseconds.
 pub const TICK_MIN: Duration = Duration::from_millis(50);
 /// The minimum time between two evaluations when few cases are open and one gets what it waits for:
-/// its next round, its verifiers' answers or its Lease. Each mark waits for all three in turn (ADR
-/// 38).
+/// its next round, its verifiers' answers or its Lease. Each mark waits for all three in turn.
 pub const TICK_AWAITED: Duration = Duration::from_millis(10);
 /// The gap between evaluations is also at least this many times the duration of the last one, up to
 /// [`TICK_MIN`]. An answer that clears a node must not queue behind evaluations of 15,000 others.

@@ -36,8 +36,8 @@ pub(crate) struct Echo {
 }
 
 impl EchoTrack {
-    /// Takes in what the pod watch saw, and returns the echo if there is a new one.
-    pub(crate) fn see(&mut self, now: Moment, pod: Option<AgentPod>) -> Option<Echo> {
+    /// Applies an update from the pod watch, and returns the echo if there is a new one.
+    pub(crate) fn update(&mut self, now: Moment, pod: Option<AgentPod>) -> Option<Echo> {
         let before = self.pod.take();
         let before = before.filter(|old| pod.as_ref().is_some_and(|new| new.uid == old.uid));
         if before.is_none() {
@@ -84,7 +84,7 @@ impl EchoTrack {
         self.open.or(self.denied)
     }
 
-    /// When the latest request was sent or seen, whatever came of it.
+    /// When the latest request was sent or seen, regardless of its outcome.
     pub(crate) fn asked(&self) -> Option<Moment> {
         let echoed = self.echo.map(|echo| echo.asked);
         let sent = self.attempt.map(|attempt| attempt.at);
@@ -101,6 +101,7 @@ impl EchoTrack {
         self.denied = None;
     }
 
+    /// Records that the latest patch failed.
     pub(crate) fn fail(&mut self) {
         if let Some(attempt) = &mut self.attempt {
             attempt.failed = true;

@@ -28,8 +28,8 @@ pub(crate) struct EchoHealth {
     elected: Moment,
     /// Whether several reachable nodes leave their control requests unanswered.
     blocked: bool,
-    /// When that was last certain. The short waits restart there.
-    doubted: Moment,
+    /// When that was last confirmed. The short waits restart from this time.
+    blocked_at: Moment,
     /// The latest sign that an API server was lost.
     api_server_lost: Option<Moment>,
     /// Whether peers miss a control plane node that has not echoed yet. Its API server may be lost.
@@ -41,7 +41,8 @@ pub(crate) struct EchoHealth {
     samples: BTreeMap<Zone, Sample>,
 }
 
-/// The requests to one zone's suspects, which stand in for those that the rate limit postpones.
+/// The requests to one zone's suspects. They represent the suspects whose request the rate limit
+/// has postponed.
 #[derive(Clone, Debug, Default)]
 struct Sample {
     /// When the requests were sent that failed or are unanswered, in order.
@@ -53,7 +54,7 @@ struct Sample {
 }
 
 impl EchoHealth {
-    /// Notes an echo. A prompt one shows that requests worked when it was asked for.
+    /// Records an echo. A prompt one shows that requests worked when its request was sent.
     pub(crate) fn confirm(&mut self, echo: Echo) {
         if echo.seen.since(echo.asked) > ECHO_WITHIN {
             return;
@@ -66,7 +67,7 @@ impl EchoHealth {
     }
 
     /// Whether any kubelet has just echoed promptly.
-    pub(crate) fn worked_lately(&self, now: Moment) -> bool {
+    pub(crate) fn worked_recently(&self, now: Moment) -> bool {
         now.since(self.confirmed) <= ECHO_GAP_MAX
     }
 
@@ -74,7 +75,7 @@ impl EchoHealth {
         self.elected = now;
     }
 
-    /// Records that a node echoed which peers cannot reach.
+    /// Records an echo from a node that peers cannot reach.
     pub(crate) fn note_live_suspect(&mut self, now: Moment, sees_majority: bool) {
         self.suspect_echoed = Some(now);
         if !sees_majority {
@@ -101,7 +102,7 @@ impl EchoHealth {
     }
 
     pub(crate) fn restart_silences(&mut self, now: Moment) {
-        self.doubted = now;
+        self.blocked_at = now;
     }
 
     pub(crate) fn lose_api_server(&mut self, at: Moment) {
@@ -113,7 +114,7 @@ impl EchoHealth {
             .is_some_and(|at| now.since(at) < API_SERVER_LOST_FOR)
     }
 
-    /// A control plane node that fell silent and does not echo took its API server with it.
+    /// Assumes that an API server was lost if a control plane node is silent and does not echo.
     pub(crate) fn check_control_plane(&mut self, now: Moment, nodes: &Nodes) {
         let nodes = || nodes.values().filter(|node| node.control_plane);
         // A partition can delay that finding until after other suspects would have been marked.
@@ -124,8 +125,10 @@ impl EchoHealth {
                 && opened.is_some_and(|at| is_new(at) && !node.requests.echoed_since(at))
         });
         let lost = nodes().filter_map(|node| {
-            let fell = node.fell.filter(|at| now.since(*at) > ECHO_WITHIN)?;
-            let since = node.unanswered_since().unwrap_or(fell).max(fell);
+            let confirmed = node
+                .silence_confirmed
+                .filter(|at| now.since(*at) > ECHO_WITHIN)?;
+            let since = node.unanswered_since().unwrap_or(confirmed).max(confirmed);
             let opened = node.suspicion.as_ref()?.opened;
             let overdue = node.requests.open.is_some() && now.since(since) > ECHO_WITHIN;
             (overdue || !node.requests.echoed_since(opened)).then_some(since)
@@ -141,7 +144,7 @@ impl EchoHealth {
         if self.blocked {
             return Duration::ZERO;
         }
-        self.worked_for(since.max(self.doubted))
+        self.worked_for(since.max(self.blocked_at))
     }
 
     /// For how long requests are known to have worked since `since`. After a gap the count
@@ -177,12 +180,12 @@ impl EchoHealth {
         }
     }
 
-    /// When the requests to the sample that stands in for the node were sent.
+    /// When the requests to the sample that represents the node were sent.
     pub(crate) fn sample_attempted(&self, node: &Node) -> Option<Moment> {
         self.sampled(node, |sample| &sample.attempted)
     }
 
-    /// Since when the sample that stands in for the node has left its requests unanswered.
+    /// Since when the sample that represents the node has left its requests unanswered.
     pub(crate) fn sample_unanswered(&self, node: &Node) -> Option<Moment> {
         self.sampled(node, |sample| &sample.unanswered)
     }

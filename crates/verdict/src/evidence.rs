@@ -125,7 +125,7 @@ impl Evidence {
     }
 
     fn with_details(&self, mut text: String) -> String {
-        self.tell_witnesses(&mut text);
+        self.append_witnesses(&mut text);
         match self.heartbeats {
             Heartbeats::Moving => text.push_str(" A kubelet heartbeat has arrived since then."),
             Heartbeats::Silent => text.push_str(" No kubelet heartbeat has been seen since then."),
@@ -137,7 +137,7 @@ impl Evidence {
         text
     }
 
-    /// Nobody tried it: it has no agent, or nobody had a path to it.
+    /// Whether no peer checked the node: it has no agent, or no peer had a path to it.
     fn is_heartbeats_alone(&self) -> bool {
         self.agent != Agent::Answers
             && self.port == Port::NeverReachable
@@ -145,8 +145,8 @@ impl Evidence {
             && self.witnesses.is_empty()
     }
 
-    fn tell_witnesses(&self, text: &mut String) {
-        /// Names in a message; the count tells of the rest.
+    fn append_witnesses(&self, text: &mut String) {
+        /// The maximum number of witnesses that a message names.
         const NAMED_MAX: usize = 6;
         if self.witnesses.is_empty() {
             return;

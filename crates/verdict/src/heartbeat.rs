@@ -1,7 +1,7 @@
-//! A node's heartbeats: its Lease, read live, and what its kubelet wrote to the Node.
+//! Tracks a node's heartbeats: Lease renewals, Node status reports and echoes.
 //!
-//! Times on Leases and conditions are the node's clock. They are compared for
-//! change only; *when* something changed is when we saw it.
+//! Timestamps on Leases and conditions come from the node's clock, so they are only compared for
+//! change. A heartbeat's time is the local time at which it was observed.
 
 use std::time::Duration;
 
@@ -15,34 +15,35 @@ use crate::constants::{
 use crate::input::LeaseRead;
 use crate::table::Heartbeats;
 
-/// What is known of one node's heartbeats.
+/// One node's heartbeat history and Lease reads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HeartbeatTrack {
     lease: Lease,
-    /// When the Lease was first seen as it is, by an unbroken series of reads.
+    /// Since when uninterrupted reads have shown the Lease unchanged.
     lease_still_since: Option<Moment>,
-    /// The same of the case before, with the Lease as it was: if it is found unchanged, it
-    /// has stood still since then, however often cases were closed and opened meanwhile.
+    /// The Lease's fingerprint and `lease_still_since` from the previous case. If the Lease is
+    /// still the same, the silence continues from there, even if cases were closed in between.
     earlier: Option<(u64, Moment)>,
-    /// The last read that succeeded: when it was asked for, and when answered.
+    /// When the last successful read was requested, and when it was answered.
     read: Option<(Moment, Moment)>,
-    /// The read in flight: when it was asked for.
+    /// When the read in flight was requested.
     asked: Option<Moment>,
-    /// The read in flight is of before the case, and no measure for it.
+    /// Whether the read in flight predates the case, so that its result must be ignored.
     outdated: bool,
+    /// When the latest read failed or timed out.
     failed: Option<Moment>,
-    /// The last heartbeat seen, of whatever kind.
-    moved: Option<Moment>,
-    /// When the Lease was last seen to be renewed, by live reads.
+    /// When the last heartbeat of any kind was seen.
+    last_heartbeat: Option<Moment>,
+    /// When a live read last showed a renewal.
     renewed: Option<Moment>,
-    /// Since when an unbroken Node watch has shown no status report.
+    /// Since when an uninterrupted Node watch has shown no status report.
     status_still_since: Moment,
-    /// When the last status report was seen, or the Node first, and later by the time in which none
-    /// could be seen. A break does not begin it anew: what is written stays on the Node.
+    /// When the last status report, or else the Node, was seen, plus the length of later
+    /// interruptions. An interruption does not reset it, because a report would remain on the Node.
     reported: Moment,
-    /// The last renewal that an unbroken series of reads has shown.
+    /// The last renewal within the current series of uninterrupted reads.
     renewal: Option<Moment>,
-    /// The time between two renewals as the reads showed them, the last two times.
+    /// The two latest observed intervals between renewals, newest first.
     renewed_after: [Duration; 2],
 }
 
@@ -67,7 +68,7 @@ impl HeartbeatTrack {
             asked: None,
             outdated: false,
             failed: None,
-            moved: None,
+            last_heartbeat: None,
             renewed: None,
             status_still_since: now,
             reported: now,
@@ -76,9 +77,9 @@ impl HeartbeatTrack {
         }
     }
 
-    /// A new case: what the Lease said before is no measure for it, because the
-    /// change since may be older than the case.
-    pub(crate) fn begin(&mut self) {
+    /// Discards earlier Lease reads when a case opens. A change since such a read may predate the
+    /// case, and must not count as a heartbeat.
+    pub(crate) fn reset_baseline(&mut self) {
         if let (Lease::Seen { fingerprint, .. }, Some(since)) = (self.lease, self.lease_still_since)
         {
             self.earlier = Some((fingerprint, since));
@@ -91,9 +92,9 @@ impl HeartbeatTrack {
         self.failed = None;
     }
 
-    /// Our own reads, or the watch, were broken: silence starts anew. For so long no status report
-    /// could be `unseen` before, and one may be on its way.
-    pub(crate) fn interrupted(&mut self, now: Moment, unseen: Duration) {
+    /// Restarts the silence after the Lease reads or the Node watch were interrupted. `unseen` is
+    /// the time in which no status report could be observed.
+    pub(crate) fn restart_silence(&mut self, now: Moment, unseen: Duration) {
         self.renewal = None;
         self.lease_still_since = None;
         self.earlier = None;
@@ -102,9 +103,8 @@ impl HeartbeatTrack {
         self.reported = (self.reported + unseen).min(now);
     }
 
-    /// The kubelet wrote the Node.
-    pub(crate) fn status_written(&mut self, now: Moment) {
-        self.moved = Some(now);
+    pub(crate) fn record_status_report(&mut self, now: Moment) {
+        self.last_heartbeat = Some(now);
         self.earlier = None;
         self.status_still_since = now;
         self.reported = now;
@@ -114,14 +114,15 @@ impl HeartbeatTrack {
     }
 
     /// The kubelet echoed a request that was made at `asked`.
-    pub(crate) fn echoed(&mut self, asked: Moment) {
-        self.moved = self.moved.max(Some(asked));
+    pub(crate) fn record_echo(&mut self, asked: Moment) {
+        self.last_heartbeat = self.last_heartbeat.max(Some(asked));
         self.earlier = None;
         self.status_still_since = self.status_still_since.max(asked);
         self.lease_still_since = self.lease_still_since.map(|since| since.max(asked));
     }
 
-    pub(crate) fn ask(&mut self, now: Moment) {
+    /// Records that a Lease read was requested.
+    pub(crate) fn start_read(&mut self, now: Moment) {
         self.asked = Some(now);
         self.outdated = false;
     }
@@ -130,7 +131,7 @@ impl HeartbeatTrack {
         self.asked.is_some()
     }
 
-    /// Gives up a read that was never answered; whether it did.
+    /// Abandons the read in flight if it has timed out, and returns whether it had.
     pub(crate) fn expire(&mut self, now: Moment) -> bool {
         let lost = self
             .asked
@@ -142,8 +143,8 @@ impl HeartbeatTrack {
         lost
     }
 
-    pub(crate) fn lease_read(&mut self, now: Moment, read: LeaseRead) {
-        // An answer that nobody waits for any more may be as old as it likes.
+    pub(crate) fn complete_read(&mut self, now: Moment, read: LeaseRead) {
+        // A response after the timeout may be arbitrarily old.
         let Some(asked) = self.asked.take() else {
             return;
         };
@@ -168,7 +169,7 @@ impl HeartbeatTrack {
             } => {
                 let renewed = match self.lease {
                     Lease::Unread => false,
-                    // It appeared, or it is in use again: a living kubelet wrote it since.
+                    // The Lease was created or is in use again, so a live kubelet wrote it.
                     Lease::Absent => true,
                     Lease::Seen {
                         fingerprint: before,
@@ -176,7 +177,7 @@ impl HeartbeatTrack {
                     } => before != fingerprint,
                 };
                 if renewed {
-                    self.moved = Some(now);
+                    self.last_heartbeat = Some(now);
                     self.renewed = Some(now);
                     self.lease_still_since = None;
                     if let Some(before) = self.renewal.replace(now) {
@@ -202,9 +203,9 @@ impl HeartbeatTrack {
         self.lease_still_since.get_or_insert(now);
     }
 
-    /// The table's column, for evidence that began at `began`.
-    pub(crate) fn column(&self, began: Moment) -> Heartbeats {
-        if self.moved.is_some_and(|moved| moved > began) {
+    /// The heartbeat state for the decision table, for evidence that began at `began`.
+    pub(crate) fn state_since(&self, began: Moment) -> Heartbeats {
+        if self.last_heartbeat.is_some_and(|moved| moved > began) {
             return Heartbeats::Moving;
         }
         match self.lease {
@@ -213,17 +214,16 @@ impl HeartbeatTrack {
         }
     }
 
-    /// The last heartbeat seen.
-    pub(crate) fn moved(&self) -> Option<Moment> {
-        self.moved
+    pub(crate) fn last_heartbeat(&self) -> Option<Moment> {
+        self.last_heartbeat
     }
 
-    /// When the Lease was last seen to be renewed. A live read has no lag, as the watch has.
-    pub(crate) fn renewed(&self) -> Option<Moment> {
+    /// When a live read last showed a renewal. Unlike a watch, such a read has no lag.
+    pub(crate) fn last_renewal(&self) -> Option<Moment> {
         self.renewed
     }
 
-    /// For how long the heartbeats were watched without a break and did not move.
+    /// How long the node has been observed, without interruption, to send no heartbeat.
     pub(crate) fn silent_for(&self, now: Moment) -> Duration {
         match (self.lease, self.lease_still_since, self.read) {
             (Lease::Seen { .. }, Some(since), Some((asked, _))) => asked.since(since),
@@ -232,8 +232,8 @@ impl HeartbeatTrack {
         }
     }
 
-    /// Whether they have been silent for two observed periods.
-    pub(crate) fn silent_long(&self, now: Moment) -> bool {
+    /// Whether the node has sent no heartbeat for two heartbeat periods.
+    pub(crate) fn missed_two_periods(&self, now: Moment) -> bool {
         let silent = self.silent_for(now);
         !silent.is_zero() && silent >= self.two_periods()
     }
@@ -243,35 +243,38 @@ impl HeartbeatTrack {
         self.two_periods() <= time * SILENT_PERIODS
     }
 
-    /// Whether two renewals were seen, so that its pace is known.
-    pub(crate) fn pace_is_known(&self) -> bool {
+    /// Whether two renewals were seen, or the node has no Lease.
+    pub(crate) fn period_is_known(&self) -> bool {
         !self.renewed_after[0].is_zero() || self.lease == Lease::Absent
     }
 
-    /// Two periods as they were observed, whatever the Lease says of itself: a client that is
-    /// no kubelet may renew as it likes. [`HEARTBEAT_UNSEEN`] before two renewals were seen.
+    /// Two heartbeat periods, by the observed renewals if they are slower than the Lease implies: a
+    /// client other than a kubelet may renew at any rate. At least [`HEARTBEAT_UNSEEN`] until two
+    /// renewals were seen.
     pub(crate) fn two_observed_periods(&self) -> Duration {
         let [last, before] = self.renewed_after;
         match self.lease {
-            Lease::Seen { .. } if !self.pace_is_known() => HEARTBEAT_UNSEEN.max(self.two_periods()),
+            Lease::Seen { .. } if !self.period_is_known() => {
+                HEARTBEAT_UNSEEN.max(self.two_periods())
+            }
             Lease::Seen { .. } => self.two_periods().max(last.max(before) * SILENT_PERIODS),
             Lease::Unread | Lease::Absent => self.two_periods(),
         }
     }
 
-    /// Whether status reports have been missing for longer than a live kubelet's
-    /// take, and no Lease was seen to move since: reason to look at the Lease.
-    pub(crate) fn doubtful(&self, now: Moment) -> bool {
-        let moved = self.moved.unwrap_or(Moment::ORIGIN);
+    /// Whether no heartbeat was seen for longer than the status report period, so that the Lease
+    /// should be read.
+    pub(crate) fn status_is_overdue(&self, now: Moment) -> bool {
+        let moved = self.last_heartbeat.unwrap_or(Moment::ORIGIN);
         now.since(moved.max(self.status_still_since)) >= STATUS_REPORT_PERIOD
     }
 
-    /// For how long nobody was seen to write the Node's status.
+    /// How long the Node has gone without a status report.
     pub(crate) fn unreported_for(&self, now: Moment) -> Duration {
         now.since(self.reported)
     }
 
-    /// The Lease as it was read last; `None` without one.
+    /// The Lease's fingerprint at the last read; `None` if there is no Lease or it was not read.
     pub(crate) fn fingerprint(&self) -> Option<u64> {
         match self.lease {
             Lease::Seen { fingerprint, .. } => Some(fingerprint),
@@ -281,7 +284,7 @@ impl HeartbeatTrack {
 
     /// When the Lease's next renewal was due, if it has missed two.
     pub(crate) fn lease_overdue_since(&self, now: Moment) -> Option<Moment> {
-        let is_stalled = matches!(self.lease, Lease::Seen { .. }) && self.silent_long(now);
+        let is_stalled = matches!(self.lease, Lease::Seen { .. }) && self.missed_two_periods(now);
         let still = self.lease_still_since.filter(|_| is_stalled)?;
         Some(still + self.two_periods() / SILENT_PERIODS)
     }
@@ -291,11 +294,11 @@ impl HeartbeatTrack {
         self.read.is_some_and(|(_, at)| now.since(at) <= time)
     }
 
-    /// Whether heartbeats were looked at well enough for a decision now: by a read that was
-    /// answered just now, was not under way for long, and was asked for
-    /// `watched` or more after an earlier one was answered. One read alone shows no
-    /// renewal; where there is no Lease, the Node watch shows every heartbeat.
-    pub(crate) fn fresh(&self, now: Moment, watched: Duration) -> bool {
+    /// Whether the Lease reads allow a decision now. The latest read must be recent and quick, and
+    /// must have been requested at least `watched` after an earlier one showed the same Lease,
+    /// because a single read cannot show a renewal. Without a Lease one read is enough: the Node
+    /// watch then shows every heartbeat.
+    pub(crate) fn has_fresh_read(&self, now: Moment, watched: Duration) -> bool {
         let Some((asked, answered)) = self.read else {
             return false;
         };
@@ -311,8 +314,8 @@ impl HeartbeatTrack {
             && now.since(asked) <= LEASE_FRESH + LEASE_UNDER_WAY_MAX
     }
 
-    /// Whether it is time to read it, if it is to be read every `interval`.
-    pub(crate) fn due(&self, now: Moment, interval: Duration) -> bool {
+    /// Whether to read the Lease now, given the `interval` between reads.
+    pub(crate) fn read_is_due(&self, now: Moment, interval: Duration) -> bool {
         if self.in_flight() || self.failed.is_some_and(|at| now.since(at) < LEASE_RETRY) {
             return false;
         }

@@ -15,7 +15,7 @@ use crate::request::AgentPod;
 pub enum Input {
     /// The Node watch saw a Node.
     Node(NodeSeen),
-    /// The Node watch, or a relist, says that it is gone.
+    /// The Node watch or a relist showed that a Node was deleted.
     NodeGone(NodeRef),
     /// A list or relist finished: every existing Node has been sent.
     NodesListed,
@@ -194,7 +194,7 @@ pub enum WatchHealth {
     Stale,
 }
 
-/// Whether our own calls to the API server succeed.
+/// Whether this aggregator's calls to the API server succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ApiHealth {
     /// Calls to the API server succeed.
@@ -219,11 +219,11 @@ pub enum MemberChange {
 pub struct AnswerSeen {
     /// The agent that was asked about.
     pub subject: MemberKey,
-    /// Position in the [`crate::Ask`]; says which address was tried.
+    /// The subject's position in the [`crate::Ask`], which identifies the address that was checked.
     pub index: u8,
     /// Whether its agent answered a probe.
     pub agent: AgentAnswer,
-    /// How long before it was asked the verifier had last reached that agent; `None` if it did not
+    /// How long before the request the verifier had last reached the agent; `None` if it had not
     /// within the baseline window.
     pub agent_reached: Option<Duration>,
     /// The result of checking the subject's kubelet port.
@@ -247,10 +247,10 @@ pub enum LeaseRead {
         /// its next status report can then show that it is alive.
         may_have_ended: bool,
     },
-    /// There is none (404), or one that is not in use: a kubelet with
-    /// `enableNodeLease: false` leaves its old Lease behind. Its `renewTime` then lies
-    /// before the Node's `lastHeartbeatTime` by more than its duration; both are the
-    /// node's own clock, so the edge can tell.
+    /// The node has no Lease (404), or an abandoned one: a kubelet with `enableNodeLease: false`
+    /// leaves its old Lease behind. Its `renewTime` then precedes the Node's `lastHeartbeatTime` by
+    /// more than its duration. Both come from the node's clock, so the Kubernetes client can
+    /// compare them.
     None,
     /// The read failed, which is no evidence about the node.
     Failed,
@@ -263,11 +263,11 @@ pub enum WriteOutcome {
     Written,
     /// The node would have been marked, but the aggregator is in observe mode.
     WouldWrite,
-    /// The fresh read showed another Ready condition than the judge saw.
+    /// The writer's live read showed a different Ready condition than the judge saw.
     Superseded,
     /// The Node changed between read and write.
     Conflict,
-    /// The Node is gone, or is another one of that name.
+    /// The Node was deleted, or re-created with a new UID.
     Gone,
     /// The write failed, or its outcome is unknown.
     Failed,

@@ -1,17 +1,17 @@
 //! The judge's state machine, with one method for input and one for output.
 //!
 //! [`Judge`] coordinates parts that each own their state. [`reports`] handles what mesh members
-//! report, and [`updates`] what the API server reports. [`tick`] runs the parts in order, [`settle`]
-//! decides about one node, and [`withdraw`] withdraws a decision. [`pod_mark`] follows a mark of
-//! pods whose Node must wait.
+//! report, and [`updates`] what the API server reports. [`tick`] runs the parts in order,
+//! [`evaluate`] decides about one node, and [`withdraw`] withdraws a decision. [`pod_mark`] follows
+//! a mark of pods whose Node must wait.
 
+mod evaluate;
 mod explain;
 mod pause;
 mod pod_mark;
 mod policy;
 mod proofs;
 mod reports;
-mod settle;
 mod tick;
 mod updates;
 mod withdraw;
@@ -132,7 +132,7 @@ impl Judge {
             Input::Suspended { missed } => Some(missed),
             _ => None,
         };
-        self.step(now, missed, |judge| judge.take(input));
+        self.step(now, missed, |judge| judge.dispatch(input));
     }
 
     /// Advances the time, applies a change, and ticks if that is due. `missed` is the length of a
@@ -172,12 +172,18 @@ impl Judge {
     /// Returns the current verdict and status of a node; `None` if it is unknown.
     #[must_use]
     pub fn standing(&self, node: &NodeName) -> Option<Standing> {
-        self.world.nodes.get(node).map(|node| self.stand(node))
+        self.world
+            .nodes
+            .get(node)
+            .map(|node| self.standing_of(node))
     }
 
     /// Returns the current verdict and status of every node, ordered by name.
     pub fn standings(&self) -> impl Iterator<Item = Standing> {
-        self.world.nodes.iter().map(|(_, node)| self.stand(node))
+        self.world
+            .nodes
+            .iter()
+            .map(|(_, node)| self.standing_of(node))
     }
 
     /// Counts the Nodes whose Ready condition is not Unknown and has not been updated for
@@ -186,14 +192,14 @@ impl Judge {
     #[must_use]
     pub fn unreported(&self) -> usize {
         let seen_until = self.api.stale_since().unwrap_or(self.now);
-        let is_one = |node: &Node| {
+        let is_unreported = |node: &Node| {
             node.can_become_unknown()
                 && node.heartbeats.unreported_for(seen_until) >= UNREPORTED_AFTER
         };
         self.world
             .nodes
             .iter()
-            .filter(|(_, node)| is_one(node))
+            .filter(|(_, node)| is_unreported(node))
             .count()
     }
 
@@ -275,34 +281,34 @@ impl Judge {
         &self.silences
     }
 
-    fn take(&mut self, input: Input) {
+    fn dispatch(&mut self, input: Input) {
         match input {
-            Input::Node(seen) => self.node_seen(seen),
-            Input::NodeGone(node) => self.node_gone(&node),
-            Input::NodesListed => self.nodes_listed(),
-            Input::NodeWatch(health) => self.watch_health(health),
+            Input::Node(seen) => self.on_node(seen),
+            Input::NodeGone(node) => self.on_node_deleted(&node),
+            Input::NodesListed => self.on_nodes_listed(),
+            Input::NodeWatch(health) => self.on_watch_health(health),
             Input::Claim {
                 accuser,
                 subject,
                 finding,
                 age,
                 health,
-            } => self.claim(accuser, subject, finding, age, health),
+            } => self.on_claim(accuser, subject, finding, age, health),
             Input::Report {
                 node,
                 age,
                 kubelet_healthz,
                 kubelet_port,
                 api,
-            } => self.report(node, age, kubelet_healthz, kubelet_port, api),
+            } => self.on_self_checks(node, age, kubelet_healthz, kubelet_port, api),
             Input::Proof {
                 node,
                 passed,
                 failing,
-            } => self.proof(node, passed, failing),
-            Input::LeasesSuffice(suffice) => self.leases_suffice(suffice),
+            } => self.on_proof(node, passed, failing),
+            Input::LeasesSuffice(suffice) => self.on_leases_suffice(suffice),
             Input::Heard { node, age } => {
-                self.heard(node, age);
+                self.on_heard(node, age);
                 self.request_proof(node);
             }
             Input::Member {
@@ -311,37 +317,37 @@ impl Judge {
                 aggregator,
                 host,
                 heard_age,
-            } => self.member(key, change, aggregator, host, heard_age),
-            Input::Observers { subject, observers } => self.observers(subject, observers),
+            } => self.on_member(key, change, aggregator, host, heard_age),
+            Input::Observers { subject, observers } => self.on_observers(subject, observers),
             Input::Verified {
                 verifier,
                 round,
                 health,
                 answers,
-            } => self.verified(verifier, round, health, &answers),
-            Input::Lease { node, read } => self.lease(&node, read),
-            Input::Api(health) => self.api_health(health),
-            Input::Leadership(leads) => self.election(leads),
-            Input::Paused(paused) => self.operator_pause(paused),
-            Input::Regime(seen) => self.regime_seen(seen),
+            } => self.on_verified(verifier, round, health, &answers),
+            Input::Lease { node, read } => self.on_lease(&node, read),
+            Input::Api(health) => self.on_api_health(health),
+            Input::Leadership(leads) => self.on_leadership(leads),
+            Input::Paused(paused) => self.on_operator_pause(paused),
+            Input::Regime(seen) => self.on_regime(seen),
             Input::Written {
                 node,
                 episode,
                 outcome,
-            } => self.written(&node, episode, outcome),
-            Input::PeerView { aggregator, seen } => self.peer_view(aggregator, seen),
-            Input::AgentPod { node, pod } => self.agent_pod(node, pod),
+            } => self.on_write_outcome(&node, episode, outcome),
+            Input::PeerView { aggregator, seen } => self.on_peer_view(aggregator, seen),
+            Input::AgentPod { node, pod } => self.on_agent_pod(node, pod),
             Input::RequestFailed(node) => self
                 .requester
                 .record_failure(self.world.nodes.get_mut(&node)),
-            Input::ControlPlaneNode(node) => self.control_plane_node(&node),
+            Input::ControlPlaneNode(node) => self.on_control_plane_node(&node),
             Input::ApiServerLost => self.echoes.lose_api_server(self.now),
             // `step` has handled the pause and the time.
             Input::Suspended { .. } | Input::Wake => {}
         }
     }
 
-    fn stand(&self, node: &Node) -> Standing {
+    fn standing_of(&self, node: &Node) -> Standing {
         let summary = match node.last.verdict {
             Verdict::Alive if node.suspicion.is_none() => "The agent responds.".to_owned(),
             Verdict::Alive => "Peers reported a failure, which is not confirmed.".to_owned(),
@@ -385,7 +391,7 @@ impl Judge {
             leadership: &self.leadership,
             listed: self.api.listed(),
             leases_suffice: self.api.leases_suffice(),
-            api_floor: self.api.floor(),
+            api_outage_ended: self.api.floor(),
             resumed: self.pauses.running_since(),
             regime: self.api.regime(),
         }

@@ -23,7 +23,7 @@ pub(crate) struct Leadership {
     isolated_at: Option<Moment>,
     /// When it last stepped down, for any reason.
     stepped_down: Option<Moment>,
-    /// The share of nodes that each other aggregator sees, and when it said so.
+    /// The share of nodes that each other aggregator sees, and when that view arrived.
     peer_views: BTreeMap<MemberKey, (SeenShare, Moment)>,
     /// When the mesh last lost an aggregator. It also covers one whose host is unknown or reachable,
     /// which `lost_hosts` does not keep.
@@ -100,12 +100,12 @@ impl Leadership {
     /// Whether this aggregator, which sees the share `mine`, may run for leader. A sitting leader
     /// leaves only by [`Self::check_step_down`], because a peer's larger view may just be older.
     pub(crate) fn may_stand(&self, now: Moment, mine: SeenShare) -> bool {
-        let outdone =
+        let peer_sees_more =
             !self.is_leader() && !mine.is_majority() && self.better_view(now, mine).is_some();
         let waits = self
             .isolated_at
             .is_some_and(|at| now.since(at) < STAND_ASIDE);
-        !outdone && !waits
+        !peer_sees_more && !waits
     }
 
     /// Returns the reason to step down now, if the leader has seen a minority for long enough and

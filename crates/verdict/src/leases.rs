@@ -35,7 +35,7 @@ impl LeaseReads {
         interval: Duration,
         outbox: &mut Outbox,
     ) -> bool {
-        if node.is_marked() || !node.heartbeats.due(now, interval) {
+        if node.is_marked() || !node.heartbeats.read_is_due(now, interval) {
             return false;
         }
         if self.in_flight >= LEASE_READS_MAX {
@@ -44,7 +44,7 @@ impl LeaseReads {
         }
         let queued = outbox.push(Output::ReadLease(node.seen.node.clone()));
         if queued {
-            node.heartbeats.ask(now);
+            node.heartbeats.start_read(now);
             self.in_flight += 1;
             self.requested += 1;
         }
@@ -62,11 +62,11 @@ impl LeaseReads {
         if self.fallback_budget == 0 || self.in_flight >= HEARTBEAT_READS_MAX {
             return false;
         }
-        let interval = if node.heartbeats.silent_long(now) {
+        let interval = if node.heartbeats.missed_two_periods(now) {
             LEASE_READ_INTERVAL
         } else {
             let turn = Duration::from_secs(1) * self.fallback_nodes / HEARTBEAT_LOOKS_PER_SECOND;
-            turn.max(if node.heartbeats.pace_is_known() {
+            turn.max(if node.heartbeats.period_is_known() {
                 HEARTBEAT_LOOK
             } else {
                 HEARTBEAT_LOOK_FIRST
@@ -87,7 +87,7 @@ impl LeaseReads {
     /// Records the result of a read.
     pub(crate) fn complete(&mut self, now: Moment, node: &mut Node, read: LeaseRead) {
         self.release(node);
-        node.heartbeats.lease_read(now, read);
+        node.heartbeats.complete_read(now, read);
     }
 
     /// Gives up the node's read if it has timed out.

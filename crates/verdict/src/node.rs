@@ -8,10 +8,9 @@ use swimlet_protocol::{MemberKey, NodeName, Zone};
 
 use crate::constants::KUBELET_PORT;
 
-/// A Node object's UID; opaque, only compared.
+/// A Node object's UID, which is opaque and only compared.
 ///
-/// A Node re-created under the same name is another node: evidence about the
-/// one never reaches the other.
+/// A Node that is re-created under the same name is a different node, and inherits no evidence.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeUid(Arc<str>);
 
@@ -69,7 +68,7 @@ pub struct ReadyCondition {
 /// The status of a Ready condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReadyStatus {
-    /// The kubelet says that it is ready.
+    /// The kubelet reports that it is ready.
     True,
     /// The kubelet reports that it is not ready, which still shows that it is alive.
     False,

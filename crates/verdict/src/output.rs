@@ -182,11 +182,11 @@ pub enum Notice {
 /// its kubelet is silent: it has missed two heartbeat periods, or leaves a request unanswered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Brake {
-    /// The quorum breaker (brake 1): half or fewer of the nodes with an agent are seen alive.
+    /// The quorum breaker: half or fewer of the nodes with an agent are seen alive.
     Minority,
-    /// A pool's limit (brake 2): more of it would be marked than its [`crate::Pool::max_marked`].
+    /// A pool's limit: more of it would be marked than its [`crate::Pool::max_marked`].
     Share,
-    /// The zone-confirmation breaker (brake 3): many nodes failed within a minute, so every other
+    /// The zone-confirmation breaker: many nodes failed within a minute, so every other
     /// zone must confirm.
     Graded,
     /// Most agents left gracefully within minutes, as in an uninstall. This is only a warning, and

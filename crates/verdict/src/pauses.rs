@@ -31,8 +31,8 @@ impl Pauses {
         self.running_since = now;
         let later = |at: Moment| (at + missed).min(now);
         for node in nodes.values_mut() {
-            node.heartbeats.interrupted(now, missed);
-            node.fell = node.fell.map(later);
+            node.heartbeats.restart_silence(now, missed);
+            node.silence_confirmed = node.silence_confirmed.map(later);
             node.agent.left = node.agent.left.map(later);
             if let Some(case) = &mut node.suspicion {
                 case.restart(now);

@@ -34,7 +34,7 @@ impl Percent {
         self.0
     }
 
-    /// A share that is known to be valid where it is written down.
+    /// Creates a percentage for a constant, where an invalid value fails the build.
     pub(crate) const fn constant(percent: u8) -> Self {
         assert!(percent >= 1 && percent <= 100);
         Self(percent)

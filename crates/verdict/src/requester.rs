@@ -31,7 +31,7 @@ pub(crate) struct Requester {
 /// Why a kubelet is to be asked, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Reason {
-    /// It has not been asked since its peers lost it.
+    /// The kubelet has not been asked since peers began to miss the node.
     NewSilence,
     /// Its latest answer is too old, or it lacks proof of life.
     Again,
@@ -65,14 +65,14 @@ impl Requester {
     }
 
     /// Records what the pod watch saw, and returns the echo if there is a new one.
-    pub(crate) fn see_pod(
+    pub(crate) fn update_pod(
         &mut self,
         now: Moment,
         node: &mut Node,
         pod: Option<AgentPod>,
     ) -> Option<Echo> {
-        let echo = node.requests.see(now, pod)?;
-        node.heartbeats.echoed(echo.asked);
+        let echo = node.requests.update(now, pod)?;
+        node.heartbeats.record_echo(echo.asked);
         self.stats.echoes += 1;
         Some(echo)
     }
@@ -98,7 +98,7 @@ impl Requester {
             if unanswered && now > due && is_healthy(node, now) {
                 overdue += 1;
                 // Otherwise it may have died just now, and no peer has missed it yet.
-                proven += usize::from(node.proven() > Some(due));
+                proven += usize::from(node.last_known_alive() > Some(due));
             }
         }
         echoes.set_blocked(overdue > CONTROLS_UNANSWERED_MAX);
@@ -238,7 +238,7 @@ fn reason_to_ask(view: &View<'_>, node: &Node) -> Option<Reason> {
     let missed = view.missed_since(node);
     if missed.is_none() {
         // After an API outage, every node's checks need a moment to pass again.
-        let settled = view.now.since(view.api_floor) >= ECHO_GAP_MAX;
+        let settled = view.now.since(view.api_outage_ended) >= ECHO_GAP_MAX;
         let shared = view.breakers.shared_cause();
         let reason = shared.map_or(Reason::Again, |_| Reason::SharedCause);
         (settled && waited(ASK_AGAIN_AFTER)).then_some(reason)

@@ -34,7 +34,7 @@ impl Reverts {
 
     /// Drops the latest reverts of a node that a peer has reached. After a reboot, the kubelet is
     /// often back before the agent.
-    pub(crate) fn excuse(&mut self, now: Moment, node: &NodeName) {
+    pub(crate) fn dismiss(&mut self, now: Moment, node: &NodeName) {
         let too_old = |revert: &Revert| now.since(revert.at) > TAKEN_BACK_EXCUSED_WITHIN;
         self.recent
             .retain(|revert| revert.node != *node || too_old(revert));
@@ -51,7 +51,7 @@ impl Reverts {
         }
     }
 
-    /// Returns one notice for each revert that can no longer be excused.
+    /// Returns one notice for each revert that is too old to be dismissed.
     pub(crate) fn take_notices(&mut self, now: Moment) -> Vec<Notice> {
         let is_due = |revert: &mut Revert| now.since(revert.at) > TAKEN_BACK_EXCUSED_WITHIN;
         let due = std::iter::from_fn(|| self.recent.pop_front_if(is_due));

@@ -98,13 +98,13 @@ impl Rounds {
         rotate(&mut due, start);
         let plan = |(node, case): (&Node, &Suspicion)| {
             let began = view.silence_began(node, case);
-            let evicted = case.next_to_fall();
+            let evicted = case.next_to_evict();
             Planned {
                 node: node.seen.node.name.clone(),
                 verifiers: verifiers::choose(view.world, node, turn),
                 interval: round_interval(view, node, case),
                 evicts_full: evicted.is_some_and(|oldest| view.is_full(node, oldest)),
-                has_quorum: began.is_some_and(|began| view.majority_is_there(began)),
+                has_quorum: began.is_some_and(|began| view.has_quorum_since(began)),
             }
         };
         let mut planned: Vec<Planned> = due.into_iter().map(plan).collect();
@@ -148,7 +148,7 @@ impl Rounds {
                 case.note_asked(&planned.verifiers, self.turn);
                 case.next_round = now + planned.interval;
             }
-            // The list of observers was lost, went to an earlier leader, or is old.
+            // The list of observers was lost, was sent to an earlier leader, or is stale.
             if node.observers.is_empty()
                 || node.observers_old
                 || planned.interval >= DIRECT_CHECK_INTERVAL
@@ -172,7 +172,7 @@ impl Rounds {
         if view.now < self.next_quorum_check || !nodes.values().any(needs_quorum) {
             return None;
         }
-        let size = view.census.roll();
+        let size = view.census.population();
         let polled = |node: &&Node| node.is_alive(view.now) && World::is_sampled(node, size);
         Some(
             nodes
@@ -278,7 +278,7 @@ impl Rounds {
     ) {
         let answer = check.answer;
         if let Some(age) = answer.agent_reached {
-            node.was_reached(request.sent.before(age));
+            node.record_reached(request.sent.before(age));
         }
         let Some(case) = &mut node.suspicion else {
             return;
@@ -287,19 +287,22 @@ impl Rounds {
             self.unsolicited += 1;
             return;
         };
-        findings.sick |= check.health > HEALTH_COUNTED_MAX;
-        let mut here = *findings;
-        here.port = None;
-        let anyway = !check.needs_baseline;
-        here.add(answer.agent, answer.agent_reached.is_some() || anyway);
-        here.add_port(
+        findings.degraded |= check.health > HEALTH_COUNTED_MAX;
+        let mut at_address = *findings;
+        at_address.port = None;
+        let ignores_baseline = !check.needs_baseline;
+        at_address.add(
+            answer.agent,
+            answer.agent_reached.is_some() || ignores_baseline,
+        );
+        at_address.add_port(
             answer.port,
-            answer.port_baseline || anyway,
+            answer.port_baseline || ignores_baseline,
             check.own_address,
         );
-        merge(findings, &here);
+        merge(findings, &at_address);
         let silence = findings.is_silence();
-        match here.port {
+        match at_address.port {
             Some(port @ (Port::AnswersTls | Port::AcceptsOnly | Port::Refuses)) => {
                 if port == Port::AnswersTls {
                     case.tls = Some(now);
@@ -309,7 +312,7 @@ impl Rounds {
                 }
                 case.forget_silence();
                 node.packet = Some(now);
-                node.fell = None;
+                node.silence_confirmed = None;
             }
             Some(Port::Silent | Port::NeverReachable) | None if silence => {
                 if !case.accuse(request.verifier, asked_at.max(node.first_seen)) {
@@ -317,7 +320,7 @@ impl Rounds {
                 }
                 if resume_full_rate(case, asked_at, node.profile.round_interval()) {
                     // The Lease may have been renewed between its last read and this silence.
-                    node.heartbeats.begin();
+                    node.heartbeats.reset_baseline();
                 }
             }
             Some(Port::Silent | Port::NeverReachable) | None => {}
@@ -397,12 +400,12 @@ fn round_interval(view: &View<'_>, node: &Node, case: &Suspicion) -> Duration {
     }
 }
 
-/// Adds what was found at one address to what the same verifier found at others.
-fn merge(findings: &mut Findings, here: &Findings) {
-    findings.tried = here.tried;
-    findings.agent_silent = here.agent_silent;
-    findings.port_silent = here.port_silent;
-    findings.port = match (findings.port, here.port) {
+/// Merges a verifier's result at one address into its results at the others.
+fn merge(findings: &mut Findings, at_address: &Findings) {
+    findings.tried = at_address.tried;
+    findings.agent_silent = at_address.agent_silent;
+    findings.port_silent = at_address.port_silent;
+    findings.port = match (findings.port, at_address.port) {
         (Some(known), Some(found)) => Some(known.min(found)),
         (known, found) => known.or(found),
     };

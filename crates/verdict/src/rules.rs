@@ -22,8 +22,13 @@ use crate::verdict::{Rule, Verdict};
 use crate::verifiers;
 
 /// Returns the first mark whose conditions are met. Otherwise it returns the mark that is being
-/// waited for, or what peers see. `None` while a case is too young to say anything.
+/// waited for, or the peers' assessment. `None` while a case is too new to assess.
 pub(crate) fn judge(view: &View<'_>, node: &Node) -> Option<Assessment> {
+    let doubt = view.doubt(node);
+    apply_rules(view, node, doubt).map(|found| Assessment { doubt, ..found })
+}
+
+fn apply_rules(view: &View<'_>, node: &Node, doubt: Option<Doubt>) -> Option<Assessment> {
     let mut peers = view.assess(node);
     if let Some(found) = peers
         .as_mut()
@@ -35,11 +40,11 @@ pub(crate) fn judge(view: &View<'_>, node: &Node) -> Option<Assessment> {
         }
     }
     let peers = peers.as_ref();
-    let no_proof = no_proof_of_life(view, node, peers);
+    let no_proof = no_proof_of_life(view, node, peers, doubt);
     if no_proof.as_ref().is_some_and(|found| found.is_due) {
         return no_proof;
     }
-    dead_kubelet_port(view, node, peers)
+    dead_kubelet_port(view, node, peers, doubt)
         .or_else(|| heartbeats_expired(view, node, peers?))
         .or(no_proof.filter(|_| node.suspicion.is_none()))
         .or_else(|| peers.cloned())
@@ -50,7 +55,8 @@ pub(crate) fn judge(view: &View<'_>, node: &Node) -> Option<Assessment> {
 /// **Unreachable:** witnesses find the host silent for the failure threshold. Weak evidence also
 /// needs a silent kubelet.
 ///
-/// **Silent host:** if requests do not work, the grace period of silence to peers stands in for it.
+/// **Silent host:** if requests do not work, silence to peers for the grace period replaces the
+/// silent kubelet.
 fn unreachable(view: &View<'_>, node: &Node, found: &mut Assessment) {
     found.evidence.weakness = weakness(view, node, found);
     found.needs_silence = found.evidence.weakness.is_some();
@@ -67,7 +73,7 @@ fn unreachable(view: &View<'_>, node: &Node, found: &mut Assessment) {
             None => Rule::NoPacketAndHeartbeatsSilent,
         })
     } else {
-        let applies = requests_are_futile(view, node)
+        let applies = requests_are_ineffective(view, node)
             && stood >= IN_TREE_GRACE
             && !view.echoes.deaf_watches_are_likely(view.now)
             && !view.is_off(Off::SilentHost);
@@ -77,19 +83,23 @@ fn unreachable(view: &View<'_>, node: &Node, found: &mut Assessment) {
     found.rule = rule.unwrap_or(found.rule);
 }
 
-/// Whether the kubelet was asked for as long as it could have been deaf, without an echo. The
-/// requests may have failed, or no control request may have been echoed either.
-fn requests_are_futile(view: &View<'_>, node: &Node) -> bool {
+/// Whether requests have brought no echo for longer than a deaf watch can last. They may have
+/// failed, or no control request may have been echoed either.
+fn requests_are_ineffective(view: &View<'_>, node: &Node) -> bool {
     let since = node
         .requests
         .tried_since()
         .filter(|_| node.requests.is_askable());
-    since.is_some_and(|it| view.now.since(node.evidence_floor(view.floored(it))) >= NO_ECHO_LONG)
+    since.is_some_and(|it| {
+        view.now
+            .since(node.clamp_evidence_start(view.after_outages(it)))
+            >= NO_ECHO_LONG
+    })
 }
 
 /// Why the witnesses may be wrong about a live node, if there is a reason.
 fn weakness(view: &View<'_>, node: &Node, found: &Assessment) -> Option<Weakness> {
-    let came_back = |at| view.now.since(at) <= CAME_BACK_WITHIN;
+    let is_recent = |at| view.now.since(at) <= CAME_BACK_WITHIN;
     let weaknesses = [
         (Off::OnePath, Weakness::OnePath, !found.both_paths_failed),
         (
@@ -100,7 +110,7 @@ fn weakness(view: &View<'_>, node: &Node, found: &Assessment) -> Option<Weakness
         (
             Off::CameBack,
             Weakness::CameBack,
-            node.came_back.is_some_and(came_back),
+            node.reverted_at.is_some_and(is_recent),
         ),
         (
             Off::ManyAtOnce,
@@ -116,7 +126,7 @@ fn weakness(view: &View<'_>, node: &Node, found: &Assessment) -> Option<Weakness
 }
 
 /// **No proof of life:** nothing has shown for the grace period that the kubelet works and reaches
-/// the API server, and it is silent. This is the rule behind all others: it needs no witness.
+/// the API server, and it is silent. This is the fallback for all other rules: it needs no witness.
 ///
 /// **No witness:** a host that sends no packet, and that too few peers can check, does not get the
 /// whole grace period.
@@ -124,36 +134,40 @@ fn no_proof_of_life(
     view: &View<'_>,
     node: &Node,
     peers: Option<&Assessment>,
+    doubt: Option<Doubt>,
 ) -> Option<Assessment> {
-    let doubt = view.doubt(node).filter(|_| !view.is_off(Off::NoProof))?;
+    let doubt = doubt.filter(|_| !view.is_off(Off::NoProof))?;
     let host_answers = view.host_answers(node, doubt);
     let (verdict, rule) = diagnose(node, peers, host_answers);
-    let began = node.evidence_floor(view.floored(failing_since(node, doubt)));
+    let began = node.clamp_evidence_start(view.after_outages(failing_since(node, doubt)));
     let stood = view.now.since(began);
     let is_due = if node.keeps_mark(verdict) {
         true
     } else if host_answers {
         // A kubelet that is not Ready may have stopped syncing pods, so its missing echo says little.
-        let tells = node.is_ready() || doubt.failed.is_some();
+        let silence_counts = node.is_ready() || doubt.failed.is_some();
         stood >= IN_TREE_GRACE
-            && (node.is_unknown() || (tells && view.kubelet_is_silent(node, Support::Nothing)))
+            && (node.is_unknown()
+                || (silence_counts && view.kubelet_is_silent(node, Support::Nothing)))
     } else {
         let is_unchecked = peers.is_some_and(|it| is_unchecked(it.verdict));
-        let (support, least) = if is_unchecked && node.is_ready() && !view.is_off(Off::NoWitness) {
+        let (support, minimum) = if is_unchecked && node.is_ready() && !view.is_off(Off::NoWitness)
+        {
             (Support::NoPacket, NO_ECHO_ALONE)
         } else {
             (Support::Nothing, IN_TREE_GRACE)
         };
-        // Witnesses name the failure better, so they get a moment if they were just asked.
+        // Witnesses give a more precise verdict, so wait for them if verification has just begun.
         let case = node.suspicion.as_ref().filter(|_| !is_unchecked);
         case.is_none_or(|case| view.now.since(case.fast_since) >= UNVERIFIABLE_AFTER)
             && node.requests.open.is_some()
-            && stood >= least
+            && stood >= minimum
             && node.heartbeats.silent_for(view.now) >= LEASE_WATCHED_CAUTIOUS
             && view.kubelet_is_silent(node, support)
     };
-    let is_news = !(verdict == Verdict::HeartbeatSilent && node.is_marked_as(Verdict::Unreachable));
-    (is_news && (is_due || doubt.failed.is_some()))
+    let is_distinct =
+        !(verdict == Verdict::HeartbeatSilent && node.is_marked_as(Verdict::Unreachable));
+    (is_distinct && (is_due || doubt.failed.is_some()))
         .then(|| view.mark(node, peers, (verdict, rule), began, is_due))
 }
 
@@ -165,7 +179,7 @@ fn failing_since(node: &Node, doubt: Doubt) -> Moment {
     earliest.unwrap_or(doubt.since)
 }
 
-/// Names the failure of a node without proof of life.
+/// Chooses the verdict and rule for a node without proof of life.
 fn diagnose(node: &Node, peers: Option<&Assessment>, host_answers: bool) -> (Verdict, Rule) {
     if !host_answers {
         (Verdict::HeartbeatSilent, Rule::NoEcho)
@@ -186,12 +200,13 @@ fn diagnose(node: &Node, peers: Option<&Assessment>, host_answers: bool) -> (Ver
 }
 
 /// **Dead kubelet port:** for the grace period and without a heartbeat, the node's own agent finds
-/// the kubelet dead, or witnesses find it hung. It needs no working request. A refused connection does not
-/// count, because a firewall refuses too.
+/// the kubelet dead, or witnesses find it hung. It needs no working request. A refused connection
+/// does not count, because a firewall refuses too.
 fn dead_kubelet_port(
     view: &View<'_>,
     node: &Node,
     peers: Option<&Assessment>,
+    doubt: Option<Doubt>,
 ) -> Option<Assessment> {
     let hung = peers.filter(|it| it.evidence.port == Port::AcceptsOnly && it.is_witnessed);
     let is_askable = node.requests.is_askable();
@@ -204,12 +219,10 @@ fn dead_kubelet_port(
         ),
         _ => return None,
     };
-    let began = node.evidence_floor(view.floored(since));
+    let began = node.clamp_evidence_start(view.after_outages(since));
     let applies = until.since(began) >= IN_TREE_GRACE
-        && (!is_askable || requests_are_futile(view, node))
-        && view
-            .doubt(node)
-            .is_some_and(|it| view.host_answers(node, it))
+        && (!is_askable || requests_are_ineffective(view, node))
+        && doubt.is_some_and(|it| view.host_answers(node, it))
         && !view.is_off(Off::DeadPort);
     applies.then(|| view.mark(node, peers, (Verdict::KubeletDown, rule), began, true))
 }
@@ -218,10 +231,10 @@ fn dead_kubelet_port(
 /// nodes that peers cannot check, such as those without an agent (ADR 18).
 fn heartbeats_expired(view: &View<'_>, node: &Node, peers: &Assessment) -> Option<Assessment> {
     let silent = node.heartbeats.silent_for(view.now);
-    let began = view.floored(view.now.before(silent));
-    let least = IN_TREE_GRACE.max(node.heartbeats.two_observed_periods());
-    let expired = view.is_left_to_heartbeats(peers.verdict)
-        && (view.now.since(began) >= least || node.keeps_mark(Verdict::HeartbeatSilent));
+    let began = view.after_outages(view.now.before(silent));
+    let minimum = IN_TREE_GRACE.max(node.heartbeats.two_observed_periods());
+    let expired = view.relies_on_heartbeats(peers.verdict)
+        && (view.now.since(began) >= minimum || node.keeps_mark(Verdict::HeartbeatSilent));
     // As after a restart of the whole cluster: such a node is down, not unmonitored.
     let never_returned =
         peers.verdict == Verdict::Unmonitored && node.requests.is_askable() && node.is_unknown();
@@ -271,7 +284,7 @@ pub(crate) fn node_mark_in(
     let left = delay.checked_sub(found.evidence.stood)?;
     let slower = [no_proof_of_life, dead_kubelet_port].into_iter();
     let is_older = slower
-        .filter_map(|rule| rule(view, node, Some(found)))
+        .filter_map(|rule| rule(view, node, Some(found), found.doubt))
         .any(|it| it.is_due && it.evidence.stood >= delay);
     (!left.is_zero() && !is_older).then_some(left)
 }
@@ -288,16 +301,16 @@ fn operator(view: &View<'_>, node: &Node) -> Option<Rule> {
 fn shared_cause(view: &View<'_>, found: &Assessment) -> bool {
     let is_affected = matches!(found.verdict, Verdict::KubeletDown | Verdict::ApiCutOff)
         || found.rule == Rule::NoPacketAndNoRequest;
-    let lately = |at| view.now.since(at) < IN_TREE_GRACE;
+    let is_recent = |at| view.now.since(at) < IN_TREE_GRACE;
     is_affected
-        && view.breakers.shared_cause_seen().is_some_and(lately)
+        && view.breakers.shared_cause_seen().is_some_and(is_recent)
         && !view.is_off(Off::SharedCause)
 }
 
-/// Whether the node counts towards a shared cause: it lacks proof of life although its host answers,
-/// or it is silent, cannot be asked and has no Lease that would tell.
+/// Whether the node counts towards a shared cause: it lacks proof of life although its host
+/// answers, or it is silent and neither a request nor a Lease can check it.
 pub(crate) fn may_share_a_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
-    view.now.since(view.floored(doubt.since)) >= SHARED_CAUSE_AFTER
+    view.now.since(view.after_outages(doubt.since)) >= SHARED_CAUSE_AFTER
         && node.can_become_unknown()
         && !node.is_marked()
         && (view.host_answers(node, doubt) || !(view.leases_suffice || view.can_ask(node)))
@@ -322,7 +335,7 @@ fn sees_a_minority(view: &View<'_>, found: &Assessment) -> bool {
 /// those in which it heals look like a majority.
 pub(crate) fn awaits_quorum(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
     let confirms =
-        |case| view.majority_confirms(node, case) && view.majority_is_there(found.evidence.began);
+        |case| view.majority_confirms(node, case) && view.has_quorum_since(found.evidence.began);
     found.verdict == Verdict::Unreachable
         && view.switches.verification
         && !view.is_off(Off::Quorum)
@@ -361,8 +374,8 @@ impl View<'_> {
         let mut evidence = Evidence {
             began,
             stood: self.now.since(began),
-            heartbeats: node.heartbeats.column(began),
-            ..peers.map_or_else(|| self.nothing(node), |it| it.evidence.clone())
+            heartbeats: node.heartbeats.state_since(began),
+            ..peers.map_or_else(|| self.empty_evidence(node), |it| it.evidence.clone())
         };
         if verdict == Verdict::HeartbeatSilent {
             evidence.agent = Agent::Silent;

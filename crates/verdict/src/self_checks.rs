@@ -29,9 +29,9 @@ pub(crate) struct SelfChecks {
     pub(crate) at: Option<Moment>,
     /// The time of the latest report in which nothing failed.
     pub(crate) passed: Option<Moment>,
-    /// Since when reports have said that the kubelet fails.
+    /// Since when the agent has reported that the kubelet fails.
     pub(crate) kubelet_fails_since: Option<Moment>,
-    /// Since when reports have said that the API server is unreachable.
+    /// Since when the agent has reported that the API server is unreachable.
     pub(crate) api_fails_since: Option<Moment>,
 }
 
@@ -46,8 +46,8 @@ pub(crate) struct ProofCheck {
 }
 
 impl SelfChecks {
-    /// Takes in a report that was made at `at`.
-    pub(crate) fn take(&mut self, at: Moment, healthz: Check, port: Check, api: Check) {
+    /// Records a report that was made at `at`.
+    pub(crate) fn record(&mut self, at: Moment, healthz: Check, port: Check, api: Check) {
         if self.at.is_some_and(|known| known >= at) {
             return;
         }
@@ -79,8 +79,8 @@ impl SelfChecks {
 }
 
 impl ProofCheck {
-    /// Takes in an answer. Its ages count from `now`.
-    pub(crate) fn take(
+    /// Records an answer. Its ages count from `now`.
+    pub(crate) fn record(
         &mut self,
         now: Moment,
         passed: Option<Duration>,

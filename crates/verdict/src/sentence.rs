@@ -3,7 +3,7 @@
 use crate::verdict::Rule;
 
 impl Rule {
-    /// Says what the rule has found, or why it suppresses a mark.
+    /// Describes what the rule has found, or why it suppresses a mark.
     #[must_use]
     pub const fn sentence(self) -> &'static str {
         match self {

@@ -55,16 +55,15 @@ impl Silences {
 mod tests {
     use super::*;
 
-    /// Guards the advice of `doctor`: what a profile would have written is told apart from what
-    /// it would have sat out, and a real outage from a hiccup.
+    /// The advice of `doctor` depends on which profiles would have marked each transient outage.
     #[test]
-    fn silences_are_sorted_by_what_each_profile_sits_out() {
+    fn transient_outages_are_counted_per_profile_threshold() {
         let mut silences = Silences::new(Moment::ORIGIN);
         let node = |name: &str| name.parse::<NodeName>().unwrap();
         for (name, ms) in [("a", 500), ("b", 2_000), ("c", 20_000), ("d", 90_000)] {
             silences.note(&node(name), Duration::from_millis(ms));
         }
-        assert_eq!(silences.healed, 3, "90 s is an outage");
+        assert_eq!(silences.healed, 3, "90 s is not transient");
         assert_eq!(silences.as_long_as, [2, 1, 1], "fast, default, cautious");
         assert_eq!(silences.longest, Some((Duration::from_secs(20), node("c"))));
     }

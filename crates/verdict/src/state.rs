@@ -1,4 +1,4 @@
-//! What the judge remembers of one Node object.
+//! The judge's state for one Node object.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::self_checks::{ProofCheck, SelfChecks};
 use crate::suspicion::Suspicion;
 use crate::verdict::{Rule, Verdict};
 
-/// One Node object. A new UID starts a new one, with nothing of the old.
+/// The state of one Node object. A Node that is re-created with a new UID starts from scratch.
 #[derive(Clone, Debug)]
 pub(crate) struct Node {
     pub(crate) seen: NodeSeen,
@@ -26,68 +26,71 @@ pub(crate) struct Node {
     pub(crate) policy: Option<Box<Policy>>,
     /// The profile of that policy, or the default one.
     pub(crate) profile: Profile,
-    /// When this object was first seen: no evidence about it is older.
+    /// When this object was first seen. No evidence about it is older.
     pub(crate) first_seen: Moment,
     pub(crate) agent: AgentMemory,
-    /// The last packet of any kind from the host.
+    /// When the host last sent a packet of any kind.
     pub(crate) packet: Option<Moment>,
     pub(crate) heartbeats: HeartbeatTrack,
     pub(crate) requests: EchoTrack,
-    /// Whether an API server may run on it.
+    /// Whether an API server may run on the node.
     pub(crate) control_plane: bool,
-    /// Evidence before this moment does not count: a heartbeat, a voided write.
+    /// The time of the heartbeat or revert that invalidated all earlier evidence.
     pub(crate) floor: Moment,
+    /// The open case, if any.
     pub(crate) suspicion: Option<Suspicion>,
-    /// When it was first seen to be silent, confirmed by two hosts (brake 3).
-    pub(crate) fell: Option<Moment>,
+    /// When two hosts first confirmed that the node is silent.
+    pub(crate) silence_confirmed: Option<Moment>,
     pub(crate) checks: SelfChecks,
     pub(crate) proof: ProofCheck,
-    /// Whether it lacked proof of life at the last tick.
+    /// Whether the node lacked proof of life at the last tick.
     pub(crate) in_doubt: bool,
     pub(crate) cut_off: Option<CutOff>,
-    /// When its kubelet last took an Unknown of ours back.
-    pub(crate) came_back: Option<Moment>,
+    /// When the kubelet last reverted a mark.
+    pub(crate) reverted_at: Option<Moment>,
     pub(crate) writing: Option<Writing>,
     pub(crate) pod_mark: Option<PodMark>,
-    /// When past episodes were written, oldest first; at most [`EPISODES_KEPT`].
+    /// When the node was marked in past episodes, oldest first; at most [`EPISODES_KEPT`].
     pub(crate) episodes: VecDeque<Moment>,
     pub(crate) observers: Vec<MemberKey>,
-    /// A member joined since we were told of them: it may be one.
+    /// Whether `observers` may be stale, because a member has joined since it was received.
     pub(crate) observers_old: bool,
     pub(crate) last: LastVerdict,
 }
 
-/// Past episodes kept for damping: beyond these the multiplier is at its bound.
+/// The number of past episodes at which flap damping reaches its maximum.
 const EPISODES_KEPT: usize = (DAMPING_FROM + DAMPING_POWER_MAX) as usize;
 
-/// What is known of a node's agent.
+/// When a node's agent was last heard, and whether it has left.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AgentMemory {
-    /// When anyone is known to have heard it; reaches back before our start.
+    /// When any member last heard the agent, possibly before this process started.
     pub(crate) known: Option<Moment>,
-    /// When it was last heard since our start.
+    /// When the agent was last heard since this process started.
     pub(crate) heard: Option<Moment>,
-    /// Since when it has been heard without a break longer than [`HEARD_WITHIN`].
+    /// Since when the agent has been heard without a gap longer than [`HEARD_WITHIN`].
     pub(crate) heard_since: Option<Moment>,
-    /// The latest request for verification that it answered: when it was asked.
+    /// When the latest verification request was sent that the agent answered as a verifier.
     pub(crate) answered: Option<Moment>,
-    /// When it said goodbye, if it is away since.
+    /// When the agent left gracefully, unless it has returned.
     pub(crate) left: Option<Moment>,
 }
 
-/// No peer reaches it, its kubelet reaches the API server.
+/// The state of a node that no peer reaches, although its kubelet reaches the API server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CutOff {
-    pub(crate) taken_back: bool,
+    /// Whether that was learned from a reverted mark.
+    pub(crate) after_revert: bool,
 }
 
-/// A decision on its way, or carried out.
+/// A decision to mark the node, and the progress of its write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Writing {
     pub(crate) episode: u64,
     pub(crate) verdict: Verdict,
     /// When the decision's evidence began.
     pub(crate) began: Moment,
+    /// When the decision was made or withdrawn, or its outcome arrived.
     pub(crate) at: Moment,
     pub(crate) state: WriteState,
 }
@@ -106,18 +109,18 @@ pub(crate) struct PodMark {
     pub(crate) is_current: bool,
 }
 
-/// How far a decision got.
+/// The progress of a decision's write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteState {
-    /// Handed out; the outcome is awaited.
+    /// Sent to the writer, which has not reported the outcome.
     Pending,
-    /// Written; the watch has not shown it yet.
+    /// Written, but the Node watch has not shown it yet.
     Written,
-    /// Written and seen.
+    /// Written, and shown by the Node watch.
     Shown,
-    /// Observe mode: would have been written.
+    /// Only reported, because of observe mode.
     WouldWrite,
-    /// Refused or failed: decided anew from this moment on, on newer evidence.
+    /// Rejected, failed or withdrawn. A new decision may be made from this time, on newer evidence.
     RetryAt(Moment),
 }
 
@@ -148,12 +151,12 @@ impl Node {
             control_plane: false,
             floor: now,
             suspicion: None,
-            fell: None,
+            silence_confirmed: None,
             checks: SelfChecks::default(),
             proof: ProofCheck::default(),
             in_doubt: false,
             cut_off: None,
-            came_back: None,
+            reverted_at: None,
             writing: None,
             pod_mark: None,
             episodes: VecDeque::new(),
@@ -171,13 +174,13 @@ impl Node {
         self.policy.iter().flat_map(|policy| policy.pools())
     }
 
-    /// Whether it counts among the nodes that we watch: it had an agent, and is not
-    /// being removed.
+    /// Whether the node counts in the census: it had an agent, and is not being removed.
     pub(crate) fn is_monitored(&self, now: Moment) -> bool {
         !self.seen.deleting && self.had_agent(now)
     }
 
-    /// Whether it had an agent within the memory, and is not marked as having none.
+    /// Whether an agent was heard within [`AGENT_MEMORY`], and no label says that the node runs
+    /// none.
     pub(crate) fn had_agent(&self, now: Moment) -> bool {
         !self.seen.agentless
             && self
@@ -186,20 +189,21 @@ impl Node {
                 .is_some_and(|known| now.since(known) <= AGENT_MEMORY)
     }
 
-    /// Its agent was heard at that moment.
+    /// Records that the agent was heard at `at`.
     pub(crate) fn hear(&mut self, at: Moment) {
         self.agent.hear(at);
         self.packet = self.packet.max(Some(at));
     }
 
-    /// A verifier that does not reach it now did at that moment, and had no reason to say so then.
-    pub(crate) fn was_reached(&mut self, at: Moment) {
+    /// Records that a verifier last reached the agent at `at`. Successful probes are not reported,
+    /// so the judge learns this only once the verifier is asked.
+    pub(crate) fn record_reached(&mut self, at: Moment) {
         if self.packet.is_some_and(|packet| packet >= at) {
             return;
         }
         self.packet = Some(at);
         if self.agent.heard.is_some() {
-            // Else it was cut off before we began, and what others heard of old is no contact.
+            // An agent that was cut off before this process started still counts as unheard.
             self.agent.hear(at);
         }
         if let Some(case) = &mut self.suspicion {
@@ -207,23 +211,24 @@ impl Node {
         }
     }
 
-    /// The latest moment at which its agent is known to have been there, and to have reached us since.
-    pub(crate) fn proven(&self) -> Option<Moment> {
+    /// The latest time at which the agent is known to have been alive and able to reach this
+    /// aggregator.
+    pub(crate) fn last_known_alive(&self) -> Option<Moment> {
         let heard = self.agent.heard.map(|at| at.before(UNDER_WAY_MAX));
         heard.max(self.agent.answered)
     }
 
-    /// Whether its agent was heard lately and nobody misses it.
+    /// Whether the agent was heard recently and no member misses it.
     pub(crate) fn is_alive(&self, now: Moment) -> bool {
         self.agent.left.is_none()
             && self
                 .suspicion
                 .as_ref()
                 .is_none_or(|case| case.accusers_len() == 0 && !case.host_answered())
-            && self.heard_lately(now)
+            && self.was_heard_recently(now)
     }
 
-    pub(crate) fn heard_lately(&self, now: Moment) -> bool {
+    pub(crate) fn was_heard_recently(&self, now: Moment) -> bool {
         self.agent
             .heard
             .is_some_and(|heard| now.since(heard) <= HEARD_WITHIN)
@@ -236,7 +241,7 @@ impl Node {
             .ready
             .as_ref()
             .is_some_and(|ready| ready.status == ReadyStatus::Unknown && ready.ours);
-        let on_its_way = self.writing.is_some_and(|writing| {
+        let in_progress = self.writing.is_some_and(|writing| {
             matches!(
                 writing.state,
                 WriteState::Pending
@@ -245,7 +250,7 @@ impl Node {
                     | WriteState::WouldWrite
             )
         });
-        shown || on_its_way
+        shown || in_progress
     }
 
     /// Whether swimlet has marked it or only its pods, or is about to.
@@ -258,8 +263,8 @@ impl Node {
         self.pod_mark.is_some_and(|mark| mark.is_current)
     }
 
-    /// Whether it has a Ready condition that a write would change. Without one it is left to the
-    /// startup grace.
+    /// Whether the Node has a Ready condition that a mark would change. A Node without one is left
+    /// to the in-tree controller's startup grace period.
     pub(crate) fn can_become_unknown(&self) -> bool {
         let ready = self.seen.ready.as_ref();
         ready.is_some_and(|ready| ready.status != ReadyStatus::Unknown)
@@ -282,45 +287,51 @@ impl Node {
     /// Whether it was marked with this verdict and has sent no heartbeat since. The verdict then
     /// stays, because a marked node's Lease is not read and its silence is not measured.
     pub(crate) fn keeps_mark(&self, verdict: Verdict) -> bool {
-        let is_unrefuted = |it: Writing| self.heartbeats.moved() <= Some(it.at);
+        let is_unrefuted = |it: Writing| self.heartbeats.last_heartbeat() <= Some(it.at);
         self.is_marked_as(verdict)
-            && !self.decision_waits()
+            && !self.has_pending_decision()
             && self.writing.is_some_and(is_unrefuted)
     }
 
-    /// Whether a decision about it waits at the writer, as far as we know.
-    pub(crate) fn decision_waits(&self) -> bool {
+    /// Whether a decision was sent to the writer and its outcome has not arrived.
+    pub(crate) fn has_pending_decision(&self) -> bool {
         self.writing
             .is_some_and(|writing| writing.state == WriteState::Pending)
     }
 
-    /// Whether somebody misses it, and its host has not answered otherwise.
+    /// Whether a member reports the agent silent, and the host has not answered on its kubelet
+    /// port.
     pub(crate) fn is_missed(&self) -> bool {
         self.suspicion
             .as_ref()
             .is_some_and(|case| case.accusers_len() > 0 && !case.host_answered())
     }
 
-    /// Whether it fell within that time, or is missed since then: the first of many must
-    /// not be decided before the others are confirmed.
-    pub(crate) fn is_falling(&self, now: Moment, within: Duration) -> bool {
-        let young = |at: Moment| now.since(at) <= within;
+    /// Whether the node failed within that time. An unconfirmed failure counts too, so that the
+    /// first node of a mass failure is not marked before the others are confirmed.
+    pub(crate) fn failed_within(&self, now: Moment, within: Duration) -> bool {
+        let is_recent = |at: Moment| now.since(at) <= within;
         let opened = self.suspicion.as_ref().map(|case| case.opened);
-        self.fell.is_some_and(young) || (self.is_missed() && opened.is_some_and(young))
+        self.silence_confirmed.is_some_and(is_recent)
+            || (self.is_missed() && opened.is_some_and(is_recent))
     }
 
-    /// Whether it fell within that time and its kubelet has renewed its Lease or echoed since.
+    /// Whether the node became unreachable within that time, and its kubelet has renewed its Lease
+    /// or echoed since.
     pub(crate) fn is_cut_off_from_peers(&self, now: Moment, within: Duration) -> bool {
         self.suspicion.as_ref().is_some_and(|case| {
-            let renewed = self.heartbeats.renewed().is_some_and(|at| at > case.opened);
+            let renewed = self
+                .heartbeats
+                .last_renewal()
+                .is_some_and(|at| at > case.opened);
             (renewed || self.requests.echoed_since(case.opened))
-                && self.fell.is_some()
+                && self.silence_confirmed.is_some()
                 && now.since(case.opened) <= within
         })
     }
 
-    /// Whether anything about it must be looked at.
-    pub(crate) fn is_open(&self) -> bool {
+    /// Whether the node has an open case, a failing self-check, a pod mark or an unfinished write.
+    pub(crate) fn needs_evaluation(&self) -> bool {
         self.suspicion.is_some()
             || self.checks.is_failing()
             || self.pod_mark.is_some()
@@ -329,26 +340,25 @@ impl Node {
                 .is_some_and(|writing| writing.state != WriteState::Shown)
     }
 
-    /// Whether a look at it would neither change nor say anything: its agent answers, nobody
-    /// says otherwise, its heartbeats come, and all that was said.
-    pub(crate) fn is_at_rest(&self, now: Moment) -> bool {
+    /// Whether an evaluation would change nothing, so that the sweep can skip the node.
+    pub(crate) fn is_steady(&self, now: Moment) -> bool {
         self.last.verdict == Verdict::Alive
-            && !self.is_open()
+            && !self.needs_evaluation()
             && self.writing.is_none()
             && self.agent.heard.is_some()
             && self.had_agent(now)
             && !self.heartbeats.in_flight()
-            && !self.heartbeats.doubtful(now)
+            && !self.heartbeats.status_is_overdue(now)
     }
 
-    /// Moves the start of evidence behind the Node's creation and its kubelet's last heartbeat.
-    pub(crate) fn evidence_floor(&self, since: Moment) -> Moment {
-        let moved = self.heartbeats.moved().unwrap_or(Moment::ORIGIN);
-        since.max(self.first_seen).max(self.floor).max(moved)
+    /// Moves the start of evidence past the Node's discovery and its kubelet's last heartbeat.
+    pub(crate) fn clamp_evidence_start(&self, since: Moment) -> Moment {
+        let heartbeat = self.heartbeats.last_heartbeat().unwrap_or(Moment::ORIGIN);
+        since.max(self.first_seen).max(self.floor).max(heartbeat)
     }
 
-    /// No evidence of silence is older than this.
-    pub(crate) fn silence_floor(&self) -> Moment {
+    /// The earliest time from which a silence can count.
+    pub(crate) fn earliest_silence_start(&self) -> Moment {
         let packet = self.packet.unwrap_or(Moment::ORIGIN);
         self.first_seen.max(self.floor).max(packet)
     }
@@ -376,21 +386,21 @@ impl Node {
     /// since, because it then runs and merely does not echo.
     pub(crate) fn unanswered_since(&self) -> Option<Moment> {
         let made = self.requests.open?;
-        let moved = self.heartbeats.moved().unwrap_or(made);
+        let heartbeat = self.heartbeats.last_heartbeat().unwrap_or(made);
         // A renewal may be older than the read that shows it, by up to the interval between reads.
-        let polled = self.heartbeats.renewed() == Some(moved);
+        let polled = self.heartbeats.last_renewal() == Some(heartbeat);
         let lag = ECHO_WITHIN + LEASE_READ_INTERVAL * u32::from(polled);
         // A request from before peers lost the node is no evidence for that loss. The case's own age
         // would not do: a new leader may open it later than its predecessor did.
         let case = self.suspicion.as_ref();
         let reached = case.and_then(|case| self.agent.heard.max(case.tls));
-        (moved <= made + lag).then(|| made.max(moved).max(reached.unwrap_or(made)))
+        (heartbeat <= made + lag).then(|| made.max(heartbeat).max(reached.unwrap_or(made)))
     }
 
     /// Returns the node's case, which is opened if there is none.
     pub(crate) fn open_case(&mut self, now: Moment) -> &mut Suspicion {
         if self.suspicion.is_none() {
-            self.heartbeats.begin();
+            self.heartbeats.reset_baseline();
         }
         self.suspicion.get_or_insert_with(|| Suspicion::new(now))
     }
@@ -404,7 +414,7 @@ impl Node {
 }
 
 impl AgentMemory {
-    /// Somebody heard it at `at`.
+    /// Records that a member heard the agent at `at`.
     pub(crate) fn hear(&mut self, at: Moment) {
         if self
             .heard
@@ -418,7 +428,7 @@ impl AgentMemory {
 }
 
 impl WriteState {
-    /// Whether no other decision may be taken meanwhile.
+    /// Whether this state prevents another decision.
     pub(crate) const fn blocks(self) -> bool {
         !matches!(self, Self::RetryAt(_))
     }

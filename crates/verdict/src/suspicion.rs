@@ -1,4 +1,4 @@
-//! An open case: who misses a node, and what verification found.
+//! An open case: the members that report a node silent, and the results of verification.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,37 +11,37 @@ use crate::constants::{
 };
 use crate::table::Port;
 
-/// Verifiers of a case that are remembered: observers, accusers and aggregators, and as
-/// many that took their place.
+/// The maximum number of verifiers remembered per case: all observers, accusers and aggregators,
+/// and a replacement for each.
 const ASKED_KEPT: usize = 2 * (OBSERVERS_MAX + ACCUSERS_MAX + AGGREGATORS_MAX);
 
-/// An open case about one node. Dropped when its agent answers.
+/// An open case about one node. It is dropped when the agent answers.
 #[derive(Clone, Debug)]
 pub(crate) struct Suspicion {
-    /// When it was opened.
     pub(crate) opened: Moment,
-    /// Who has waited for an answer. At most [`ACCUSERS_MAX`].
+    /// The members whose probes are unanswered; at most [`ACCUSERS_MAX`].
     accusers: BTreeMap<MemberKey, Accuser>,
-    /// Accusations so far.
-    words: u64,
+    /// The number of accusations so far, used as a sequence number.
+    accusations: u64,
     /// The latest rounds, oldest first. At most [`ROUNDS_KEPT`].
     rounds: VecDeque<Round>,
-    /// Full rounds that fell out of `rounds`.
+    /// The number of full rounds that were evicted from `rounds`.
     full_before: u32,
-    /// In which turn each verifier was asked last, 0 if it was not. At most [`ASKED_KEPT`].
+    /// The turn in which each verifier was last asked, or 0 if it never was; at most
+    /// [`ASKED_KEPT`].
     asked: BTreeMap<MemberKey, usize>,
     /// When to verify next.
     pub(crate) next_round: Moment,
-    /// Since when to verify at the full rate.
+    /// When verification at the full rate began.
     pub(crate) fast_since: Moment,
-    /// Since when the port has refused or accepted only, without a sign of life between.
+    /// Since when the kubelet port has refused connections or accepted them without answering.
     pub(crate) dead_port_since: Option<Moment>,
     /// When the kubelet's port last answered over TLS.
     pub(crate) tls: Option<Moment>,
-    /// When all was known of it but that most of the cluster is there.
+    /// When a mark was last waiting for nothing but the quorum check.
     awaited_majority: Option<Moment>,
-    /// It was one of many that fell at once (brake 3), and stays one until the case closes:
-    /// a zone that does not confirm within a minute confirms no more by the minute's end.
+    /// Whether the node is part of a mass failure. It stays set until the case closes, so that zone
+    /// confirmation does not expire after a minute.
     pub(crate) one_of_many: bool,
     /// Whether any other node failed within a minute of it.
     pub(crate) one_of_several: bool,
@@ -49,45 +49,45 @@ pub(crate) struct Suspicion {
     pub(crate) hosts_aggregator: bool,
 }
 
-/// A member that has waited for an answer of the node's agent.
+/// A member whose probes of the node's agent are unanswered.
 #[derive(Clone, Copy, Debug)]
 struct Accuser {
-    /// Since when, by its own probes or as a verifier of ours.
+    /// The time of its earliest unanswered probe, as an observer or as a verifier.
     since: Moment,
-    /// Since when by its own probes, which nobody asked for.
+    /// The time of its earliest unanswered probe as an observer.
     claimed: Option<Moment>,
-    /// Which word of the case was its latest.
-    word: u64,
+    /// The sequence number of its latest accusation.
+    sequence: u64,
 }
 
-/// One round of verification, as far as one node is concerned.
+/// One node's part of a verification round.
 #[derive(Clone, Debug)]
 pub(crate) struct Round {
     id: u32,
-    /// When it was asked.
+    /// When the round was sent.
     pub(crate) asked: Moment,
-    /// Whether most of the cluster was known to be there then.
-    pub(crate) most_are_there: bool,
-    /// Addresses each verifier was asked to try, over all datagrams of the round.
+    /// Whether this aggregator had a quorum at that time.
+    pub(crate) had_quorum: bool,
+    /// The number of addresses that each verifier must check, across all datagrams of the round.
     addresses: u8,
     answers: BTreeMap<MemberKey, Findings>,
 }
 
-/// What one verifier found at one node in one round, all addresses together.
+/// One verifier's results for one node in one round, merged over all addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Findings {
-    /// Addresses it was asked to try.
+    /// The number of addresses that the verifier was asked to check.
     pub(crate) asked: u8,
-    /// Addresses it answered about.
+    /// The number of addresses that it reported on.
     pub(crate) tried: u8,
     /// The agent stayed silent on a path that had worked.
     pub(crate) agent_silent: bool,
     /// A port stayed silent on a path that had worked.
     pub(crate) port_silent: bool,
-    /// The most alive port answer that counts for this node.
+    /// The best response from the kubelet port that counts for this node.
     pub(crate) port: Option<Port>,
-    /// Its own health forbids it to speak against others.
-    pub(crate) sick: bool,
+    /// Whether the verifier is too degraded for its failure reports to count.
+    pub(crate) degraded: bool,
 }
 
 impl Suspicion {
@@ -95,7 +95,7 @@ impl Suspicion {
         Self {
             opened: now,
             accusers: BTreeMap::new(),
-            words: 0,
+            accusations: 0,
             rounds: VecDeque::new(),
             full_before: 0,
             asked: BTreeMap::new(),
@@ -110,14 +110,14 @@ impl Suspicion {
         }
     }
 
-    /// Who has waited for an answer, and since when.
+    /// Each accuser, with the time of its earliest unanswered probe.
     pub(crate) fn accusers(&self) -> impl Iterator<Item = (MemberKey, Moment)> + '_ {
         self.accusers
             .iter()
             .map(|(key, accuser)| (*key, accuser.since))
     }
 
-    /// Who missed it with probes of its own that were sent at `floor` or later.
+    /// The accusers whose own probes, not verification requests, began to fail at `floor` or later.
     pub(crate) fn claimants(&self, floor: Moment) -> impl Iterator<Item = MemberKey> + '_ {
         self.accusers
             .iter()
@@ -134,42 +134,42 @@ impl Suspicion {
         self.accusers.len()
     }
 
-    /// Notes that `accuser` has waited since `since`; the earliest moment counts.
-    /// Returns whether there was room, or another had to go for it.
+    /// Records that `accuser` has had no answer since `since`; the earliest time is kept. Returns
+    /// false if another accuser was evicted.
     pub(crate) fn accuse(&mut self, accuser: MemberKey, since: Moment) -> bool {
         self.note_accuser(accuser, since).1
     }
 
-    /// The same of a member whose own probes stay unanswered.
+    /// Like [`Self::accuse`], for an observer's own probes.
     pub(crate) fn claim(&mut self, accuser: MemberKey, since: Moment) -> bool {
         let (known, room) = self.note_accuser(accuser, since);
         known.claimed = Some(known.claimed.map_or(since, |claimed| claimed.min(since)));
         room
     }
 
-    /// Where there is no room, whoever has said nothing for the longest makes some: in a case of
-    /// days most of its first accusers may be gone from the cluster, and their word with them.
+    /// Evicts the least recently active accuser if the map is full. In a case that lasts for days,
+    /// the first accusers may have left the cluster.
     fn note_accuser(&mut self, accuser: MemberKey, since: Moment) -> (&mut Accuser, bool) {
         let room = self.accusers.len() < ACCUSERS_MAX || self.accusers.contains_key(&accuser);
         if !room {
-            let stalest = self.accusers.iter().min_by_key(|(_, known)| known.word);
-            if let Some(stalest) = stalest.map(|(key, _)| *key) {
-                self.accusers.remove(&stalest);
+            let oldest = self.accusers.iter().min_by_key(|(_, known)| known.sequence);
+            if let Some(oldest) = oldest.map(|(key, _)| *key) {
+                self.accusers.remove(&oldest);
             }
         }
-        self.words += 1;
-        let word = self.words;
+        self.accusations += 1;
+        let word = self.accusations;
         let known = self.accusers.entry(accuser).or_insert(Accuser {
             since,
             claimed: None,
-            word,
+            sequence: word,
         });
         known.since = known.since.min(since);
-        known.word = word;
+        known.sequence = word;
         (known, room)
     }
 
-    /// Opens a round. `full` says that the round which falls out of memory for it was full.
+    /// Adds a round. `full` says whether the round that it evicts, if any, was full.
     pub(crate) fn open_round(&mut self, round: Round, full: bool) {
         if self.rounds.len() >= ROUNDS_KEPT {
             self.rounds.pop_front();
@@ -178,10 +178,10 @@ impl Suspicion {
         self.rounds.push_back(round);
     }
 
-    /// Notes whom the round of this turn asks.
+    /// Records which verifiers are asked in this turn.
     pub(crate) fn note_asked(&mut self, verifiers: &[MemberKey], turn: usize) {
         if self.asked.len() + verifiers.len() > ASKED_KEPT {
-            // The oldest half: members that do not watch the node any more.
+            // Drop the older half, which probably no longer observes the node.
             let mut turns: Vec<usize> = self.asked.values().copied().collect();
             turns.sort_unstable();
             let middle = turns.get(turns.len() / 2).copied().unwrap_or_default();
@@ -190,44 +190,45 @@ impl Suspicion {
         self.asked.extend(verifiers.iter().map(|key| (*key, turn)));
     }
 
-    /// Only the majority is missing: verify at once, and at the full rate.
+    /// Records that a mark waits only for the quorum check, and resumes verification at the full
+    /// rate.
     pub(crate) fn await_majority(&mut self, now: Moment) {
         self.awaited_majority = Some(now);
         self.next_round = self.next_round.min(now + ROLL_CALL_EVERY);
     }
 
-    /// Whether only the majority was missing lately.
+    /// Whether a mark was recently waiting only for the quorum check.
     pub(crate) fn awaits_majority(&self, now: Moment) -> bool {
         let since = self.awaited_majority.map(|at| now.since(at));
         since.is_some_and(|since| since < DIRECT_CHECK_INTERVAL)
     }
 
-    /// Notes whom the mesh named as observers before it named others.
-    pub(crate) fn note_observers(&mut self, former: &[MemberKey]) {
-        let unasked = former.iter().filter(|key| !self.asked.contains_key(key));
+    /// Keeps the node's previous observers as verifiers when the mesh assigns new ones.
+    pub(crate) fn note_observers(&mut self, previous: &[MemberKey]) {
+        let unasked = previous.iter().filter(|key| !self.asked.contains_key(key));
         let unasked: Vec<MemberKey> = unasked.copied().collect();
         self.note_asked(&unasked, 0);
     }
 
-    /// Who was asked about the node, or would have been before others took its place.
+    /// The verifiers that were asked about the node, and its previous observers.
     pub(crate) fn asked(&self) -> impl Iterator<Item = MemberKey> + '_ {
         self.asked.keys().copied()
     }
 
-    /// In which turn a member was asked last.
+    /// The turn in which a verifier was last asked.
     pub(crate) fn asked_last(&self, verifier: MemberKey) -> Option<usize> {
         self.asked.get(&verifier).copied()
     }
 
-    /// The oldest kept round, which the next one pushes out if there is no room.
-    pub(crate) fn next_to_fall(&self) -> Option<&Round> {
+    /// The round that the next one will evict, if any.
+    pub(crate) fn next_to_evict(&self) -> Option<&Round> {
         (self.rounds.len() >= ROUNDS_KEPT)
             .then(|| self.rounds.front())
             .flatten()
     }
 
-    /// Takes what a verifier found; `None` if the round is no longer kept. The
-    /// number of verifiers is bounded by whom we ask.
+    /// Returns the verifier's findings in a round, and when the round was sent; `None` if it was
+    /// evicted. Only verifiers that were asked get an entry, which bounds the map.
     pub(crate) fn answer(
         &mut self,
         id: u32,
@@ -246,14 +247,15 @@ impl Suspicion {
         self.rounds.iter()
     }
 
-    /// It fell silent later than we knew: the rounds that fell out of memory may be of before.
+    /// Stops counting evicted rounds, because the silence began later than assumed and they may
+    /// predate it.
     pub(crate) fn forget_full_rounds(&mut self) {
         self.full_before = 0;
     }
 
-    /// Its agent answered somebody at `at`: who missed it before that misses it no more,
-    /// and no round counts that ended by then. Tells who said so by probes of its own.
-    pub(crate) fn acquit(&mut self, at: Moment) -> Vec<MemberKey> {
+    /// Records that the agent answered a member at `at`, which refutes every earlier accusation and
+    /// the evicted rounds. Returns the refuted accusers that had reported as observers.
+    pub(crate) fn record_answer(&mut self, at: Moment) -> Vec<MemberKey> {
         self.full_before = 0;
         let refuted = self
             .accusers
@@ -262,7 +264,7 @@ impl Suspicion {
         claimants.map(|(accuser, _)| accuser).collect()
     }
 
-    /// A packet of the host came: what was silent before it is history.
+    /// Discards all accusations and evicted rounds, as after a packet from the host.
     pub(crate) fn forget_silence(&mut self) {
         self.accusers.clear();
         self.full_before = 0;
@@ -273,19 +275,18 @@ impl Suspicion {
         self.tls.is_some() || self.dead_port_since.is_some()
     }
 
-    /// Rounds that fell out of memory and were full.
     pub(crate) fn full_before(&self) -> u32 {
         self.full_before
     }
 
-    /// Nothing that was missed or asked before counts any more. What the host itself
-    /// sent, a refusal or a TLS answer, is no silence and stays.
+    /// Discards all accusations and rounds. The host's own responses, a refusal or a TLS answer,
+    /// are kept.
     pub(crate) fn restart(&mut self, now: Moment) {
         self.forget_silence();
         self.restart_rounds(now);
     }
 
-    /// Starts the collection of rounds anew; what was found before does not count.
+    /// Discards all rounds and verifies again at the full rate.
     pub(crate) fn restart_rounds(&mut self, now: Moment) {
         self.rounds.clear();
         self.full_before = 0;
@@ -295,12 +296,11 @@ impl Suspicion {
 }
 
 impl Round {
-    /// A round of now, in which each verifier is to try that many addresses.
-    pub(crate) fn new(id: u32, now: Moment, addresses: u8, most_are_there: bool) -> Self {
+    pub(crate) fn new(id: u32, now: Moment, addresses: u8, had_quorum: bool) -> Self {
         Self {
             id,
             asked: now,
-            most_are_there,
+            had_quorum,
             addresses,
             answers: BTreeMap::new(),
         }
@@ -323,19 +323,18 @@ impl Findings {
             agent_silent: false,
             port_silent: false,
             port: None,
-            sick: false,
+            degraded: false,
         }
     }
 
-    /// Adds what was found at one more address. `own` says that a TCP answer there
-    /// is this node's: no other Node has the address.
+    /// Adds the agent's result at one more address. `baseline` says whether that path had worked.
     pub(crate) fn add(&mut self, agent: AgentAnswer, baseline: bool) {
         self.tried = self.tried.saturating_add(1);
         self.agent_silent |= baseline && agent == AgentAnswer::Silent;
     }
 
-    /// Adds what the kubelet's port did at one address. A TCP answer counts only
-    /// if the address is this node's alone, or the certificate names the node.
+    /// Adds the kubelet port's result at one address. A response counts only if no other Node has
+    /// the address (`own`), or the certificate names the node.
     pub(crate) fn add_port(&mut self, port: PortAnswer, baseline: bool, own: bool) {
         let found = match port {
             PortAnswer::Tls { names_node } if own || names_node => Port::AnswersTls,
@@ -351,27 +350,27 @@ impl Findings {
             | PortAnswer::Silent
             | PortAnswer::Untried => return,
         };
-        // `Port` is ordered by life, the most alive first.
+        // `Port` sorts the best response first.
         self.port = Some(self.port.map_or(found, |known| known.min(found)));
     }
 
-    /// Whether this verifier got no packet on any address, over at least one path
-    /// that had worked.
+    /// Whether the verifier got no packet from any address, and at least one path had worked
+    /// before.
     pub(crate) fn is_silence(&self) -> bool {
-        !self.sick
+        !self.degraded
             && self.tried >= self.asked
             && (self.agent_silent || self.port_silent)
             && matches!(self.port, None | Some(Port::Silent))
     }
 
-    /// Whether it tried a path that had worked, or may have: a sick verifier, and one that
-    /// has not answered about every address, leave that open.
+    /// Whether the verifier may have had a working path. A degraded verifier, or one that has not
+    /// reported on every address, is assumed to have one.
     pub(crate) fn has_path(&self) -> bool {
-        let open = self.sick || self.tried < self.asked;
-        open || self.agent_silent || self.port_silent || self.port.is_some()
+        let is_undetermined = self.degraded || self.tried < self.asked;
+        is_undetermined || self.agent_silent || self.port_silent || self.port.is_some()
     }
 
-    /// Whether it found a host without a kubelet: nothing answers, and the port is dead.
+    /// Whether the kubelet port refused the connection, or accepted it and never answered.
     pub(crate) fn is_dead_port(&self) -> bool {
         matches!(self.port, Some(Port::Refuses | Port::AcceptsOnly))
     }
@@ -381,17 +380,16 @@ impl Findings {
 mod tests {
     use super::*;
 
-    /// A node is cut off for so long that everybody around it is replaced: those who are there
-    /// when it dies are heard.
+    /// A node can be cut off until all its peers are replaced. The new peers' reports must count.
     #[test]
-    fn who_has_said_nothing_for_the_longest_makes_room() {
+    fn a_full_case_evicts_the_least_recently_active_accuser() {
         let now = Moment::from_micros(1_000_000);
         let mut case = Suspicion::new(now);
         let accuser = |number: usize| MemberKey(number as u64);
         for number in 0..ACCUSERS_MAX {
             assert!(case.claim(accuser(number), now));
         }
-        assert!(case.claim(accuser(0), now), "it is known");
+        assert!(case.claim(accuser(0), now), "a known accuser needs no room");
         assert!(!case.claim(accuser(ACCUSERS_MAX), now));
         let kept: Vec<_> = case.accusers().map(|(key, _)| key).collect();
         let expected: Vec<_> = (0..=ACCUSERS_MAX)
@@ -401,14 +399,14 @@ mod tests {
         assert_eq!(kept, expected);
     }
 
-    /// The first round asked one of two observers, and by the second the mesh names others.
+    /// The first round asked one of two observers, and the mesh replaced both before the second.
     #[test]
-    fn former_observers_are_asked_before_those_that_were() {
+    fn a_previous_observer_that_was_never_asked_goes_first() {
         let mut case = Suspicion::new(Moment::from_micros(1_000_000));
-        let former = [MemberKey(1), MemberKey(2)];
-        case.note_asked(&former[1..], 7);
-        case.note_observers(&former);
-        assert_eq!(case.asked().collect::<Vec<_>>(), former);
-        assert!(case.asked_last(former[0]) < case.asked_last(former[1]));
+        let previous = [MemberKey(1), MemberKey(2)];
+        case.note_asked(&previous[1..], 7);
+        case.note_observers(&previous);
+        assert_eq!(case.asked().collect::<Vec<_>>(), previous);
+        assert!(case.asked_last(previous[0]) < case.asked_last(previous[1]));
     }
 }

@@ -15,7 +15,7 @@ pub struct Switches {
     pub verification: bool,
     /// Whether a failed check counts only on a path that had worked.
     pub baseline: bool,
-    /// Several hosts must find a node silent; without, one is enough.
+    /// Whether several hosts must find a node silent. If not, one is enough.
     pub distinct_accusers: bool,
     /// The rules that are off, one bit for each; see [`Self::without`].
     pub off: u16,

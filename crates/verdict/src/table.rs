@@ -17,13 +17,13 @@ pub enum Agent {
 /// counts for this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Port {
-    /// TLS was finished and HTTP answered.
+    /// The TLS handshake completed and an HTTP response arrived.
     AnswersTls,
     /// The kernel accepts connections, but the kubelet does not respond.
     AcceptsOnly,
     /// Connections are refused, by the host or by a firewall in front of it.
     Refuses,
-    /// Nothing comes back on a path that worked.
+    /// No response arrives on a path that had worked.
     Silent,
     /// No verifier had a path that worked, so silence is not evidence.
     NeverReachable,
@@ -103,55 +103,57 @@ pub const fn row(agent: Agent, port: Port, heartbeats: Heartbeats) -> Row {
 
 const fn agent_answers(port: Port, heartbeats: Heartbeats) -> Row {
     match (port, heartbeats) {
-        (_, Heartbeats::Moving) => unwritten(
+        (_, Heartbeats::Moving) => unmarked(
             Verdict::Alive,
             Rule::AgentAnswers,
             "the agent and the kubelet are both up",
         ),
-        (_, Heartbeats::None) => unwritten(
+        (_, Heartbeats::None) => unmarked(
             Verdict::Alive,
             Rule::AgentAnswers,
             "the agent responds; without heartbeats, only its own checks can detect a kubelet \
              failure",
         ),
-        (Port::AcceptsOnly | Port::Refuses, Heartbeats::Silent) => slow(
+        (Port::AcceptsOnly | Port::Refuses, Heartbeats::Silent) => marked_after_grace(
             Verdict::KubeletDown,
             Rule::PortDeadAndHeartbeatsSilent,
             "the host is up, but the kubelet port is down and heartbeats have stopped",
         ),
-        (Port::AnswersTls | Port::Silent | Port::NeverReachable, Heartbeats::Silent) => slow(
-            Verdict::ApiCutOff,
-            Rule::HeartbeatsSilent,
-            "the host is up, but no kubelet heartbeat reaches the API server",
-        ),
+        (Port::AnswersTls | Port::Silent | Port::NeverReachable, Heartbeats::Silent) => {
+            marked_after_grace(
+                Verdict::ApiCutOff,
+                Rule::HeartbeatsSilent,
+                "the host is up, but no kubelet heartbeat reaches the API server",
+            )
+        }
     }
 }
 
 const fn agent_silent(port: Port, heartbeats: Heartbeats) -> Row {
     match (port, heartbeats) {
-        (Port::AnswersTls, _) => unwritten(
+        (Port::AnswersTls, _) => unmarked(
             Verdict::AgentMissing,
             Rule::PortAnswers,
             "the kubelet port responds, so only the agent is down",
         ),
-        (Port::AcceptsOnly | Port::Refuses, Heartbeats::Moving) => unwritten(
+        (Port::AcceptsOnly | Port::Refuses, Heartbeats::Moving) => unmarked(
             Verdict::AgentMissing,
             Rule::HeartbeatAfterEvidence,
             "the kubelet sends heartbeats to the API server, so it is running, whatever its port \
              returns",
         ),
-        (Port::AcceptsOnly, Heartbeats::Silent | Heartbeats::None) => slow(
+        (Port::AcceptsOnly, Heartbeats::Silent | Heartbeats::None) => marked_after_grace(
             Verdict::KubeletDown,
             Rule::PortDeadAndHeartbeatsSilent,
             "the kubelet port accepts connections but does not respond, so the host's processes \
              are hung",
         ),
-        (Port::Refuses, Heartbeats::Silent | Heartbeats::None) => slow(
+        (Port::Refuses, Heartbeats::Silent | Heartbeats::None) => marked_after_grace(
             Verdict::KubeletDown,
             Rule::PortDeadAndHeartbeatsSilent,
             "the host refuses connections, so it is up, but its kubelet and agent are down",
         ),
-        (Port::Silent | Port::NeverReachable, Heartbeats::Moving) => unwritten(
+        (Port::Silent | Port::NeverReachable, Heartbeats::Moving) => unmarked(
             Verdict::MeshCutOff,
             Rule::HeartbeatAfterEvidence,
             "no peer can reach the node, but its kubelet still reaches the API server",
@@ -176,21 +178,23 @@ const fn agent_silent(port: Port, heartbeats: Heartbeats) -> Row {
 
 const fn agent_left(port: Port, heartbeats: Heartbeats) -> Row {
     match (port, heartbeats) {
-        (_, Heartbeats::Moving) => unwritten(
+        (_, Heartbeats::Moving) => unmarked(
             Verdict::Left,
             Rule::SaidGoodbye,
             "the agent left gracefully, and the kubelet still sends heartbeats",
         ),
-        (Port::AnswersTls, Heartbeats::Silent | Heartbeats::None) => unwritten(
+        (Port::AnswersTls, Heartbeats::Silent | Heartbeats::None) => unmarked(
             Verdict::Left,
             Rule::SaidGoodbye,
             "the agent left gracefully, and the kubelet port still responds",
         ),
-        (Port::AcceptsOnly | Port::Refuses, Heartbeats::Silent | Heartbeats::None) => slow(
-            Verdict::KubeletDown,
-            Rule::PortDeadAndHeartbeatsSilent,
-            "the agent left gracefully; the host is up, but its kubelet is down",
-        ),
+        (Port::AcceptsOnly | Port::Refuses, Heartbeats::Silent | Heartbeats::None) => {
+            marked_after_grace(
+                Verdict::KubeletDown,
+                Rule::PortDeadAndHeartbeatsSilent,
+                "the agent left gracefully; the host is up, but its kubelet is down",
+            )
+        }
         (Port::Silent, Heartbeats::Silent | Heartbeats::None) => Row {
             verdict: Verdict::Unreachable,
             persistence: Persistence::Profile,
@@ -199,7 +203,7 @@ const fn agent_left(port: Port, heartbeats: Heartbeats) -> Row {
             because: "the agent left gracefully and the kubelet port does not respond, which is \
                       weak evidence",
         },
-        (Port::NeverReachable, Heartbeats::Silent | Heartbeats::None) => unwritten(
+        (Port::NeverReachable, Heartbeats::Silent | Heartbeats::None) => unmarked(
             Verdict::Unverifiable,
             Rule::TooFewVerifiers,
             "the agent left gracefully, and no peer has another way to check the host",
@@ -207,7 +211,7 @@ const fn agent_left(port: Port, heartbeats: Heartbeats) -> Row {
     }
 }
 
-const fn unwritten(verdict: Verdict, rule: Rule, because: &'static str) -> Row {
+const fn unmarked(verdict: Verdict, rule: Rule, because: &'static str) -> Row {
     Row {
         verdict,
         persistence: Persistence::None,
@@ -217,8 +221,9 @@ const fn unwritten(verdict: Verdict, rule: Rule, because: &'static str) -> Row {
     }
 }
 
-/// Where the data plane may live we are never faster than in-tree.
-const fn slow(verdict: Verdict, rule: Rule, because: &'static str) -> Row {
+/// The node's data plane may still work, so it is never marked sooner than by the in-tree
+/// controller.
+const fn marked_after_grace(verdict: Verdict, rule: Rule, because: &'static str) -> Row {
     Row {
         verdict,
         persistence: Persistence::InTreeGrace,

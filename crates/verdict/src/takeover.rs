@@ -62,7 +62,7 @@ impl Takeover {
             view.assess(node).is_some_and(|found| {
                 found.verdict == Verdict::Unreachable
                     && found.evidence.rounds > 0
-                    && view.majority_is_there(found.evidence.began)
+                    && view.has_quorum_since(found.evidence.began)
             })
         };
         let silent = |name: &&NodeName| {

@@ -1,23 +1,23 @@
-//! Scenarios in virtual time. The numbers are those of the project's list of
-//! failure scenarios.
+//! Tests of the judge in a fake cluster with virtual time. Scenario numbers refer to
+//! docs/scenarios.md.
 
 mod chaos;
 mod crash;
 mod delay;
-mod doubt;
+mod diagnostics;
 mod fake_cluster;
 mod fallback;
+mod false_reports;
+mod invalidation;
 mod kubelet;
 mod leader;
-mod mass;
-mod members;
-mod pause;
+mod mass_failure;
+mod membership;
 mod policy;
+mod process_pause;
 mod proof;
 mod requests;
-mod sentences;
+mod summaries;
 mod switches;
-mod told;
-mod trust;
-mod voiding;
 mod withdraw;
+mod witnesses;

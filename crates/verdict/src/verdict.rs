@@ -39,9 +39,9 @@ pub enum Rule {
     NoPacketFromHost,
     /// No packet came from the host, the evidence was weak, and heartbeats stopped for two periods.
     NoPacketAndHeartbeatsSilent,
-    /// The agent says that both of the kubelet's ports fail.
+    /// The agent reports that both of the kubelet's ports fail.
     AgentSaysKubeletFails,
-    /// The kubelet's port refuses or accepts only, and its heartbeats are silent.
+    /// The kubelet's port refuses connections or never answers, and its heartbeats have stopped.
     PortDeadAndHeartbeatsSilent,
     /// The agent's check of the API server or its proof check fails, and the kubelet is silent.
     AgentSaysApiFails,
@@ -60,7 +60,7 @@ pub enum Rule {
     SaidGoodbye,
     /// Fewer hosts with a working path than needed.
     TooFewVerifiers,
-    /// No agent was ever heard, or labels say there is none.
+    /// No agent was ever heard, or the Node's labels say that it runs none.
     NoAgentEver,
     /// The quorum breaker: half or fewer of the nodes are seen alive.
     BrakeMinority,

@@ -54,11 +54,11 @@ pub(crate) fn voting_zones(view: &View<'_>, node: &Node) -> BTreeSet<Zone> {
     let mut zones: BTreeSet<Zone> = candidates(world, node)
         .into_iter()
         .chain(aggregators(world, node))
-        .filter_map(|verifier| world.node_under(verifier))
+        .filter_map(|verifier| world.host_node(verifier))
         .map(|host| host.seen.zone.clone())
         .collect();
     let members = observers(node).chain(world.aggregators.keys().copied());
-    let hosts = members.filter_map(|member| world.node_under(member));
+    let hosts = members.filter_map(|member| world.host_node(member));
     let lost = view
         .leadership
         .lost_hosts()
@@ -84,7 +84,7 @@ pub(crate) fn rotate<T>(items: &mut [T], start: usize) {
 
 /// The agents that can verify a node.
 fn candidates(world: &World, node: &Node) -> BTreeSet<MemberKey> {
-    let is_up = |agent: &Node| agent.fell.is_none() && agent.agent.left.is_none();
+    let is_up = |agent: &Node| agent.silence_confirmed.is_none() && agent.agent.left.is_none();
     let can_verify = |key: &MemberKey| world.by_key(*key).is_some_and(is_up);
     observers(node).filter(can_verify).collect()
 }
@@ -110,7 +110,7 @@ fn aggregators<'a>(world: &'a World, node: &Node) -> impl Iterator<Item = Member
     })
 }
 
-/// Whether the rules, without the circuit breakers, leave it open that a silent node is alive.
+/// Whether a silent node may be alive: no rule would mark it, ignoring the circuit breakers.
 fn may_be_alive(view: &View<'_>, node: &Node) -> bool {
     let is_dead = || {
         let found = rules::judge(view, node);

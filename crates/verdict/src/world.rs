@@ -1,4 +1,4 @@
-//! Everything the judge knows of the cluster, and what it counts in it.
+//! The judge's cache of Nodes and members, and the census that is computed from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -22,92 +22,102 @@ pub(crate) struct World {
     pub(crate) aggregators: BTreeMap<MemberKey, Aggregator>,
     /// What is known of agents whose Node has not been seen yet.
     pub(crate) members: BTreeMap<MemberKey, AgentMemory>,
-    /// How many Nodes name an address and kubelet port as theirs.
+    /// The number of Nodes that list each kubelet address and port.
     sockets: BTreeMap<SocketAddr, u32>,
 }
 
-/// What is known of an aggregator.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Aggregator {
     pub(crate) host: Option<NodeName>,
     pub(crate) heard: Option<Moment>,
 }
 
-/// Where a member runs: two members of one host are one witness.
+/// The host that a member runs on. Two members on one host count as one witness.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Host {
     Node(NodeName),
-    /// Aggregators whose host nobody told: they could share one, so they count as one.
+    /// The host of every aggregator whose Node is unknown. They may share a host, so they count as
+    /// one.
     Unknown,
 }
 
-/// What is counted over all nodes. Counted on the API's list, never on the mesh's.
+/// Counts over all nodes. They are based on the API server's Nodes, never on the mesh's member
+/// table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Census {
     pub(crate) seen: SeenShare,
-    /// Who was heard when.
+    /// The liveness of all nodes that count towards the quorum.
     heard: Heard,
-    /// The same of those that a roll call asks.
+    /// The liveness of the nodes that the quorum check polls.
     sampled: Heard,
     pub(crate) monitored: usize,
+    /// The number of marked nodes.
     pub(crate) unknown: usize,
-    /// Nodes that fell within the last minute.
-    pub(crate) fell: usize,
-    /// These, and the nodes that somebody has begun to miss within that minute.
-    pub(crate) falling: usize,
-    /// Nodes that fell within the last minute, and whose Lease was renewed since.
+    /// The number of nodes whose silence two hosts confirmed within the last minute.
+    pub(crate) silence_confirmed: usize,
+    /// The number of nodes that failed within the last minute, whether confirmed or not.
+    pub(crate) failed_recently: usize,
+    /// The number of nodes that became unreachable within the last minute and have renewed or
+    /// echoed since.
     pub(crate) renewed: usize,
+    /// The number of agents that have left gracefully.
     pub(crate) left: usize,
-    pub(crate) left_lately: usize,
+    /// The number of agents that left gracefully within [`ALL_LEFT_WITHIN`].
+    pub(crate) left_recently: usize,
+    /// The number of nodes that need evaluation, such as those with an open case.
     pub(crate) open: usize,
-    /// Hosts from which a word against others counts; of many only as many as are ever
-    /// needed, and one more, which may be the subject's.
+    /// Hosts whose failure reports count. Only one more node is listed than a verdict needs as
+    /// witnesses, because one may be the subject.
     pub(crate) hosts: BTreeSet<Host>,
     /// Whether monitored nodes are in more than one zone.
     pub(crate) several_zones: bool,
 }
 
-/// Nodes that had an agent until lately, and when which of them was known to be there.
+/// A set of nodes with an agent, and when each live one was last known to be alive.
 #[derive(Clone, Debug, Default)]
 struct Heard {
-    of: usize,
-    /// When the nodes seen alive were first seen.
+    /// The size of the set.
+    total: usize,
+    /// When each live node was first seen.
     alive_since: Moments,
-    /// When these were there.
+    /// When each live node was last known to be alive.
     proven: Moments,
 }
 
 impl Heard {
-    fn note(&mut self, node: &Node, alive: bool) {
-        self.of += 1;
+    fn add(&mut self, node: &Node, alive: bool) {
+        self.total += 1;
         if alive {
-            self.alive_since.noted.push(node.first_seen);
-            self.proven.noted.extend(node.proven());
+            self.alive_since.unsorted.push(node.first_seen);
+            self.proven.unsorted.extend(node.last_known_alive());
         }
     }
 
-    /// How many of the nodes that there were at `began` have been there after `since`, and how many
-    /// there were.
+    /// Of the nodes that existed at `began`, returns how many were alive after `since`, and the
+    /// total.
     fn after(&self, began: Moment, since: Moment) -> (usize, usize) {
         let newer = self.alive_since.after(began);
         let heard = self.proven.after(since);
-        (heard.saturating_sub(newer), self.of.saturating_sub(newer))
+        (
+            heard.saturating_sub(newer),
+            self.total.saturating_sub(newer),
+        )
     }
 }
 
-/// Moments that are put in order when somebody asks: a cluster at rest is counted each second,
-/// and nobody does.
+/// Timestamps that are sorted on first use. The census runs every second, and in steady state
+/// nothing queries them.
 #[derive(Clone, Debug, Default)]
 struct Moments {
-    noted: Vec<Moment>,
+    unsorted: Vec<Moment>,
     sorted: OnceLock<Vec<Moment>>,
 }
 
 impl Moments {
-    /// How many are later than that.
+    /// The number of timestamps after `at`.
     fn after(&self, at: Moment) -> usize {
         let sorted = self.sorted.get_or_init(|| {
-            let mut sorted = self.noted.clone();
+            let mut sorted = self.unsorted.clone();
             sorted.sort_unstable();
             sorted
         });
@@ -129,8 +139,7 @@ impl World {
         self.nodes.by_key_mut(key)
     }
 
-    /// Where a member runs; `None` if it is neither a known node's agent nor a
-    /// known aggregator.
+    /// The host of a member; `None` if it is neither a known node's agent nor a known aggregator.
     pub(crate) fn host_of(&self, key: MemberKey) -> Option<Host> {
         if let Some(name) = self.name_of(key) {
             return Some(Host::Node(name.clone()));
@@ -140,7 +149,7 @@ impl World {
     }
 
     /// The node that an agent or an aggregator runs on, if it is known.
-    pub(crate) fn node_under(&self, member: MemberKey) -> Option<&Node> {
+    pub(crate) fn host_node(&self, member: MemberKey) -> Option<&Node> {
         let aggregator = || self.aggregators.get(&member)?.host.as_ref();
         let host = || self.nodes.get(aggregator()?);
         self.by_key(member).or_else(host)
@@ -164,16 +173,18 @@ impl World {
         }
     }
 
-    /// Whether a word of this host against others counts: it is not itself held
-    /// silent by two hosts.
+    /// Whether the host's failure reports count. They do not once two hosts find it silent.
     pub(crate) fn may_accuse(&self, host: &Host) -> bool {
         match host {
-            Host::Node(name) => self.nodes.get(name).is_none_or(|node| node.fell.is_none()),
+            Host::Node(name) => self
+                .nodes
+                .get(name)
+                .is_none_or(|node| node.silence_confirmed.is_none()),
             Host::Unknown => true,
         }
     }
 
-    /// Whether at most one Node names this address and port as its kubelet's.
+    /// Whether at most one Node lists this kubelet address and port.
     pub(crate) fn is_unique(&self, socket: SocketAddr) -> bool {
         self.sockets.get(&socket).copied().unwrap_or(0) <= 1
     }
@@ -195,19 +206,19 @@ impl World {
         }
     }
 
-    /// Whether a roll call in a cluster of `nodes` asks this one. The sample stays nearly the same while
-    /// nodes come and go, because keys are evenly spread.
+    /// Whether the quorum check polls this node in a cluster of `nodes`. Keys are evenly
+    /// distributed, so the sample barely changes when nodes are added or removed.
     pub(crate) fn is_sampled(node: &Node, nodes: usize) -> bool {
-        let place = (u128::from(node.seen.key.0) * nodes as u128) >> u64::BITS;
-        place < ROLL_CALL_NODES as u128
+        let rank = (u128::from(node.seen.key.0) * nodes as u128) >> u64::BITS;
+        rank < ROLL_CALL_NODES as u128
     }
 
-    /// Counts anew; `roll` is [`Census::roll`] of the last count.
-    pub(crate) fn census(&self, now: Moment, roll: usize) -> Census {
+    /// Takes a census. `population` is [`Census::population`] of the previous one.
+    pub(crate) fn census(&self, now: Moment, population: usize) -> Census {
         let mut census = Census::default();
         let mut zone: Option<&Zone> = None;
         for node in self.nodes.values() {
-            if node.is_open() {
+            if node.needs_evaluation() {
                 census.open += 1;
             }
             if !node.is_monitored(now) {
@@ -219,16 +230,16 @@ impl World {
                 census.several_zones = *zone.get_or_insert(&node.seen.zone) != &node.seen.zone;
             }
             let within = |at: Option<Moment>, window| at.is_some_and(|at| now.since(at) <= window);
-            census.fell += usize::from(within(node.fell, GRADED_WITHIN));
-            census.falling += usize::from(node.is_falling(now, GRADED_WITHIN));
+            census.silence_confirmed += usize::from(within(node.silence_confirmed, GRADED_WITHIN));
+            census.failed_recently += usize::from(node.failed_within(now, GRADED_WITHIN));
             census.renewed += usize::from(node.is_cut_off_from_peers(now, GRADED_WITHIN));
-            census.left_lately += usize::from(within(node.agent.left, ALL_LEFT_WITHIN));
+            census.left_recently += usize::from(within(node.agent.left, ALL_LEFT_WITHIN));
             let alive = node.is_alive(now);
-            // Whoever was rolled just now may be on either side of a partition.
+            // An agent that has just left in a rollout may be on either side of a partition.
             if node.agent.left.is_none() || within(node.agent.left, ALL_LEFT_WITHIN) {
-                census.heard.note(node, alive);
-                if Self::is_sampled(node, roll) {
-                    census.sampled.note(node, alive);
+                census.heard.add(node, alive);
+                if Self::is_sampled(node, population) {
+                    census.sampled.add(node, alive);
                 }
             }
             if node.agent.left.is_some() {
@@ -255,11 +266,11 @@ impl World {
 }
 
 impl Census {
-    /// What is seen alive of the nodes that there were at `began`.
+    /// The share of live nodes among those that existed at `began`.
     ///
-    /// Whoever is on the small side of a partition sees each node that joins there meanwhile: an
-    /// autoscaler must not make a majority of it.
-    pub(crate) fn seen_of_those_at(&self, began: Moment) -> SeenShare {
+    /// Newer nodes are excluded, or an autoscaler could turn the small side of a partition into a
+    /// majority.
+    pub(crate) fn seen_of_nodes_at(&self, began: Moment) -> SeenShare {
         let newer = u32::try_from(self.heard.alive_since.after(began)).unwrap_or(u32::MAX);
         SeenShare {
             alive: self.seen.alive.saturating_sub(newer),
@@ -267,32 +278,35 @@ impl Census {
         }
     }
 
-    /// How many nodes a roll call is about.
-    pub(crate) fn roll(&self) -> usize {
-        self.heard.of
+    /// The number of nodes that count towards the quorum.
+    pub(crate) fn population(&self) -> usize {
+        self.heard.total
     }
 
-    /// Whether most of the nodes that there were at `began` are known to have been there since, and are
-    /// there now ([`ROLL_CALL_FRESH`]). Of many only a sample shows that: clearly, or by half if more than
-    /// half of all were heard since `began`, which happens every 10 s, or verified where many fall.
+    /// Whether most of the nodes that existed at `began` have answered since then, and within
+    /// [`ROLL_CALL_FRESH`].
     ///
-    /// Whoever is on the small side of a partition has heard most others just before it, and misses
-    /// them one by one: until it misses enough of them it would take itself for the majority.
-    pub(crate) fn most_are_there(&self, began: Moment, now: Moment) -> bool {
-        let lately = began.max(now.before(ROLL_CALL_FRESH));
-        let all_are_asked = self.heard.of <= ROLL_CALL_NODES;
-        let since = if all_are_asked { lately } else { began };
+    /// A large cluster polls only a sample. Its majority must be statistically significant, unless
+    /// more than half of all nodes were also heard since `began`. Agents are heard every 10 s, and
+    /// sooner as verifiers in a mass failure.
+    ///
+    /// The absence of failure reports would not be enough: the small side of a partition has just
+    /// heard the other nodes, and misses them only one by one.
+    pub(crate) fn has_quorum(&self, began: Moment, now: Moment) -> bool {
+        let recently = began.max(now.before(ROLL_CALL_FRESH));
+        let all_are_asked = self.heard.total <= ROLL_CALL_NODES;
+        let since = if all_are_asked { recently } else { began };
         let (heard, of) = self.heard.after(began, since);
-        let (found, sampled) = self.sampled.after(began, lately);
-        let beyond_half = (2 * found).saturating_sub(sampled);
+        let (found, sampled) = self.sampled.after(began, recently);
+        let margin = (2 * found).saturating_sub(sampled);
         // The standard error of twice the count is the root of the sample's size.
-        let clearly = beyond_half.pow(2) > ROLL_CALL_ERRORS.pow(2) * sampled;
-        clearly || (heard * 2 > of && beyond_half > 0)
+        let is_significant = margin.pow(2) > ROLL_CALL_ERRORS.pow(2) * sampled;
+        is_significant || (heard * 2 > of && margin > 0)
     }
 
-    /// Hosts that must find `subject` silent: max(2, min(3, unsuspected hosts other
-    /// than the subject)).
-    pub(crate) fn need(&self, subject: &NodeName) -> usize {
+    /// The number of hosts that must find `subject` silent: three, or two if fewer other hosts are
+    /// available.
+    pub(crate) fn witnesses_needed(&self, subject: &NodeName) -> usize {
         self.listed_hosts(subject)
             .clamp(WITNESSES_MIN, WITNESSES_WANTED)
     }
@@ -307,27 +321,27 @@ impl Census {
         self.hosts.len() - usize::from(self.hosts.contains(&own))
     }
 
-    /// Brake 3: many nodes fell within a minute. Those that are only missed yet count
-    /// too; those that fell before do not, however long they stay.
-    pub(crate) fn is_graded(&self) -> bool {
-        self.is_many(self.falling)
+    /// Whether many nodes failed within the last minute, including unconfirmed failures. Older
+    /// failures do not count, however long they last.
+    pub(crate) fn is_mass_failure(&self) -> bool {
+        self.is_many(self.failed_recently)
     }
 
-    /// The same with confirmed falls alone: what people are told.
-    pub(crate) fn many_fell(&self) -> bool {
-        self.is_many(self.fell)
+    /// Like [`Self::is_mass_failure`], but counts only confirmed failures. Notices use this.
+    pub(crate) fn is_confirmed_mass_failure(&self) -> bool {
+        self.is_many(self.silence_confirmed)
     }
 
     fn is_many(&self, nodes: usize) -> bool {
         is_many(nodes, self.monitored)
     }
 
-    /// Whether the agents were taken away, rather than rolled. Once they were, only
-    /// agents that come back end it, not the passing of time.
+    /// Whether the agents were uninstalled rather than restarted. `before` is the previous result:
+    /// once true, it stays so until agents return.
     pub(crate) fn all_left(&self, before: bool) -> bool {
         let most = |left| ALL_LEFT_SHARE.exceeded_by(left, self.monitored);
         let all = self.left > 0 && self.seen.of == 0;
-        all || most(self.left_lately) || (before && most(self.left))
+        all || most(self.left_recently) || (before && most(self.left))
     }
 }
 

@@ -170,3 +170,53 @@ metadata:
 spec:
   policyName: swimlet-fencer-deletions
   validationActions: [Deny]
+---
+# Only components/node-deletion grants the permission that this policy confines.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: swimlet-fencer-node-deletions
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [""]
+        apiVersions: ["*"]
+        operations: [DELETE]
+        resources: [nodes]
+  matchConditions:
+    - name: by-a-fencer
+      expression: |-
+        has(request.userInfo.username) &&
+        request.userInfo.username.matches('^system:serviceaccount:[^:]+:swimlet-fencer$')
+  variables:
+    - name: labels
+      expression: "has(oldObject.metadata.labels) ? dyn(oldObject.metadata.labels) : dyn({})"
+    - name: spec
+      expression: "has(oldObject.spec) ? dyn(oldObject.spec) : dyn({})"
+    - name: status
+      expression: "has(oldObject.status) ? dyn(oldObject.status) : dyn({})"
+  validations:
+    - message: the fencer may not delete a control-plane Node
+      reason: Forbidden
+      expression: |-
+        !['control-plane', 'master', 'etcd'].exists(role, ('node-role.kubernetes.io/' + role) in variables.labels)
+    - message: the fencer may delete only a Node that has its out-of-service taint
+      reason: Forbidden
+      expression: |-
+        'taints' in variables.spec && variables.spec.taints.exists(t,
+          t.key == 'node.kubernetes.io/out-of-service' && t.effect == 'NoSchedule' &&
+          'value' in t && t.value == 'swimlet')
+    - message: the fencer may delete only a Node that is Ready=Unknown
+      reason: Forbidden
+      expression: |-
+        'conditions' in variables.status &&
+        variables.status.conditions.exists(c, c.type == 'Ready' && c.status == 'Unknown')
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: swimlet-fencer-node-deletions
+spec:
+  policyName: swimlet-fencer-node-deletions
+  validationActions: [Deny]

@@ -8,6 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use crate::go::GoProgram;
+use crate::process::run;
 
 /// A Kubernetes component that the rig runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +62,16 @@ impl Component {
         command.arg(self.name());
         Ok(command)
     }
+}
+
+/// The minor version of the kubelet that the nodes run.
+///
+/// # Errors
+/// When the kubelet cannot be run, or prints no version.
+pub fn kubelet_minor_version() -> Result<u32> {
+    let version = run(Component::Kubelet.command()?.arg("--version"), "kubelet")?;
+    let minor = version.split('.').nth(1).and_then(|it| it.parse().ok());
+    minor.with_context(|| format!("the kubelet's version is {version:?}"))
 }
 
 /// The multi-call binary of the real components, built if it is not there yet.

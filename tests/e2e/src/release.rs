@@ -88,6 +88,32 @@ impl Release {
         Ok((image.to_owned(), archive))
     }
 
+    /// Runs the README's `.ci/image` for this machine's architecture, and returns the release with
+    /// the image in `registry`. Its `archive` has another name, so nodes must pull the image.
+    ///
+    /// # Errors
+    /// When the README has no such command, or it fails.
+    pub fn push(&self, registry: &str) -> Result<Self> {
+        let readme = fs::read_to_string(self.tree.join("README.md"))?;
+        let mut lines = readme.lines();
+        let name = lines.find_map(|it| it.strip_prefix(".ci/image ")?.split_whitespace().next());
+        let image = name
+            .context("the README has no `.ci/image`")?
+            .replace("REGISTRY", registry);
+        let architecture = match std::env::consts::ARCH {
+            "aarch64" => "arm64",
+            _ => "amd64",
+        };
+        let mut script = Command::new(self.tree.join(".ci/image"));
+        clear_package_variables(&mut script);
+        run(script.args(["--arch", architecture, &image]))?;
+        Ok(Self {
+            image,
+            install: install_command(&readme, registry)?,
+            ..self.clone()
+        })
+    }
+
     /// Does what `just image` does, with buildah in place of Docker.
     fn build(label: &str, tree: PathBuf, target_dir: &Path) -> Result<Self> {
         let target = format!("{}-unknown-linux-musl", std::env::consts::ARCH);
@@ -95,14 +121,7 @@ impl Release {
         cargo.args(["build", "--locked", "--release", "--target", &target]);
         cargo.arg("--no-default-features");
         cargo.arg("--target-dir").arg(target_dir).current_dir(&tree);
-        for (name, _) in std::env::vars_os() {
-            if PACKAGE_VARIABLES
-                .iter()
-                .any(|it| name.to_string_lossy().starts_with(it))
-            {
-                cargo.env_remove(name);
-            }
-        }
+        clear_package_variables(&mut cargo);
         run(&mut cargo).context("`tests/setup` installs the musl target and musl-tools")?;
 
         // The Dockerfile expects `target` in its context, wherever Cargo keeps it.
@@ -130,6 +149,17 @@ impl Release {
             archive,
             install,
         })
+    }
+}
+
+fn clear_package_variables(command: &mut Command) {
+    for (name, _) in std::env::vars_os() {
+        if PACKAGE_VARIABLES
+            .iter()
+            .any(|it| name.to_string_lossy().starts_with(it))
+        {
+            command.env_remove(name);
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! An aggregator's side: the CA that all of them share, and its own certificate.
+//! Manages the CA that all aggregators share, and this aggregator's own certificate.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,52 +15,53 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::rotation::{self, Look};
+use super::rotation::{self, Inputs};
 use swimlet_member::certificate::CertificateFile;
 use swimlet_member::certificate::{Lifetimes, RETRY_DELAYS};
 use swimlet_member::state::{replace_file, wall_clock};
 use swimlet_process::random_seed;
 
-/// The CA as it stands: `None` until the API server has given it out.
+/// The current CA; `None` until it has been read from the API server.
 pub(super) type CurrentCa = watch::Receiver<Option<Arc<Authority>>>;
 
-/// Keeps the CA at hand, and this aggregator's certificate fresh.
+/// Keeps the CA loaded and published, and renews this aggregator's certificate.
 pub(crate) struct CaManager {
-    who: Identity,
+    identity: Identity,
     store: TrustStore,
-    authorities: PathBuf,
+    bundle_path: PathBuf,
     certificate: CertificateFile,
     current: watch::Sender<Option<Arc<Authority>>>,
     /// The Secret's last valid contents, from which it is restored.
-    kept: Option<KeptCa>,
-    /// Since when this process has waited for another aggregator to restore the Secret.
+    last_valid: Option<KeptCa>,
+    /// When this process began to wait for another aggregator to restore the Secret.
     waiting_since: Option<Moment>,
-    /// How far the replacement of the CA is.
+    /// The stage of the CA rotation; `None` if none is in progress.
     rotation: watch::Sender<Option<String>>,
     clock: Clock,
-    /// Since when this process has seen it there.
+    /// When this process first saw that stage.
     rotation_since: Moment,
     lifetimes: Lifetimes,
     backoff: Backoff,
 }
 
 impl CaManager {
-    /// For `who`, with the CA in `store`; what is signed is kept in `folder`.
+    /// Creates a manager for the CA in `store`. The certificate and the CA bundle are saved in
+    /// `dir`.
     pub(crate) fn new(
-        who: Identity,
+        identity: Identity,
         store: TrustStore,
-        folder: &Path,
+        dir: &Path,
         lifetimes: Lifetimes,
     ) -> Self {
-        let authorities = folder.join("ca.pem");
+        let bundle_path = dir.join("ca.pem");
         let clock = Clock::start();
         Self {
-            certificate: CertificateFile::new(who.clone(), folder, authorities.clone()),
-            who,
+            certificate: CertificateFile::new(identity.clone(), dir, bundle_path.clone()),
+            identity,
             store,
-            authorities,
+            bundle_path,
             current: watch::Sender::new(None),
-            kept: None,
+            last_valid: None,
             waiting_since: None,
             rotation: watch::Sender::new(None),
             rotation_since: clock.now(),
@@ -75,20 +76,20 @@ impl CaManager {
     }
 
     pub(super) fn bundle_path(&self) -> PathBuf {
-        self.authorities.clone()
+        self.bundle_path.clone()
     }
 
-    /// What signs, for the registrar.
+    /// Subscribes to the signing CA.
     pub(super) fn current(&self) -> CurrentCa {
         self.current.subscribe()
     }
 
-    /// How far the replacement of the CA is, for people; `None` at rest.
+    /// Subscribes to the rotation stage, for `/v1/status`.
     pub(crate) fn rotation(&self) -> watch::Receiver<Option<String>> {
         self.rotation.subscribe()
     }
 
-    /// Waits until there is a certificate: the one of the last start, or a new one.
+    /// Waits for a usable certificate: the one saved by the previous process, or a new one.
     pub(crate) async fn obtain(&mut self) -> Credentials {
         while self.certificate.usable().is_none() {
             if let Err(error) = self.refresh().await
@@ -100,7 +101,7 @@ impl CaManager {
         self.certificate.credentials()
     }
 
-    /// Keeps the CA and the certificate as they should be, for ever.
+    /// Reconciles the CA and the certificate on every change and periodically. Never returns.
     pub(crate) async fn renew_forever(mut self) {
         let mut changes = self.store.changes(random_seed());
         loop {
@@ -116,28 +117,28 @@ impl CaManager {
     }
 
     fn retry_delay(&mut self, error: &anyhow::Error) -> Duration {
-        let pause = self.backoff.next(None);
-        let (error, retry_s) = (format!("{error:#}"), pause.as_secs());
+        let delay = self.backoff.next(None);
+        let (error, retry_s) = (format!("{error:#}"), delay.as_secs());
         warn!(
             error,
             retry_s, "cannot load or publish the mesh CA; retrying"
         );
-        pause
+        delay
     }
 
-    /// Brings the Secret, the ConfigMap and the certificate up to date.
+    /// Reconciles the Secret, the ConfigMap and the certificate, and recreates deleted objects.
     async fn refresh(&mut self) -> anyhow::Result<()> {
-        let Err(error) = self.look().await else {
+        let Err(error) = self.sync().await else {
             return Ok(());
         };
         match error.downcast_ref() {
-            Some(TrustError::Missing { kind, name, .. }) if self.kept.is_some() => {
+            Some(TrustError::Missing { kind, name, .. }) if self.last_valid.is_some() => {
                 warn!(
                     kind,
                     name, "an object of the mesh CA was deleted; restoring it"
                 );
                 self.store.recreate().await?;
-                self.look().await
+                self.sync().await
             }
             Some(TrustError::Unmade(_)) => {
                 self.waiting_since.get_or_insert(self.clock.now());
@@ -147,20 +148,20 @@ impl CaManager {
         }
     }
 
-    async fn look(&mut self) -> anyhow::Result<()> {
-        let ca = self.open(false).await?;
-        let authority = self.take(&ca)?;
+    async fn sync(&mut self) -> anyhow::Result<()> {
+        let ca = self.load(false).await?;
+        let authority = self.activate(&ca)?;
         if self.certificate.is_due() {
-            let issued = authority.issue(&self.who, self.lifetimes.validity)?;
-            let kept = self.certificate.keep(&issued);
-            kept.context("the certificate issued by the CA is unusable")?;
-            info!(identity = %self.who, "issued a new aggregator certificate");
+            let issued = authority.issue(&self.identity, self.lifetimes.validity)?;
+            let saved = self.certificate.keep(&issued);
+            saved.context("the certificate issued by the CA is unusable")?;
+            info!(identity = %self.identity, "issued a new aggregator certificate");
         }
         let mut published = self.store.publish(&ca).await?;
         if let Some(why) = &published.asked {
             info!(why, "mesh CA rotation requested");
-            let ca = self.open(true).await?;
-            self.take(&ca)?;
+            let ca = self.load(true).await?;
+            self.activate(&ca)?;
             published = self.store.publish(&ca).await?;
         }
         if published.is_new {
@@ -169,32 +170,34 @@ impl CaManager {
         Ok(())
     }
 
-    /// Reads the Secret, and does there what is due: makes the first CA, or replaces it.
-    async fn open(&mut self, asked: bool) -> anyhow::Result<KeptCa> {
-        let may_create = self.kept.is_none() && self.may_create().await;
+    /// Reads the Secret. Creates the first CA or advances its rotation if that is due.
+    async fn load(&mut self, rotation_requested: bool) -> anyhow::Result<KeptCa> {
+        let may_create = self.last_valid.is_none() && self.may_create().await;
         let now = Timestamp::try_from(wall_clock())?;
-        let here = self.rotation.borrow().clone();
-        let here_for = self.clock.now().since(self.rotation_since);
-        let change = |kept: Option<&KeptCa>| {
-            let Some(kept) = kept else {
-                return self.first(may_create).map(Some);
+        let known_stage = self.rotation.borrow().clone();
+        let known_for = self.clock.now().since(self.rotation_since);
+        let change = |stored: Option<&KeptCa>| {
+            let Some(stored) = stored else {
+                return self.initial_ca(may_create).map(Some);
             };
-            let is_known = kept.rotation == here;
-            let look = Look {
+            let is_known = stored.rotation == known_stage;
+            let inputs = Inputs {
                 now,
-                seen: if is_known { here_for } else { Duration::ZERO },
-                asked,
+                observed_for: if is_known { known_for } else { Duration::ZERO },
+                rotation_requested,
                 lifetimes: &self.lifetimes,
             };
-            let make = || Ok(Authority::new(&self.who.cluster)?);
-            Ok::<_, anyhow::Error>(rotation::step(kept, look, make).unwrap_or_else(|error| {
-                let error = format!("{error:#}");
-                warn!(error, "mesh CA rotation is stalled");
-                None
-            }))
+            let make = || Ok(Authority::new(&self.identity.cluster)?);
+            Ok::<_, anyhow::Error>(
+                rotation::step(stored, inputs, make).unwrap_or_else(|error| {
+                    let error = format!("{error:#}");
+                    warn!(error, "mesh CA rotation is stalled");
+                    None
+                }),
+            )
         };
         let ca = self.store.open(change).await?;
-        if ca.rotation != here {
+        if ca.rotation != known_stage {
             let stage = ca.rotation.as_deref().unwrap_or("over");
             info!(stage, "mesh CA rotation entered a new stage");
             self.rotation.send_replace(ca.rotation.clone());
@@ -203,26 +206,27 @@ impl CaManager {
         Ok(ca)
     }
 
-    /// Whether an empty Secret gets a new CA, which would cut every member off. A running aggregator
-    /// restores the old one at once, or at its next periodic read if it cannot watch.
+    /// Whether a new CA may be created in an empty Secret, which would disconnect every member. A
+    /// running aggregator restores the old CA at once, or at its next periodic read if it cannot
+    /// watch.
     async fn may_create(&self) -> bool {
         let limit = 2 * self.lifetimes.secret_read_interval;
         let is_over = |since| self.clock.now().since(since) >= limit;
         self.waiting_since.is_some_and(is_over) || !self.store.may_be_restored().await
     }
 
-    /// The CA for an empty Secret. One that was emptied gets back what every member trusts.
-    fn first(&self, may_create: bool) -> anyhow::Result<KeptCa> {
-        if let Some(kept) = &self.kept {
+    /// Returns the CA for an empty Secret: the last valid one, or else a new one.
+    fn initial_ca(&self, may_create: bool) -> anyhow::Result<KeptCa> {
+        if let Some(last_valid) = &self.last_valid {
             warn!("the Secret of the mesh CA is empty; restoring it");
-            return Ok(kept.clone());
+            return Ok(last_valid.clone());
         }
         ensure!(
             may_create,
             "the Secret is empty, but a running aggregator may still restore it; to replace the \
              CA, first scale the aggregators to 0"
         );
-        let authority = Authority::new(&self.who.cluster)?;
+        let authority = Authority::new(&self.identity.cluster)?;
         Ok(KeptCa {
             certificates: authority.pem(),
             key: authority.key_pem(),
@@ -230,18 +234,18 @@ impl CaManager {
         })
     }
 
-    /// Takes the CA into use, if it is another one than before.
-    fn take(&mut self, ca: &KeptCa) -> anyhow::Result<Arc<Authority>> {
+    /// Starts signing with `ca` and saves its bundle, unless it is already in use.
+    fn activate(&mut self, ca: &KeptCa) -> anyhow::Result<Arc<Authority>> {
         let known = self.current.borrow().clone();
-        if let Some(known) = known.filter(|_| self.kept.as_ref() == Some(ca)) {
+        if let Some(known) = known.filter(|_| self.last_valid.as_ref() == Some(ca)) {
             return Ok(known);
         }
         let authority = Authority::from_pem(&ca.certificates, &ca.key);
         let authority = Arc::new(authority.map_err(|error| self.store.garbage(error))?);
-        replace_file(&self.authorities, ca.certificates.as_bytes())
-            .with_context(|| format!("cannot write {}", self.authorities.display()))?;
+        replace_file(&self.bundle_path, ca.certificates.as_bytes())
+            .with_context(|| format!("cannot write {}", self.bundle_path.display()))?;
         self.current.send_replace(Some(authority.clone()));
-        self.kept = Some(ca.clone());
+        self.last_valid = Some(ca.clone());
         Ok(authority)
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct NetworkTrust {
     pub(crate) enrolments: mpsc::Sender<Enrolment>,
     ca: CurrentCa,
     validity: Duration,
-    folder: PathBuf,
+    dir: PathBuf,
     certificate: CertificateFile,
 }
 
@@ -42,14 +42,14 @@ impl NetworkTrust {
         let (registrar, enrolments) =
             Registrar::for_account(ca, client, cluster, namespace, PROBE_ACCOUNT);
         tasks.spawn_until_stop("probe registrar", registrar.run());
-        let folder = state_dir.join("pod-network");
+        let dir = state_dir.join("pod-network");
         Self {
-            certificate: CertificateFile::new(identity.clone(), &folder, ca.bundle_path()),
+            certificate: CertificateFile::new(identity.clone(), &dir, ca.bundle_path()),
             ca: ca.current(),
             validity: ca.lifetimes().validity,
             identity,
             enrolments,
-            folder,
+            dir,
         }
     }
 
@@ -61,8 +61,8 @@ impl NetworkTrust {
                 .borrow()
                 .clone()
                 .context("the CA is not loaded yet")?;
-            std::fs::create_dir_all(&self.folder)
-                .with_context(|| format!("cannot create {}", self.folder.display()))?;
+            std::fs::create_dir_all(&self.dir)
+                .with_context(|| format!("cannot create {}", self.dir.display()))?;
             self.certificate
                 .keep(&ca.issue(&self.identity, self.validity)?)?;
         }

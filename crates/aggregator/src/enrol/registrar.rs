@@ -1,5 +1,5 @@
-//! Answers agents that ask for a certificate: a TokenReview says on which node the asking pod runs,
-//! and that node's name is the only one that it gets.
+//! Signs agents' certificate requests. A TokenReview identifies the node of the requesting pod, and
+//! the certificate is issued for that node only.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,20 +19,20 @@ use tokio::time::{MissedTickBehavior, interval};
 use tracing::{debug, info};
 
 use super::authority::{CaManager, CurrentCa};
-use super::spent::SpentTokens;
+use super::used_tokens::UsedTokens;
 use super::{AGENT_ACCOUNT, AUDIENCE};
 
-/// Agents that wait here; more are told to come again.
-const WAITING_MAX: usize = 64;
-/// Tokens under review at a time.
-const AT_ONCE: usize = 8;
-/// Between two reviews: 5,000 agents that lost their certificates cost the API server 50 reviews a
-/// second of each aggregator, and so do strangers who try tokens.
-const BETWEEN: Duration = Duration::from_millis(20);
+/// The maximum number of queued requests. Further agents must retry.
+const QUEUED_MAX: usize = 64;
+/// The maximum number of concurrent TokenReviews.
+const CONCURRENCY: usize = 8;
+/// Limits each aggregator to 50 TokenReviews a second, even if 5,000 agents enrol at once or an
+/// unauthenticated peer guesses tokens.
+const REVIEW_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Where agents ask.
+/// The task that serves certificate requests.
 pub(crate) struct Registrar {
-    asked: mpsc::Receiver<Enrolment>,
+    requests: mpsc::Receiver<Enrolment>,
     signer: Arc<Signer>,
 }
 
@@ -42,12 +42,12 @@ struct Signer {
     account: String,
     ca: CurrentCa,
     validity: Duration,
-    spent: SpentTokens,
+    used_tokens: UsedTokens,
     clock: Clock,
 }
 
 impl Registrar {
-    /// One that reviews tokens through `client`, and where the transport sends those who ask.
+    /// Returns a registrar for agents, and the channel on which the transport passes it requests.
     pub(crate) fn new(
         ca: &CaManager,
         client: Client,
@@ -65,34 +65,34 @@ impl Registrar {
         namespace: &str,
         account: &str,
     ) -> (Self, mpsc::Sender<Enrolment>) {
-        let (sender, asked) = mpsc::channel(WAITING_MAX);
+        let (sender, requests) = mpsc::channel(QUEUED_MAX);
         let signer = Arc::new(Signer {
             client,
             cluster,
             account: format!("system:serviceaccount:{namespace}:{account}"),
             ca: ca.current(),
             validity: ca.lifetimes().validity,
-            spent: SpentTokens::default(),
+            used_tokens: UsedTokens::default(),
             clock: Clock::start(),
         });
-        (Self { asked, signer }, sender)
+        (Self { requests, signer }, sender)
     }
 
-    /// Answers until nobody can ask any more.
+    /// Serves requests until the channel closes.
     pub(crate) async fn run(mut self) {
-        let mut turns = interval(BETWEEN);
-        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut under_way = JoinSet::new();
-        while let Some(enrolment) = self.asked.recv().await {
-            while under_way.len() >= AT_ONCE {
-                under_way.join_next().await;
+        let mut ticks = interval(REVIEW_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut in_flight = JoinSet::new();
+        while let Some(enrolment) = self.requests.recv().await {
+            while in_flight.len() >= CONCURRENCY {
+                in_flight.join_next().await;
             }
             if !enrolment.is_awaited() {
                 continue;
             }
-            turns.tick().await;
+            ticks.tick().await;
             let signer = self.signer.clone();
-            under_way.spawn(async move { signer.serve(enrolment).await });
+            in_flight.spawn(async move { signer.serve(enrolment).await });
         }
     }
 }
@@ -101,12 +101,13 @@ impl Signer {
     async fn serve(&self, enrolment: Enrolment) {
         let remote = enrolment.remote;
         match self.sign(&enrolment.proof, remote.ip()).await {
-            Ok((who, chain)) => {
-                info!(identity = %who, %remote, "signed an agent's certificate");
+            Ok((identity, chain)) => {
+                info!(%identity, %remote, "signed an agent's certificate");
                 enrolment.signed(chain);
             }
             Err(error) => {
-                // Strangers can fill no log with it: who asked is told, and it is counted.
+                // Debug level, so that unauthenticated peers cannot flood the log. The requester
+                // receives the reason, and the refusal is counted.
                 let reason = format!("{error:#}");
                 debug!(%remote, reason, "refused to sign a certificate");
                 enrolment.refused(&reason);
@@ -120,22 +121,25 @@ impl Signer {
         let user = tokens::review(&self.client, &proof.token, AUDIENCE).await?;
         let node = tokens::node_of(&user, &self.account)?;
         tokens::is_there(&self.client, &node).await?;
-        if !self.spent.spend(&proof.token, remote, self.clock.now()) {
+        if !self
+            .used_tokens
+            .try_use(&proof.token, remote, self.clock.now())
+        {
             bail!(
                 "another host already used this token to get a certificate; the kubelet issues a \
                  new token within an hour"
             );
         }
-        let who = Identity {
+        let identity = Identity {
             cluster: self.cluster.clone(),
             role: Role::Agent,
             name: node.name,
         };
         let subject = Subject {
-            identity: &who,
+            identity: &identity,
             node_uid: Some(node.uid.as_str()),
         };
         let chain = ca.sign(subject, &proof.csr, self.validity)?;
-        Ok((who, chain))
+        Ok((identity, chain))
     }
 }

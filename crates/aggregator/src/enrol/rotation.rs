@@ -1,12 +1,13 @@
-//! The replacement of the CA, one stage after the other, so that no member notices.
+//! CA rotation, in stages that never disconnect a member.
 //!
-//! | stage | trusted | signs |
+//! | Stage | Trusted | Signs |
 //! | --- | --- | --- |
-//! | at rest | the CA | the CA |
-//! | announced | old and new | old: agents may not have read the new one yet |
-//! | signing | new and old | new: certificates of the old one are still about |
+//! | no rotation | the CA | the CA |
+//! | announced | old and new | old, because agents may not have read the new CA yet |
+//! | signing | new and old | new; certificates of the old CA are still in use |
 //!
-//! Any aggregator takes any step, from what is kept in the Secret. Nothing here does I/O.
+//! The state is in the Secret, so any aggregator can perform the next step. This module does no
+//! I/O.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,8 +19,7 @@ use swimlet_transport::ca::Authority;
 
 use swimlet_member::certificate::Lifetimes;
 
-/// What ends each certificate in a PEM text.
-const END: &str = "-----END CERTIFICATE-----";
+const PEM_END: &str = "-----END CERTIFICATE-----";
 
 /// Which CAs are trusted, and which signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,71 +28,73 @@ enum Stage {
     Signing,
 }
 
-/// A rotation under way, as it is written down: `announced since 2026-12-18T04:00:00Z`.
+/// A rotation in progress. Its annotation reads `announced since 2026-12-18T04:00:00Z`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Rotation {
     stage: Stage,
     since: Timestamp,
 }
 
-/// What an aggregator knows when it looks whether a step is due.
+/// The inputs that decide whether the next step is due.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Look<'a> {
+pub(super) struct Inputs<'a> {
     pub(super) now: Timestamp,
-    /// How long this process has seen the present stage, by its own clock.
-    pub(super) seen: Duration,
-    /// Whether somebody asks for a new CA.
-    pub(super) asked: bool,
+    /// How long this process has observed the current stage, by its monotonic clock.
+    pub(super) observed_for: Duration,
+    /// Whether an operator has requested a rotation.
+    pub(super) rotation_requested: bool,
     pub(super) lifetimes: &'a Lifetimes,
 }
 
-/// What is to take the place of `kept`, if a step is due. `make` makes the new CA.
+/// Returns the Secret's next contents, or `None` if no step is due.
 ///
 /// # Errors
-/// If the rotation cannot go on as it was written down, or no CA can be made.
+///
+/// If the stored rotation state is invalid, or `new_ca` fails.
 pub(super) fn step(
-    kept: &KeptCa,
-    look: Look<'_>,
-    make: impl FnOnce() -> anyhow::Result<Authority>,
+    stored: &KeptCa,
+    inputs: Inputs<'_>,
+    new_ca: impl FnOnce() -> anyhow::Result<Authority>,
 ) -> anyhow::Result<Option<KeptCa>> {
-    let Some(rotation) = &kept.rotation else {
-        if !look.asked && !ends_soon(kept, look) {
+    let Some(rotation) = &stored.rotation else {
+        if !inputs.rotation_requested && !expires_soon(stored, inputs) {
             return Ok(None);
         }
-        return begin(kept, look.now, &make()?).map(Some);
+        return begin(stored, inputs.now, &new_ca()?).map(Some);
     };
     let Rotation { stage, since } = rotation.parse()?;
-    let lasts = match stage {
-        Stage::Announced => look.lifetimes.announced,
-        Stage::Signing => look.lifetimes.overlap,
+    let min_duration = match stage {
+        Stage::Announced => inputs.lifetimes.announced,
+        Stage::Signing => inputs.lifetimes.overlap,
     };
-    // A wall clock that is wrong must not take a step for all, so this process has waited too.
-    let waited = look.now.duration_since(since).unsigned_abs();
-    if look.now < since || waited < lasts || look.seen < look.lifetimes.seen {
+    // One wrong wall clock must not advance the rotation, so this process must also have observed
+    // the stage for long enough.
+    let waited = inputs.now.duration_since(since).unsigned_abs();
+    if inputs.now < since || waited < min_duration || inputs.observed_for < inputs.lifetimes.seen {
         return Ok(None);
     }
     match stage {
-        Stage::Announced => sign(kept, look.now).map(Some),
-        Stage::Signing => Ok(Some(retire(kept))),
+        Stage::Announced => promote(stored, inputs.now).map(Some),
+        Stage::Signing => Ok(Some(retire(stored))),
     }
 }
 
-/// Adds the new CA behind the old one, which still signs.
-fn begin(kept: &KeptCa, now: Timestamp, new: &Authority) -> anyhow::Result<KeptCa> {
-    let mut certificates = split(&kept.certificates);
+/// Appends the new CA to the bundle. The old one still signs.
+fn begin(stored: &KeptCa, now: Timestamp, new: &Authority) -> anyhow::Result<KeptCa> {
+    let mut certificates = split(&stored.certificates);
     certificates.extend(split(&new.pem()));
     Ok(KeptCa {
         certificates: certificates.concat(),
         next_key: Some(new.key_pem()),
-        rotation: Some(written(Stage::Announced, now)),
-        ..kept.clone()
+        rotation: Some(annotation(Stage::Announced, now)),
+        ..stored.clone()
     })
 }
 
-/// Puts the new CA first.
-fn sign(kept: &KeptCa, now: Timestamp) -> anyhow::Result<KeptCa> {
-    let mut certificates = split(&kept.certificates);
-    let key = kept.next_key.as_deref().unwrap_or_default();
+/// Moves the new CA to the front of the bundle, and signs with its key.
+fn promote(stored: &KeptCa, now: Timestamp) -> anyhow::Result<KeptCa> {
+    let mut certificates = split(&stored.certificates);
+    let key = stored.next_key.as_deref().unwrap_or_default();
     let is_new = |certificate: &String| Authority::from_pem(certificate, key).is_ok();
     let Some(new) = certificates.iter().position(is_new) else {
         anyhow::bail!("next.key does not match any certificate in ca.crt");
@@ -102,13 +104,13 @@ fn sign(kept: &KeptCa, now: Timestamp) -> anyhow::Result<KeptCa> {
         certificates: certificates.concat(),
         key: key.to_owned(),
         next_key: None,
-        rotation: Some(written(Stage::Signing, now)),
+        rotation: Some(annotation(Stage::Signing, now)),
     })
 }
 
-/// Trusts the old CA no more: the second one, since the new one was put before it.
-fn retire(kept: &KeptCa) -> KeptCa {
-    let mut certificates = split(&kept.certificates);
+/// Removes the old CA, which [`promote`] left in second place.
+fn retire(stored: &KeptCa) -> KeptCa {
+    let mut certificates = split(&stored.certificates);
     if certificates.len() > 1 {
         certificates.remove(1);
     }
@@ -116,29 +118,29 @@ fn retire(kept: &KeptCa) -> KeptCa {
         certificates: certificates.concat(),
         next_key: None,
         rotation: None,
-        ..kept.clone()
+        ..stored.clone()
     }
 }
 
-fn ends_soon(kept: &KeptCa, look: Look<'_>) -> bool {
-    // What is no CA is told by whoever takes it into use.
-    Authority::from_pem(&kept.certificates, &kept.key).is_ok_and(|authority| {
-        let ends = Timestamp::try_from(authority.expires()).unwrap_or(Timestamp::MAX);
-        ends.duration_since(look.now).as_secs() < look.lifetimes.renewed_before.as_secs() as i64
+fn expires_soon(stored: &KeptCa, inputs: Inputs<'_>) -> bool {
+    // An invalid CA is reported when the manager activates it.
+    Authority::from_pem(&stored.certificates, &stored.key).is_ok_and(|authority| {
+        let expires = Timestamp::try_from(authority.expires()).unwrap_or(Timestamp::MAX);
+        expires.duration_since(inputs.now).as_secs()
+            < inputs.lifetimes.renewed_before.as_secs() as i64
     })
 }
 
-/// The certificates of a bundle, each with its line's end.
+/// Splits a PEM bundle into certificates that each end with a newline.
 fn split(bundle: &str) -> Vec<String> {
-    let certificates = bundle.split_inclusive(END);
-    let whole = certificates.filter(|certificate| certificate.ends_with(END));
-    whole
+    let certificates = bundle.split_inclusive(PEM_END);
+    let complete = certificates.filter(|certificate| certificate.ends_with(PEM_END));
+    complete
         .map(|certificate| format!("{}\n", certificate.trim_start()))
         .collect()
 }
 
-/// As a stage is written down.
-fn written(stage: Stage, since: Timestamp) -> String {
+fn annotation(stage: Stage, since: Timestamp) -> String {
     Rotation { stage, since }.to_string()
 }
 
@@ -188,7 +190,7 @@ mod tests {
         Authority::new(&"test".parse().unwrap()).unwrap()
     }
 
-    fn kept(authority: &Authority) -> KeptCa {
+    fn stored(authority: &Authority) -> KeptCa {
         KeptCa {
             certificates: authority.pem(),
             key: authority.key_pem(),
@@ -203,33 +205,37 @@ mod tests {
         ..Lifetimes::SHIPPED
     };
 
-    fn look(now: i64, seen: u64, asked: bool) -> Look<'static> {
-        Look {
+    fn inputs(now: i64, observed_for: u64, rotation_requested: bool) -> Inputs<'static> {
+        Inputs {
             now: at(now),
-            seen: Duration::from_secs(seen),
-            asked,
+            observed_for: Duration::from_secs(observed_for),
+            rotation_requested,
             lifetimes: &LIFETIMES,
         }
     }
 
-    /// Guards every member's links: old and new are both trusted before the new one signs, and until
-    /// nothing of the old one is left.
+    /// Links survive only if both CAs are trusted from before the new one signs until the old one's
+    /// certificates have expired.
     #[test]
-    fn the_new_ca_signs_once_all_know_it_and_the_old_one_goes_last() {
+    fn new_ca_is_trusted_before_it_signs_and_old_ca_is_removed_last() {
         let (old, new) = (authority(), authority());
-        let none = || -> anyhow::Result<Authority> { panic!("none is to be made") };
-        let at_rest = kept(&old);
-        assert!(step(&at_rest, look(0, 900, false), none).unwrap().is_none());
+        let none = || -> anyhow::Result<Authority> { panic!("no CA should be created") };
+        let steady = stored(&old);
+        assert!(
+            step(&steady, inputs(0, 900, false), none)
+                .unwrap()
+                .is_none()
+        );
 
         let pem = (new.pem(), new.key_pem());
-        let make = || Ok(Authority::from_pem(&pem.0, &pem.1)?);
-        let announced = step(&at_rest, look(0, 0, true), make).unwrap().unwrap();
+        let new_ca = || Ok(Authority::from_pem(&pem.0, &pem.1)?);
+        let announced = step(&steady, inputs(0, 0, true), new_ca).unwrap().unwrap();
         assert_eq!(announced.certificates, old.pem() + &new.pem());
         assert_eq!(announced.key, old.key_pem());
         for early in [
-            look(99, 99, true),
-            look(5_000, 9, true),
-            look(-500, 99, true),
+            inputs(99, 99, true),
+            inputs(5_000, 9, true),
+            inputs(-500, 99, true),
         ] {
             assert!(
                 step(&announced, early, none).unwrap().is_none(),
@@ -237,38 +243,38 @@ mod tests {
             );
         }
 
-        let signing = step(&announced, look(100, 10, false), none);
+        let signing = step(&announced, inputs(100, 10, false), none);
         let signing = signing.unwrap().unwrap();
         assert_eq!(signing.certificates, new.pem() + &old.pem());
         assert_eq!((&signing.key, &signing.next_key), (&new.key_pem(), &None));
         Authority::from_pem(&signing.certificates, &signing.key).unwrap();
-        let early = step(&signing, look(1_099, 99, false), none);
+        let early = step(&signing, inputs(1_099, 99, false), none);
         assert!(early.unwrap().is_none());
 
-        let done = step(&signing, look(1_100, 99, false), none);
-        assert_eq!(done.unwrap().unwrap(), kept(&new));
+        let done = step(&signing, inputs(1_100, 99, false), none);
+        assert_eq!(done.unwrap().unwrap(), stored(&new));
     }
 
     #[test]
-    fn a_ca_is_replaced_by_itself_in_its_last_year() {
-        let old = kept(&authority());
+    fn rotation_starts_automatically_a_year_before_expiry() {
+        let old = stored(&authority());
         let day = 86_400;
         let now = Timestamp::try_from(swimlet_member::state::wall_clock()).unwrap();
-        let after = |days: i64| Look {
+        let after = |days: i64| Inputs {
             now: now + jiff::SignedDuration::from_secs(days * day),
-            ..look(0, 0, false)
+            ..inputs(0, 0, false)
         };
-        let make = || Ok(authority());
-        assert!(step(&old, after(9 * 365 - 2), make).unwrap().is_none());
-        assert!(step(&old, after(9 * 365 + 2), make).unwrap().is_some());
+        let new_ca = || Ok(authority());
+        assert!(step(&old, after(9 * 365 - 2), new_ca).unwrap().is_none());
+        assert!(step(&old, after(9 * 365 + 2), new_ca).unwrap().is_some());
     }
 
-    /// Guards a Secret that somebody edited: nothing in it is changed, and the reason is told.
+    /// A Secret that was edited by hand is reported, not overwritten.
     #[test]
-    fn what_was_edited_to_something_else_stands_still() {
+    fn a_corrupt_rotation_state_is_an_error() {
         let (old, new) = (authority(), authority());
-        let make = || Ok(authority());
-        let good = begin(&kept(&old), at(0), &new).unwrap();
+        let new_ca = || Ok(authority());
+        let good = begin(&stored(&old), at(0), &new).unwrap();
         for (key, rotation) in [
             (None, good.rotation.clone()),
             (Some(authority().key_pem()), good.rotation.clone()),
@@ -283,7 +289,7 @@ mod tests {
                 rotation,
                 ..good.clone()
             };
-            step(&edited, look(9_000, 9_000, false), make).unwrap_err();
+            step(&edited, inputs(9_000, 9_000, false), new_ca).unwrap_err();
         }
     }
 }

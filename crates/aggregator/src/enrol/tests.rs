@@ -1,4 +1,4 @@
-//! A mesh that enrolled, and whose certificates and CA are replaced while it runs.
+//! Enrolment, certificate renewal and CA rotation in a running mesh on loopback.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -41,17 +41,17 @@ use swimlet_member::state::replace_file;
 
 const NAMESPACE: &str = "swimlet-system";
 const CA: &str = "swimlet-ca";
-/// User agent by which the stand-in knows the aggregators.
-const US: &str = "swimlet-enrolment-test";
+/// Identifies the aggregators' requests in the fake API server's log.
+const USER_AGENT: &str = "swimlet-enrolment-test";
 const AGGREGATORS: u8 = 3;
 const NODES: u8 = 47;
-/// Generous: the machine that runs this is shared.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// Generous, because the test machine may be busy.
+const TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Kubelets take their time too.
-const PROJECTED_EVERY: Duration = Duration::from_secs(3);
+/// Simulates a kubelet's delay in updating a mounted ConfigMap.
+const PROJECTION_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Three days in a minute. Each agent has some three certificates of the old CA and the new one.
+/// Compresses three days into a minute. Each agent renews about three times during the rotation.
 const LIFETIMES: Lifetimes = Lifetimes {
     validity: Duration::from_secs(50),
     agent_check_interval: Duration::from_secs(1),
@@ -62,14 +62,14 @@ const LIFETIMES: Lifetimes = Lifetimes {
     renewed_before: Lifetimes::SHIPPED.renewed_before,
 };
 
-/// The mesh, and what it is made of.
+/// A mesh with its fake API server and kubelets.
 struct Cluster {
     standin: Standin,
     admin: Client,
-    folder: PathBuf,
+    dir: PathBuf,
     octet: u8,
     subscriber: Subscriber,
-    noticed: mpsc::Receiver<Notification>,
+    notifications: mpsc::Receiver<Notification>,
     tasks: Tasks,
     kubelets: Vec<HollowKubelet>,
     aggregators: Vec<Aggregator>,
@@ -84,17 +84,17 @@ impl Cluster {
         };
         let standin = Standin::start(options).await.unwrap();
         let admin = standin.client_named("test").unwrap();
-        let folder = std::env::temp_dir().join(format!("swimlet-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        let place = u32::from(name.as_bytes()[0]).wrapping_add(std::process::id());
-        let (subscriber, noticed) = mpsc::channel(65_536);
+        let dir = std::env::temp_dir().join(format!("swimlet-{name}-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let salt = u32::from(name.as_bytes()[0]).wrapping_add(std::process::id());
+        let (subscriber, notifications) = mpsc::channel(65_536);
         let mut cluster = Self {
             standin,
             admin,
-            folder,
-            octet: 192 + u8::try_from(place % 32).unwrap(),
+            dir,
+            octet: 192 + u8::try_from(salt % 32).unwrap(),
             subscriber: Subscriber::new(subscriber),
-            noticed,
+            notifications,
             tasks: Tasks::new(CancellationToken::new()),
             kubelets: Vec::new(),
             aggregators: Vec::new(),
@@ -111,7 +111,7 @@ impl Cluster {
         cluster
     }
 
-    /// What the manifests bring, and the kubelets that bring the CA to the agents.
+    /// Creates the objects of the manifests, and projects the CA bundle into a file as kubelets do.
     async fn install(&mut self) {
         let empty = json!({ "metadata": { "name": CA } });
         let secret: Secret = serde_json::from_value(empty.clone()).unwrap();
@@ -128,7 +128,7 @@ impl Cluster {
                 if let Some(text) = data.get(trust::CERTIFICATES) {
                     replace_file(&file, text.as_bytes()).unwrap();
                 }
-                sleep(PROJECTED_EVERY).await;
+                sleep(PROJECTION_INTERVAL).await;
             }
         });
     }
@@ -138,15 +138,15 @@ impl Cluster {
     }
 
     fn authorities(&self) -> PathBuf {
-        self.folder.join("ca.crt")
+        self.dir.join("ca.crt")
     }
 
     async fn add_aggregator(&mut self, index: u8) {
         let identity = identity(Role::Aggregator, index);
-        let folder = self.folder_of(&identity);
-        let client = self.standin.client_named(US).unwrap();
+        let dir = self.dir_of(&identity);
+        let client = self.standin.client_named(USER_AGENT).unwrap();
         let store = TrustStore::new(client.clone(), NAMESPACE, CA);
-        let mut ca = CaManager::new(identity.clone(), store, &folder, LIFETIMES);
+        let mut ca = CaManager::new(identity.clone(), store, &dir, LIFETIMES);
         let credentials = ca.obtain().await;
         let cluster = identity.cluster.clone();
         let (registrar, enrolments) = Registrar::new(&ca, client, cluster.clone(), NAMESPACE);
@@ -173,7 +173,7 @@ impl Cluster {
                 seed: index.into(),
             },
             heartbeat_requests: HeartbeatRequests::Auto,
-            clients: Clients::from_config(self.standin.config(US)).unwrap(),
+            clients: Clients::from_config(self.standin.config(USER_AGENT)).unwrap(),
             subscriber: self.subscriber.clone(),
         };
         let aggregator = aggregator::assemble(spec, &mut self.tasks).await.unwrap();
@@ -189,13 +189,12 @@ impl Cluster {
             ..KubeletSpec::new(identity.name.as_str())
         };
         let kubelet = self.standin.kubelet(spec).await.unwrap();
-        let folder = self.folder_of(&identity);
-        self.bring_token(identity.name.as_str(), index, &folder)
-            .await;
+        let dir = self.dir_of(&identity);
+        self.mount_token(identity.name.as_str(), index, &dir).await;
         let files = EnrolmentFiles {
-            token: folder.join("token"),
+            token: dir.join("token"),
             authorities: self.authorities(),
-            state_dir: folder,
+            state_dir: dir,
         };
         // Every other agent knows the aggregators only from a file, as without cluster DNS.
         let (mut seeds, seeds_file) = (self.seeds(), files.state_dir.join("seeds"));
@@ -235,8 +234,8 @@ impl Cluster {
         transport
     }
 
-    /// What the kubelet mounts into the agent's pod.
-    async fn bring_token(&self, node: &str, index: u8, folder: &Path) {
+    /// Creates the agent's pod, and writes its bound token to a file as the kubelet does.
+    async fn mount_token(&self, node: &str, index: u8, dir: &Path) {
         let name = format!("agent-{index}");
         let pod: Pod = serde_json::from_value(json!({
             "metadata": { "name": name },
@@ -254,9 +253,9 @@ impl Cluster {
         }))
         .unwrap();
         let accounts: Api<ServiceAccount> = Api::namespaced(self.admin.clone(), NAMESPACE);
-        let answer = accounts.create_token_request(AGENT_ACCOUNT, &params, &request);
-        let token = answer.await.unwrap().status.unwrap().token;
-        std::fs::write(folder.join("token"), token).unwrap();
+        let response = accounts.create_token_request(AGENT_ACCOUNT, &params, &request);
+        let token = response.await.unwrap().status.unwrap().token;
+        std::fs::write(dir.join("token"), token).unwrap();
     }
 
     fn member(
@@ -293,16 +292,16 @@ impl Cluster {
         Ipv4Addr::new(127, self.octet, 0, index).into()
     }
 
-    fn folder_of(&self, identity: &Identity) -> PathBuf {
-        // A file's name is shorter than the longest name of a node.
-        let folder = format!("{}-{:.100}", identity.role.as_str(), identity.name.as_str());
-        let folder = self.folder.join(folder);
-        std::fs::create_dir_all(&folder).unwrap();
-        folder
+    fn dir_of(&self, identity: &Identity) -> PathBuf {
+        // A node name can be longer than a file name may be.
+        let dir = format!("{}-{:.100}", identity.role.as_str(), identity.name.as_str());
+        let dir = self.dir.join(dir);
+        std::fs::create_dir_all(&dir).unwrap();
+        dir
     }
 
-    /// Whether everybody holds everybody else alive, and has links.
-    async fn is_whole(&self) -> bool {
+    /// Whether every member considers all others alive.
+    async fn is_converged(&self) -> bool {
         for (_, handle, _) in &self.members {
             let members = handle.view().await;
             let alive = members.iter().filter(|member| member.state == "alive");
@@ -313,18 +312,18 @@ impl Cluster {
         true
     }
 
-    /// Makes sure that every certificate in use is accepted by whatever bundle anybody has.
-    fn all_accept_all(&self) {
+    /// Asserts that every CA bundle in use accepts every certificate in use.
+    fn assert_mutual_trust(&self) {
         let read = |path: PathBuf| std::fs::read_to_string(path).unwrap();
-        let folders = self.members.iter();
-        let folders = folders.map(|(identity, ..)| (identity, self.folder_of(identity)));
-        let certificates: Vec<_> = folders
+        let dirs = self.members.iter();
+        let dirs = dirs.map(|(identity, ..)| (identity, self.dir_of(identity)));
+        let certificates: Vec<_> = dirs
             .clone()
-            .map(|(identity, folder)| (identity, read(folder.join("certificate.pem"))))
+            .map(|(identity, dir)| (identity, read(dir.join("certificate.pem"))))
             .collect();
-        let aggregators = folders.filter(|(identity, _)| identity.role == Role::Aggregator);
+        let aggregators = dirs.filter(|(identity, _)| identity.role == Role::Aggregator);
         let mut bundles: Vec<_> = aggregators
-            .map(|(_, folder)| read(folder.join("ca.pem")))
+            .map(|(_, dir)| read(dir.join("ca.pem")))
             .collect();
         bundles.push(read(self.authorities()));
         for (identity, text) in &certificates {
@@ -336,38 +335,37 @@ impl Cluster {
         }
     }
 
-    /// Links that were made since the start.
-    fn links_made(&self) -> u64 {
-        let made = self.members.iter();
-        made.map(|(_, _, transport)| transport.stats().links_up)
+    fn links_opened(&self) -> u64 {
+        let opened = self.members.iter();
+        opened
+            .map(|(_, _, transport)| transport.stats().links_up)
             .sum()
     }
 
-    /// Whom the mesh gave up, by what it noticed since the last call, leaving aside what `odd` says and
-    /// what is said of it. A busy machine may well have somebody suspected for a moment.
-    fn given_up(&mut self, odd: Option<&Identity>) -> BTreeSet<String> {
-        let odd = odd.map(Identity::key);
-        let noticed = std::iter::from_fn(|| self.noticed.try_recv().ok());
-        let noticed = noticed.filter(|noticed| Some(noticed.by) != odd);
-        let given_up = noticed.filter_map(|noticed| match noticed.what {
+    /// Returns the members declared down or left since the last call, except for reports by or
+    /// about `ignored`. Suspicions do not count, because a busy machine causes brief ones.
+    fn failed_members(&mut self, ignored: Option<&Identity>) -> BTreeSet<String> {
+        let ignored = ignored.map(Identity::key);
+        let notifications = std::iter::from_fn(|| self.notifications.try_recv().ok());
+        let notifications = notifications.filter(|it| Some(it.by) != ignored);
+        let failed_members = notifications.filter_map(|it| match it.what {
             Activity::Mesh(MeshEvent::StateChanged { key, to, .. })
-                if to.is_gone() && Some(key) != odd =>
+                if to.is_gone() && Some(key) != ignored =>
             {
                 Some(format!("{key:?} {to}"))
             }
             _ => None,
         });
-        given_up.collect()
+        failed_members.collect()
     }
 
-    /// Writes of the aggregators to Nodes.
-    fn writes(&self) -> usize {
+    fn node_patches(&self) -> usize {
         let requests = self.standin.requests().into_iter();
         requests
             .filter(|request| {
                 request.verb == Verb::Patch
                     && request.resource == "nodes"
-                    && request.user_agent.contains(US)
+                    && request.user_agent.contains(USER_AGENT)
             })
             .count()
     }
@@ -380,86 +378,81 @@ fn identity(role: Role, index: u8) -> Identity {
         .unwrap()
 }
 
-async fn until(what: &str, mut done: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+async fn wait_until(what: &str, mut done: impl AsyncFnMut() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
     while !done().await {
-        assert!(Instant::now() < deadline, "not in time: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
         sleep(Duration::from_millis(500)).await;
     }
 }
 
-/// Scenario 25: the CA is replaced, and every certificate several times, while 50 members run. None is
-/// lost, nobody is written, and links stay.
+/// Scenario 25: the CA is rotated once and every certificate several times. No member is declared
+/// down, no node is marked, and links stay open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fifty_members_notice_nothing_of_another_ca() {
+async fn ca_rotation_does_not_disrupt_fifty_members() {
     let mut cluster = Cluster::start("rotation", NODES).await;
-    until("everybody knows everybody", async || {
-        cluster.is_whole().await
-    })
-    .await;
+    wait_until("the mesh converges", async || cluster.is_converged().await).await;
     let bundles = cluster.bundles();
     let bundle = async || bundles.get(CA).await.unwrap();
     let certificates = |bundle: &ConfigMap| bundle.data.as_ref().unwrap()["ca.crt"].clone();
     let old = certificates(&bundle().await);
-    cluster.given_up(None);
-    let links = cluster.links_made();
+    cluster.failed_members(None);
+    let links = cluster.links_opened();
 
-    let asks = json!({"metadata": {"annotations": {trust::ROTATE_ANNOTATION: "a test"}}});
+    let rotate = json!({"metadata": {"annotations": {trust::ROTATE_ANNOTATION: "a test"}}});
     let params = PatchParams::default();
     bundles
-        .patch(CA, &params, &Patch::Merge(asks))
+        .patch(CA, &params, &Patch::Merge(rotate))
         .await
         .unwrap();
-    until("the old CA is trusted no more", async || {
-        cluster.all_accept_all();
+    wait_until("the old CA is removed", async || {
+        cluster.assert_mutual_trust();
         !certificates(&bundle().await).contains(old.trim())
     })
     .await;
-    // Nobody trusts the old one any more, and everybody has a certificate of the new one.
+    // Every member's certificate is valid without the old CA.
     let new = certificates(&bundle().await);
     for (identity, ..) in &cluster.members {
-        let file = cluster.folder_of(identity).join("certificate.pem");
+        let file = cluster.dir_of(identity).join("certificate.pem");
         let text = std::fs::read_to_string(file).unwrap();
         let credentials = Credentials::from_pem(&text, &text, &new);
         credentials.examine(identity).unwrap();
     }
-    assert!(cluster.is_whole().await);
-    assert_eq!(cluster.given_up(None), BTreeSet::new());
-    assert_eq!(cluster.writes(), 0);
-    // The mesh looks at a far member now and then; a storm would be some 500.
-    let made = cluster.links_made() - links;
-    assert!(made < 100, "{made} links were made");
+    assert!(cluster.is_converged().await);
+    assert_eq!(cluster.failed_members(None), BTreeSet::new());
+    assert_eq!(cluster.node_patches(), 0);
+    // The mesh occasionally opens a link to a distant member. Reconnecting all links would open
+    // about 500.
+    let opened = cluster.links_opened() - links;
+    assert!(opened < 100, "{opened} links were opened");
 
     cluster.tasks.stop.cancel();
-    std::fs::remove_dir_all(&cluster.folder).unwrap();
+    std::fs::remove_dir_all(&cluster.dir).unwrap();
 }
 
-/// Guards a mesh from odd names, and from two machines that both take themselves for one node, as after a
-/// copied disk: the others keep their good name, and nobody who lives is written.
+/// One node has the longest valid name, and two hosts share an identity, as after cloning a disk.
+/// No other member is declared down, and no node is marked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn odd_names_and_two_hosts_of_one_harm_nobody() {
+async fn long_and_duplicate_node_names_cause_no_false_positives() {
     let mut cluster = Cluster::start("namesakes", 8).await;
     let longest = format!("spiffe://test/node/{}", "n".repeat(NODE_NAME_BYTES_MAX));
     cluster.add_node(longest.parse().unwrap(), 9).await;
-    until("everybody knows everybody", async || {
-        cluster.is_whole().await
-    })
-    .await;
-    cluster.given_up(None);
+    wait_until("the mesh converges", async || cluster.is_converged().await).await;
+    cluster.failed_members(None);
 
     let twin = identity(Role::Agent, 5);
-    let file = cluster.folder_of(&twin).join("certificate.pem");
+    let file = cluster.dir_of(&twin).join("certificate.pem");
     let credentials = Credentials::from_files(&file, &file, cluster.authorities());
     cluster.run_agent(&twin, 105, credentials, 0).await;
-    until("the two are told of often enough", async || {
-        let told = cluster.members.iter();
-        let told = told.map(|(_, _, transport)| transport.stats().links_of_namesakes);
-        told.sum::<u64>() > 200
+    wait_until("the duplicate name is detected 200 times", async || {
+        let conflicts = cluster.members.iter();
+        let conflicts = conflicts.map(|(_, _, transport)| transport.stats().links_of_namesakes);
+        conflicts.sum::<u64>() > 200
     })
     .await;
-    assert_eq!(cluster.given_up(Some(&twin)), BTreeSet::new());
-    assert_eq!(cluster.writes(), 0);
+    assert_eq!(cluster.failed_members(Some(&twin)), BTreeSet::new());
+    assert_eq!(cluster.node_patches(), 0);
 
     cluster.tasks.stop.cancel();
-    std::fs::remove_dir_all(&cluster.folder).unwrap();
+    std::fs::remove_dir_all(&cluster.dir).unwrap();
 }

@@ -10,7 +10,7 @@ use swimlet_transport::{LinkStats, Transport};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
 
-use crate::query::{self, Question};
+use crate::query::{self, JudgeQuery};
 
 /// An agent probes its aggregator every 5 s, so each sample has a few packets.
 const SAMPLE_EVERY: Duration = Duration::from_secs(15);
@@ -43,13 +43,13 @@ impl Sampler {
     pub(super) async fn run(
         mut self,
         transport: Transport,
-        questions: mpsc::Sender<Question>,
+        queries: mpsc::Sender<JudgeQuery>,
         clock: Clock,
         tables: watch::Sender<Table>,
     ) {
         loop {
             sleep(SAMPLE_EVERY).await;
-            if let Some(zones) = query::ask(&questions, Question::Zones).await {
+            if let Some(zones) = query::send(&queries, JudgeQuery::Zones).await {
                 tables.send_replace(self.sample(clock.now(), &transport.link_stats(), &zones));
             }
         }
@@ -71,19 +71,17 @@ impl Sampler {
                 lost: link.lost,
                 received: link.received,
             };
-            // The first counters include the handshake, whose packets a member misses while it
-            // starts. A restart is not loss, so they only set the baseline.
-            let Some(&before) = earlier.get(&link.connection) else {
-                self.sampled.insert(link.connection, counters);
-                continue;
-            };
+            let before = earlier.get(&link.connection).copied();
             // QUIC declares packets lost only when the peer answers again. Until then the sample
             // stays open, so that unanswered packets are not recorded as delivered.
-            if link.received == before.received {
-                self.sampled.insert(link.connection, before);
+            let open = before.filter(|before| before.received == link.received);
+            self.sampled
+                .insert(link.connection, open.unwrap_or(counters));
+            // The first counters include the handshake, whose packets a member misses while it
+            // starts. A restart is not loss, so they only set the baseline.
+            let (Some(before), None) = (before, open) else {
                 continue;
-            }
-            self.sampled.insert(link.connection, counters);
+            };
             let quality = Quality {
                 sent: link.sent.saturating_sub(before.sent),
                 lost: link.lost.saturating_sub(before.lost),

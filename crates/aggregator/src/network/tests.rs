@@ -78,8 +78,7 @@ fn only_the_leader_reports_the_pod_network() {
     );
 }
 
-/// Guards the alert: a former leader must not keep it firing. And with monitoring off there is no
-/// new series.
+/// A former leader must not keep the alert firing, and with monitoring off there are no series.
 #[tokio::test]
 async fn metrics_appear_with_the_first_snapshot_and_reset_with_the_leadership() {
     let metrics = OwnMetrics::new(Role::Aggregator).unwrap();
@@ -90,8 +89,8 @@ async fn metrics_appear_with_the_first_snapshot_and_reset_with_the_leadership() 
         assert!(futures::poll!(task.as_mut()).is_pending());
         let text = metrics.render();
         let lines = text.lines();
-        let ours = lines.filter_map(|line| line.strip_prefix("swimlet_pod_network_"));
-        ours.map(str::to_owned).collect::<Vec<_>>()
+        let pod_network_lines = lines.filter_map(|line| line.strip_prefix("swimlet_pod_network_"));
+        pod_network_lines.map(str::to_owned).collect::<Vec<_>>()
     };
     assert_eq!(series(None).await, [""; 0]);
 
@@ -155,7 +154,7 @@ fn each_packet_of_a_link_is_sampled_once_and_only_after_an_answer() {
     assert_eq!(total(2, [44, 0, 12]), measured(71, 17, 2), "its traffic");
 }
 
-/// Guards the table after a roll-out, when every link is new.
+/// After a roll-out every link is new.
 #[test]
 fn packets_that_a_restarting_agent_missed_are_not_loss() {
     let mut sampler = Sampler::new(node("a"));

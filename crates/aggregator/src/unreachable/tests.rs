@@ -34,7 +34,7 @@ fn judge(reason: &str) -> (Judge, NodeRef) {
     (judge, node)
 }
 
-/// What a leader explains about that Node once it has this verdict.
+/// The leader's explanation of that Node once its evidence for `verdict` is complete.
 fn explained(reason: &str, verdict: Verdict) -> Explanation {
     let (judge, node) = judge(reason);
     let mut explanation = judge.explain(&node.name).unwrap();
@@ -50,7 +50,8 @@ fn an_unknown_condition_alone_confirms_nothing() {
     assert!(!is_confirmed(&judge, &node));
 }
 
-/// Guards nodes whose agent, kubelet or host still answers, and those that peers cannot check.
+/// Other verdicts mean that the agent, kubelet or host still responds, or that peers cannot check
+/// the node.
 #[test]
 fn only_the_verdict_unreachable_confirms() {
     for verdict in Verdict::ALL {
@@ -73,7 +74,7 @@ fn incomplete_evidence_or_a_judge_that_may_not_write_confirms_nothing() {
     }
 }
 
-/// Guards the pods on the other side of a partition.
+/// A partitioned leader must not mark the pods on the other side.
 #[test]
 fn a_circuit_breaker_applies_unless_kubernetes_saw_the_heartbeats_stop() {
     let in_tree = explained(IN_TREE_REASON, Verdict::Unreachable);

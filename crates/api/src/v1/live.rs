@@ -36,7 +36,7 @@ pub struct Head {
     pub name: String,
     /// The cluster ID.
     pub cluster: String,
-    /// Whether it holds the Lease: the others verify and decide nothing.
+    /// Whether it holds the Lease. Only the holder marks nodes.
     pub leads: bool,
     /// The Lease holder when it was last read; empty after a release.
     pub holder: Option<String>,

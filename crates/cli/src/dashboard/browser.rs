@@ -8,40 +8,40 @@ use anyhow::Context;
 
 use swimlet_process::random_seed;
 
-/// A file that leads a browser to the page.
+/// A temporary HTML file that redirects a browser to the page.
 ///
-/// Every user of this machine can read what programs are called with, so a browser is called with
-/// a file that its owner alone can read, and not with the address and its secret.
-pub(super) struct Shortcut(PathBuf);
+/// Every local user can read a process's arguments. The browser is therefore given a file that only
+/// its owner can read, instead of the URL with its secret.
+pub(super) struct RedirectFile(PathBuf);
 
-impl Shortcut {
-    /// Opens `url`, if there is a screen.
+impl RedirectFile {
+    /// Opens `url` in a browser. Fails if there is no display.
     pub(super) fn open(url: &str) -> anyhow::Result<Self> {
-        let has_screen = ["DISPLAY", "WAYLAND_DISPLAY"]
+        let has_display = ["DISPLAY", "WAYLAND_DISPLAY"]
             .iter()
             .any(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
         anyhow::ensure!(
-            has_screen || !cfg!(target_os = "linux"),
+            has_display || !cfg!(target_os = "linux"),
             "no display is available"
         );
         let name = format!("swimlet-{:016x}.html", random_seed());
-        let shortcut = Self(std::env::temp_dir().join(name));
-        let mut file = swimlet_process::os::create_private(&shortcut.0)
-            .with_context(|| format!("cannot create {}", shortcut.0.display()))?;
-        // The address is ours, with nothing in it that HTML would read.
+        let redirect = Self(std::env::temp_dir().join(name));
+        let mut file = swimlet_process::os::create_private(&redirect.0)
+            .with_context(|| format!("cannot create {}", redirect.0.display()))?;
+        // This command built the URL, so it needs no HTML escaping.
         let page = format!(
             "<!doctype html><meta charset=utf-8><title>swimlet</title>\
              <meta http-equiv=refresh content=\"0;url={url}\"><a href=\"{url}\">The status page</a>\n"
         );
         file.write_all(page.as_bytes())?;
-        open::that_detached(&shortcut.0)?;
-        Ok(shortcut)
+        open::that_detached(&redirect.0)?;
+        Ok(redirect)
     }
 }
 
-impl Drop for Shortcut {
+impl Drop for RedirectFile {
     fn drop(&mut self) {
-        // What is left behind leads nowhere: the address dies with this process.
+        // A leftover file is harmless, because the URL is invalid once this process exits.
         let _ = fs::remove_file(&self.0);
     }
 }

@@ -10,16 +10,12 @@ use kube::ResourceExt;
 use kube::api::{Api, ListParams};
 use kube::core::{Selector, SelectorExt};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use swimlet_cluster::Fault;
-use swimlet_cluster::heartbeats::HEARTBEAT_TOLERATION;
+use swimlet_cluster::heartbeats::{AGENTS, request_patch};
 
 use super::pages;
 use crate::cluster::Cluster;
-
-const AGENTS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=agent";
-/// The `tolerationSeconds` of a heartbeat toleration without a key, before the first request.
-const KEYLESS_BASE_S: i64 = 3_000_000_000;
 
 /// The results for one running agent pod.
 #[derive(Debug)]
@@ -84,25 +80,18 @@ impl Admission {
     }
 }
 
-/// Returns the index of the heartbeat toleration, and the `tolerationSeconds` that asks for the
-/// pod's next generation. The toleration with a key is used if the pod has it.
-fn next_request(pod: &Pod) -> Option<(usize, i64)> {
-    let next = pod.metadata.generation.unwrap_or(0).saturating_add(1);
-    let all = pod.spec.as_ref()?.tolerations.as_ref()?;
-    let find = |key: &str, base: i64| {
-        let index = all.iter().position(|it| {
-            it.key.as_deref().unwrap_or("") == key && it.toleration_seconds.unwrap_or(0) >= base
-        })?;
-        Some((index, base.saturating_add(next)))
-    };
-    // Only a `NoExecute` toleration can have seconds.
-    find(HEARTBEAT_TOLERATION, 0).or_else(|| find("", KEYLESS_BASE_S))
+/// Returns the write of the leader's next heartbeat request, and the `tolerationSeconds` that it
+/// sets. The preconditions are left out, so that a concurrent real request cannot fail the dry run.
+fn next_request(pod: &Pod) -> Option<(Value, i64)> {
+    let patch = request_patch(pod)?;
+    let write = patch.as_array()?.iter().find(|it| it["op"] != "test")?;
+    Some((json!([write]), write["value"].as_i64()?))
 }
 
 /// Sends the leader's patch as the aggregators' ServiceAccount, because RBAC, policies and webhooks
 /// decide by user.
 async fn dry_run(cluster: &Cluster, pod: &Pod) -> DryRun {
-    let Some((index, seconds)) = next_request(pod) else {
+    let Some((patch, seconds)) = next_request(pod) else {
         return DryRun::NoToleration;
     };
     if cluster.impersonates {
@@ -110,8 +99,6 @@ async fn dry_run(cluster: &Cluster, pod: &Pod) -> DryRun {
     }
     let (namespace, name) = (&cluster.namespace, pod.name_any());
     let account = format!("system:serviceaccount:{namespace}:swimlet-aggregator");
-    let path = format!("/spec/tolerations/{index}/tolerationSeconds");
-    let patch = json!([{ "op": "add", "path": path, "value": seconds }]);
     let url = format!("/api/v1/namespaces/{namespace}/pods/{name}?dryRun=All");
     let request = Request::patch(url)
         .header(header::CONTENT_TYPE, "application/json-patch+json")

@@ -1,5 +1,5 @@
-//! The checks, in the order in which one mends things: what a later one needs, an earlier one
-//! looks at.
+//! The checks, in the order in which an operator should fix them: each may depend on the earlier
+//! ones.
 
 mod admission;
 mod fencing;
@@ -16,45 +16,45 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
-pub(super) use self::impact::needs_impact;
 use self::writes::{brakes, holds, mode, profile, regime};
 use super::super::down::is_down;
-use super::super::status::{GRANT, nobody_leads};
+use super::super::status::{GRANT_HINT, describe_missing_leader};
 use super::super::text::{age, as_u64, count};
 use super::facts::{Facts, NodeFacts};
 use super::{Check, Health};
 use swimlet_api::v1;
 
-/// The oldest minor version of Kubernetes whose schemas the manifests are tested with; swimlet runs from 1.30 on.
-const MINOR_MIN: u32 = 33;
-/// Aggregators that the manifests deploy: one may be rolled while another fails.
+/// The oldest minor version of Kubernetes that `.ci/compat` tests.
+const MINOR_MIN: u32 = 30;
+/// The replicas in the manifests, so that one can fail while another is being updated.
 const AGGREGATORS: usize = 3;
-/// Clocks may differ by this much. Nothing of swimlet compares them but certificates, whose
-/// validity begins some minutes before they are issued.
+/// The tolerated clock skew. Only certificate validation depends on wall clocks, and a certificate
+/// is valid from some minutes before it is issued.
 const CLOCK_AHEAD_MAX_S: i64 = 300;
-/// A Ready kubelet reports its status every 5 min, spread by half; slow ones within the hour.
+/// A Ready kubelet reports its status every 5 minutes plus up to 50% jitter, and one with slow
+/// settings within an hour.
 const CLOCK_BEHIND_MAX_S: i64 = 3_600;
-/// A certificate that expires sooner should have been renewed, if it lives for days.
+/// A long-lived certificate should be renewed before less than this remains.
 const CERTIFICATE_MIN_S: i64 = 24 * 3_600;
-/// One that lives no longer is renewed by whoever issues it, and that may be at the last moment.
+/// A certificate with at most this lifetime has an external issuer, which may renew it just before
+/// it expires.
 const CERTIFICATE_SHORT_S: u64 = 48 * 3_600;
-/// Never the shipped manifests alone: they would take one's image and cluster-id away.
+/// Applying the shipped manifests instead would reset the user's image and cluster ID.
 const APPLY: &str = "kubectl apply -k my-cluster   # your kustomization, or helm upgrade";
-/// Names in a finding.
-const NAMED: usize = 5;
+/// The maximum number of names in a finding.
+const NAMES_MAX: usize = 5;
 const NODES: &str = "nodes";
 
-/// Every check.
 pub(super) fn all(facts: &Facts) -> Vec<Check> {
     let mut checks = vec![api_server(facts)];
-    checks.extend(own_rights(facts));
+    checks.extend(user_permissions(facts));
     checks.push(aggregators(facts));
     checks.push(leader(facts));
     checks.push(clocks(facts));
     checks.push(pods::pending(facts));
     checks.extend(fencing::all(facts));
-    let Some(status) = facts.sight.best() else {
-        checks.push(agents_by_their_pods(facts));
+    let Some(status) = facts.discovery.best() else {
+        checks.push(agent_pods(facts));
         checks.extend(impact::check(facts));
         checks.extend(admission::checks(facts));
         checks.push(Check::unknown(
@@ -64,7 +64,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         return checks;
     };
     checks.extend([
-        aggregator_rights(status),
+        aggregator_permissions(status),
         versions(facts),
         agents(facts, status),
         same_nodes(facts, status),
@@ -80,17 +80,17 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.extend(network::receive_buffers(facts, status));
     checks.extend(impact::check(facts));
     // A node that is down is no reason to stay in observe mode.
-    let is_calm = |check: &Check| match check.name {
+    let allows_enforce = |check: &Check| match check.name {
         NODES => check.health != Health::Unknown,
         _ => check.health == Health::Fine,
     };
-    let calm = checks.iter().all(is_calm);
+    let may_enforce = checks.iter().all(allows_enforce);
     // Enforce mode works without heartbeat requests, so these checks do not delay it.
     checks.push(leases::heartbeat_requests(status));
     checks.extend(admission::checks(facts));
     checks.extend(proof::checks(facts, status));
     checks.extend(pod_network::checks(facts));
-    checks.push(mode(status, calm));
+    checks.push(mode(status, may_enforce));
     checks
 }
 
@@ -103,7 +103,7 @@ fn api_server(facts: &Facts) -> Check {
         .and_then(|minor| minor.parse::<u32>().ok());
     let text = format!("{version} at {}", facts.server);
     if !version.starts_with("v1.") {
-        // Somebody's own build: whether it is too old cannot be told.
+        // A custom build has no comparable version.
         return Check::fine(name, format!("{text}, which is not a release version"));
     }
     match minor {
@@ -115,12 +115,12 @@ fn api_server(facts: &Facts) -> Check {
     }
 }
 
-/// Said only when something is missing.
-fn own_rights(facts: &Facts) -> Option<Check> {
-    let missing = &facts.sight.missing_rights;
+/// Returns no check if the user has all permissions.
+fn user_permissions(facts: &Facts) -> Option<Check> {
+    let missing = &facts.discovery.missing_rights;
     (!missing.is_empty()).then(|| {
         let reason = format!(
-            "your account is not allowed to: {}. {GRANT}",
+            "your account is not allowed to: {}. {GRANT_HINT}",
             missing.join("; ")
         );
         Check::odd("your rights", reason)
@@ -129,19 +129,19 @@ fn own_rights(facts: &Facts) -> Option<Check> {
 
 fn aggregators(facts: &Facts) -> Check {
     let name = "aggregators";
-    let seen = &facts.sight.aggregators;
+    let replicas = &facts.discovery.aggregators;
     let pods = format!(
         "kubectl -n {} get pods -l app.kubernetes.io/component=aggregator -o wide",
         facts.namespace
     );
-    if seen.is_empty() {
+    if replicas.is_empty() {
         if facts
-            .sight
-            .troubles
+            .discovery
+            .errors
             .iter()
             .any(|t| t.contains("cannot be listed"))
         {
-            return Check::unknown(name, facts.sight.troubles.join("; "));
+            return Check::unknown(name, facts.discovery.errors.join("; "));
         }
         let reason = format!(
             "there are no aggregator pods in namespace {}",
@@ -149,36 +149,43 @@ fn aggregators(facts: &Facts) -> Check {
         );
         return Check::broken(name, reason).next(APPLY);
     }
-    let silent: Vec<String> = seen
+    let unresponsive: Vec<String> = replicas
         .iter()
-        .filter(|seen| seen.status.is_none())
-        .map(|seen| {
-            let why = seen.silence.as_deref().unwrap_or("not queried");
-            format!("{} on {} ({}): {why}", seen.pod, seen.node, seen.state)
+        .filter(|aggregator| aggregator.status.is_none())
+        .map(|aggregator| {
+            let why = aggregator.error.as_deref().unwrap_or("not queried");
+            format!(
+                "{} on {} ({}): {why}",
+                aggregator.pod, aggregator.node, aggregator.state
+            )
         })
         .collect();
-    let answering = seen.len() - silent.len();
-    if answering == 0 {
-        let mut reason = format!("0 of {} respond. {}", seen.len(), silent.join(". "));
-        if !facts.sight.troubles.is_empty() {
-            reason = format!("{reason}. {}", facts.sight.troubles.join(". "));
+    let responding = replicas.len() - unresponsive.len();
+    if responding == 0 {
+        let mut reason = format!(
+            "0 of {} respond. {}",
+            replicas.len(),
+            unresponsive.join(". ")
+        );
+        if !facts.discovery.errors.is_empty() {
+            reason = format!("{reason}. {}", facts.discovery.errors.join(". "));
         }
         if !facts.warnings.is_empty() {
             reason = format!("{reason}. Warnings: {}", facts.warnings.join("; "));
         }
         return Check::broken(name, reason).next(pods);
     }
-    if !silent.is_empty() {
+    if !unresponsive.is_empty() {
         let reason = format!(
-            "{answering} of {} respond. {}",
-            seen.len(),
-            silent.join(". ")
+            "{responding} of {} respond. {}",
+            replicas.len(),
+            unresponsive.join(". ")
         );
         return Check::odd(name, reason).next(pods);
     }
-    if answering < AGGREGATORS {
+    if responding < AGGREGATORS {
         let reason = format!(
-            "only {answering} of {AGGREGATORS} replicas: no standby during a rolling update"
+            "only {responding} of {AGGREGATORS} replicas: no standby during a rolling update"
         );
         let scale = format!(
             "kubectl -n {} scale deployment swimlet-aggregator --replicas={AGGREGATORS}",
@@ -186,14 +193,14 @@ fn aggregators(facts: &Facts) -> Check {
         );
         return Check::odd(name, reason).next(scale);
     }
-    spread(facts, answering)
+    check_spread(facts, responding)
 }
 
-/// Whether a zone or a host can take all aggregators with it.
-fn spread(facts: &Facts, answering: usize) -> Check {
+/// Checks that no single host or zone failure takes down all aggregators.
+fn check_spread(facts: &Facts, responding: usize) -> Check {
     let name = "aggregators";
     let hosts: BTreeSet<&str> = facts
-        .sight
+        .discovery
         .aggregators
         .iter()
         .map(|s| s.node.as_str())
@@ -204,16 +211,16 @@ fn spread(facts: &Facts, answering: usize) -> Check {
         .iter()
         .map(|n| (n.name.as_str(), n.zone.as_str()))
         .collect();
-    let theirs: BTreeSet<&str> = hosts
+    let aggregator_zones: BTreeSet<&str> = hosts
         .iter()
         .filter_map(|host| zone_of.get(host).copied())
         .collect();
     let all = format!(
-        "{answering} respond, on {} in {}",
+        "{responding} respond, on {} in {}",
         count(as_u64(hosts.len()), "host"),
-        count(as_u64(theirs.len().max(1)), "zone")
+        count(as_u64(aggregator_zones.len().max(1)), "zone")
     );
-    if hosts.len() < answering || (theirs.len() == 1 && zones.len() > 1) {
+    if hosts.len() < responding || (aggregator_zones.len() == 1 && zones.len() > 1) {
         let reason = format!(
             "{all}: a single failure can take them all down, leaving only Kubernetes' slower \
              detection"
@@ -228,24 +235,24 @@ fn spread(facts: &Facts, answering: usize) -> Check {
 fn leader(facts: &Facts) -> Check {
     let name = "leader";
     let statuses = facts
-        .sight
+        .discovery
         .aggregators
         .iter()
-        .filter_map(|seen| seen.status.as_ref());
+        .filter_map(|aggregator| aggregator.status.as_ref());
     let leaders: Vec<&str> = statuses
         .filter(|s| s.leads)
         .map(|s| s.name.as_str())
         .collect();
-    let look = format!(
+    let inspect = format!(
         "kubectl -n {} get lease {} -o yaml",
         facts.namespace, facts.lease_name
     );
-    let Some(lease) = &facts.sight.lease else {
+    let Some(lease) = &facts.discovery.lease else {
         return Check::broken(
             name,
             "the leader election Lease is missing or cannot be read",
         )
-        .next(look);
+        .next(inspect);
     };
     match (leaders.as_slice(), facts.renewed) {
         ([one], Some(true)) => Check::fine(name, format!("{one}; the Lease is being renewed")),
@@ -256,7 +263,7 @@ fn leader(facts: &Facts) -> Check {
                  check"
             ),
         )
-        .next(look),
+        .next(inspect),
         ([], Some(true)) => Check::odd(
             name,
             format!(
@@ -264,13 +271,13 @@ fn leader(facts: &Facts) -> Check {
                 lease.holder
             ),
         )
-        .next(look),
+        .next(inspect),
         ([], _) => {
             let reason = format!(
                 "{}. Until then, only Kubernetes' own detection is active",
-                nobody_leads(lease)
+                describe_missing_leader(lease)
             );
-            Check::broken(name, reason).next(look)
+            Check::broken(name, reason).next(inspect)
         }
         (several, _) => Check::odd(
             name,
@@ -280,7 +287,7 @@ fn leader(facts: &Facts) -> Check {
                 several.join(" and ")
             ),
         )
-        .next(look),
+        .next(inspect),
     }
 }
 
@@ -292,7 +299,7 @@ fn clocks(facts: &Facts) -> Check {
     {
         let reason = format!(
             "the clocks of this machine and the API server differ by {}",
-            gap(ahead)
+            describe_skew(ahead)
         );
         return Check::odd(name, reason).next("timedatectl");
     }
@@ -302,22 +309,22 @@ fn clocks(facts: &Facts) -> Check {
     if nodes.iter().all(|node| node.heartbeat.is_none()) {
         return Check::unknown(name, "no Node has reported its time");
     }
-    let wrong: Vec<String> = nodes
+    let skewed: Vec<String> = nodes
         .iter()
         .filter_map(|node| {
             let ahead = ahead_s(node, facts.now)?;
-            let wrong = ahead > CLOCK_AHEAD_MAX_S || (node.ready && ahead < -CLOCK_BEHIND_MAX_S);
-            wrong.then(|| format!("{} by {}", node.name, gap(ahead)))
+            let skewed = ahead > CLOCK_AHEAD_MAX_S || (node.ready && ahead < -CLOCK_BEHIND_MAX_S);
+            skewed.then(|| format!("{} by {}", node.name, describe_skew(ahead)))
         })
         .collect();
-    if wrong.is_empty() {
+    if skewed.is_empty() {
         return Check::fine(name, "no clock skew is visible on the Nodes");
     }
     let reason = format!(
         "clock skew from the API server on {}: {}. Failure detection is not affected, but \
          certificate validation is",
-        count(as_u64(wrong.len()), "node"),
-        some(&wrong)
+        count(as_u64(skewed.len()), "node"),
+        name_list(&skewed)
     );
     Check::odd(name, reason).next("timedatectl   # on these nodes")
 }
@@ -326,12 +333,12 @@ fn ahead_s(node: &NodeFacts, now: Timestamp) -> Option<i64> {
     Some(node.heartbeat?.duration_since(now).as_secs())
 }
 
-fn gap(seconds: i64) -> String {
+fn describe_skew(seconds: i64) -> String {
     let direction = if seconds > 0 { "ahead" } else { "behind" };
     format!("{} {direction}", age(seconds.unsigned_abs() * 1_000))
 }
 
-fn aggregator_rights(status: &v1::Status) -> Check {
+fn aggregator_permissions(status: &v1::Status) -> Check {
     let name = "RBAC";
     match &status.edge.missing_rights {
         None => Check::unknown(name, "the aggregator has not checked its permissions yet"),
@@ -348,20 +355,21 @@ fn aggregator_rights(status: &v1::Status) -> Check {
 fn versions(facts: &Facts) -> Check {
     let name = "versions";
     let statuses = facts
-        .sight
+        .discovery
         .aggregators
         .iter()
-        .filter_map(|seen| seen.status.as_ref());
+        .filter_map(|aggregator| aggregator.status.as_ref());
     let versions: BTreeSet<&str> = statuses.map(|status| status.version.as_str()).collect();
     let versions: Vec<&str> = versions.into_iter().collect();
-    let mine = env!("CARGO_PKG_VERSION");
+    let cli_version = env!("CARGO_PKG_VERSION");
     match versions.as_slice() {
-        [one] if *one == mine => {
-            Check::fine(name, format!("all aggregators and this command: {mine}"))
-        }
+        [one] if *one == cli_version => Check::fine(
+            name,
+            format!("all aggregators and this command: {cli_version}"),
+        ),
         [one] => Check::fine(
             name,
-            format!("the aggregators run {one}, this command is {mine}"),
+            format!("the aggregators run {one}, this command is {cli_version}"),
         ),
         several => Check::odd(
             name,
@@ -377,14 +385,14 @@ fn versions(facts: &Facts) -> Check {
     }
 }
 
-fn agents_by_their_pods(facts: &Facts) -> Check {
+fn agent_pods(facts: &Facts) -> Check {
     let name = "agents";
-    let look = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
+    let inspect = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
     match facts.agents {
-        None => Check::unknown(name, "cannot read DaemonSet swimlet-agent").next(look),
-        Some((0, _)) => Check::odd(name, "the DaemonSet matches no Node").next(look),
+        None => Check::unknown(name, "cannot read DaemonSet swimlet-agent").next(inspect),
+        Some((0, _)) => Check::odd(name, "the DaemonSet matches no Node").next(inspect),
         Some((wanted, ready)) if ready < wanted => {
-            Check::odd(name, format!("{ready} of {wanted} pods are ready")).next(look)
+            Check::odd(name, format!("{ready} of {wanted} pods are ready")).next(inspect)
         }
         Some((wanted, _)) => Check::fine(name, format!("{wanted} pods are ready")),
     }
@@ -394,8 +402,8 @@ fn agents(facts: &Facts, status: &v1::Status) -> Check {
     let name = "agents";
     let nodes = &status.nodes;
     if nodes.without_agent == 0 && nodes.monitored == 0 {
-        let look = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
-        return Check::odd(name, "no node has an agent").next(look);
+        let inspect = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
+        return Check::odd(name, "no node has an agent").next(inspect);
     }
     if nodes.without_agent == 0 {
         let exempt = match nodes.agentless {
@@ -407,7 +415,7 @@ fn agents(facts: &Facts, status: &v1::Status) -> Check {
     let reason = format!(
         "{} Ready without a responding agent: {}. The node lifecycle controller monitors them",
         count(nodes.without_agent, "node"),
-        some(&nodes.without_agent_names)
+        name_list(&nodes.without_agent_names)
     );
     Check::odd(name, reason).next(format!(
         "kubectl -n {} get pods -l app.kubernetes.io/component=agent -o wide | grep -v 1/1",
@@ -415,22 +423,22 @@ fn agents(facts: &Facts, status: &v1::Status) -> Check {
     ))
 }
 
-/// Whether mesh and API speak of the same machines.
+/// Checks that the mesh and the API server have the same nodes.
 fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
     let name = "same nodes";
     let config = "kubectl -n swimlet-system get configmap swimlet -o yaml   # cluster-id";
     if let (Some(nodes), Some(verdicts)) = (&facts.nodes, &facts.verdicts) {
         let uids: BTreeSet<&str> = nodes.iter().map(|node| node.uid.as_str()).collect();
-        let judged = &verdicts.nodes;
-        let known = judged
+        let standings = &verdicts.nodes;
+        let known = standings
             .iter()
             .filter(|node| uids.contains(node.uid.as_str()))
             .count();
-        if !judged.is_empty() && !uids.is_empty() && known == 0 {
+        if !standings.is_empty() && !uids.is_empty() && known == 0 {
             let reason = format!(
                 "none of the {} that the aggregators watch matches a Node UID in this cluster; \
                  they are connected to another cluster",
-                count(as_u64(judged.len()), "Node")
+                count(as_u64(standings.len()), "Node")
             );
             return Check::broken(name, reason).next(
                 "kubectl -n swimlet-system get deployment swimlet-aggregator -o yaml   # SWIMLET_KUBECONFIG",
@@ -445,15 +453,15 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
     {
         return Check::unknown(name, "the aggregators watch no Node");
     }
-    let strangers = &status.mesh.without_node;
-    if strangers.is_empty() {
+    let without_node = &status.mesh.without_node;
+    if without_node.is_empty() {
         return Check::fine(name, "every agent in the mesh has a Node");
     }
     let reason = format!(
         "agents without a Node of the same name: {}. Either the Node was deleted while its kubelet \
          was running, and will not register again by itself, or an agent from elsewhere has a \
          certificate for this cluster",
-        some(strangers)
+        name_list(without_node)
     );
     let all: u32 = status.mesh.agents.values().sum();
     if status.nodes.seen_of == 0 && all > 0 {
@@ -466,21 +474,22 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
 
 fn certificates(facts: &Facts) -> Check {
     let name = "certificates";
-    let aggregators = facts.sight.aggregators.iter();
-    let answered = aggregators.filter_map(|seen| Some((&seen.pod, seen.status.as_ref()?)));
-    let first = answered.min_by_key(|(_, status)| status.certificate_expires);
+    let aggregators = facts.discovery.aggregators.iter();
+    let responses =
+        aggregators.filter_map(|aggregator| Some((&aggregator.pod, aggregator.status.as_ref()?)));
+    let first = responses.min_by_key(|(_, status)| status.certificate_expires);
     let Some((pod, status)) = first.filter(|(_, status)| status.certificate_expires > 0) else {
         return Check::unknown(name, "no aggregator reports its certificate expiry");
     };
     let expires = i64::try_from(status.certificate_expires).unwrap_or(i64::MAX);
     let left = expires.saturating_sub(facts.now.as_second());
-    let look = format!(
+    let inspect = format!(
         "kubectl -n {} logs {pod} | grep -i certificate   # find out why renewal fails",
         facts.namespace
     );
     if left <= 0 {
         let reason = format!("the certificate of aggregator {} has expired", status.name);
-        return Check::broken(name, reason).next(look);
+        return Check::broken(name, reason).next(inspect);
     }
     let rotation = status.ca_rotation.as_ref();
     let rotation = rotation.map(|stage| format!("; CA rotation in progress: {stage}"));
@@ -491,7 +500,7 @@ fn certificates(facts: &Facts) -> Check {
         rotation.unwrap_or_default()
     );
     if left < CERTIFICATE_MIN_S && status.certificate_lifetime_s > CERTIFICATE_SHORT_S {
-        Check::odd(name, text).next(look)
+        Check::odd(name, text).next(inspect)
     } else {
         Check::fine(name, text)
     }
@@ -520,13 +529,13 @@ fn nodes(facts: &Facts) -> Check {
     let reason = format!(
         "{} down: {}",
         count(as_u64(down.len()), "node"),
-        some(&down)
+        name_list(&down)
     );
     Check::odd(name, reason).next(format!("swimlet explain {first}"))
 }
 
-fn some<T: AsRef<str>>(names: &[T]) -> String {
-    let named: Vec<&str> = names.iter().take(NAMED).map(AsRef::as_ref).collect();
-    let more = if names.len() > NAMED { ", …" } else { "" };
+fn name_list<T: AsRef<str>>(names: &[T]) -> String {
+    let named: Vec<&str> = names.iter().take(NAMES_MAX).map(AsRef::as_ref).collect();
+    let more = if names.len() > NAMES_MAX { ", …" } else { "" };
     format!("{}{more}", named.join(", "))
 }

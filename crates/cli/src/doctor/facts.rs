@@ -1,7 +1,6 @@
-//! What the checks look at.
+//! Gathers the data that the checks evaluate.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use futures::future::OptionFuture;
 use jiff::Timestamp;
@@ -15,22 +14,20 @@ use swimlet_cluster::access::Access;
 use swimlet_cluster::{Fault, Hold, readable_time};
 use tokio::time::sleep;
 
-use super::super::aggregators::Sight;
-use super::super::cluster::Cluster;
+use super::super::aggregators::Discovery;
+use super::super::cluster::{Cluster, LEASE_RECHECK_DELAY};
 use super::super::mark_pods;
 use super::admission::Admission;
 use super::fencing::{FencingFacts, is_fencers};
-use super::impact::Impact;
-use super::{checks, node_leases, pages};
+use super::impact::{Impact, needs_impact};
+use super::{node_leases, pages};
 use swimlet_api::v1;
 
-/// Between two looks at the Lease: a leader renews it every 2 s, and is allowed one failure.
-pub(super) const LEASE_WATCHED: Duration = Duration::from_secs(5);
-/// Warnings that are told when no aggregator can speak for itself.
+/// The maximum number of Warning Events shown when no aggregator responds.
 const WARNINGS_MAX: usize = 5;
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// All that was gathered.
+/// The input of all checks.
 #[derive(Debug, Default)]
 pub(super) struct Facts {
     pub(super) namespace: String,
@@ -41,17 +38,18 @@ pub(super) struct Facts {
     pub(super) now: Timestamp,
     /// How far its clock is ahead of this machine's.
     pub(super) ahead_s: Option<i64>,
-    pub(super) sight: Sight,
-    /// Whether the Lease changed while we looked; `None` if it could not be read twice.
+    pub(super) discovery: Discovery,
+    /// Whether the leader's Lease changed between two reads; `None` if a read failed.
     pub(super) renewed: Option<bool>,
     pub(super) nodes: Option<Vec<NodeFacts>>,
     pub(super) verdicts: Option<v1::Verdicts>,
     /// The failed nodes that still have Ready pods, from the leader or else from the API server.
     pub(super) pods_pending: Option<Result<Vec<String>, Fault>>,
     pub(super) fencing: FencingFacts,
-    /// Agents that are wanted, and that are ready, by the DaemonSet.
+    /// The DaemonSet's desired and ready agent pods.
     pub(super) agents: Option<(i32, i32)>,
-    /// Warnings in swimlet's namespace, the latest first; only if no aggregator answers.
+    /// The Warning Events in swimlet's namespace, newest first. Read only if no aggregator
+    /// responds.
     pub(super) warnings: Vec<String>,
     /// The leader's results, or why there are none; `None` if pod-network monitoring is off.
     pub(super) pod_network: Option<Result<v1::network::PodNetwork, String>>,
@@ -63,7 +61,7 @@ pub(super) struct Facts {
     pub(super) default_leases: Option<Result<BTreeSet<String>, Fault>>,
 }
 
-/// A Node, as far as it matters here.
+/// The fields of a Node that the checks use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeFacts {
     pub(super) name: String,
@@ -75,46 +73,48 @@ pub(super) struct NodeFacts {
     pub(super) unknown: bool,
     /// Whether it has the fencer's taint.
     pub(super) fenced: bool,
-    /// `lastHeartbeatTime` of its Ready condition, by its own clock.
+    /// `lastHeartbeatTime` of its Ready condition, by the node's clock.
     pub(super) heartbeat: Option<Timestamp>,
 }
 
 impl Facts {
-    /// Gathers what can be had.
+    /// Gathers all facts. A failed request leaves its fact empty or records the error.
     pub(super) async fn gather(cluster: &Cluster) -> Self {
         let leases: Api<Lease> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
         let sets: Api<DaemonSet> = Api::namespaced(cluster.client.clone(), &cluster.namespace);
         let later = async {
-            sleep(LEASE_WATCHED).await;
+            sleep(LEASE_RECHECK_DELAY).await;
             cluster.call(leases.get(&cluster.lease)).await
         };
-        let sight = async {
-            let sight = Sight::take(cluster).await;
-            let verdicts = sight.ask_best::<v1::Verdicts>(cluster, "verdicts").await;
-            let impact = checks::needs_impact(&sight).then(|| Impact::gather(cluster));
-            (sight, verdicts, OptionFuture::from(impact).await)
+        let discovery = async {
+            let discovery = Discovery::run(cluster).await;
+            let verdicts = discovery
+                .query_best::<v1::Verdicts>(cluster, "verdicts")
+                .await;
+            let impact = needs_impact(&discovery).then(|| Impact::gather(cluster));
+            (discovery, verdicts, OptionFuture::from(impact).await)
         };
-        let ((mut sight, verdicts, impact), admission, fencing, later, nodes, agents) = tokio::join!(
-            sight,
+        let ((mut discovery, verdicts, impact), admission, fencing, later, nodes, agents) = tokio::join!(
+            discovery,
             Admission::gather(cluster),
             FencingFacts::gather(cluster),
             later,
             nodes(cluster),
             cluster.call(sets.get("swimlet-agent")),
         );
-        let first = sight.lease.as_ref().map(|lease| lease.version.clone());
+        let first = discovery.lease.as_ref().map(|lease| lease.version.clone());
         let renewed = first.zip(later.ok()).map(|(first, later)| {
             later
                 .metadata
                 .resource_version
                 .is_some_and(|version| version != first)
         });
-        let refused = |fault: &Fault| matches!(fault, Fault::Forbidden { .. });
-        if nodes.as_ref().is_err_and(refused) || agents.as_ref().is_err_and(refused) {
-            let missing = cluster.missing(needed(cluster)).await;
-            sight.missing_rights.extend(missing);
+        let is_forbidden = |fault: &Fault| matches!(fault, Fault::Forbidden { .. });
+        if nodes.as_ref().is_err_and(is_forbidden) || agents.as_ref().is_err_and(is_forbidden) {
+            let missing = cluster.missing(required_access(cluster)).await;
+            discovery.missing_rights.extend(missing);
         }
-        let warnings = if sight.best().is_none() {
+        let warnings = if discovery.best().is_none() {
             warnings(cluster).await
         } else {
             Vec::new()
@@ -128,9 +128,9 @@ impl Facts {
             server_version: cluster.version.clone(),
             now: cluster.now(),
             ahead_s: cluster.ahead_s,
-            pod_network: crate::network::pod_network(cluster, &sight).await,
-            default_leases: default_leases(cluster, &sight).await,
-            sight,
+            pod_network: crate::network::pod_network(cluster, &discovery).await,
+            default_leases: default_leases(cluster, &discovery).await,
+            discovery,
             renewed,
             nodes: nodes.ok(),
             verdicts: verdicts.ok(),
@@ -146,9 +146,9 @@ impl Facts {
 
 async fn default_leases(
     cluster: &Cluster,
-    sight: &Sight,
+    discovery: &Discovery,
 ) -> Option<Result<BTreeSet<String>, Fault>> {
-    let proof = sight.best()?.proof.as_ref()?;
+    let proof = discovery.best()?.proof.as_ref()?;
     let nodes = (proof.keep_lease > 0).then(|| node_leases::with_default_lease(cluster));
     OptionFuture::from(nodes).await
 }
@@ -163,8 +163,8 @@ async fn pods_pending(
     }
 }
 
-/// What a person needs besides the way to the aggregators.
-fn needed(cluster: &Cluster) -> Vec<Access> {
+/// Returns the permissions that `doctor` needs besides those for querying the aggregators.
+fn required_access(cluster: &Cluster) -> Vec<Access> {
     vec![
         Access {
             verb: "list",
@@ -185,7 +185,8 @@ fn needed(cluster: &Cluster) -> Vec<Access> {
     ]
 }
 
-/// Every Node, page by page, so that the images of thousands are never here at once.
+/// Lists the Nodes in pages, so that the image lists of thousands of Nodes are never in memory at
+/// once.
 async fn nodes(cluster: &Cluster) -> Result<Vec<NodeFacts>, Fault> {
     let mut nodes = Vec::new();
     let add = |node: NodeObject| nodes.push(node.into());
@@ -205,9 +206,9 @@ async fn warnings(cluster: &Cluster) -> Vec<String> {
         std::cmp::Reverse(last.or_else(|| event.event_time.as_ref().map(|at| at.0)))
     });
     let text = |event: Event| {
-        let about = event.involved_object.name.unwrap_or_default();
+        let object = event.involved_object.name.unwrap_or_default();
         let reason = event.reason.unwrap_or_default();
-        format!("{about}: {reason}: {}", event.message.unwrap_or_default())
+        format!("{object}: {reason}: {}", event.message.unwrap_or_default())
     };
     let mut texts: Vec<_> = events.into_iter().map(text).collect();
     texts.dedup();

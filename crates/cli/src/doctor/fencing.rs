@@ -1,4 +1,4 @@
-//! What the checks of fencing look at.
+//! Gathers the data that the fencing checks evaluate.
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, Taint};
@@ -8,8 +8,7 @@ use swimlet_fence::names::{LEASE, is_fencer_taint};
 use swimlet_policy::{NodeFence, NodeLivenessPolicy};
 use tokio::time::sleep;
 
-use super::facts::LEASE_WATCHED;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, LEASE_RECHECK_DELAY};
 use crate::fencing::{Listed, Unreadable, list};
 
 const SELECTOR: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=fencer";
@@ -78,7 +77,7 @@ async fn leader(cluster: &Cluster) -> Result<Option<String>, Unreadable> {
         Ok::<_, Fault>(lease.and_then(|lease| lease.spec).unwrap_or_default())
     };
     let later = async {
-        sleep(LEASE_WATCHED).await;
+        sleep(LEASE_RECHECK_DELAY).await;
         read().await
     };
     let request = format!(

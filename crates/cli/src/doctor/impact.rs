@@ -4,13 +4,18 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::Toleration;
 use serde::Deserialize;
+use swimlet_api::v1;
 use swimlet_cluster::Fault;
 
+use super::enforcement::all_are_enforced;
 use super::pages;
+use crate::aggregators::{Discovery, node_mark_delay};
 use crate::cluster::Cluster;
 
 /// The shortest toleration that is safe: the taint can outlast a 30 s outage by 25 s.
 pub(super) const TOLERATION_MIN_S: i64 = 60;
+/// The recommended delay. Kubernetes alone never marks a Node sooner.
+pub(super) const DELAY_S: u64 = 40;
 /// Pods that a finding names.
 const NAMED_MAX: usize = 10;
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
@@ -97,6 +102,20 @@ impl Sample {
             entry.or_insert_with(|| qualified(&pod.name));
         }
     }
+}
+
+/// Whether reading all pods is worth its cost: before the installation, and while nodes are still
+/// observed without the delay. Aggregators that do not respond are more urgent.
+pub(super) fn needs_impact(discovery: &Discovery) -> bool {
+    match discovery.best() {
+        Some(status) => !all_are_enforced(status) && !is_delayed(status),
+        None => discovery.aggregators.is_empty(),
+    }
+}
+
+/// Whether the aggregator's setting has the recommended delay, or a longer one.
+fn is_delayed(status: &v1::Status) -> bool {
+    node_mark_delay(status).is_some_and(|(_, delay)| delay.as_secs() >= DELAY_S)
 }
 
 /// How long after the taint `unreachable:NoExecute` the pod is evicted; `None` if never. As in the

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use swimlet_cluster::Fault;
 use tokio::time::timeout;
 
-use crate::cluster::{API_TIMEOUT, Answer, Cluster};
+use crate::cluster::{API_TIMEOUT, Cluster, Response};
 
 /// Objects per page: about 5 MB of JSON for pods, and 20 MB for Nodes with many images.
 const PAGE: usize = 500;
@@ -56,17 +56,19 @@ pub(super) async fn each<T: DeserializeOwned>(
     limited.unwrap_or(Err(Fault::Timeout(LIST_TIMEOUT)))
 }
 
-fn decode<T: DeserializeOwned>(mut answer: Answer) -> Result<T, Fault> {
-    let encoding = answer.headers.get(CONTENT_ENCODING);
+fn decode<T: DeserializeOwned>(mut response: Response) -> Result<T, Fault> {
+    let encoding = response.headers.get(CONTENT_ENCODING);
     if encoding.is_some_and(|encoding| encoding == "gzip") {
-        let packed = std::mem::take(&mut answer.body);
-        let mut text = GzDecoder::new(packed.as_slice()).take(PAGE_BYTES_MAX);
-        let read = text.read_to_end(&mut answer.body);
+        let compressed = std::mem::take(&mut response.body);
+        let mut text = GzDecoder::new(compressed.as_slice()).take(PAGE_BYTES_MAX);
+        let read = text.read_to_end(&mut response.body);
         read.map_err(|error| Fault::Unusable(error.to_string()))?;
     }
-    let message = || answer.status().unwrap_or_else(|| answer.text());
-    match answer.code {
-        200 => answer.json().map_err(|it| Fault::Unusable(it.to_string())),
+    let message = || response.status().unwrap_or_else(|| response.text());
+    match response.code {
+        200 => response
+            .json()
+            .map_err(|it| Fault::Unusable(it.to_string())),
         403 => Err(Fault::Forbidden { message: message() }),
         code => Err(Fault::Refused {
             code,

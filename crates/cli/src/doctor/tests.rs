@@ -1,9 +1,9 @@
-//! Each finding, from facts alone.
+//! Tests of the checks against constructed facts.
 
 use jiff::{SignedDuration, Timestamp};
 use swimlet_cluster::Hold;
 
-use super::super::aggregators::{LeaseSeen, Seen};
+use super::super::aggregators::{AggregatorPod, LeaseInfo};
 use super::admission::{Admission, DryRun};
 use super::facts::NodeFacts;
 use super::impact::Impact;
@@ -37,7 +37,7 @@ fn node(index: usize) -> NodeFacts {
     }
 }
 
-fn aggregator(index: usize) -> Seen {
+fn aggregator(index: usize) -> AggregatorPod {
     let status = v1::Status {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         name: format!("node-{index}"),
@@ -73,13 +73,13 @@ fn aggregator(index: usize) -> Seen {
         certificate_lifetime_s: 100 * 24 * 3_600,
         ..v1::Status::default()
     };
-    Seen {
+    AggregatorPod {
         pod: format!("aggregator-{index}"),
         node: format!("node-{index}"),
         ready: true,
         state: "Running".to_owned(),
         status: Some(status),
-        ..Seen::default()
+        ..AggregatorPod::default()
     }
 }
 
@@ -94,13 +94,13 @@ fn healthy() -> Facts {
         nodes: Some((1..=6).map(node).collect()),
         ..Facts::default()
     };
-    facts.sight.lease = Some(LeaseSeen {
+    facts.discovery.lease = Some(LeaseInfo {
         holder: "node-1_0123456789abcdef".to_owned(),
         renewed_s_ago: Some(1),
         duration_s: 10,
-        ..LeaseSeen::default()
+        ..LeaseInfo::default()
     });
-    facts.sight.aggregators = (1..=3).map(aggregator).collect();
+    facts.discovery.aggregators = (1..=3).map(aggregator).collect();
     facts.verdicts = Some(v1::Verdicts {
         nodes: (1..=6)
             .map(|index| v1::Standing {
@@ -113,20 +113,20 @@ fn healthy() -> Facts {
     facts
 }
 
-/// What is not fine, with its words.
-fn findings(break_it: impl FnOnce(&mut Facts)) -> Vec<(&'static str, Health, String)> {
+/// Applies `change` to a healthy cluster, and returns the checks that do not pass.
+fn findings(change: impl FnOnce(&mut Facts)) -> Vec<(&'static str, Health, String)> {
     let mut facts = healthy();
-    break_it(&mut facts);
+    change(&mut facts);
     let checks = checks::all(&facts).into_iter();
-    let amiss = checks.filter(|check| check.health != Health::Fine);
-    amiss
+    let not_fine = checks.filter(|check| check.health != Health::Fine);
+    not_fine
         .map(|check| (check.name, check.health, check.reason))
         .collect()
 }
 
-/// One finding and no other, whose reason has these words.
-fn finds(name: &str, health: Health, words: &[&str], break_it: impl FnOnce(&mut Facts)) {
-    let found = findings(break_it);
+/// Asserts that `name` is the only check that does not pass, and that its reason contains `words`.
+fn finds(name: &str, health: Health, words: &[&str], change: impl FnOnce(&mut Facts)) {
+    let found = findings(change);
     let [(found_name, found_health, reason)] = found.as_slice() else {
         panic!("{name} alone was expected: {found:#?}");
     };
@@ -137,7 +137,7 @@ fn finds(name: &str, health: Health, words: &[&str], break_it: impl FnOnce(&mut 
 }
 
 fn status(facts: &mut Facts, index: usize) -> &mut v1::Status {
-    facts.sight.aggregators[index].status.as_mut().unwrap()
+    facts.discovery.aggregators[index].status.as_mut().unwrap()
 }
 
 #[test]
@@ -157,36 +157,35 @@ fn pending_pods_are_found() {
 }
 
 #[test]
-fn aggregators_that_are_silent_few_or_together_are_found() {
+fn unresponsive_missing_or_colocated_aggregators_are_reported() {
     finds(
         "aggregators",
         Health::Odd,
         &["2 of 3", "took too long"],
         |facts| {
-            facts.sight.aggregators[2].status = None;
-            facts.sight.aggregators[2].silence = Some("took too long".to_owned());
+            facts.discovery.aggregators[2].status = None;
+            facts.discovery.aggregators[2].error = Some("took too long".to_owned());
         },
     );
     finds("aggregators", Health::Odd, &["2 of 3"], |facts| {
-        facts.sight.aggregators.pop();
+        facts.discovery.aggregators.pop();
     });
     finds("aggregators", Health::Odd, &["1 zone"], |facts| {
-        for (index, seen) in facts.sight.aggregators.iter_mut().enumerate() {
-            seen.node = format!("node-{}", 3 * (index % 2 + 1));
+        for (index, pod) in facts.discovery.aggregators.iter_mut().enumerate() {
+            pod.node = format!("node-{}", 3 * (index % 2 + 1));
         }
     });
 }
 
-/// The leader is gone and nobody answers: what the Lease and the pods tell is told.
 #[test]
-fn without_an_answer_lease_and_pods_speak() {
+fn the_lease_pods_and_events_are_reported_when_no_aggregator_responds() {
     let found = findings(|facts| {
-        for seen in &mut facts.sight.aggregators {
-            seen.status = None;
-            seen.silence = Some("no route to host".to_owned());
+        for pod in &mut facts.discovery.aggregators {
+            pod.status = None;
+            pod.error = Some("no route to host".to_owned());
         }
         facts.renewed = Some(false);
-        facts.sight.lease.as_mut().unwrap().renewed_s_ago = Some(40);
+        facts.discovery.lease.as_mut().unwrap().renewed_s_ago = Some(40);
         facts.agents = Some((6, 4));
         facts.warnings = vec!["aggregator-1: FailedMount".to_owned()];
     });
@@ -203,7 +202,7 @@ fn without_an_answer_lease_and_pods_speak() {
 }
 
 #[test]
-fn a_lease_that_stands_still_is_found_whatever_its_holder_says() {
+fn an_unrenewed_lease_or_two_leaders_are_reported() {
     finds("leader", Health::Odd, &["was not renewed"], |facts| {
         facts.renewed = Some(false);
     });
@@ -213,7 +212,7 @@ fn a_lease_that_stands_still_is_found_whatever_its_holder_says() {
 }
 
 #[test]
-fn clocks_hours_apart_are_found() {
+fn clock_skew_is_reported() {
     finds("clocks", Health::Odd, &["node-4 by 3 h ahead"], |facts| {
         let nodes = facts.nodes.as_mut().unwrap();
         nodes[3].heartbeat = Some(now() + SignedDuration::from_hours(3));
@@ -221,10 +220,10 @@ fn clocks_hours_apart_are_found() {
     finds("clocks", Health::Odd, &["node-2 by 2 h behind"], |facts| {
         let nodes = facts.nodes.as_mut().unwrap();
         nodes[1].heartbeat = Some(now() - SignedDuration::from_hours(2));
-        // A dead node's last word is old, and no clock is wrong for it.
+        // A failed node's heartbeat is old without any clock skew.
         nodes[2].heartbeat = nodes[1].heartbeat;
         nodes[2].ready = false;
-        // Null times say nothing.
+        // A null time is ignored.
         nodes[4].heartbeat = None;
     });
     finds(
@@ -238,19 +237,18 @@ fn clocks_hours_apart_are_found() {
 }
 
 #[test]
-fn rights_that_are_missing_are_named_one_by_one() {
+fn each_missing_permission_is_named() {
     finds("RBAC", Health::Broken, &["patch nodes/status"], |facts| {
         status(facts, 0).edge.missing_rights = Some(vec!["patch nodes/status".to_owned()]);
     });
     let rights = ["get pods/proxy", "create serviceaccounts/token"];
     finds("your rights", Health::Odd, &rights, |facts| {
-        facts.sight.missing_rights = rights.map(str::to_owned).to_vec();
+        facts.discovery.missing_rights = rights.map(str::to_owned).to_vec();
     });
 }
 
-/// Node UIDs that match nothing, and names in the mesh that no Node has.
 #[test]
-fn another_cluster_and_strangers_in_the_mesh_are_found() {
+fn mismatches_between_the_mesh_and_the_nodes_are_reported() {
     finds(
         "same nodes",
         Health::Broken,
@@ -271,24 +269,26 @@ fn another_cluster_and_strangers_in_the_mesh_are_found() {
 }
 
 #[test]
-fn certificates_ports_and_versions_are_looked_at() {
-    finds("API server", Health::Odd, &["older than 1.33"], |facts| {
-        facts.server_version = "v1.32.9".to_owned();
+fn expiring_certificates_unreached_ports_and_version_problems_are_reported() {
+    finds("API server", Health::Odd, &["older than 1.30"], |facts| {
+        facts.server_version = "v1.29.9".to_owned();
     });
     let own_build = |facts: &mut Facts| facts.server_version = "v0.0.0-master".to_owned();
     assert_eq!(findings(own_build), []);
-    let in_a = |seconds: i64| u64::try_from(now().as_second() + seconds).unwrap();
+    let oldest = |facts: &mut Facts| facts.server_version = "v1.30.3".to_owned();
+    assert_eq!(findings(oldest), []);
+    let expiry_in = |seconds: i64| u64::try_from(now().as_second() + seconds).unwrap();
     finds("certificates", Health::Odd, &["2 h", "node-3"], |facts| {
-        status(facts, 2).certificate_expires = in_a(7_200);
+        status(facts, 2).certificate_expires = expiry_in(7_200);
     });
-    // As SPIRE issues them.
+    // SPIRE issues such short-lived certificates.
     let short = |facts: &mut Facts| {
-        status(facts, 2).certificate_expires = in_a(2_400);
+        status(facts, 2).certificate_expires = expiry_in(2_400);
         status(facts, 2).certificate_lifetime_s = 3_600;
     };
     assert_eq!(findings(short), []);
     finds("certificates", Health::Broken, &["has expired"], |facts| {
-        status(facts, 2).certificate_expires = in_a(-1);
+        status(facts, 2).certificate_expires = expiry_in(-1);
     });
     finds("kubelet ports", Health::Odd, &["2 of 6"], |facts| {
         status(facts, 0).mesh.paths = 2;
@@ -316,7 +316,7 @@ fn dead_nodes_are_a_warning_that_does_not_delay_enforce_mode() {
     assert!(mode.ends_with("you can switch to enforce"), "{mode}");
 }
 
-/// Guards a node that does not return from a cluster restart, where kubelets are not asked.
+/// Covers a node that does not return from a cluster restart while heartbeat requests are off.
 #[test]
 fn an_unchecked_node_is_down_if_kubernetes_marked_it() {
     let mut facts = healthy();
@@ -335,9 +335,9 @@ fn an_unchecked_node_is_down_if_kubernetes_marked_it() {
 }
 
 #[test]
-fn what_holds_writes_back_is_named_with_its_end() {
+fn pauses_breakers_and_holds_without_expiry_are_reported() {
     finds("writes", Health::Odd, &["Anna looks at it"], |facts| {
-        facts.sight.lease.as_mut().unwrap().paused = Some("Anna looks at it".to_owned());
+        facts.discovery.lease.as_mut().unwrap().paused = Some("Anna looks at it".to_owned());
     });
     finds("writes", Health::Odd, &["share"], |facts| {
         status(facts, 0).brakes = vec!["share".to_owned()];
@@ -355,7 +355,7 @@ fn what_holds_writes_back_is_named_with_its_end() {
             held(facts, 4, &format!("until {later}"));
         },
     );
-    let calm = |text: &str| {
+    let passing_reason = |text: &str| {
         let mut facts = healthy();
         held(&mut facts, 4, text);
         let mut checks = checks::all(&facts).into_iter();
@@ -363,15 +363,16 @@ fn what_holds_writes_back_is_named_with_its_end() {
         assert_eq!(check.health, Health::Fine, "{}", check.reason);
         check.reason
     };
-    let reason = calm(&format!("until {later} new disk"));
+    let reason = passing_reason(&format!("until {later} new disk"));
     assert!(reason.contains(&later.to_string()), "{reason}");
-    assert_eq!(calm("2020-01-01T00:00:00Z forgotten"), "no Node is on hold");
+    assert_eq!(
+        passing_reason("2020-01-01T00:00:00Z forgotten"),
+        "no Node is on hold"
+    );
 }
 
-/// The advice follows what the cluster did: a profile that would have written living nodes is
-/// found, with the fastest that would not.
 #[test]
-fn the_profile_is_held_against_the_silences_that_healed() {
+fn the_recommended_profile_would_have_marked_no_transient_outage() {
     let healed = |facts: &mut Facts, fast: u64, default: u64| {
         let silences = &mut status(facts, 1).silences;
         silences.watched_ms = 4 * DAY_MS;
@@ -397,20 +398,20 @@ fn the_profile_is_held_against_the_silences_that_healed() {
     let check = advice(3, 2);
     assert_eq!(check.health, Health::Odd);
     assert!(check.reason.contains("node-2"), "{check:?}");
-    // Settings are read at the start.
+    // Settings are read only at startup.
     let next = check.next.unwrap();
     assert!(
         next.contains("cautious") && next.contains("rollout restart"),
         "{next}"
     );
-    finds("API server", Health::Odd, &["older than 1.33"], |facts| {
-        facts.server_version = "v1.31.0-gke.1".to_owned();
+    finds("API server", Health::Odd, &["older than 1.30"], |facts| {
+        facts.server_version = "v1.28.0-gke.1".to_owned();
     });
 }
 
 /// Scenario 35, and kubelets that report their status too often.
 #[test]
-fn leases_that_the_controller_does_not_bear_are_found_with_the_order_that_mends_it() {
+fn unsafe_lease_settings_are_reported_with_the_order_of_their_fix() {
     finds(
         "regime",
         Health::Broken,
@@ -439,7 +440,7 @@ fn requests(status: &mut v1::Status) -> &mut v1::HeartbeatRequests {
 /// A change to the leader's status.
 type Change = fn(&mut v1::Status);
 
-/// Each way in which requests do not work, its words, and its health with slow Leases.
+/// Each fault of heartbeat requests, a part of its message, and its severity with slow Leases.
 const REQUEST_FAULTS: [(Change, &str, Health); 5] = [
     (|it| requests(it).enabled = false, "off, so", Health::Broken),
     (|it| requests(it).failing = true, "failed", Health::Broken),
@@ -470,7 +471,7 @@ fn check_in(name: &str, (regime, next, grace): (&str, &str, f64), change: Change
 }
 
 #[test]
-fn heartbeat_requests_that_do_not_work_are_found_and_an_empty_set_does_not_pass() {
+fn broken_heartbeat_requests_are_reported_and_no_data_does_not_pass() {
     let name = "heartbeat requests";
     for (change, words, _) in REQUEST_FAULTS {
         finds(name, Health::Odd, &[words], |facts| {
@@ -485,7 +486,6 @@ fn heartbeat_requests_that_do_not_work_are_found_and_an_empty_set_does_not_pass(
     });
 }
 
-/// Guards the order of the steps, and clusters in which swimlet cannot replace Leases.
 #[test]
 fn leases_off_is_advised_step_by_step_and_only_if_every_kubelet_can_be_asked() {
     let unready: [Change; 3] = [
@@ -516,9 +516,9 @@ fn leases_off_is_advised_step_by_step_and_only_if_every_kubelet_can_be_asked() {
     );
 }
 
-/// Guards the way back: kubelets first, then controller managers.
+/// The rollback changes the kubelets first, and then the controller managers.
 #[test]
-fn slow_leases_without_working_requests_lead_back_in_reverse_order() {
+fn slow_leases_without_working_requests_get_rollback_advice() {
     let check = |change| check_in("heartbeat requests", ("relaxed", "done", 600.0), change);
     assert_eq!(check(|_| ()).health, Health::Fine);
     let observes: Change = |it| it.mode = "observe".to_owned();
@@ -554,7 +554,7 @@ fn a_cluster_that_only_policies_enforce_counts_as_enforced() {
 }
 
 #[test]
-fn the_worst_finding_is_the_verdict() {
+fn the_overall_health_is_that_of_the_worst_check() {
     let fine = Check::fine("a", "");
     let odd = Check::odd("b", "");
     let broken = Check::broken("c", "");
@@ -564,7 +564,6 @@ fn the_worst_finding_is_the_verdict() {
     assert_eq!(worst(&[]), Health::Unknown);
 }
 
-/// Guards whoever installs swimlet for the first time: the guide shows what they will see.
 #[test]
 fn the_guide_shows_what_doctor_prints() {
     let mut facts = healthy();
@@ -575,8 +574,8 @@ fn the_guide_shows_what_doctor_prints() {
         webhooks: Ok(Vec::new()),
         dry_run: DryRun::Admitted,
     }));
-    for seen in &mut facts.sight.aggregators {
-        let status = seen.status.as_mut().unwrap();
+    for pod in &mut facts.discovery.aggregators {
+        let status = pod.status.as_mut().unwrap();
         status.mode = "observe".to_owned();
         requests(status).enabled = false;
         status.silences.watched_ms = 5 * 60 * 1_000;

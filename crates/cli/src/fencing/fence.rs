@@ -116,7 +116,7 @@ pub(super) const fn next_after(reason: Reason) -> Option<&'static str> {
         Reason::NotRebooted => {
             "check the data and the method, then run: kubectl swimlet unfence NODE"
         }
-        Reason::PowerOffDelay => "the fencer cuts the power, unless the node shows a sign of life",
+        Reason::PowerOffDelay => "the fencer cuts the power, unless the node recovers",
         Reason::NodeAlive => "the fence ends once the power-off command can no longer take effect",
         Reason::Observing => {
             "set the fencing mode to Enforce, or run: kubectl swimlet unfence NODE"
@@ -141,8 +141,26 @@ pub(super) const fn next_after(reason: Reason) -> Option<&'static str> {
             "the fencer taints the node and deletes its pods; if that fails, check admission webhooks and RBAC"
         }
         Reason::AwaitingDetach => {
-            "the fencer powers the machine on once its pods and volume attachments are gone; check their finalizers and the CSI driver"
+            "the fencer continues once the node's pods and volume attachments are gone; check their finalizers and the CSI driver"
         }
+        Reason::Unhealthy => {
+            "the fencer cuts the power, unless the node recovers; to stop it, run: kubectl swimlet unfence NODE"
+        }
+        Reason::OthersUnhealthy => {
+            "look for a common cause, such as a roll-out, and repair the nodes yourself"
+        }
+        Reason::NotDiagnosed => "restore the leading aggregator, or reboot the node yourself",
+        Reason::FencerHost => "delete the fencer's pod on this node, so that the standby continues",
+        Reason::AwaitingSilence => {
+            "if the node still runs, check which machine the method controls"
+        }
+        Reason::AwaitingReady => "if the node does not become Ready, repair it yourself",
+        Reason::NotDeleted => "check the Node's finalizers, and admission webhooks",
+        Reason::CannotDelete => {
+            "set the Helm value fencer.deleteNodes, or run: kubectl delete node NODE"
+        }
+        Reason::DeletionRateLimited => "the fencer deletes the Node, unless the node returns",
+        Reason::DeletingNode => "the Node goes once its finalizers are done, and its fence with it",
         _ => return None,
     })
 }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use kube::ResourceExt;
 use serde::Serialize;
-use swimlet_policy::{DeviceProblem, Limit, Mode, NodeFence, NodeLivenessPolicy, Profile, resolve};
+use swimlet_policy::{
+    DeviceProblem, Limit, Mode, NodeFence, NodeLivenessPolicy, Profile, UnhealthyCondition, resolve,
+};
 
 use super::Fence;
 use crate::text::{Page, Tone};
@@ -27,6 +29,8 @@ struct Policy {
     /// The fencing mode; `None` if the policy has no fencing.
     fencing: Option<Mode>,
     methods: Vec<String>,
+    unhealthy_conditions: Vec<UnhealthyCondition>,
+    delete_node_after_seconds: Option<u32>,
     /// The node's devices that failed their latest check.
     device_problems: Vec<DeviceProblem>,
 }
@@ -81,13 +85,13 @@ impl NodeFencing {
         };
         let (phase, age) = (fence.phase, fence.age());
         if fence.has_ended() {
-            page.head("Last fence");
+            page.heading("Last fence");
             page.row("Phase", &format!("{phase:?} {age} ago"), Tone::Plain);
         } else if fence.stalled {
-            page.head("Fence");
+            page.heading("Fence");
             page.row("Phase", &format!("{phase:?} for {age}, stalled"), Tone::Bad);
         } else {
-            page.head("Fence");
+            page.heading("Fence");
             page.row("Phase", &format!("{phase:?} for {age}"), Tone::Odd);
         }
         let reason = format!("{}: {}", fence.reason, fence.message);
@@ -117,6 +121,10 @@ impl Policy {
             max_marked: policy.spec.max_marked,
             fencing: fencing.map(|fencing| fencing.mode),
             methods: methods.map(|method| method.name.clone()).collect(),
+            unhealthy_conditions: fencing
+                .map(|it| it.unhealthy_conditions.clone())
+                .unwrap_or_default(),
+            delete_node_after_seconds: fencing.and_then(|it| it.delete_node_after_seconds),
             device_problems: problems.filter(|it| it.node == node).cloned().collect(),
         }
     }
@@ -132,6 +140,11 @@ impl Policy {
             }
             Some(mode) => format!("fencing {mode:?} with {}", self.methods.join(", ")),
         };
+        let repairs = self.unhealthy_conditions.iter();
+        let repairs = repairs.map(|it| format!("; repairs {it} after {}", it.duration));
+        let deletion = self.delete_node_after_seconds;
+        let deletion = deletion.map(|it| format!("; deletes a released Node after {it}s"));
+        let fencing = fencing + &repairs.chain(deletion).collect::<String>();
         format!("{}: {}; {fencing}", self.name, settings.join(", "))
     }
 }

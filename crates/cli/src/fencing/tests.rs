@@ -6,7 +6,7 @@ use swimlet_fence::Reason;
 use swimlet_policy::NodeLivenessPolicy;
 
 use super::*;
-use crate::aggregators::Seen;
+use crate::aggregators::AggregatorPod;
 
 /// Five minutes before [`now`].
 const EARLIER: &str = "2026-01-01T11:55:00Z";
@@ -127,17 +127,17 @@ fn status_lists_open_fences_with_the_stalled_ones_first() {
 #[test]
 fn a_missing_permission_is_reported_only_where_there_are_policies() {
     let missing = |policies| {
-        let mut sight = Sight::default();
-        sight.aggregators.push(Seen {
+        let mut discovery = Discovery::default();
+        discovery.aggregators.push(AggregatorPod {
             status: Some(v1::Status {
                 policies: vec![v1::Policy::default(); policies],
                 ..v1::Status::default()
             }),
-            ..Seen::default()
+            ..AggregatorPod::default()
         });
         let refused = Unreadable::Forbidden("list nodefences.swimlet.dev".to_owned());
-        or_report::<NodeFence>(Err(refused), &mut sight);
-        sight.missing_rights
+        or_report::<NodeFence>(Err(refused), &mut discovery);
+        discovery.missing_rights
     };
     assert!(missing(0).is_empty());
     assert_eq!(missing(1), ["list nodefences.swimlet.dev"]);

@@ -4,7 +4,7 @@ use serde::Serialize;
 use swimlet_api::v1::network::Finding;
 
 use super::LISTED_MAX;
-use crate::aggregators::Sight;
+use crate::aggregators::Discovery;
 use crate::cluster::Cluster;
 use crate::text::{Page, Tone};
 
@@ -21,11 +21,15 @@ pub(crate) struct NodeNetwork {
 
 impl NodeNetwork {
     /// Returns `None` if monitoring is off, or after adding an error to `sight`.
-    pub(crate) async fn gather(cluster: &Cluster, sight: &mut Sight, node: &str) -> Option<Self> {
-        let mut pods = match super::pod_network(cluster, sight).await? {
+    pub(crate) async fn gather(
+        cluster: &Cluster,
+        discovery: &mut Discovery,
+        node: &str,
+    ) -> Option<Self> {
+        let mut pods = match super::pod_network(cluster, discovery).await? {
             Ok(pods) => pods,
             Err(why) => {
-                sight.troubles.push(format!("pod network: {why}"));
+                discovery.errors.push(format!("pod network: {why}"));
                 return None;
             }
         };
@@ -40,7 +44,7 @@ impl NodeNetwork {
     }
 
     pub(crate) fn show(&self, page: &mut Page) {
-        page.head("Pod network (advisory: it never changes the verdict)");
+        page.heading("Pod network (advisory: it never changes the verdict)");
         for finding in self.findings.iter().take(LISTED_MAX) {
             page.row("Finding", &super::describe(finding), Tone::Bad);
         }

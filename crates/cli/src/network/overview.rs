@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use swimlet_api::v1::network::{Network, PathQuality, PathTable, PodNetwork, Quality};
 
-use crate::aggregators::Sight;
+use crate::aggregators::Discovery;
 use crate::cluster::Cluster;
 
 /// Rows in the lists of the worst nodes and pairs, as in one aggregator's response.
@@ -30,29 +30,35 @@ pub(crate) struct Overview {
 
 impl Overview {
     /// Queries every aggregator at once.
-    pub(crate) async fn gather(cluster: &Cluster, sight: &Sight) -> Self {
-        let answers = sight.ask_all(cluster, "network").await;
-        let asked = sight.aggregators.iter().filter(|it| it.status.is_some());
-        let answers = asked.zip(answers).map(|(seen, answer)| {
-            answer.map_err(|why| format!("aggregator pod {}: {why}", seen.pod))
+    pub(crate) async fn gather(cluster: &Cluster, discovery: &Discovery) -> Self {
+        let responses = discovery.query_all(cluster, "network").await;
+        let queried = discovery
+            .aggregators
+            .iter()
+            .filter(|it| it.status.is_some());
+        let responses = queried.zip(responses).map(|(aggregator, response)| {
+            response.map_err(|why| format!("aggregator pod {}: {why}", aggregator.pod))
         });
-        let silent = sight.aggregators.iter().filter_map(|seen| {
-            let why = seen.silence.as_ref()?;
-            Some(Err(format!("aggregator pod {}: {why}", seen.pod)))
+        let unresponsive = discovery.aggregators.iter().filter_map(|aggregator| {
+            let why = aggregator.error.as_ref()?;
+            Some(Err(format!("aggregator pod {}: {why}", aggregator.pod)))
         });
-        Self::merge(super::is_enabled(sight), answers.chain(silent).collect())
+        Self::merge(
+            super::is_enabled(discovery),
+            responses.chain(unresponsive).collect(),
+        )
     }
 
     /// `enabled` is the aggregators' setting `pod-network`.
-    pub(super) fn merge(enabled: bool, answers: Vec<Result<Network, String>>) -> Self {
+    pub(super) fn merge(enabled: bool, responses: Vec<Result<Network, String>>) -> Self {
         let mut overview = Self::default();
         let mut tables = Vec::new();
-        for answer in answers {
-            match answer {
-                Ok(answer) => {
-                    overview.pod_network = overview.pod_network.or(answer.pod_network);
-                    overview.measured_by.push(answer.told_by);
-                    tables.push(answer.host_network);
+        for response in responses {
+            match response {
+                Ok(response) => {
+                    overview.pod_network = overview.pod_network.or(response.pod_network);
+                    overview.measured_by.push(response.told_by);
+                    tables.push(response.host_network);
                 }
                 Err(why) => overview.errors.push(why),
             }
@@ -144,7 +150,7 @@ mod tests {
         json!({ "sent": sent, "lost": lost, "rtt_ms": rtt_ms })
     }
 
-    fn answer(by: &str, to_west: &Value, nodes: &[(String, Value)]) -> Result<Network, String> {
+    fn response(by: &str, to_west: &Value, nodes: &[(String, Value)]) -> Result<Network, String> {
         let nodes = nodes.iter();
         let nodes: Value = nodes
             .map(|it| json!({ "node": it.0, "quality": it.1 }))
@@ -161,12 +167,12 @@ mod tests {
     fn zones_add_up_and_a_node_keeps_its_worst_row() {
         let node = |index: u64, lost| (format!("n{index}"), quality(100, lost, 1.0));
         let first: Vec<_> = (0..10).map(|index| node(index, index)).collect();
-        let answers = vec![
-            answer("a", &quality(4, 1, 1.0), &first),
+        let responses = vec![
+            response("a", &quality(4, 1, 1.0), &first),
             Err("timed out".to_owned()),
-            answer("b", &quality(2, 1, 5.0), &[node(3, 50), node(10, 20)]),
+            response("b", &quality(2, 1, 5.0), &[node(3, 50), node(10, 20)]),
         ];
-        let overview = Overview::merge(false, answers);
+        let overview = Overview::merge(false, responses);
         let hosts = &overview.host_network;
         assert_eq!(json!(hosts.zones[0].quality), quality(6, 2, 2.0));
         let nodes: Vec<_> = hosts.worst_nodes.iter().map(|it| &*it.node).collect();

@@ -1,4 +1,4 @@
-//! What the rest of the process holds of the edge.
+//! The interface between the Kubernetes client tasks and the rest of the process.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,16 +12,17 @@ use tokio::sync::watch;
 
 use crate::access::Access;
 use crate::client::ClientStats;
-use crate::election::{ElectionStats, Leadership, Wish};
-use crate::events::{Announcer, EventStats};
+use crate::election::{Candidacy, ElectionStats, Leadership};
+use crate::events::{EventStats, NoticeRecorder};
 use crate::heartbeats::{HeartbeatStats, RequestQueue};
-use crate::leases::{LeaseQuestions, LeaseStats};
+use crate::leases::{LeaseReadQueue, LeaseStats};
 use crate::nodes::WatchStats;
 use crate::pods::PodStats;
 use crate::policy::PolicyResolver;
 use crate::pools::{PoolSummary, Summaries};
 use crate::regime::RegimeReport;
 use crate::store::NodeStore;
+use crate::writer::schedule::Submission;
 use crate::writer::{Queue, WriterStats};
 
 /// A handle through which the rest of the process uses the Kubernetes client tasks. Cheap to clone.
@@ -29,10 +30,10 @@ use crate::writer::{Queue, WriterStats};
 pub struct EdgeHandle {
     pub(super) decisions: Arc<Queue>,
     pub(super) store: Arc<NodeStore>,
-    pub(super) lease_reads: LeaseQuestions,
+    pub(super) lease_reads: LeaseReadQueue,
     pub(super) requests: RequestQueue,
-    pub(super) announcer: Announcer,
-    pub(super) wish: watch::Sender<Wish>,
+    pub(super) recorder: NoticeRecorder,
+    pub(super) candidacy: watch::Sender<Candidacy>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) pause: watch::Receiver<Option<Arc<str>>>,
     pub(super) holder: watch::Receiver<Option<Arc<str>>>,
@@ -106,7 +107,7 @@ impl EdgeHandle {
             self.store.spare(&decision.node);
         }
         let withdrawn = (decision.verdict.reason().is_none()).then(|| decision.node.clone());
-        let queued = self.decisions.put(decision, policy);
+        let queued = self.decisions.put(Submission { decision, policy });
         // After the withdrawal, so that an attempt in progress cannot start the marking again.
         if let Some(node) = withdrawn {
             self.store.end_pod_mark(&node);
@@ -178,7 +179,7 @@ impl EdgeHandle {
     /// If [too many](crate::leases::LEASE_READS_MAX) reads are pending; the error is the input to
     /// pass to the judge.
     pub fn read_lease(&self, node: NodeRef) -> Result<(), Box<Input>> {
-        self.lease_reads.ask(node).map_err(|node| {
+        self.lease_reads.push(node).map_err(|node| {
             Box::new(Input::Lease {
                 node,
                 read: LeaseRead::Failed,
@@ -206,24 +207,27 @@ impl EdgeHandle {
     /// Records a notice as an Event on its Node, or on the leader Lease if it concerns the whole
     /// cluster. Events are deduplicated and rate-limited; this never blocks.
     pub fn notice(&self, notice: &Notice) {
-        self.announcer.announce(notice);
+        self.recorder.record(notice);
     }
 
     /// Releases the Lease if we hold it, and leaves it to others for two lease durations.
     pub fn step_down(&self) {
-        self.wish.send_modify(|wish| wish.step_downs += 1);
+        self.candidacy
+            .send_modify(|candidacy| candidacy.step_downs += 1);
     }
 
     /// Sets whether to run for leader. A leader that stops running releases the Lease.
-    pub fn stand(&self, standing: bool) {
-        self.wish
-            .send_if_modified(|wish| std::mem::replace(&mut wish.standing, standing) != standing);
+    pub fn stand(&self, is_candidate: bool) {
+        self.candidacy.send_if_modified(|candidacy| {
+            std::mem::replace(&mut candidacy.is_candidate, is_candidate) != is_candidate
+        });
     }
 
     /// Names the aggregators whose hosts a quorum finds silent; see
     /// [`Election::suspect`](crate::election::Election::suspect).
     pub fn suspect(&self, aggregators: Vec<String>) {
-        self.wish.send_modify(|wish| wish.suspects = aggregators);
+        self.candidacy
+            .send_modify(|candidacy| candidacy.suspects = aggregators);
     }
 
     /// Returns the current leadership, which expires by the clock.
@@ -256,7 +260,7 @@ impl EdgeHandle {
 
     /// Returns when the readiness may have changed.
     pub async fn readiness_changed(&mut self) {
-        // A closed channel keeps its last value: then nothing ever changes again.
+        // Once all channels are closed, nothing can change.
         tokio::select! {
             Ok(()) = self.api.changed() => {}
             Ok(()) = self.watch.changed() => {}
@@ -265,8 +269,8 @@ impl EdgeHandle {
         }
     }
 
-    /// Which regime the cluster is in, with the evidence. Kept by every aggregator; the sender
-    /// lives as long as the edge runs.
+    /// Returns a channel with the detected heartbeat configuration. Followers update it too. It
+    /// stays open while the tasks run.
     #[must_use]
     pub fn regime(&self) -> watch::Receiver<Arc<RegimeReport>> {
         self.regime.clone()

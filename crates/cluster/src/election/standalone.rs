@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::{Candidate, ElectionConfig, Leadership, Notices, Wish};
+use super::{Candidacy, Candidate, ElectionConfig, ElectionStatus, Leadership};
 
 /// How often the failed nodes are read. It is shorter than the election's retry period.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -21,16 +21,16 @@ pub async fn run_for_leader(
     failed_nodes: impl Fn() -> Vec<String>,
     stop: CancellationToken,
 ) {
-    let (wish, wishes) = watch::channel(Wish::AT_START);
-    let notices = Notices {
+    let (candidacy, requests) = watch::channel(Candidacy::INITIAL);
+    let status = ElectionStatus {
         leadership,
-        ..Notices::new()
+        ..ElectionStatus::new()
     };
-    let candidate = Candidate::new(client, config, wishes, notices, Arc::default(), seed);
+    let candidate = Candidate::new(client, config, requests, status, Arc::default(), seed);
     let poll = async {
         loop {
             let failed = failed_nodes();
-            wish.send_modify(|wish| wish.suspects = failed);
+            candidacy.send_modify(|candidacy| candidacy.suspects = failed);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };

@@ -1,16 +1,16 @@
-//! The pure part of leader election: what to do next, given what was seen and when.
+//! Leader election as a state machine without I/O.
 //!
-//! The rules are those of client-go's `leaderelection` package: a record's expiry counts from the
-//! local moment at which the record was last *seen to change*, by the record's own duration, so
-//! that no two clocks are ever compared; every write carries the resourceVersion that was read;
-//! a clean stop empties the record. Where this machine is stricter: a leader's time counts from
-//! the moment it *sent* its last successful write, so an answer that was long under way (or a
-//! process that was frozen meanwhile) never yields leadership that has already run out.
+//! The rules are those of client-go's `leaderelection` package. A record expires one lease duration
+//! after this process last saw it change, so clocks are never compared. Every write carries the
+//! resourceVersion that was read. A clean stop empties the record.
 //!
-//! # Driving it
+//! One rule is stricter: leadership counts from when the last successful write was *sent*. A late
+//! response or a frozen process therefore never yields a leadership that has already expired.
 //!
-//! [`Election::poll`] says what to do, the caller does it, and [`Election::handle`] takes what
-//! came of it, with the moment at which the call was *sent*:
+//! # Usage
+//!
+//! [`Election::poll`] returns the next call. The caller makes it, and passes the result to
+//! [`Election::handle`] with the time at which the call was *sent*:
 //!
 //! ```
 //! use std::time::Duration;
@@ -23,7 +23,7 @@
 //! assert_eq!(election.poll(start), Action::Read);
 //! election.handle(start, later, Action::Read, Seen::Absent);
 //! assert_eq!(election.poll(later), Action::Create);
-//! // What a server answers to the write: the record as it now is.
+//! // The server responds to a write with the stored record.
 //! let record = Record {
 //!     holder: "agg-0".to_owned(),
 //!     duration: Timing::DEFAULT.lease,
@@ -33,7 +33,7 @@
 //! };
 //! election.handle(later, later, Action::Create, Seen::Record(record));
 //! assert_eq!(election.leads_until(later), Some(later + Timing::DEFAULT.renew_deadline));
-//! // Renewed every two seconds; until then, and until something is handled, there is nothing to do.
+//! // The first renewal is due after the retry period.
 //! assert_eq!(election.poll(later), Action::Sleep(later + Timing::DEFAULT.retry));
 //! ```
 //!
@@ -50,24 +50,24 @@ use swimlet_protocol::Moment;
 
 /// The election's durations.
 ///
-/// client-go's defaults are 15 s / 10 s / 2 s. Detection stands still while nobody leads, so they
-/// are shortened: a takeover without release takes at most `lease` + `retry` + jitter.
+/// client-go's defaults are 15 s / 10 s / 2 s. No node is marked while there is no leader, so these
+/// are shorter. Without a release, a takeover takes at most `lease` + `retry` + jitter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// The lease duration: how long a record stays valid after it was last seen to change.
     pub lease: Duration,
-    /// How long after sending its last successful write a leader acts. The gap to `lease` is what
-    /// a request that was begun at the last moment may take.
+    /// How long a leader may act after sending its last successful write. The remainder of `lease`
+    /// lets a request that was sent at the last moment finish.
     pub renew_deadline: Duration,
     /// The interval between a leader's renewals, and between a candidate's reads.
     pub retry: Duration,
-    /// Most time that one call may take; longer is a failure of unknown outcome.
+    /// The timeout for one call. After a timeout, the outcome of a write is unknown.
     pub call: Duration,
 }
 
-/// The election record, as `client-go`'s `LeaderElectionRecord` has it.
+/// The election record, as in client-go's `LeaderElectionRecord`.
 ///
-/// Its times are the holder's wall clock: they are compared for change only.
+/// Its times come from the holder's wall clock, and are only compared for equality.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The identity of the lease holder; empty after a release.
@@ -85,14 +85,13 @@ pub struct Record {
 /// The result of an election call to the API server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Seen {
-    /// The record as it now is.
+    /// The call succeeded and returned the current record.
     Record(Record),
     /// There is no Lease object.
     Absent,
-    /// The write was refused: someone else wrote first.
+    /// The write was rejected because another client wrote first.
     Conflict,
-    /// Neither success nor refusal; a write may have happened or not. `after` is the server's
-    /// Retry-After.
+    /// The call failed or timed out. A write may still have been applied.
     Failed {
         /// The server's Retry-After delay, if any.
         after: Option<Duration>,
@@ -104,15 +103,15 @@ pub enum Seen {
 pub enum Action {
     /// Read the Lease.
     Read,
-    /// Create the Lease with us as its holder.
+    /// Create the Lease with this candidate as its holder.
     Create,
-    /// Write us as the new holder over the record that was read last.
+    /// Update the record that was read last, with this candidate as its holder.
     Acquire,
     /// Write a new `renewTime` over the record that was read or written last.
     Renew,
     /// Empty the record, as client-go does on a clean stop.
     Release,
-    /// Do nothing until then, or until something is handled.
+    /// Poll again at this time, or after the next input.
     Sleep(Moment),
     /// The machine was stopped and has nothing left to release.
     Stopped,
@@ -127,7 +126,7 @@ pub struct Election {
     observed: Option<Observed>,
     leads_until: Option<Moment>,
     stage: Stage,
-    standing: bool,
+    is_candidate: bool,
     suspects: Vec<String>,
     abstains_until: Moment,
     stopping: bool,
@@ -142,25 +141,24 @@ struct Observed {
     changed: Moment,
 }
 
-/// What the next step of a round is.
+/// The call that is due at `next_try`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The record must be read before anything is written.
-    Look,
-    /// What was read last is current; the leader's fast path.
-    Known,
-    /// The read showed a record that may be taken.
-    Take,
-    /// The read showed no record.
-    Make,
+    /// The record must be read before any write.
+    Read,
+    /// The record is this candidate's and is current, so no read is needed.
+    Renew,
+    /// The record has expired or was released.
+    Acquire,
+    /// The Lease does not exist.
+    Create,
 }
 
-/// Tries to empty the record before a stop; each costs a call, and an unreleased record runs out
-/// by itself.
+/// Attempts to release the Lease. Few are needed, because an unreleased Lease expires.
 const RELEASE_TRIES: u8 = 3;
-/// Conflicts in a row that are followed up at once; more wait for the usual period, so that two
-/// writers in step do not become a busy loop.
-const CONFLICTS_AT_ONCE: u8 = 3;
+/// Consecutive conflicts that are retried at once. The next waits for the retry period, so that two
+/// competing writers do not spin.
+const IMMEDIATE_RETRIES_MAX: u8 = 3;
 
 impl Timing {
     /// The default timing: a 10 s lease, a 7 s renew deadline, a 2 s retry period and a 3 s call
@@ -190,8 +188,8 @@ impl Election {
             rng: SmallRng::seed_from_u64(seed),
             observed: None,
             leads_until: None,
-            stage: Stage::Look,
-            standing: true,
+            stage: Stage::Read,
+            is_candidate: true,
             suspects: Vec::new(),
             abstains_until: now,
             stopping: false,
@@ -201,13 +199,13 @@ impl Election {
         }
     }
 
-    /// Until when this candidate may act as the leader, if it leads at `now`.
+    /// Returns when this candidate's leadership expires, if it leads at `now`.
     #[must_use]
     pub fn leads_until(&self, now: Moment) -> Option<Moment> {
         self.leads_until.filter(|until| *until > now)
     }
 
-    /// The record as it was seen last.
+    /// Returns the record that was last read or written.
     #[must_use]
     pub fn record(&self) -> Option<&Record> {
         self.observed.as_ref().map(|observed| &observed.record)
@@ -215,11 +213,11 @@ impl Election {
 
     /// Sets whether to run for leader. A leader that stops running releases the Lease. Repeating
     /// the same value has no effect.
-    pub fn stand(&mut self, now: Moment, standing: bool) {
-        let stops = self.standing && !standing;
-        self.standing = standing;
+    pub fn stand(&mut self, now: Moment, is_candidate: bool) {
+        let stops = self.is_candidate && !is_candidate;
+        self.is_candidate = is_candidate;
         if stops {
-            self.give_up(now);
+            self.resign(now);
         }
     }
 
@@ -235,20 +233,20 @@ impl Election {
         }
     }
 
-    /// Release the Lease, and leave it to others for two lease durations: long enough for the
-    /// slowest candidate to take it, short enough not to leave a cluster of one without a leader.
+    /// Releases the Lease and does not run for two lease durations. That is long enough for the
+    /// slowest candidate to take over, and lets a single candidate lead again.
     pub fn step_down(&mut self, now: Moment) {
         self.abstains_until = now + 2 * self.timing.lease;
-        self.give_up(now);
+        self.resign(now);
     }
 
-    /// Release the Lease and end.
+    /// Releases the Lease, after which [`Self::poll`] returns [`Action::Stopped`].
     pub fn stop(&mut self, now: Moment) {
         self.stopping = true;
-        self.give_up(now);
+        self.resign(now);
     }
 
-    /// Takes in the answer of a call that was sent at `sent`.
+    /// Handles the result of a call that was sent at `sent`.
     pub fn handle(&mut self, sent: Moment, now: Moment, action: Action, seen: Seen) {
         match action {
             Action::Read => self.handle_read(now, seen),
@@ -263,13 +261,13 @@ impl Election {
     /// Returns the next action to perform.
     pub fn poll(&mut self, now: Moment) -> Action {
         if self.leads_until.is_some_and(|until| until <= now) {
-            // Nothing may be written on the strength of what was known before the time ran out.
+            // Another candidate may have taken over, so read before writing.
             self.leads_until = None;
-            self.stage = Stage::Look;
+            self.stage = Stage::Read;
         }
         if self.releases_left > 0 {
             return match self.stage {
-                Stage::Known => Action::Release,
+                Stage::Renew => Action::Release,
                 _ if self.next_try > now => Action::Sleep(self.next_try),
                 _ => Action::Read,
             };
@@ -281,52 +279,52 @@ impl Election {
             return Action::Sleep(self.wake());
         }
         match self.stage {
-            Stage::Look => Action::Read,
-            Stage::Known => Action::Renew,
-            Stage::Take => Action::Acquire,
-            Stage::Make => Action::Create,
+            Stage::Read => Action::Read,
+            Stage::Renew => Action::Renew,
+            Stage::Acquire => Action::Acquire,
+            Stage::Create => Action::Create,
         }
     }
 
     fn handle_read(&mut self, now: Moment, seen: Seen) {
         match seen {
             Seen::Record(record) => {
-                let mine = record.holder == self.me;
-                let is_news = self.record() != Some(&record);
+                let is_ours = record.holder == self.me;
+                let has_changed = self.record() != Some(&record);
                 self.observe(now, record);
-                if mine && is_news && !self.stands(now) {
-                    // A write of ours that was in doubt has happened.
+                if is_ours && has_changed && !self.may_run(now) {
+                    // An earlier write with an unknown outcome was applied.
                     self.releases_left = RELEASE_TRIES;
                 }
                 if self.releases_left > 0 {
-                    self.after_read_before_release(mine);
-                } else if !self.stands(now) {
-                    self.look_later(now);
-                } else if mine {
-                    // Ours: as a leader after a conflict or a write of unknown outcome. client-go
-                    // goes on under the old acquireTime as well.
-                    self.stage = Stage::Known;
+                    self.after_read_before_release(is_ours);
+                } else if !self.may_run(now) {
+                    self.read_later(now);
+                } else if is_ours {
+                    // Still the holder after a conflict or a write with an unknown outcome. Like
+                    // client-go, keep the old `acquireTime`.
+                    self.stage = Stage::Renew;
                     self.next_try = now;
                 } else if self.may_take(now) {
-                    self.stage = Stage::Take;
+                    self.stage = Stage::Acquire;
                     self.next_try = now;
                 } else {
-                    // Somebody else holds it: whatever we believed, we do not lead.
+                    // Another candidate holds the Lease.
                     self.leads_until = None;
-                    self.look_later(now);
+                    self.read_later(now);
                 }
             }
             Seen::Absent => {
                 self.observed = None;
                 self.releases_left = 0;
-                if self.stands(now) {
-                    self.stage = Stage::Make;
+                if self.may_run(now) {
+                    self.stage = Stage::Create;
                     self.next_try = now;
                 } else {
-                    self.look_later(now);
+                    self.read_later(now);
                 }
             }
-            Seen::Conflict => self.look_later(now),
+            Seen::Conflict => self.read_later(now),
             Seen::Failed { after } => self.failed(now, after),
         }
     }
@@ -334,28 +332,28 @@ impl Election {
     fn handle_write(&mut self, sent: Moment, now: Moment, seen: Seen) {
         match seen {
             Seen::Record(record) => {
-                let mine = record.holder == self.me;
+                let is_ours = record.holder == self.me;
                 self.observe(now, record);
                 self.conflicts = 0;
                 let until = sent + self.timing.renew_deadline;
-                if !mine || until <= now {
+                if !is_ours || until <= now {
                     self.leads_until = None;
-                    self.stage = Stage::Look;
+                    self.stage = Stage::Read;
                     self.next_try = now;
-                } else if self.stands(now) && !self.stopping {
+                } else if self.may_run(now) && !self.stopping {
                     self.leads_until = Some(until);
-                    self.stage = Stage::Known;
+                    self.stage = Stage::Renew;
                     self.next_try = sent + self.timing.retry;
                 } else {
-                    // We were told to let go while the write was under way.
-                    self.stage = Stage::Known;
+                    // The candidate resigned while the write was in flight.
+                    self.stage = Stage::Renew;
                     self.releases_left = RELEASE_TRIES;
                 }
             }
             Seen::Conflict | Seen::Absent => {
-                self.stage = Stage::Look;
+                self.stage = Stage::Read;
                 self.conflicts = self.conflicts.saturating_add(1);
-                if self.conflicts > CONFLICTS_AT_ONCE {
+                if self.conflicts > IMMEDIATE_RETRIES_MAX {
                     self.conflicts = 0;
                     self.next_try = now + self.jittered(self.timing.retry);
                 } else {
@@ -363,8 +361,8 @@ impl Election {
                 }
             }
             Seen::Failed { after } => {
-                if self.stopping || !self.stands(now) {
-                    // The write may have happened; if it did, it is not left standing.
+                if self.stopping || !self.may_run(now) {
+                    // The write may have been applied, and must then be undone.
                     self.releases_left = RELEASE_TRIES;
                 }
                 self.failed(now, after);
@@ -377,31 +375,31 @@ impl Election {
             Seen::Record(record) => {
                 self.observe(now, record);
                 self.releases_left = 0;
-                self.look_later(now);
+                self.read_later(now);
             }
             Seen::Absent => {
                 self.releases_left = 0;
-                self.look_later(now);
+                self.read_later(now);
             }
             Seen::Conflict => {
                 self.releases_left = self.releases_left.saturating_sub(1);
-                self.stage = Stage::Look;
+                self.stage = Stage::Read;
                 self.next_try = now;
             }
             Seen::Failed { after } => self.failed(now, after),
         }
     }
 
-    fn after_read_before_release(&mut self, mine: bool) {
-        if mine {
-            self.stage = Stage::Known;
+    fn after_read_before_release(&mut self, is_ours: bool) {
+        if is_ours {
+            self.stage = Stage::Renew;
         } else {
             self.releases_left = 0;
         }
     }
 
-    fn give_up(&mut self, now: Moment) {
-        // A write of ours may be in doubt even when we do not lead: the record tells.
+    fn resign(&mut self, now: Moment) {
+        // The record can name this candidate although its leadership has expired.
         let ours = self.record().is_some_and(|record| record.holder == self.me);
         if self.leads_until.take().is_some() || ours {
             self.releases_left = RELEASE_TRIES;
@@ -409,8 +407,8 @@ impl Election {
         }
     }
 
-    fn stands(&self, now: Moment) -> bool {
-        self.standing && self.abstains_until <= now
+    fn may_run(&self, now: Moment) -> bool {
+        self.is_candidate && self.abstains_until <= now
     }
 
     fn may_take(&self, now: Moment) -> bool {
@@ -425,7 +423,7 @@ impl Election {
         holder.is_some_and(|(name, _)| self.suspects.iter().any(|suspect| suspect == name))
     }
 
-    /// When the observed record stops protecting its holder.
+    /// Returns when the observed record may be taken over.
     fn expires(&self) -> Option<Moment> {
         let Observed { record, changed } = self.observed.as_ref()?;
         let missed_renewal = self.timing.retry * 3 / 2;
@@ -437,7 +435,7 @@ impl Election {
     }
 
     /// The time until the next read, which is shorter while a change of leader is due.
-    fn pause(&mut self, urgent: bool) -> Duration {
+    fn read_interval(&mut self, urgent: bool) -> Duration {
         let urgent = urgent || self.suspects_holder();
         self.jittered(self.timing.retry / if urgent { 4 } else { 1 })
     }
@@ -451,30 +449,30 @@ impl Election {
     }
 
     fn failed(&mut self, now: Moment, after: Option<Duration>) {
-        self.stage = Stage::Look;
-        // A leader has `renew_deadline` in all, and others wait for one that lets go: both ask again sooner than
-        // a candidate. A server that names a time is left alone for it, within the time a lease lasts.
+        self.stage = Stage::Read;
+        // A holder retries sooner than a candidate: it must renew before its deadline, or others
+        // are waiting for its release. Retry-After is honoured up to one lease duration.
         let is_holder = self.leads_until.is_some() || self.releases_left > 0;
         self.releases_left = self.releases_left.saturating_sub(1);
-        let usual = self.pause(is_holder);
-        let asked = after.unwrap_or_default().min(self.timing.lease);
-        self.next_try = now + usual.max(asked);
+        let usual = self.read_interval(is_holder);
+        let retry_after = after.unwrap_or_default().min(self.timing.lease);
+        self.next_try = now + usual.max(retry_after);
     }
 
-    /// Looks again after the usual period, or as soon as the record that stands in our way runs
-    /// out, if that is earlier.
-    fn look_later(&mut self, now: Moment) {
-        self.stage = Stage::Look;
-        self.next_try = now + self.pause(false);
+    /// Schedules a read after the retry period, or when the holder's record expires if that is
+    /// earlier.
+    fn read_later(&mut self, now: Moment) {
+        self.stage = Stage::Read;
+        self.next_try = now + self.read_interval(false);
         if let Some(expires) = self.expires()
             && expires > now
-            && self.stands(now)
+            && self.may_run(now)
         {
             self.next_try = self.next_try.min(expires);
         }
     }
 
-    /// When to wake: at the next try, or when our own time runs out, whichever is first.
+    /// Returns the next try or the expiry of leadership, whichever is earlier.
     fn wake(&self) -> Moment {
         match self.leads_until {
             Some(until) => self.next_try.min(until),
@@ -482,7 +480,7 @@ impl Election {
         }
     }
 
-    /// Up to half as much again: candidates that started together do not stay in step.
+    /// Adds up to 50%, so that candidates that started together drift apart.
     fn jittered(&mut self, base: Duration) -> Duration {
         base.mul_f64(1.0 + self.rng.random_range(0.0..0.5))
     }

@@ -1,4 +1,5 @@
-//! What the judge wants known, as Events: about one Node on that Node, about many on our Lease.
+//! Turns the judge's notices into Events: on the Node that they concern, or on the leader Lease if
+//! they concern the cluster.
 
 use std::sync::Arc;
 
@@ -7,25 +8,25 @@ use swimlet_protocol::NodeName;
 use swimlet_verdict::{Brake, Notice, Rule};
 use tokio::sync::watch;
 
-use super::{EventSink, Note};
+use super::{EventContent, EventSink};
 use crate::election::{ElectionConfig, Leadership};
 use crate::store::NodeStore;
 
-/// Times that a brake's change is told within the time in which others are told once: it may
-/// well go on and off and on again, and the last word should be the true one. A brake that
-/// flutters is silenced all the same.
-const BRAKE_TOLD_MAX: u32 = 5;
+/// How often a circuit breaker's Event may repeat within the deduplication window. A breaker can
+/// trip, reset and trip again, and the last Event should show its state. Constant flapping is still
+/// suppressed.
+const BREAKER_EVENTS_MAX: u32 = 5;
 
-/// What mends Leases that are too slow, in the order that keeps live nodes Ready.
-const MEND_LEASES: &str = "Kubelets renew their Leases less often than kube-controller-manager \
+/// The fix for Leases that are renewed too rarely, in the order that keeps live nodes Ready.
+const UNSAFE_LEASES_ADVICE: &str = "Kubelets renew their Leases less often than kube-controller-manager \
     expects, so healthy nodes flap between Ready and Unknown. To fix this, set \
     --node-monitor-grace-period=10m on every kube-controller-manager, which slows Kubernetes' own \
     failure detection to 10 minutes. If you cannot change its flags, set nodeLeaseDurationSeconds \
     back to 40 in the kubelet configuration instead, and restart the kubelets.";
 
-/// Where notices are handed in. Cheap to clone.
+/// Records notices as Events. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(crate) struct Announcer {
+pub(crate) struct NoticeRecorder {
     sink: EventSink,
     store: Arc<NodeStore>,
     namespace: Arc<str>,
@@ -33,14 +34,14 @@ pub(crate) struct Announcer {
     lease_uid: watch::Receiver<Option<Arc<str>>>,
 }
 
-/// On which object an Event is put.
+/// The object on which an Event is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum About<'a> {
+enum Subject<'a> {
     Node(&'a NodeName),
     Cluster,
 }
 
-impl Announcer {
+impl NoticeRecorder {
     pub(crate) fn new(
         sink: EventSink,
         store: Arc<NodeStore>,
@@ -56,14 +57,15 @@ impl Announcer {
         }
     }
 
-    /// Makes an Event of a notice. One about a Node that is gone is about nothing.
-    pub(crate) fn announce(&self, notice: &Notice) {
-        let (about, note) = event_of(notice);
-        match about {
-            About::Cluster => self.sink.cluster(self.lease(), note),
-            About::Node(name) => {
+    /// Queues a notice's Event, unless its Node no longer exists.
+    pub(crate) fn record(&self, notice: &Notice) {
+        let (subject, note) = event_of(notice);
+        match subject {
+            Subject::Cluster => self.sink.cluster(self.lease(), note),
+            Subject::Node(name) => {
                 if let Some(node) = self.store.find(name) {
-                    self.sink.remark(&node, self.coloured(notice, note));
+                    self.sink
+                        .node_info(&node, self.with_hold_details(notice, note));
                 }
             }
         }
@@ -79,20 +81,22 @@ impl Announcer {
             for (node, expiry) in self.store.take_invalid_holds() {
                 tracing::warn!(%node, "invalid expiry {expiry:?} in the swimlet.dev/hold annotation; \
                     the hold will not expire");
-                self.sink.remark(&node, Note::hold_without_end(&expiry));
+                self.sink
+                    .node_info(&node, EventContent::invalid_hold_expiry(&expiry));
             }
         }
         std::future::pending().await
     }
 
-    /// What is held is told with who holds it, and as no warning: somebody wants it so.
-    fn coloured(&self, notice: &Notice, note: Note) -> Note {
+    /// Adds a hold's expiry and reason to its Event, and makes it `Normal` because an operator
+    /// asked for the hold.
+    fn with_hold_details(&self, notice: &Notice, note: EventContent) -> EventContent {
         match notice {
             Notice::Withheld {
                 node,
                 rule: Rule::Hold,
             } => match self.store.hold(node) {
-                Some(hold) => Note {
+                Some(hold) => EventContent {
                     kind: "Normal",
                     note: format!(
                         "swimlet is not marking this node Ready=Unknown because it is {hold}."
@@ -117,11 +121,11 @@ impl Announcer {
     }
 }
 
-fn event_of(notice: &Notice) -> (About<'_>, Note) {
+fn event_of(notice: &Notice) -> (Subject<'_>, EventContent) {
     match notice {
-        Notice::BrakeOn { brake } => (About::Cluster, brake_on(*brake)),
-        Notice::BrakeOff { brake } => (About::Cluster, brake_off(*brake)),
-        Notice::Pause { on } => (About::Cluster, pause(*on)),
+        Notice::BrakeOn { brake } => (Subject::Cluster, breaker_tripped(*brake)),
+        Notice::BrakeOff { brake } => (Subject::Cluster, breaker_reset(*brake)),
+        Notice::Pause { on } => (Subject::Cluster, pause(*on)),
         Notice::CoveredByNone { left } => {
             let text = format!(
                 "{left} agents shut down within a few minutes. Failures of their nodes take longer \
@@ -129,7 +133,7 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
                  the agent DaemonSet."
             );
             (
-                About::Cluster,
+                Subject::Cluster,
                 warning("CoveredByNone", "WithholdWrites", text),
             )
         }
@@ -140,7 +144,7 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
                  whether heartbeat requests work."
             );
             (
-                About::Cluster,
+                Subject::Cluster,
                 warning("ApiServerUnreachable", "WithholdWrites", text),
             )
         }
@@ -149,7 +153,7 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
                         kubelet from other nodes instead, which detects failures more slowly. \
                         Check the agent pod on this node.";
             (
-                About::Node(node),
+                Subject::Node(node),
                 warning("AgentMissing", "CheckDirectly", text.to_owned()),
             )
         }
@@ -158,7 +162,7 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
                         API server. swimlet leaves the Ready condition unchanged. Check the \
                         network between the nodes.";
             (
-                About::Node(node),
+                Subject::Node(node),
                 warning("CutOffFromPeers", "WithholdUnknown", text.to_owned()),
             )
         }
@@ -166,23 +170,23 @@ fn event_of(notice: &Notice) -> (About<'_>, Note) {
             let text = "The kubelet reverted swimlet's mark, but the node is still unreachable from \
                         its peers. Check the network between the nodes.";
             (
-                About::Node(node),
+                Subject::Node(node),
                 warning("UnknownTakenBack", "WithholdUnknown", text.to_owned()),
             )
         }
-        // There is no Node to put it on.
-        Notice::NodeDeleted { node } => (About::Cluster, node_deleted(node)),
+        // The Node no longer exists.
+        Notice::NodeDeleted { node } => (Subject::Cluster, node_deleted(node)),
         Notice::Unverifiable {
             node,
             witnesses,
             need,
-        } => (About::Node(node), unverifiable(*witnesses, *need)),
-        Notice::UnsafeLeases => (About::Cluster, unsafe_leases()),
-        Notice::Withheld { node, rule } => (About::Node(node), withheld(*rule)),
+        } => (Subject::Node(node), unverifiable(*witnesses, *need)),
+        Notice::UnsafeLeases => (Subject::Cluster, unsafe_leases()),
+        Notice::Withheld { node, rule } => (Subject::Node(node), withheld(*rule)),
     }
 }
 
-fn withheld(rule: Rule) -> Note {
+fn withheld(rule: Rule) -> EventContent {
     let why = match rule {
         Rule::BrakeMinority => "the leader sees half of the nodes or fewer",
         Rule::PoolLimit => {
@@ -200,10 +204,10 @@ fn withheld(rule: Rule) -> Note {
     };
     let text =
         format!("swimlet is not marking this node Ready=Unknown because {why} (rule {rule}).");
-    warning("UnknownWithheld", "WithholdUnknown", text).told_apart_by(rule.as_str(), 1)
+    warning("UnknownWithheld", "WithholdUnknown", text).deduplicated_by(rule.as_str(), 1)
 }
 
-fn unverifiable(witnesses: usize, need: usize) -> Note {
+fn unverifiable(witnesses: usize, need: usize) -> EventContent {
     let text = format!(
         "The node does not respond, but only {witnesses} of the {need} required peers can confirm \
          this. swimlet leaves the Ready condition unchanged. Check that the other nodes can reach \
@@ -212,20 +216,24 @@ fn unverifiable(witnesses: usize, need: usize) -> Note {
     warning("Unverifiable", "WithholdUnknown", text)
 }
 
-fn unsafe_leases() -> Note {
-    warning("UnsafeLeases", "MendLeases", MEND_LEASES.to_owned())
+fn unsafe_leases() -> EventContent {
+    warning(
+        "UnsafeLeases",
+        "MendLeases",
+        UNSAFE_LEASES_ADVICE.to_owned(),
+    )
 }
 
-fn node_deleted(node: &NodeName) -> Note {
+fn node_deleted(node: &NodeName) -> EventContent {
     let text = format!(
         "Node {node} was deleted, but its host is still running. The kubelet will not register \
          again by itself, and its pods keep running unmanaged. Restart that kubelet or shut down \
          the host."
     );
-    warning("NodeDeletedHostLives", "Tell", text).told_apart_by(node.as_str(), 1)
+    warning("NodeDeletedHostLives", "Tell", text).deduplicated_by(node.as_str(), 1)
 }
 
-fn brake_on(brake: Brake) -> Note {
+fn breaker_tripped(brake: Brake) -> EventContent {
     let text = match brake {
         Brake::Minority => {
             "Circuit breaker minority tripped. The leader sees half or fewer of the nodes that run \
@@ -248,11 +256,11 @@ fn brake_on(brake: Brake) -> Note {
         }
     };
     warning("BrakeOn", "WithholdWrites", text.to_owned())
-        .told_apart_by(brake.as_str(), BRAKE_TOLD_MAX)
+        .deduplicated_by(brake.as_str(), BREAKER_EVENTS_MAX)
 }
 
-/// Who sets the switch at night wants to see that it was heard.
-fn pause(on: bool) -> Note {
+/// Confirms to the operator that the pause annotation took effect.
+fn pause(on: bool) -> EventContent {
     let note = if on {
         let text = "Writes are paused: swimlet will not update any Node or Pod. Kubernetes still \
                     marks failed nodes after its own grace period.";
@@ -261,10 +269,10 @@ fn pause(on: bool) -> Note {
         let text = "Writes have resumed. swimlet evaluates the nodes that are still down again.";
         normal("WritesResumed", "ResumeWrites", text.to_owned())
     };
-    note.told_apart_by("pause", BRAKE_TOLD_MAX)
+    note.deduplicated_by("pause", BREAKER_EVENTS_MAX)
 }
 
-fn brake_off(brake: Brake) -> Note {
+fn breaker_reset(brake: Brake) -> EventContent {
     let text = match brake {
         Brake::Share => "No pool is limited by its maxMarked any more (share).".to_owned(),
         Brake::CoveredByNone => "The warning covered-by-none has ended.".to_owned(),
@@ -273,33 +281,34 @@ fn brake_off(brake: Brake) -> Note {
             brake.as_str()
         ),
     };
-    normal("BrakeOff", "ResumeWrites", text).told_apart_by(brake.as_str(), BRAKE_TOLD_MAX)
+    normal("BrakeOff", "ResumeWrites", text).deduplicated_by(brake.as_str(), BREAKER_EVENTS_MAX)
 }
 
-fn warning(reason: &'static str, action: &'static str, note: String) -> Note {
-    Note {
+fn warning(reason: &'static str, action: &'static str, note: String) -> EventContent {
+    EventContent {
         kind: "Warning",
         reason,
         action,
         note,
-        same: String::new(),
-        told_max: 1,
+        dedup_key: String::new(),
+        sends_max: 1,
     }
 }
 
-fn normal(reason: &'static str, action: &'static str, note: String) -> Note {
-    Note {
+fn normal(reason: &'static str, action: &'static str, note: String) -> EventContent {
+    EventContent {
         kind: "Normal",
         ..warning(reason, action, note)
     }
 }
 
-impl Note {
-    /// Figures change and make no news: only this and the reason tell one from another.
-    fn told_apart_by(self, same: &str, told_max: u32) -> Self {
+impl EventContent {
+    /// Deduplicates by reason and `dedup_key`, so that a changed number in the message is no new
+    /// Event.
+    fn deduplicated_by(self, dedup_key: &str, sends_max: u32) -> Self {
         Self {
-            same: same.to_owned(),
-            told_max,
+            dedup_key: dedup_key.to_owned(),
+            sends_max,
             ..self
         }
     }

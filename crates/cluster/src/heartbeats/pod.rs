@@ -172,7 +172,7 @@ mod tests {
         serde_json::from_value(pod).unwrap()
     }
 
-    /// Guards against a false echo: PodGC also writes `observedGeneration`, on pods that it fails.
+    /// PodGC writes `observedGeneration` on pods that it fails, which would look like an echo.
     #[test]
     fn only_a_running_pod_with_the_toleration_can_carry_a_request() {
         let (_, target) = pod("p", "", |_| {}).target().unwrap();
@@ -192,7 +192,7 @@ mod tests {
         }
     }
 
-    /// Guards a node whose kubelet fails before a roll-out deletes its agent pod.
+    /// The kubelet may have failed before a rollout deletes its agent pod.
     #[test]
     fn a_deletion_is_an_open_request_until_the_kubelet_has_seen_it() {
         let deleted = |observed: i64| {

@@ -1,11 +1,10 @@
 use super::*;
 
-/// Guards the grammar, and the safe choice for what does not keep to it.
 #[test]
-fn a_hold_is_read_as_it_is_meant_and_nonsense_holds() {
+fn expiry_and_reason_are_parsed_and_an_invalid_value_is_still_a_hold() {
     let end = "2026-12-17T20:00:00Z";
     let cases = [
-        // (annotation, end, reason, what is no time)
+        // (annotation, expiry, reason, invalid expiry)
         ("", None, "", None),
         ("true", None, "", None),
         ("disk swap", None, "disk swap", None),
@@ -37,7 +36,7 @@ fn a_hold_is_read_as_it_is_meant_and_nonsense_holds() {
             "2026-13-40T99:00Z x",
             Some("2026-13-40T99:00Z"),
         ),
-        // Of which time zone?
+        // The time zone is missing.
         (
             "2026-12-17T20:00 x",
             None,
@@ -59,7 +58,7 @@ fn a_hold_is_read_as_it_is_meant_and_nonsense_holds() {
 }
 
 #[test]
-fn a_hold_stands_until_its_end() {
+fn a_hold_is_in_effect_until_its_expiry() {
     let end: Timestamp = "2026-12-17T20:00:00Z".parse().unwrap();
     let second = jiff::SignedDuration::from_secs(1);
     let hold = Hold::parse("2026-12-17T20:00:00Z disk swap").unwrap();

@@ -10,7 +10,6 @@ fn lease(renewed: &str, version: &str, uid: &str) -> Lease {
     serde_json::from_value(lease).unwrap()
 }
 
-/// Guards that only a renewal looks like one.
 #[test]
 fn the_fingerprint_follows_the_renewal_and_not_the_version() {
     let read = |renewed_at, version, uid| renewed(&lease(renewed_at, version, uid), None);
@@ -24,12 +23,12 @@ fn the_fingerprint_follows_the_renewal_and_not_the_version() {
     assert_eq!(duration, Some(Duration::from_secs(40)));
 }
 
-/// Guards kubelets that are told to renew no Lease any more: their last report comes after the last renewal.
+/// A kubelet that is restarted without Leases reports its status after its last renewal.
 #[test]
-fn a_report_after_the_renewal_is_told() {
+fn a_status_report_after_the_last_renewal_means_renewals_may_have_ended() {
     let lease = lease("2026-01-01T00:00:05.300000Z", "1", "u");
     let at = |seconds: i64| Some(1_767_225_600_000_000 + seconds * 1_000_000);
-    // In the same second either may have been first.
+    // Within the same second the order is unknown.
     for (heartbeat, since) in [(None, false), (at(4), false), (at(5), true), (at(20), true)] {
         let read = renewed(&lease, heartbeat);
         let LeaseRead::Renewed { may_have_ended, .. } = read else {
@@ -39,10 +38,9 @@ fn a_report_after_the_renewal_is_told() {
     }
 }
 
-/// Guards nodes without Leases: a Lease that stands still because nobody renews it any more must
-/// not pass for a kubelet's silence, and one that a kubelet renews must not pass for none.
+/// An abandoned Lease must not look like a silent kubelet, and a renewed one must not be ignored.
 #[test]
-fn a_lease_that_the_heartbeat_left_behind_is_not_in_use() {
+fn a_lease_that_expired_before_the_last_status_report_is_not_in_use() {
     let at = |seconds: i64| 1_767_225_600_000_000 + seconds * 1_000_000;
     let renewed_at = "2026-01-01T00:00:00.000000Z";
     let lease = lease(renewed_at, "1", "u");

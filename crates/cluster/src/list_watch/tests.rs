@@ -91,9 +91,9 @@ async fn an_optional_collection_is_listed_again_slowly_after_a_403() {
     assert!(took >= SLOW, "{took:?}");
 }
 
-/// Scenario 24: a Retry-After of an hour must not blind the judge for an hour.
+/// Scenario 24: a Retry-After of an hour must not leave the Node cache stale for an hour.
 #[test]
-fn no_server_closes_the_watch_for_long() {
+fn retry_after_is_capped_below_the_cache_staleness_limit() {
     let fault = |asked: u32| Fault::Busy {
         code: 429,
         message: String::new(),

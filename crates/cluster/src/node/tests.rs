@@ -53,9 +53,8 @@ fn seen(patch: &serde_json::Value) -> NodeSeen {
     node(patch).seen(&"c".parse().unwrap()).unwrap()
 }
 
-/// Guards that the judge gets what the Node says, in both address families.
 #[test]
-fn a_node_is_seen_with_what_the_judge_needs() {
+fn a_node_is_summarized_for_the_judge() {
     let seen = seen(&json!({}));
     assert_eq!(seen.node.name.as_str(), "a");
     assert_eq!(seen.node.uid.as_str(), "u-1");
@@ -70,7 +69,7 @@ fn a_node_is_seen_with_what_the_judge_needs() {
     assert!(seen.lifecycle.is_empty());
 }
 
-/// Guards that a Node is checked where its agent listens, whichever addresses it lists.
+/// A node must be checked at the address on which its agent listens.
 #[test]
 fn addresses_are_chosen_as_the_kubelet_chooses_host_ips() {
     let chosen = |internal: &[&str], external: &[&str]| {
@@ -96,7 +95,7 @@ fn addresses_are_chosen_as_the_kubelet_chooses_host_ips() {
     assert_eq!(chosen(&[], &[]), "");
 }
 
-/// Guards the memory bound: nothing but what is used survives decoding.
+/// Keeps a Node's memory use small.
 #[test]
 fn other_annotations_and_managed_fields_are_not_kept() {
     let node = node(&json!({"metadata": {"annotations": {"swimlet.dev/hold": "disk swap"}}}));
@@ -117,9 +116,8 @@ fn a_hold_is_any_value_but_false() {
     }
 }
 
-/// No agent is put where the judge expects none.
 #[test]
-fn the_daemonset_leaves_out_what_runs_no_agent() {
+fn the_daemonset_excludes_every_agentless_label() {
     let daemonset = include_str!("../../../../daemonset/base/agent.yaml");
     for (label, _) in AGENTLESS_LABELS {
         assert!(daemonset.contains(&format!("- key: {label}\n")), "{label}");
@@ -127,7 +125,7 @@ fn the_daemonset_leaves_out_what_runs_no_agent() {
 }
 
 #[test]
-fn nodes_without_an_agent_and_nodes_on_their_way_out_are_told() {
+fn agentless_and_deleting_nodes_are_recognized() {
     for labels in [
         json!({"type": "virtual-kubelet"}),
         json!({"kubernetes.io/os": "windows"}),
@@ -148,9 +146,9 @@ fn nodes_without_an_agent_and_nodes_on_their_way_out_are_told() {
     assert!(seen(&deleted).deleting);
 }
 
-/// Guards all other Nodes: a list is read as a whole, and who may write a Node's status may write any of these.
+/// A list is decoded as a whole, so one such Node would otherwise hide all the others.
 #[test]
-fn what_no_node_can_mean_is_passed_over() {
+fn invalid_timestamps_and_ports_are_ignored() {
     for time in ["9999-12-31T23:59:59Z", "10000-01-01T00:00:00Z", "soon"] {
         let seen = seen(&json!({"status": {"conditions": [
             {"type": "Ready", "status": "True", "lastHeartbeatTime": time, "lastTransitionTime": time}]}}));
@@ -179,7 +177,7 @@ fn a_node_that_never_reported_has_neither_ready_nor_port() {
 }
 
 #[test]
-fn our_unknown_is_told_from_the_controllers() {
+fn swimlets_mark_is_distinguished_from_the_in_tree_controllers() {
     let condition = |reason: &str| {
         let patch = json!({"status": {"conditions": [
             {"type": "Ready", "status": "Unknown", "reason": reason}]}});
@@ -191,7 +189,7 @@ fn our_unknown_is_told_from_the_controllers() {
 }
 
 #[test]
-fn an_object_without_a_uid_is_no_node() {
+fn a_node_without_a_uid_is_rejected() {
     let nameless: NodeView = serde_json::from_value(json!({"metadata": {"name": "b"}})).unwrap();
     let error = nameless
         .seen(&"c".parse().unwrap())

@@ -1,19 +1,18 @@
 //! Writes the Node condition, under the same mode, pause and holds as every other write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use serde_json::json;
-use swimlet_protocol::NodeName;
 use swimlet_verdict::NodeRef;
 use tokio::time::sleep;
 
 use super::{CONDITION, PodNetwork, Problem};
 use crate::context::Context;
-use crate::events::Note;
+use crate::events::EventContent;
 use crate::fault::Fault;
 use crate::mode::Mode;
 use crate::node_condition;
@@ -32,7 +31,7 @@ struct Update {
     is_transition: bool,
 }
 
-/// Keeps the conditions equal to the problems of `shared`, for ever.
+/// Keeps the conditions equal to the problems of `shared`. Never returns.
 pub(super) async fn reconcile(context: &Context, shared: &PodNetwork) {
     let mut observed = BTreeMap::new();
     loop {
@@ -52,8 +51,8 @@ pub(super) async fn reconcile(context: &Context, shared: &PodNetwork) {
                     continue;
                 };
                 if reported.get(&node.name) != Some(&problem.reason) {
-                    let note = Note::pod_network(Some(&problem), Mode::Observe);
-                    context.events.remark(&node, note);
+                    let note = EventContent::pod_network(Some(&problem.message), Mode::Observe);
+                    context.events.node_info(&node, note);
                 }
                 observed.insert(node.name, problem.reason);
             } else if context.authority.may_act()
@@ -71,16 +70,19 @@ fn updates(shared: &PodNetwork, only: Option<&NodeRef>) -> Vec<Update> {
     let Some(problems) = &state.problems else {
         return Vec::new();
     };
-    let nodes = match only {
-        Some(node) => state.nodes.range(node.name.clone()..=node.name.clone()),
-        None => state.nodes.range::<NodeName, _>(..),
+    // Only a Node with a problem or a True condition can need an update.
+    let names: BTreeSet<_> = match only {
+        Some(node) => BTreeSet::from([&node.name]),
+        None => problems.keys().chain(state.reasons.keys()).collect(),
     };
-    let updates = nodes.filter_map(|(name, node)| {
-        let problem = problems.get(name).filter(|it| it.uid == node.node.uid);
-        (problem.map(|it| it.reason) != node.reason.as_deref()).then(|| Update {
-            node: node.node.clone(),
+    let updates = names.into_iter().filter_map(|name| {
+        let node = &state.nodes.get(name)?.node;
+        let reason = state.reasons.get(name).map(String::as_str);
+        let problem = problems.get(name).filter(|it| it.uid == node.uid);
+        (problem.map(|it| it.reason) != reason).then(|| Update {
+            node: node.clone(),
             problem: problem.cloned(),
-            is_transition: problem.is_some() != node.reason.is_some(),
+            is_transition: problem.is_some() != reason.is_some(),
         })
     });
     updates.collect()
@@ -95,13 +97,12 @@ async fn write(context: &Context, shared: &PodNetwork, update: Update) -> Durati
     }
     let reason = update.problem.as_ref().map(|it| it.reason);
     // The watch may lag, and the write must not be repeated meanwhile.
-    if let Some(known) = shared.lock().nodes.get_mut(&update.node.name) {
-        known.reason = reason.map(str::to_owned);
-    }
+    shared.lock().set_reason(&update.node.name, reason);
     let status = if reason.is_some() { "True" } else { "False" };
     tracing::info!(node, reason, "set the Node condition {CONDITION}={status}");
-    let note = Note::pod_network(update.problem.as_ref(), Mode::Enforce);
-    context.events.remark(&update.node, note);
+    let message = update.problem.as_ref().map(|it| it.message.as_str());
+    let note = EventContent::pod_network(message, Mode::Enforce);
+    context.events.node_info(&update.node, note);
     WRITE_INTERVAL
 }
 

@@ -88,7 +88,7 @@ impl PodView {
     }
 }
 
-/// Keeps the pods of `shared` current, for ever.
+/// Keeps the pods of `shared` current. Never returns.
 pub(super) async fn watch(context: &Context, shared: &PodNetwork) {
     let namespace = &context.config.election.namespace;
     let pods = Collection {

@@ -11,7 +11,7 @@ use kube::Client;
 use swimlet_verdict::NodeRef;
 
 use super::PodStats;
-use super::mark::{Marked, Pass, ready_pods};
+use super::mark::{Pass, PassResult, ready_pods};
 use crate::fault::Fault;
 use crate::limits::NODES_MAX;
 use crate::list_watch::Collection;
@@ -90,7 +90,7 @@ impl UnknownNode {
         let ended = pass.run().await;
         Outcome {
             marked: stats.marked.load(Ordering::Relaxed),
-            complete: ended.map(|ended| matches!(ended, Marked::All { .. })),
+            complete: ended.map(|ended| matches!(ended, PassResult::All { .. })),
         }
     }
 }

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use super::{PODS_AT_ONCE, PodStats};
 use crate::FIELD_MANAGER;
 use crate::context::Context;
-use crate::events::Note;
+use crate::events::EventContent;
 use crate::fault::{self, Fault};
 use crate::lease::{self, NODE_LEASE_NAMESPACE};
 use crate::mode::Mode;
@@ -28,24 +28,24 @@ use crate::node::{NodeView, slim_metadata};
 use crate::store::{Outage, Pods};
 use crate::writer::{overtaken, renewed};
 
-/// Longest time from a look at the Node to a pod's patch on the strength of it. A live kubelet
-/// that takes our Unknown back is believed within this time, also while the watch lags.
-const CHECK_AGE_MAX: Duration = Duration::from_secs(2);
-/// Longest wait for one call.
+/// The maximum age of the live Node read on which a pod's patch relies. If the kubelet reverts the
+/// mark, patches stop within this time even if the watch lags.
+const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
+/// The timeout for one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Times that one pod is tried in one pass, when others write to it too.
+/// Attempts per pod and pass, for conflicts and timeouts.
 const TRIES: u32 = 4;
 
 /// How a pass ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Marked {
-    /// Every pod was dealt with.
+pub(super) enum PassResult {
+    /// Every pod was handled.
     All {
         /// How many were marked.
         pods: usize,
     },
     /// The Node no longer has this Unknown, or the aggregator may not write now.
-    Overtaken,
+    Interrupted,
     /// The aggregator may not write, and found Ready pods.
     Blocked,
 }
@@ -91,13 +91,13 @@ struct PodConditionView {
     status: String,
 }
 
-/// What became of one pod.
-enum Pod {
+/// The result of marking one pod.
+enum PodResult {
     Marked,
     NothingToMark,
-    Overtaken,
-    /// The look at the Node has aged: it is to be repeated before this pod is patched.
-    Late(Box<PodView>),
+    Interrupted,
+    /// The read of the Node is too old, and must be repeated before this pod is patched.
+    NeedsNodeRead(Box<PodView>),
 }
 
 /// Returns whether this aggregator may patch the Node's pods right now.
@@ -111,9 +111,10 @@ pub(super) async fn ready_pods(
     outage: &Outage,
     stats: &PodStats,
 ) -> Result<Vec<PodView>, Fault> {
-    // From the API server's cache, whole: for the most recent state, and for pages, Kubernetes 1.30 and servers
-    // with an older etcd read every pod of the cluster. What is Ready there was so before the node fell, and each
-    // patch has its pod's version as its condition. Finished pods may be many, and are Ready never.
+    // One unpaged list from the watch cache. For a consistent or paged list, Kubernetes 1.30 and
+    // servers with an older etcd read every pod of the cluster. A stale list is safe: its pods were
+    // Ready before the node failed, and each patch has a resourceVersion precondition. Finished
+    // pods are excluded because they can be many and are never Ready.
     let params = ListParams::default()
         .fields(&format!(
             "spec.nodeName={},status.phase!=Succeeded,status.phase!=Failed",
@@ -132,11 +133,11 @@ pub(super) async fn ready_pods(
 
 impl Pass<'_> {
     /// Marks the pods. An aggregator that may not write only checks whether any is Ready.
-    pub(super) async fn run(&self) -> Result<Marked, Fault> {
+    pub(super) async fn run(&self) -> Result<PassResult, Fault> {
         let may_write = self.may_write();
         let pods = ready_pods(self.client, self.outage, self.stats).await?;
         if pods.is_empty() {
-            return Ok(Marked::All { pods: 0 });
+            return Ok(PassResult::All { pods: 0 });
         }
         if let Some(aggregator) = self.aggregator {
             aggregator.store.set_pods(self.outage, Pods::Pending);
@@ -144,7 +145,7 @@ impl Pass<'_> {
         if may_write {
             self.mark_all(pods).await
         } else {
-            Ok(Marked::Blocked)
+            Ok(PassResult::Blocked)
         }
     }
 
@@ -152,13 +153,13 @@ impl Pass<'_> {
         self.aggregator.is_none_or(|it| may_mark(it, self.outage))
     }
 
-    /// Marks these pods, each within [`CHECK_AGE_MAX`] of a live read of the Node.
-    async fn mark_all(&self, mut pods: Vec<PodView>) -> Result<Marked, Fault> {
+    /// Marks these pods, each within [`NODE_READ_AGE_MAX`] of a live read of the Node.
+    async fn mark_all(&self, mut pods: Vec<PodView>) -> Result<PassResult, Fault> {
         let mut marked = 0;
         let mut failed = None;
         while !pods.is_empty() {
             let Some(checked) = self.still_failed().await? else {
-                return Ok(Marked::Overtaken);
+                return Ok(PassResult::Interrupted);
             };
             let before = pods.len();
             let mut late = Vec::new();
@@ -167,26 +168,26 @@ impl Pass<'_> {
                 .buffer_unordered(PODS_AT_ONCE);
             while let Some(result) = results.next().await {
                 match result {
-                    Ok(Pod::Marked) => marked += 1,
-                    Ok(Pod::NothingToMark) => {}
-                    Ok(Pod::Overtaken) => return Ok(Marked::Overtaken),
-                    Ok(Pod::Late(pod)) => late.push(*pod),
+                    Ok(PodResult::Marked) => marked += 1,
+                    Ok(PodResult::NothingToMark) => {}
+                    Ok(PodResult::Interrupted) => return Ok(PassResult::Interrupted),
+                    Ok(PodResult::NeedsNodeRead(pod)) => late.push(*pod),
                     Err(fault) if fault.retry_after().is_some() => return Err(fault),
-                    // One pod that cannot be marked keeps none of the others from it.
+                    // Continue with the other pods.
                     Err(fault) => failed = Some(fault),
                 }
             }
             drop(results);
             if late.len() == before {
                 // The read of the Node was too old on arrival.
-                return Err(Fault::Timeout(CHECK_AGE_MAX));
+                return Err(Fault::Timeout(NODE_READ_AGE_MAX));
             }
             if !late.is_empty() {
                 self.stats.rechecked.fetch_add(1, Ordering::Relaxed);
             }
             pods = late;
         }
-        failed.map_or(Ok(Marked::All { pods: marked }), Err)
+        failed.map_or(Ok(PassResult::All { pods: marked }), Err)
     }
 
     /// Reads the Node live. Returns when the read began, if the same Node has the same Unknown, or
@@ -194,7 +195,7 @@ impl Pass<'_> {
     async fn still_failed(&self) -> Result<Option<Instant>, Fault> {
         let nodes: Api<NodeView> = Api::all(self.client.clone());
         let name = self.outage.node.name.as_str();
-        let asked = Instant::now();
+        let began = Instant::now();
         let view = match fault::timed(CALL_TIMEOUT, nodes.get(name)).await {
             Ok(view) => view,
             Err(Fault::NotFound) => return Ok(None),
@@ -205,14 +206,14 @@ impl Pass<'_> {
             view.is_held() || store.mode_of(policy.as_ref()) != Mode::Enforce
         });
         let same = match &self.outage.decision {
-            Some(decision) => self.is_unrefuted(&view, decision).await?,
+            Some(decision) => self.is_still_valid(&view, decision).await?,
             None => Outage::of(&view).as_ref() == Some(self.outage),
         };
-        Ok((same && !blocked).then_some(asked))
+        Ok((same && !blocked).then_some(began))
     }
 
     /// Makes the checks that precede a Node's mark: against the live Node, then its live Lease.
-    async fn is_unrefuted(&self, view: &NodeView, decision: &Decision) -> Result<bool, Fault> {
+    async fn is_still_valid(&self, view: &NodeView, decision: &Decision) -> Result<bool, Fault> {
         let seen = self.aggregator.map(|it| view.seen(&it.config.cluster));
         if !matches!(seen, Some(Ok(seen)) if overtaken(&seen, decision).is_none()) {
             return Ok(false);
@@ -228,7 +229,7 @@ impl Pass<'_> {
         }
     }
 
-    async fn mark_pod(&self, checked: Instant, mut pod: PodView) -> Result<Pod, Fault> {
+    async fn mark_pod(&self, checked: Instant, mut pod: PodView) -> Result<PodResult, Fault> {
         let namespace = pod.namespace().unwrap_or_default();
         let api: Api<PodView> = Api::namespaced(self.client.clone(), &namespace);
         let name = pod.name_any();
@@ -237,16 +238,16 @@ impl Pass<'_> {
         for _ in 0..TRIES {
             if uid.is_none() || pod.uid() != uid || !pod.needs_mark(self.outage) {
                 self.stats.unmarked.fetch_add(1, Ordering::Relaxed);
-                return Ok(Pod::NothingToMark);
+                return Ok(PodResult::NothingToMark);
             }
             if !self.may_write() {
-                return Ok(Pod::Overtaken);
+                return Ok(PodResult::Interrupted);
             }
-            if checked.elapsed() > CHECK_AGE_MAX {
+            if checked.elapsed() > NODE_READ_AGE_MAX {
                 return match last {
-                    // It hangs, and would the next time: others have their turn.
+                    // A retry would time out too, and block the other pods.
                     Fault::Timeout(_) => Err(last),
-                    _ => Ok(Pod::Late(Box::new(pod))),
+                    _ => Ok(PodResult::NeedsNodeRead(Box::new(pod))),
                 };
             }
             if pod.metadata.resource_version.is_none() {
@@ -264,22 +265,24 @@ impl Pass<'_> {
                 Ok(_) => {
                     self.stats.marked.fetch_add(1, Ordering::Relaxed);
                     if let Some(aggregator) = self.aggregator {
-                        aggregator.events.pod(pod.reference(), Note::pod_marked());
+                        aggregator
+                            .events
+                            .pod(pod.reference(), EventContent::pod_marked());
                     }
-                    return Ok(Pod::Marked);
+                    return Ok(PodResult::Marked);
                 }
-                Err(Fault::NotFound) => return Ok(Pod::NothingToMark),
+                Err(Fault::NotFound) => return Ok(PodResult::NothingToMark),
                 Err(fault @ Fault::Conflict) => {
                     self.stats.conflicts.fetch_add(1, Ordering::Relaxed);
                     last = fault;
                 }
-                // It may have been marked: the next look tells.
+                // The patch may have been applied; the read below finds out.
                 Err(fault @ (Fault::Timeout(_) | Fault::Transport(_))) => last = fault,
                 Err(fault) => return Err(fault),
             }
             pod = match fault::timed(CALL_TIMEOUT, api.get(&name)).await {
                 Ok(pod) => pod,
-                Err(Fault::NotFound) => return Ok(Pod::NothingToMark),
+                Err(Fault::NotFound) => return Ok(PodResult::NothingToMark),
                 Err(fault) => return Err(fault),
             };
         }
@@ -288,7 +291,7 @@ impl Pass<'_> {
 }
 
 impl PodView {
-    /// Whether it is on that Node and has a Ready condition that is not False.
+    /// Returns whether the pod is on the failed Node and has a Ready condition that is not False.
     fn needs_mark(&self, outage: &Outage) -> bool {
         self.spec.node_name == outage.node.name.as_str()
             && self
@@ -298,7 +301,8 @@ impl PodView {
                 .any(|condition| condition.kind == "Ready" && condition.status != "False")
     }
 
-    /// Merged by `type`, so reason and message stay as they are, as in-tree.
+    /// The condition is merged by `type`, so its reason and message are kept, as by the in-tree
+    /// controller.
     fn patch(&self) -> serde_json::Value {
         json!({
             "metadata": {

@@ -1,15 +1,14 @@
-//! What the controller managers' command lines say.
+//! Reads the controller managers' settings from their command lines.
 //!
-//! Where they run as static pods (kubeadm and its like), the kubelet shows them as mirror pods,
-//! and their flags are there to be read. Elsewhere, and on managed control planes above all,
-//! nothing is known of them, and nothing is taken for granted.
+//! Static pods, as kubeadm uses, are visible as mirror pods. Elsewhere, especially on managed
+//! control planes, the settings are unknown and no default is assumed.
 
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 
-/// `--node-monitor-grace-period` of 1.32 and later, if it is not set.
-const GRACE_UNSET: Duration = Duration::from_secs(50);
+/// The default `--node-monitor-grace-period` since Kubernetes 1.32.
+const GRACE_DEFAULT: Duration = Duration::from_secs(50);
 
 /// What is known of the controller managers' settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,7 +24,7 @@ pub struct Controller {
 pub enum Source {
     /// The node lifecycle controller.
     Kubelet,
-    /// A detector like this one.
+    /// An external detector, such as swimlet.
     External,
 }
 
@@ -49,20 +48,19 @@ impl Controller {
 
     fn of_one(pod: &Pod) -> Option<Self> {
         let containers = &pod.spec.as_ref()?.containers;
-        let words: Vec<&str> = containers
+        let args: Vec<&str> = containers
             .iter()
             .flat_map(|container| container.command.iter().chain(&container.args).flatten())
             .map(String::as_str)
             .collect();
-        words
-            .iter()
-            .any(|word| word.ends_with("kube-controller-manager"))
+        args.iter()
+            .any(|arg| arg.ends_with("kube-controller-manager"))
             .then_some(())?;
-        let grace = match flag(&words, "node-monitor-grace-period") {
-            None => GRACE_UNSET,
+        let grace = match flag(&args, "node-monitor-grace-period") {
+            None => GRACE_DEFAULT,
             Some(text) => go_duration(text)?,
         };
-        let external = flag(&words, "node-liveness-source") == Some("external");
+        let external = flag(&args, "node-liveness-source") == Some("external");
         Some(Self {
             grace: Some(grace),
             source: Some(if external {
@@ -74,20 +72,20 @@ impl Controller {
     }
 }
 
-/// The value of `--name=value` or `--name value`; the last one counts.
-fn flag<'a>(words: &[&'a str], name: &str) -> Option<&'a str> {
-    let value = |(index, word): (usize, &&'a str)| {
-        let rest = word.strip_prefix("--")?.strip_prefix(name)?;
+/// Returns the value of `--name=value` or `--name value`. The last one wins.
+fn flag<'a>(args: &[&'a str], name: &str) -> Option<&'a str> {
+    let value = |(index, arg): (usize, &&'a str)| {
+        let rest = arg.strip_prefix("--")?.strip_prefix(name)?;
         match rest.strip_prefix('=') {
             Some(value) => Some(value),
-            None if rest.is_empty() => words.get(index + 1).copied(),
+            None if rest.is_empty() => args.get(index + 1).copied(),
             None => None,
         }
     };
-    words.iter().enumerate().filter_map(value).next_back()
+    args.iter().enumerate().filter_map(value).next_back()
 }
 
-/// A duration as Go's flags take it, such as `1m30s`.
+/// Parses a Go duration, such as `1m30s`.
 fn go_duration(text: &str) -> Option<Duration> {
     // jiff also accepts spaces and signs.
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '.');
@@ -106,9 +104,9 @@ mod tests {
         serde_json::from_value(pod).unwrap()
     }
 
-    /// Guards against advice that rests on one of several controller managers, or on none.
+    /// Any of the controller managers may become the leader, so advice must be safe for all.
     #[test]
-    fn the_shortest_grace_of_all_counts_and_an_unreadable_one_voids_all() {
+    fn the_shortest_grace_period_counts_unless_one_cannot_be_parsed() {
         let relaxed = pod(&[
             "kube-controller-manager",
             "--node-monitor-grace-period=10m0s",
@@ -130,9 +128,8 @@ mod tests {
         assert_eq!(Controller::of(&[]), Controller::default());
     }
 
-    /// Guards the external mode: it is on only where all of them have it.
     #[test]
-    fn one_controller_manager_that_watches_kubelets_is_enough() {
+    fn the_source_is_external_only_if_every_controller_manager_says_so() {
         let external = pod(&["kube-controller-manager", "--node-liveness-source=external"]);
         let usual = pod(&["kube-controller-manager"]);
         let source = |pods: &[Pod]| Controller::of(pods).source;
@@ -144,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read_as_go_writes_them() {
+    fn go_durations_are_parsed() {
         let seconds = |text| go_duration(text).map(|it| it.as_secs_f64());
         assert_eq!(seconds("1h2m3.5s"), Some(3723.5));
         assert_eq!(seconds("250ms"), Some(0.25));

@@ -1,7 +1,7 @@
-//! The controller managers' own word about who watches heartbeats: the gauge
-//! `node_collector_liveness_source` of KEP-6371, at their `/metrics`.
+//! Reads the controller managers' gauge `node_collector_liveness_source` (KEP-6371) from
+//! `/metrics`.
 //!
-//! No release has it yet. Where it is missing, nothing is concluded.
+//! No Kubernetes release has it yet, so its absence proves nothing.
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use super::controller::Source;
 use crate::fault;
 
 const GAUGE: &str = "node_collector_liveness_source{";
-/// Longest time for all of a page.
+/// The timeout for a whole response.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Most of a page that is read: some five times what a large cluster's controller manager has.
+/// The most that is read: about five times the metrics of a large cluster's controller manager.
 const PAGE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// What all of them say together; nothing if one of them cannot be read or has no such gauge. One
-/// that watches kubelets itself is enough for [`Source::Kubelet`].
+/// Returns the liveness source of all controller managers; `None` if one cannot be read or lacks
+/// the gauge. One that monitors kubelets itself is enough for [`Source::Kubelet`].
 pub(super) async fn read(controllers: &[Client]) -> Option<Source> {
     let mut together = None;
     for controller in controllers {
@@ -51,7 +51,7 @@ async fn read_one(controller: &Client) -> Result<Option<Source>, kube::Error> {
     Ok(None)
 }
 
-/// Whether this line says who it is: that source's value is 1.
+/// Returns the `source` label if this line is the gauge's series with the value 1.
 fn source(line: &str) -> Option<Source> {
     let (labels, value) = line.strip_prefix(GAUGE)?.split_once('}')?;
     if value.trim().parse() != Ok(1.0) {

@@ -1,7 +1,7 @@
-//! What is remembered of one kubelet's heartbeats.
+//! The heartbeat history of one kubelet.
 //!
-//! Times on Leases and conditions are the node's clock, and are compared with each other only.
-//! A report that the watch showed as it came tells which moment of ours one of them was.
+//! Times in Leases and conditions come from the node's clock, and are compared only with each
+//! other. The arrival of a status report on the watch relates that clock to the local one.
 
 use std::time::Duration;
 
@@ -12,10 +12,11 @@ use swimlet_verdict::constants::{
 use swimlet_verdict::{NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
 
 use super::{
-    ABSENT_AGAIN, EAGER_REPORTS, EAGER_REPORTS_MIN, LOOK_KEPT, REPORT_FREQUENCY, TAKEN_BACK_WITHIN,
+    FREQUENT_REPORTS, FREQUENT_REPORTS_MIN, RECHECK_ABSENT_AFTER, REPORT_FREQUENCY,
+    REVERTED_WITHIN, SAMPLE_TTL,
 };
 
-/// The reason of an Unknown that the in-tree controller wrote; nobody else may write it.
+/// The reason that the in-tree controller gives `Ready=Unknown`. No other writer may use it.
 pub const IN_TREE_REASON: &str = "NodeStatusUnknown";
 
 /// The result of sampling a node's Lease.
@@ -34,53 +35,53 @@ pub enum Look {
     Failed,
 }
 
-/// One kubelet: under 200 bytes.
+/// One kubelet's state, under 200 bytes.
 #[derive(Clone, Debug)]
 pub(super) struct Kubelet {
     pub(super) node: NodeRef,
-    /// Its place in the order of looks, which has nothing to do with its name.
+    /// Its pseudo-random position in the sampling order.
     pub(super) order: u64,
     pub(super) control_plane: bool,
     status: Option<ReadyStatus>,
-    /// `lastHeartbeatTime`, the node's clock in µs.
+    /// `lastHeartbeatTime`, in µs by the node's clock.
     heartbeat: Option<i64>,
-    /// The same of a report that the watch showed as it came, and when that was.
+    /// The `lastHeartbeatTime` of the last report that the watch delivered, and its local arrival
+    /// time.
     clock: Option<(i64, Moment)>,
     reports_every: Duration,
-    /// Reports in a row that followed each other quickly.
-    eager: u8,
+    /// Consecutive reports at most [`FREQUENT_REPORTS`] apart.
+    frequent: u8,
     lease: Option<Lease>,
-    /// The last look found no Lease in use.
+    /// Whether the last sample found no Lease in use.
     pub(super) absent: bool,
     pub(super) looked: Option<Moment>,
-    /// When it is to be looked at for the second time.
-    pub(super) again: Option<Moment>,
-    /// Since when it bears an Unknown of the in-tree controller.
+    /// When its follow-up sample is due.
+    pub(super) follow_up_at: Option<Moment>,
+    /// When the in-tree controller marked it Unknown, while that lasts.
     pub(super) given_up: Option<Moment>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Lease {
-    /// `renewTime`, the node's clock in µs.
+    /// `renewTime`, in µs by the node's clock.
     renewed: i64,
     duration: Duration,
     every: Option<Duration>,
 }
 
-/// What a Node's new Ready condition says of the in-tree controller.
+/// What a change of the Ready condition reveals about the in-tree controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum News {
-    /// Nothing.
+pub(super) enum ReadyChange {
     None,
-    /// Its kubelet reported.
+    /// The kubelet reported its status.
     Reported {
-        /// How long no heartbeat was seen before, if nothing but reports could show one.
-        pause: Option<Duration>,
-        /// It took an Unknown of the in-tree controller back at once: it had lived all the time.
+        /// The time since its previous report, if it has no Lease and so sends no other heartbeat.
+        gap: Option<Duration>,
+        /// Whether it promptly reverted the in-tree controller's Unknown, and so had been alive.
         flapped: bool,
     },
-    /// The in-tree controller has given it up.
-    GivenUp,
+    /// The in-tree controller marked the node Unknown.
+    MarkedInTree,
 }
 
 impl Kubelet {
@@ -94,38 +95,38 @@ impl Kubelet {
             heartbeat: ready.and_then(|ready| ready.heartbeat),
             clock: None,
             reports_every: REPORT_FREQUENCY,
-            eager: 0,
+            frequent: 0,
             lease: None,
             absent: false,
             looked: None,
-            again: None,
+            follow_up_at: None,
             given_up: None,
         }
     }
 
-    /// Takes in a Ready condition as the watch shows it.
-    pub(super) fn see(&mut self, now: Moment, ready: &ReadyCondition) -> News {
+    /// Records a Ready condition from the watch.
+    pub(super) fn see(&mut self, now: Moment, ready: &ReadyCondition) -> ReadyChange {
         let before = self.status.replace(ready.status);
         if ready.status == ReadyStatus::Unknown {
-            let news = before != Some(ReadyStatus::Unknown);
+            let is_new = before != Some(ReadyStatus::Unknown);
             self.given_up = (!ready.ours && ready.reason == IN_TREE_REASON)
-                .then(|| self.given_up.filter(|_| !news).unwrap_or(now));
-            return if news && self.given_up.is_some() {
-                News::GivenUp
+                .then(|| self.given_up.filter(|_| !is_new).unwrap_or(now));
+            return if is_new && self.given_up.is_some() {
+                ReadyChange::MarkedInTree
             } else {
-                News::None
+                ReadyChange::None
             };
         }
         let reported = ready.heartbeat != self.heartbeat;
-        let spoke = before == Some(ReadyStatus::Unknown);
-        if !reported && !spoke {
-            return News::None;
+        let reverted = before == Some(ReadyStatus::Unknown);
+        if !reported && !reverted {
+            return ReadyChange::None;
         }
-        let pause = self.heartbeat.zip(ready.heartbeat).and_then(between);
-        if let Some(pause) = pause {
-            self.reports_every = pause;
-            self.eager = if pause <= EAGER_REPORTS {
-                self.eager.saturating_add(1)
+        let gap = self.heartbeat.zip(ready.heartbeat).and_then(between);
+        if let Some(gap) = gap {
+            self.reports_every = gap;
+            self.frequent = if gap <= FREQUENT_REPORTS {
+                self.frequent.saturating_add(1)
             } else {
                 0
             };
@@ -133,21 +134,21 @@ impl Kubelet {
         self.heartbeat = ready.heartbeat;
         self.clock = ready.heartbeat.map(|heartbeat| (heartbeat, now));
         let given_up = self.given_up.take();
-        News::Reported {
-            pause: pause.filter(|_| !spoke && self.has_no_lease()),
-            flapped: given_up.is_some_and(|at| now.since(at) <= TAKEN_BACK_WITHIN),
+        ReadyChange::Reported {
+            gap: gap.filter(|_| !reverted && self.has_no_lease()),
+            flapped: given_up.is_some_and(|at| now.since(at) <= REVERTED_WITHIN),
         }
     }
 
-    /// Takes in a look at its Lease. Gives back the longest pause between two heartbeats that
-    /// this look has shown.
+    /// Records a sample of the Lease. Returns the heartbeat gap that the in-tree controller
+    /// tolerated, if the sample shows one.
     pub(super) fn looked(&mut self, now: Moment, look: Look) -> Option<Duration> {
         let Look::Lease { renewed, duration } = look else {
-            // A kubelet's first Lease may come one renewal after its start: only a second look
-            // tells that there is none.
-            let sure = std::mem::replace(&mut self.absent, true);
-            self.again = (!sure).then(|| now + ABSENT_AGAIN);
-            if sure {
+            // A kubelet may create its Lease one renewal period after it starts, so only a second
+            // sample proves that it has none.
+            let certain = std::mem::replace(&mut self.absent, true);
+            self.follow_up_at = (!certain).then(|| now + RECHECK_ABSENT_AFTER);
+            if certain {
                 self.lease = None;
                 self.looked = Some(now);
             }
@@ -165,12 +166,12 @@ impl Kubelet {
         let period = duration / LEASE_RENEWALS_PER_DURATION;
         let before = self.lease.filter(|lease| lease.duration == duration);
         let passed = before.and_then(|lease| between((lease.renewed, renewed)));
-        let every = passed.and_then(|passed| single(passed, period));
-        // Looks come in pairs, a renewal apart: what lies between two of them is one pause.
-        let second = self.again.is_some() && before.is_some();
+        let every = passed.and_then(|passed| renewal_interval(passed, period));
+        // Samples come in pairs, one renewal apart, to measure the renewal interval.
+        let second = self.follow_up_at.is_some() && before.is_some();
         // Waiting hours for a renewal would let the sample expire, and with it the regime.
-        let soon = period <= LOOK_KEPT / 2;
-        self.again = (!second && soon).then(|| now + period * LEASE_JITTERED_PERCENT / 100);
+        let soon = period <= SAMPLE_TTL / 2;
+        self.follow_up_at = (!second && soon).then(|| now + period * LEASE_JITTERED_PERCENT / 100);
         self.lease = Some(Lease {
             renewed,
             duration,
@@ -181,8 +182,8 @@ impl Kubelet {
         every.filter(|_| quiet && self.given_up.is_none())
     }
 
-    /// How long after its last heartbeat the in-tree controller gave it up, by a look at its
-    /// Lease since.
+    /// Returns the time from the last heartbeat until the in-tree controller marked the node. Call
+    /// it after sampling the Lease.
     pub(super) fn grace(&self) -> Option<Duration> {
         let given_up = self.given_up?;
         let (heartbeat, seen) = self.clock?;
@@ -191,30 +192,32 @@ impl Kubelet {
         (last < given_up).then(|| given_up.since(last))
     }
 
-    /// `nodeLeaseDurationSeconds`, by a look that still counts; the inner `None`: it has no
-    /// Lease in use.
+    /// Returns `nodeLeaseDurationSeconds` if there is a valid sample. The inner `None` means that
+    /// no Lease is in use.
     pub(super) fn lease_duration(&self, now: Moment) -> Option<Option<Duration>> {
         self.looked
-            .filter(|at| now.since(*at) <= LOOK_KEPT)
+            .filter(|at| now.since(*at) <= SAMPLE_TTL)
             .map(|_| self.lease.map(|lease| lease.duration))
     }
 
-    /// How often it was seen to renew.
+    /// Returns the observed renewal interval.
     pub(super) fn renews_every(&self) -> Option<Duration> {
         self.lease?.every
     }
 
-    /// How often it reports, if that is a setting and not the default.
-    pub(super) fn reports_eagerly(&self, now: Moment) -> Option<Duration> {
+    /// Returns the status report interval, if it is configured to be shorter than the default.
+    pub(super) fn frequent_report_interval(&self, now: Moment) -> Option<Duration> {
         let (_, seen) = self.clock?;
-        let eager = self.eager >= EAGER_REPORTS_MIN && now.since(seen) <= EAGER_REPORTS;
-        eager.then_some(self.reports_every)
+        let frequent = self.frequent >= FREQUENT_REPORTS_MIN && now.since(seen) <= FREQUENT_REPORTS;
+        frequent.then_some(self.reports_every)
     }
 
-    /// The longest pause between two heartbeats of this kubelet while it lives:
-    /// `min(1.04 × leaseDuration/4, 1.5 × nodeStatusReportFrequency + 10 s)`.
-    pub(super) fn longest_pause(&self, now: Moment) -> Duration {
-        let frequency = self.reports_eagerly(now).unwrap_or(REPORT_FREQUENCY);
+    /// Returns the longest gap between two heartbeats of this kubelet while it is alive: `min(1.04
+    /// × leaseDuration/4, 1.5 × nodeStatusReportFrequency + 10 s)`.
+    pub(super) fn longest_gap(&self, now: Moment) -> Duration {
+        let frequency = self
+            .frequent_report_interval(now)
+            .unwrap_or(REPORT_FREQUENCY);
         let reports = frequency * 3 / 2 + Duration::from_secs(10);
         self.lease.map_or(reports, |lease| {
             let renewals = lease.duration / LEASE_RENEWALS_PER_DURATION;
@@ -222,8 +225,8 @@ impl Kubelet {
         })
     }
 
-    /// Whether it says that it lives.
-    pub(super) fn speaks(&self) -> bool {
+    /// Returns whether the kubelet wrote the current Ready condition.
+    pub(super) fn is_reporting(&self) -> bool {
         matches!(self.status, Some(ReadyStatus::True | ReadyStatus::False))
     }
 
@@ -232,18 +235,19 @@ impl Kubelet {
     }
 }
 
-/// From the first to the second; `None` if a clock stepped back, or by more than a day.
+/// Returns the time between two timestamps in µs; `None` unless it is positive and at most a day.
 fn between((first, second): (i64, i64)) -> Option<Duration> {
     const DAY: Duration = Duration::from_secs(24 * 3600);
     let passed = Duration::from_micros(u64::try_from(second.checked_sub(first)?).ok()?);
     (!passed.is_zero() && passed <= DAY).then_some(passed)
 }
 
-/// The time between two renewals that lie `passed` apart, with others between them maybe.
-fn single(passed: Duration, period: Duration) -> Option<Duration> {
+/// Estimates the renewal interval from two renewals that are `passed` apart, and may have others
+/// between them.
+fn renewal_interval(passed: Duration, period: Duration) -> Option<Duration> {
     let renewals = (passed.as_secs_f64() / period.as_secs_f64()).round();
-    let single = passed.as_secs_f64() / renewals.max(1.0);
-    Duration::try_from_secs_f64(single).ok()
+    let renewal_interval = passed.as_secs_f64() / renewals.max(1.0);
+    Duration::try_from_secs_f64(renewal_interval).ok()
 }
 
 fn micros(duration: Duration) -> i64 {

@@ -1,4 +1,5 @@
-//! The pure core: what was seen of all kubelets, and which Lease to look at next.
+//! The state machine of regime detection: observations of all kubelets, and the next Lease to
+//! sample.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hasher;
@@ -9,16 +10,17 @@ use swimlet_protocol::{Moment, NodeName, RateLimiter};
 use swimlet_verdict::{NodeRef, NodeSeen};
 
 use super::controller::Controller;
-use super::kubelet::{Kubelet, Look, News};
+use super::kubelet::{Kubelet, Look, ReadyChange};
 use super::report::RegimeReport;
 use super::{
-    ABSENT_AGAIN, FLAPS_KEPT, FLAPS_WITHIN, LOOK_AGAIN, LOOK_AGAIN_FLAPPED, LOOK_INTERVAL,
-    LOOKS_BURST, SECOND_LOOKS_MAX, SETTLE, TICK,
+    FLAPS_KEPT, FLAPS_WITHIN, FOLLOW_UPS_MAX, INITIAL_DELAY, LOOK_INTERVAL, LOOKS_BURST,
+    RECHECK_ABSENT_AFTER, RESAMPLE_AFTER, RESAMPLE_FLAPPED_AFTER, TICK,
 };
 use crate::limits::NODES_MAX;
 
-/// A look that is not answered within this time is given up: twice what its reader has.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
+/// A sample without a result is abandoned after this time, which is well above the read's own
+/// timeout.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state machine that detects the regime from kubelets' heartbeats and chooses which Lease to
 /// sample next. It tracks at most as many kubelets as the watch knows Nodes.
@@ -26,17 +28,17 @@ const LOOK_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Observer {
     pub(super) kubelets: BTreeMap<NodeName, Kubelet>,
     pub(super) controller: Controller,
-    /// Live nodes that the in-tree controller gave up for a moment.
+    /// Live nodes that the in-tree controller briefly marked Unknown.
     pub(super) flaps: VecDeque<(Moment, NodeName)>,
-    /// Nodes that it gave up.
+    /// How often the controller has marked a node.
     pub(super) given_up: u64,
-    /// How long after its last heartbeat it gave one up, as seen last.
+    /// The latest observed time from a node's last heartbeat until the controller marked it.
     pub(super) grace_seen: Option<Duration>,
-    /// The longest pause of heartbeats that it let pass since.
-    pub(super) pause_passed: Duration,
+    /// The longest heartbeat gap that the controller has tolerated since then.
+    pub(super) tolerated_gap: Duration,
     pub(super) reports: Reports,
     since: Option<Moment>,
-    asked: Option<(NodeRef, Moment)>,
+    pending: Option<(NodeRef, Moment)>,
     reads: ReadLimit,
 }
 
@@ -53,24 +55,23 @@ impl Default for ReadLimit {
 /// The next action for the observer's caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Read this node's Lease, and tell by [`Observer::looked`].
+    /// Read this node's Lease, and pass the result to [`Observer::looked`].
     Look(NodeRef),
-    /// Nothing until then, or until a Node changes.
+    /// Poll again at this time, or when a Node changes.
     Sleep(Moment),
 }
 
-/// Status reports of all kubelets, counted in two windows.
+/// The rate of all kubelets' status reports, counted in fixed windows.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Reports {
     began: Moment,
     count: u32,
-    /// Reports a second in the window before.
+    /// Reports per second in the previous window.
     rate: Option<f64>,
 }
 
 impl Observer {
-    /// Takes in a Node as the watch shows it; `control_plane`: whether its labels say that the
-    /// control plane runs there.
+    /// Records a Node from the watch. `control_plane` is whether it has a control-plane label.
     pub fn see(&mut self, now: Moment, seen: &NodeSeen, control_plane: bool) {
         self.since.get_or_insert(now);
         let name = &seen.node.name;
@@ -87,11 +88,11 @@ impl Observer {
             return;
         };
         match kubelet.see(now, ready) {
-            News::None => {}
-            News::GivenUp => self.given_up += 1,
-            News::Reported { pause, flapped } => {
+            ReadyChange::None => {}
+            ReadyChange::MarkedInTree => self.given_up += 1,
+            ReadyChange::Reported { gap, flapped } => {
                 self.reports.count(now);
-                self.passed(pause);
+                self.record_tolerated_gap(gap);
                 if flapped {
                     if self.flaps.len() >= FLAPS_KEPT {
                         self.flaps.pop_front();
@@ -117,17 +118,17 @@ impl Observer {
 
     /// Returns the next Lease to sample, or how long to sleep. Only one read is pending at a time.
     pub fn poll(&mut self, now: Moment) -> Action {
-        if let Some((_, asked)) = &self.asked {
-            let until = *asked + LOOK_TIMEOUT;
+        if let Some((_, pending)) = &self.pending {
+            let until = *pending + SAMPLE_TIMEOUT;
             if now < until {
                 return Action::Sleep(until);
             }
         }
         let tick = now + TICK;
         let Some(since) = self.since else {
-            return Action::Sleep(now + SETTLE);
+            return Action::Sleep(now + INITIAL_DELAY);
         };
-        let free = (now + self.reads.0.delay(now, 1)).max(since + SETTLE);
+        let free = (now + self.reads.0.delay(now, 1)).max(since + INITIAL_DELAY);
         if now < free {
             return Action::Sleep(free.min(tick));
         }
@@ -135,13 +136,17 @@ impl Observer {
             return Action::Sleep(tick);
         };
         self.reads.0.reserve(now, 1);
-        self.asked = Some((node.clone(), now));
+        self.pending = Some((node.clone(), now));
         Action::Look(node)
     }
 
     /// Records the result of sampling a node's Lease.
     pub fn looked(&mut self, now: Moment, node: &NodeRef, look: Look) {
-        if self.asked.take_if(|(asked, _)| asked == node).is_none() {
+        if self
+            .pending
+            .take_if(|(pending, _)| pending == node)
+            .is_none()
+        {
             return;
         }
         let known = self.kubelets.get_mut(&node.name);
@@ -149,74 +154,76 @@ impl Observer {
             return;
         };
         if look == Look::Failed {
-            // Its turn comes again after the others'.
-            kubelet.again = Some(now + LOOK_INTERVAL);
+            // Retry later, so that other kubelets are sampled first.
+            kubelet.follow_up_at = Some(now + LOOK_INTERVAL);
             return;
         }
-        let pause = kubelet.looked(now, look);
+        let gap = kubelet.looked(now, look);
         let grace = kubelet.grace();
-        self.passed(pause);
+        self.record_tolerated_gap(gap);
         if grace.is_some() {
             self.grace_seen = grace;
-            self.pause_passed = Duration::ZERO;
+            self.tolerated_gap = Duration::ZERO;
         }
     }
 
-    /// [`RegimeReport::leases_suffice`], except that after a start one read without a Lease counts
-    /// at once. Waiting for the second read would leave a minute without proof checks. Later, such
-    /// a read is usually of a node that has just joined.
+    /// Returns whether Kubernetes notices within a minute that any kubelet stopped renewing its
+    /// Lease. That is assumed until a long grace period or a slow Lease is seen.
+    ///
+    /// Just after a start, one read that finds no Lease counts at once: waiting for the second would
+    /// leave a minute without proof checks. Later, such a read is usually of a node that just joined.
     #[must_use]
     pub fn leases_suffice(&self, now: Moment, report: &RegimeReport) -> bool {
         let is_starting = self
             .since
-            .is_some_and(|at| now.since(at) < 2 * ABSENT_AGAIN);
-        let may_be_off = is_starting
-            && report.rule.grace_s.is_none()
-            && self.kubelets.values().any(|it| it.absent);
-        report.leases_suffice() && !may_be_off
+            .is_some_and(|at| now.since(at) < 2 * RECHECK_ABSENT_AFTER);
+        report.detects_within_a_minute(is_starting && self.kubelets.values().any(|it| it.absent))
     }
 
-    /// The in-tree controller let such a pause of heartbeats pass. If it was longer than what it
-    /// was seen to allow, it has been given more time since.
-    fn passed(&mut self, pause: Option<Duration>) {
-        let Some(pause) = pause else {
+    /// Records a heartbeat gap that the in-tree controller tolerated. If it exceeds the observed
+    /// grace period, that period has since been raised.
+    fn record_tolerated_gap(&mut self, gap: Option<Duration>) {
+        let Some(gap) = gap else {
             return;
         };
-        self.pause_passed = self.pause_passed.max(pause);
-        self.grace_seen = self.grace_seen.filter(|grace| pause <= *grace);
+        self.tolerated_gap = self.tolerated_gap.max(gap);
+        self.grace_seen = self.grace_seen.filter(|grace| gap <= *grace);
     }
 
     fn next(&self, now: Moment) -> Option<NodeRef> {
-        let waiting = self.kubelets.values().filter(|it| it.again.is_some());
-        let crowded = waiting.count() >= SECOND_LOOKS_MAX;
+        let waiting = self
+            .kubelets
+            .values()
+            .filter(|it| it.follow_up_at.is_some());
+        let follow_ups_full = waiting.count() >= FOLLOW_UPS_MAX;
         self.kubelets
             .values()
-            .filter_map(|it| Some((self.rank(now, it, crowded)?, it)))
+            .filter_map(|it| Some((self.rank(now, it, follow_ups_full)?, it)))
             .min_by_key(|(rank, it)| (*rank, it.looked, it.order))
             .map(|(_, it)| it.node.clone())
     }
 
-    /// Who is worth a look: whoever was given up or flapped since the last one; then who waits
-    /// for the second; then who never had one; then the one whose look is the oldest.
-    fn rank(&self, now: Moment, it: &Kubelet, crowded: bool) -> Option<u8> {
+    /// Returns a kubelet's sampling priority, lowest first: marked or flapping nodes, follow-up
+    /// samples, kubelets never sampled, and then old samples. `None` if no sample is due.
+    fn rank(&self, now: Moment, it: &Kubelet, follow_ups_full: bool) -> Option<u8> {
         let age = it.looked.map_or(Duration::MAX, |at| now.since(at));
         let flapped = || self.recent_flaps(now).any(|name| *name == it.node.name);
         if it.given_up.is_some_and(|at| it.looked < Some(at))
-            || (age >= LOOK_AGAIN_FLAPPED && flapped())
+            || (age >= RESAMPLE_FLAPPED_AFTER && flapped())
         {
             Some(0)
-        } else if let Some(again) = it.again {
-            (again <= now).then_some(1)
-        } else if !it.speaks() || crowded {
+        } else if let Some(follow_up_at) = it.follow_up_at {
+            (follow_up_at <= now).then_some(1)
+        } else if !it.is_reporting() || follow_ups_full {
             None
         } else if it.looked.is_none() {
             Some(2)
         } else {
-            (age >= LOOK_AGAIN).then_some(3)
+            (age >= RESAMPLE_AFTER).then_some(3)
         }
     }
 
-    /// Nodes that flapped lately, as often as they did.
+    /// Returns the nodes that flapped recently, once per flap.
     pub(super) fn recent_flaps(&self, now: Moment) -> impl Iterator<Item = &NodeName> {
         self.flaps
             .iter()
@@ -231,7 +238,7 @@ impl Reports {
     fn count(&mut self, now: Moment) {
         let passed = now.since(self.began);
         if passed >= Self::WINDOW {
-            // The first window began before there was anything to see.
+            // The first window does not cover a full period of observation.
             let known = self.began > Moment::ORIGIN;
             self.rate = known.then(|| f64::from(self.count) / passed.as_secs_f64());
             *self = Self {
@@ -248,8 +255,8 @@ impl Reports {
     }
 }
 
-/// A place among all names that has nothing to do with them: pools are named alike, and have
-/// settings of their own.
+/// Hashes the name, so that samples spread over node pools, whose names are similar and whose
+/// settings differ.
 fn order(name: &NodeName) -> u64 {
     let mut hasher = SipHasher13::new_with_keys(0x7265, 0x6769);
     hasher.write(name.as_str().as_bytes());

@@ -1,4 +1,4 @@
-//! The conclusion, with its evidence: for people, for `doctor`, and for the judge.
+//! The detected regime and its evidence, for operators, `doctor` and the judge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +13,9 @@ use swimlet_verdict::{Regime, RegimeSeen};
 use super::controller::Source;
 use super::kubelet::Kubelet;
 use super::observer::Observer;
-use super::{FLAPS_MIN, GRACE_DEFAULT_MOST, GRACE_LEAST, GRACE_SHARE, LOOKS_MIN, REPORT_FREQUENCY};
+use super::{
+    FLAPS_MIN, GRACE_DEFAULT_MAX, GRACE_DEFAULT_MIN, GRACE_PERCENT, REPORT_FREQUENCY, SAMPLES_MIN,
+};
 
 /// `nodeLeaseDurationSeconds` that the documentation of the relaxed regime recommends.
 const LEASE_RELAXED: Duration = Duration::from_secs(480);
@@ -42,7 +44,8 @@ pub struct RegimeReport {
     pub rule: Rule,
     /// The API server write rate that heartbeats cause.
     pub writes: Writes,
-    /// Live nodes flap, or will: Leases are slower than the in-tree controller expects.
+    /// Set if Leases are renewed less often than the in-tree controller expects, so that live nodes
+    /// flap or will.
     pub unsafe_leases: Option<UnsafeLeases>,
     /// The next safe step.
     pub next: Next,
@@ -55,17 +58,17 @@ pub struct LeaseShare {
     pub lease_duration_s: Option<u64>,
     /// The number of sampled kubelets in the group.
     pub kubelets: usize,
-    /// The longest time between two renewals that was seen, if two were.
+    /// The longest observed renewal interval, if any.
     pub renews_every_s: Option<f64>,
 }
 
 /// How often kubelets report their status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct StatusReports {
-    /// Kubelets that report every minute or more often: `nodeStatusUpdateFrequency` is set
-    /// there, and each report costs more than a Lease's renewal.
+    /// Kubelets that report at least once a minute, because `nodeStatusUpdateFrequency` is set. A
+    /// report costs more than a Lease renewal.
     pub eager_kubelets: usize,
-    /// How often the slowest of them report.
+    /// The longest report interval among them.
     pub eager_every_s: Option<f64>,
 }
 
@@ -74,7 +77,7 @@ pub struct StatusReports {
 pub struct InTree {
     /// Whether the control plane runs on Nodes of this cluster, where its flags can be set.
     pub control_plane_visible: bool,
-    /// `--node-monitor-grace-period`, by the command lines of its pods.
+    /// `--node-monitor-grace-period`, from the command lines of its pods.
     pub grace_configured_s: Option<f64>,
     /// The last observed time from a node's final heartbeat until the controller marked it: the
     /// grace period plus up to 7 s.
@@ -86,13 +89,13 @@ pub struct InTree {
     pub given_up: u64,
 }
 
-/// `min(1.04 × leaseDuration/4, 1.5 × nodeStatusReportFrequency + 10 s)` must stay below 80 % of
-/// the grace period.
+/// The safety rule: the longest heartbeat gap, `min(1.04 × leaseDuration/4, 1.5 ×
+/// nodeStatusReportFrequency + 10 s)`, must stay below 80% of the grace period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Rule {
-    /// The longest such pause between two heartbeats, of the kubelets that were looked at.
+    /// The longest heartbeat gap among the sampled kubelets.
     pub longest_pause_s: Option<f64>,
-    /// The grace period, if it is configured where we can read it, or was seen.
+    /// The configured grace period if it is readable, or else the observed one.
     pub grace_s: Option<f64>,
     /// Whether the rule is met; `None` while the grace period is unknown.
     pub holds: Option<bool>,
@@ -107,14 +110,14 @@ pub struct Writes {
     pub leases_standard_per_s: f64,
     /// Lease renewals per second in the relaxed regime, with 480 s Leases.
     pub leases_relaxed_per_s: f64,
-    /// Status reports, as counted; `None` in the first minutes.
+    /// Observed status reports per second; `None` in the first minutes.
     pub status_reports_per_s: Option<f64>,
 }
 
 /// Leases that are slower than the in-tree controller expects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct UnsafeLeases {
-    /// Kubelets with such Leases, of those that were looked at.
+    /// The number of sampled kubelets with such Leases.
     pub kubelets: usize,
     /// The number of times the controller marked live nodes with such Leases in the last 15 min.
     pub flaps: usize,
@@ -122,7 +125,7 @@ pub struct UnsafeLeases {
     pub mend: Vec<&'static str>,
 }
 
-/// The next safe step on the way to fewer writes.
+/// The next safe step toward fewer heartbeat writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Next {
@@ -135,13 +138,13 @@ pub enum Next {
     StayAtStandard,
     /// Give every controller manager a longer grace period, and leave the Leases as they are.
     RaiseGrace,
-    /// The grace period of every controller manager is long enough: Leases may be slower.
+    /// Lengthen the Leases, because every controller manager's grace period is long enough.
     LengthenLeases,
-    /// Nothing is left to be done.
+    /// No further change is needed.
     Done,
 }
 
-/// Shares of kubelets by what they do with their Lease.
+/// The number of sampled kubelets with a default or shorter Lease, a longer one, and none.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     fast: usize,
@@ -150,7 +153,8 @@ struct Tally {
 }
 
 impl RegimeReport {
-    /// Whether the controller managers leave heartbeats to others, as far as that is sure.
+    /// Returns whether the controller managers are known to leave failure detection to an external
+    /// detector.
     #[must_use]
     pub fn is_external(&self) -> bool {
         self.regime == Some(Regime::External)
@@ -176,16 +180,23 @@ impl RegimeReport {
 
     /// Whether Kubernetes notices within a minute that any kubelet stopped renewing its Lease. It
     /// is assumed until a long grace period or a slow Lease is seen.
+    #[deprecated(note = "use `Observer::leases_suffice`, which is also right just after a start")]
     #[must_use]
     pub fn leases_suffice(&self) -> bool {
+        self.detects_within_a_minute(false)
+    }
+
+    /// The rule behind [`Observer::leases_suffice`]. `lease_missing` adds a kubelet without a Lease
+    /// to the sample.
+    pub(super) fn detects_within_a_minute(&self, lease_missing: bool) -> bool {
         let is_slow = |share: &LeaseShare| {
             let seconds = share.lease_duration_s;
             seconds.is_none_or(|seconds| seconds > LEASE_DURATION_DEFAULT.as_secs())
         };
         match self.rule.grace_s {
             _ if self.is_external() => false,
-            Some(grace) => grace <= GRACE_DEFAULT_MOST.as_secs_f64(),
-            None => !self.leases.iter().any(is_slow),
+            Some(grace) => grace <= GRACE_DEFAULT_MAX.as_secs_f64(),
+            None => !lease_missing && !self.leases.iter().any(is_slow),
         }
     }
 
@@ -203,28 +214,33 @@ impl Observer {
     /// Builds a report from the observations so far.
     #[must_use]
     pub fn report(&self, now: Moment) -> RegimeReport {
-        let looked: Vec<(&Kubelet, Option<Duration>)> = self
+        let sampled: Vec<(&Kubelet, Option<Duration>)> = self
             .kubelets
             .values()
             .filter_map(|kubelet| Some((kubelet, kubelet.lease_duration(now)?)))
             .collect();
         let in_tree = self.in_tree();
-        let unsafe_leases = self.unsafe_leases(now, &looked);
-        let tally = Tally::of(&looked);
-        let wanted = LOOKS_MIN.min(self.kubelets.values().filter(|it| it.speaks()).count());
-        let enough = !looked.is_empty() && looked.len() >= wanted;
+        let unsafe_leases = self.unsafe_leases(now, &sampled);
+        let tally = Tally::of(&sampled);
+        let wanted = SAMPLES_MIN.min(
+            self.kubelets
+                .values()
+                .filter(|it| it.is_reporting())
+                .count(),
+        );
+        let enough = !sampled.is_empty() && sampled.len() >= wanted;
         let (regime, because) = self.conclude(enough.then_some(tally), unsafe_leases.is_some());
-        let rule = self.rule(now, &looked);
+        let rule = self.rule(now, &sampled);
         let mut report = RegimeReport {
             regime,
             because,
             nodes: self.kubelets.len(),
-            looked_at: looked.len(),
-            leases: shares(&looked),
+            looked_at: sampled.len(),
+            leases: shares(&sampled),
             status_reports: self.status_reports(now),
             in_tree,
             rule,
-            writes: self.writes(&looked),
+            writes: self.writes(&sampled),
             unsafe_leases,
             next: Next::Wait,
         };
@@ -233,15 +249,15 @@ impl Observer {
     }
 
     fn conclude(&self, tally: Option<Tally>, unsafe_leases: bool) -> (Option<Regime>, String) {
-        let sure = |regime, because: &str| (Some(regime), because.to_owned());
+        let certain = |regime, because: &str| (Some(regime), because.to_owned());
         if self.controller.source == Some(Source::External) {
             let because = "Every controller manager runs with --node-liveness-source=external.";
-            return sure(Regime::External, because);
+            return certain(Regime::External, because);
         }
         if unsafe_leases {
             let because = "kube-controller-manager marks healthy nodes Unknown, so it expects \
                            default Leases.";
-            return sure(Regime::Standard, because);
+            return certain(Regime::Standard, because);
         }
         let Some(tally) = tally else {
             return (None, "Too few Leases have been sampled.".to_owned());
@@ -250,7 +266,7 @@ impl Observer {
             (Some(grace), _) => (Some(grace), "is configured to wait"),
             (None, seen) => (seen, "was observed to wait"),
         };
-        if let Some(grace) = grace.filter(|grace| *grace <= GRACE_DEFAULT_MOST) {
+        if let Some(grace) = grace.filter(|grace| *grace <= GRACE_DEFAULT_MAX) {
             let seconds = grace.as_secs();
             let because = format!("kube-controller-manager {how} {seconds} s for a heartbeat.");
             return (Some(Regime::Standard), because);
@@ -279,32 +295,32 @@ impl Observer {
             control_plane_visible: self.kubelets.values().any(|it| it.control_plane),
             grace_configured_s: self.controller.grace.map(seconds),
             grace_seen_s: self.grace_seen.map(seconds),
-            pause_passed_s: seconds(self.pause_passed),
+            pause_passed_s: seconds(self.tolerated_gap),
             given_up: self.given_up,
         }
     }
 
-    /// Slow Leases are unsafe where the grace period is known to be too short for them, and
-    /// where live nodes that have them flap.
+    /// Slow Leases are unsafe if the configured grace period is too short for them, or if live
+    /// nodes that have them flap.
     fn unsafe_leases(
         &self,
         now: Moment,
-        looked: &[(&Kubelet, Option<Duration>)],
+        sampled: &[(&Kubelet, Option<Duration>)],
     ) -> Option<UnsafeLeases> {
         if self.controller.source == Some(Source::External) {
             return None;
         }
         let configured = self.controller.grace;
         let too_slow = |grace: Duration| -> BTreeSet<&NodeName> {
-            let slow = |it: &&Kubelet| !is_below(it.longest_pause(now), grace);
-            let kubelets = looked.iter().map(|(kubelet, _)| *kubelet);
+            let slow = |it: &&Kubelet| !is_below(it.longest_gap(now), grace);
+            let kubelets = sampled.iter().map(|(kubelet, _)| *kubelet);
             kubelets.filter(slow).map(|it| &it.node.name).collect()
         };
-        let slow = too_slow(configured.unwrap_or(GRACE_LEAST));
+        let slow = too_slow(configured.unwrap_or(GRACE_DEFAULT_MIN));
         let flaps = self.recent_flaps(now);
         let flaps = flaps.filter(|name| slow.contains(name)).count();
-        // Who renews no Lease may be no kubelet and report as it likes: only flaps tell.
-        let mut leased = looked.iter().filter(|(_, lease)| lease.is_some());
+        // A node without a Lease may be virtual and report at any rate, so only its flaps count.
+        let mut leased = sampled.iter().filter(|(_, lease)| lease.is_some());
         let known = configured.is_some() && leased.any(|(it, _)| slow.contains(&it.node.name));
         (known || flaps >= FLAPS_MIN).then(|| UnsafeLeases {
             kubelets: slow.len(),
@@ -327,38 +343,40 @@ impl Observer {
         ]
     }
 
-    fn rule(&self, now: Moment, looked: &[(&Kubelet, Option<Duration>)]) -> Rule {
-        let pauses = looked.iter().map(|(kubelet, _)| kubelet.longest_pause(now));
-        let pause = pauses.max();
+    fn rule(&self, now: Moment, sampled: &[(&Kubelet, Option<Duration>)]) -> Rule {
+        let gaps = sampled.iter().map(|(kubelet, _)| kubelet.longest_gap(now));
+        let gap = gaps.max();
         let grace = self.controller.grace.or(self.grace_seen);
-        let holds = |pause: Duration| match grace {
-            Some(grace) => Some(is_below(pause, grace)),
-            None => is_below(pause, self.pause_passed).then_some(true),
+        let holds = |gap: Duration| match grace {
+            Some(grace) => Some(is_below(gap, grace)),
+            None => is_below(gap, self.tolerated_gap).then_some(true),
         };
         Rule {
-            longest_pause_s: pause.map(|pause| pause.as_secs_f64()),
+            longest_pause_s: gap.map(|gap| gap.as_secs_f64()),
             grace_s: grace.map(|grace| grace.as_secs_f64()),
-            holds: pause.and_then(holds),
+            holds: gap.and_then(holds),
         }
     }
 
     fn status_reports(&self, now: Moment) -> StatusReports {
-        let eager = self.kubelets.values();
-        let eager: Vec<Duration> = eager.filter_map(|it| it.reports_eagerly(now)).collect();
+        let frequent = self.kubelets.values();
+        let frequent: Vec<Duration> = frequent
+            .filter_map(|it| it.frequent_report_interval(now))
+            .collect();
         StatusReports {
-            eager_kubelets: eager.len(),
-            eager_every_s: eager.iter().max().map(Duration::as_secs_f64),
+            eager_kubelets: frequent.len(),
+            eager_every_s: frequent.iter().max().map(Duration::as_secs_f64),
         }
     }
 
-    fn writes(&self, looked: &[(&Kubelet, Option<Duration>)]) -> Writes {
+    fn writes(&self, sampled: &[(&Kubelet, Option<Duration>)]) -> Writes {
         let standard = rate(LEASE_DURATION_DEFAULT);
         // Shares of the default rate add up exactly, so default Leases save exactly nothing.
-        let shares = looked
+        let shares = sampled
             .iter()
             .map(|(_, duration)| duration.map_or(0.0, rate) / standard);
         #[expect(clippy::cast_precision_loss, reason = "at most 20,000 nodes")]
-        let (nodes, samples) = (self.kubelets.len() as f64, looked.len().max(1) as f64);
+        let (nodes, samples) = (self.kubelets.len() as f64, sampled.len().max(1) as f64);
         Writes {
             leases_per_s: nodes * standard * (shares.sum::<f64>() / samples),
             leases_standard_per_s: nodes * standard,
@@ -367,8 +385,8 @@ impl Observer {
         }
     }
 
-    /// Longer Leases are advised only where the grace period of every controller manager was
-    /// read, and never where the control plane is somebody else's.
+    /// Longer Leases are advised only if every controller manager's grace period was read, and
+    /// never on a managed control plane.
     fn next_step(&self, report: &RegimeReport, tally: Tally) -> Next {
         let default_reports = REPORT_FREQUENCY * 3 / 2 + Duration::from_secs(10);
         if report.unsafe_leases.is_some() {
@@ -392,9 +410,9 @@ impl Observer {
 }
 
 impl Tally {
-    fn of(looked: &[(&Kubelet, Option<Duration>)]) -> Self {
+    fn of(sampled: &[(&Kubelet, Option<Duration>)]) -> Self {
         let mut tally = Self::default();
-        for (_, duration) in looked {
+        for (_, duration) in sampled {
             match duration {
                 None => tally.none += 1,
                 Some(duration) if *duration > LEASE_DURATION_DEFAULT => tally.slow += 1,
@@ -405,9 +423,9 @@ impl Tally {
     }
 }
 
-fn shares(looked: &[(&Kubelet, Option<Duration>)]) -> Vec<LeaseShare> {
+fn shares(sampled: &[(&Kubelet, Option<Duration>)]) -> Vec<LeaseShare> {
     let mut shares: BTreeMap<Option<Duration>, LeaseShare> = BTreeMap::new();
-    for (kubelet, duration) in looked {
+    for (kubelet, duration) in sampled {
         let share = shares.entry(*duration).or_insert(LeaseShare {
             lease_duration_s: duration.map(|duration| duration.as_secs()),
             kubelets: 0,
@@ -422,13 +440,13 @@ fn shares(looked: &[(&Kubelet, Option<Duration>)]) -> Vec<LeaseShare> {
     shares.into_values().collect()
 }
 
-/// Whether such a pause between heartbeats stays well below that grace period.
-fn is_below(pause: Duration, grace: Duration) -> bool {
-    pause <= grace * GRACE_SHARE / 100
+/// Returns whether a heartbeat gap is safely below the grace period.
+fn is_below(gap: Duration, grace: Duration) -> bool {
+    gap <= grace * GRACE_PERCENT / 100
 }
 
-/// Renewals a second of one Lease of that duration: every quarter of it, and 2 % later in the
-/// mean.
+/// Returns the renewals per second of one Lease: one per quarter of its duration, plus a mean
+/// jitter of 2%.
 fn rate(duration: Duration) -> f64 {
     let jittered = (100 + LEASE_JITTERED_PERCENT) / 2;
     let every = duration / LEASE_RENEWALS_PER_DURATION * jittered / 100;
@@ -439,7 +457,6 @@ fn rate(duration: Duration) -> f64 {
     }
 }
 
-/// serde hands the field over by reference.
 #[expect(clippy::ref_option, reason = "the signature that serde calls")]
 fn named<S: Serializer>(regime: &Option<Regime>, to: S) -> Result<S::Ok, S::Error> {
     regime.map(Regime::as_str).serialize(to)

@@ -1,4 +1,4 @@
-//! The reads that the observer asks for, and who is told what it concludes.
+//! Makes the API calls of regime detection, and publishes the result.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,13 +21,13 @@ use crate::fault::{self, Fault};
 use crate::lease::{NODE_LEASE_NAMESPACE, lease_duration};
 use crate::store::Change;
 
-/// Longest time for a read.
+/// The timeout for one read.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How often the controller managers' pods are looked at: their flags change with a restart.
+/// How often the controller managers' flags are read. They change only with a restart.
 const CONTROLLER_EVERY: Duration = Duration::from_secs(600);
 /// More controller managers than any control plane has.
 const CONTROLLERS_MAX: u32 = 16;
-/// Where static pods of the control plane are shown, and under which label (kubeadm).
+/// The namespace and label of kubeadm's controller manager pods.
 const CONTROLLER_NAMESPACE: &str = "kube-system";
 const CONTROLLER_LABEL: &str = "component=kube-controller-manager";
 
@@ -79,7 +79,7 @@ impl RegimeTask {
         let leases: Api<Lease> =
             Api::namespaced(self.context.clients.main.clone(), NODE_LEASE_NAMESPACE);
         let mut controller_due = Moment::ORIGIN;
-        let mut told = Sent {
+        let mut sent = Sent {
             regime: RegimeSeen::default(),
             leases_suffice: true,
         };
@@ -93,15 +93,15 @@ impl RegimeTask {
             let next = lock(&self.observer).poll(self.clock.now());
             match next {
                 Action::Look(node) => {
-                    // From the server's cache: what is a little old will do, and costs etcd nothing.
+                    // A slightly stale Lease is good enough, and the watch cache spares etcd.
                     let cached = GetParams::any();
                     let read = leases.get_with(node.name.as_str(), &cached);
                     let read = fault::timed(TIMEOUT, read).await;
                     let now = self.clock.now();
-                    lock(&self.observer).looked(now, &node, sort(&node, read));
+                    lock(&self.observer).looked(now, &node, to_sample(&node, read));
                 }
                 Action::Sleep(until) => {
-                    if self.tell(&mut told).await.is_err() {
+                    if self.publish(&mut sent).await.is_err() {
                         return;
                     }
                     tokio::time::sleep_until(self.clock.instant(until)).await;
@@ -110,12 +110,12 @@ impl RegimeTask {
         }
     }
 
-    /// Shows the report, and tells the judge what changed for it.
-    async fn tell(&self, told: &mut Sent) -> Result<(), Closed> {
+    /// Publishes the report, and sends the judge what has changed.
+    async fn publish(&self, sent: &mut Sent) -> Result<(), Closed> {
         let now = self.clock.now();
         let report = lock(&self.observer).report(now);
         let seen = report.seen();
-        if seen != told.regime {
+        if seen != sent.regime {
             tracing::info!(
                 regime = seen
                     .regime
@@ -124,17 +124,17 @@ impl RegimeTask {
                 "{}",
                 report.because,
             );
-            told.regime = seen;
+            sent.regime = seen;
             self.context.send(Input::Regime(seen)).await?;
         }
         let suffice = lock(&self.observer).leases_suffice(now, &report);
-        if suffice != told.leases_suffice {
+        if suffice != sent.leases_suffice {
             if suffice {
                 tracing::info!("node Leases suffice as proof of life; proof checks stop");
             } else {
                 tracing::info!("node Leases are too slow as proof of life; proof checks start");
             }
-            told.leases_suffice = suffice;
+            sent.leases_suffice = suffice;
             self.context.send(Input::LeasesSuffice(suffice)).await?;
         }
         self.report.send_if_modified(|shown| {
@@ -147,8 +147,8 @@ impl RegimeTask {
         Ok(())
     }
 
-    /// What cannot be read is not known, which is no fault: the pods are there on some control
-    /// planes only, and `observe` runs without the right to read them.
+    /// Reads the controller managers' settings. A failure only leaves them unknown: many control
+    /// planes have no such pods, and observe mode may lack the permission.
     async fn read_controller(&self) -> Controller {
         let pods: Api<Pod> =
             Api::namespaced(self.context.clients.main.clone(), CONTROLLER_NAMESPACE);
@@ -163,7 +163,7 @@ impl RegimeTask {
             }
         };
         Controller {
-            // Their own word comes before that of their command lines.
+            // The metric takes precedence over the flag.
             source: gauge::read(&self.context.clients.controllers)
                 .await
                 .or(by_flags.source),
@@ -172,7 +172,7 @@ impl RegimeTask {
     }
 }
 
-fn sort(node: &NodeRef, read: Result<Lease, Fault>) -> Look {
+fn to_sample(node: &NodeRef, read: Result<Lease, Fault>) -> Look {
     match read {
         Ok(lease) => {
             let renewed = lease

@@ -33,7 +33,7 @@ fn was_notified(store: &NodeStore) -> bool {
     store.outages_changed().now_or_never().is_some()
 }
 
-/// Guards the pod marker against a patch that is answered after the watch saw the deletion.
+/// The response to a patch may arrive after the watch has seen the Node's deletion.
 #[test]
 fn a_mark_is_kept_only_while_its_node_is_stored() {
     let store = NodeStore::new(Mode::Enforce);
@@ -122,7 +122,7 @@ fn a_change_of_mode_starts_and_stops_the_marking_of_pods() {
     assert!(!store.may_mark_pods(&outage));
 }
 
-/// Guards the memory of a large cluster, and of one whose Nodes come and go.
+/// Bounds the memory use of a large cluster, and of one whose Nodes are often replaced.
 #[test]
 fn nodes_share_labels_and_leave_none_behind() {
     assert!(size_of::<Entry>() <= 112, "{}", size_of::<Entry>());
@@ -142,7 +142,7 @@ fn nodes_share_labels_and_leave_none_behind() {
     assert_eq!(labels(), 0);
 }
 
-/// Guards pods against a judge that has stalled.
+/// No pod may be marked while the judge is stalled.
 #[tokio::test(start_paused = true)]
 async fn a_decision_permits_pod_writes_only_while_it_is_confirmed() {
     let store = NodeStore::new(Mode::Enforce);

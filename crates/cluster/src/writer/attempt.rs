@@ -1,5 +1,7 @@
 //! The API calls, logs and Events of one write attempt. [`super::machine`] makes the decisions.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -7,12 +9,11 @@ use kube::Api;
 use serde_json::json;
 use swimlet_verdict::{NodeRef, NodeSeen, WriteOutcome};
 
-use super::CALL_TIMEOUT;
 use super::machine::{self, End, Now, Step, Stored};
 use super::schedule::Begun;
 use crate::clock::Clock;
 use crate::context::Context;
-use crate::events::Note;
+use crate::events::EventContent;
 use crate::fault::{self, Fault};
 use crate::lease::{self, NODE_LEASE_NAMESPACE};
 use crate::list_watch::Watched;
@@ -29,7 +30,7 @@ pub(super) async fn attempt(
     begun: &Begun,
     clock: Clock,
 ) -> Result<WriteOutcome, Fault> {
-    let node = &begun.decision.node;
+    let (node, deadlines) = (&begun.decision.node, begun.deadlines);
     let name = node.name.as_str();
     let nodes: Api<NodeView> = Api::all(context.clients.main.clone());
     let leases: Api<Lease> = Api::namespaced(context.clients.main.clone(), NODE_LEASE_NAMESPACE);
@@ -44,7 +45,7 @@ pub(super) async fn attempt(
     loop {
         next = match next {
             Step::ReadNode(step) => {
-                let read = fault::timed(CALL_TIMEOUT, nodes.get(name)).await;
+                let read = fault::timed(deadlines.read_call, nodes.get(name)).await;
                 let read = read.and_then(|view| {
                     labels.clone_from(view.labels());
                     summarize(context, &view)
@@ -52,7 +53,7 @@ pub(super) async fn attempt(
                 step.answer(begun, now(), read)
             }
             Step::ReadLease(step) => {
-                let read = fault::timed(CALL_TIMEOUT, leases.get(name)).await;
+                let read = fault::timed(deadlines.read_call, leases.get(name)).await;
                 let read = read.map(|lease| lease::renewed(&lease, None));
                 step.answer(begun, now(), read)
             }
@@ -62,15 +63,15 @@ pub(super) async fn attempt(
                 Step::Done(End::NotWritten(WriteOutcome::Superseded))
             }
             Step::Patch(step) => {
-                let response = patch(&nodes, node, &step).await;
+                let response = patch(&nodes, node, &step, deadlines.patch_call).await;
                 step.answer(response)
             }
             Step::ReadBack(step) => {
-                let read = fault::timed(CALL_TIMEOUT, nodes.get(name)).await;
+                let read = fault::timed(deadlines.read_call, nodes.get(name)).await;
                 step.answer(begun, read.as_ref().ok().and_then(stored))
             }
             Step::Done(end) => {
-                announce(context, begun, &end);
+                record_outcome(context, begun, &end);
                 return end.outcome().map_err(Fault::clone);
             }
         };
@@ -93,6 +94,7 @@ async fn patch(
     nodes: &Api<NodeView>,
     node: &NodeRef,
     step: &machine::Patch<String>,
+    timeout: Duration,
 ) -> Result<(), Fault> {
     let transition = Timestamp::from_microsecond(step.condition.transition_us)
         .map_err(|error| Fault::Unusable(error.to_string()))?;
@@ -103,7 +105,7 @@ async fn patch(
         "message": step.condition.message,
         "lastTransitionTime": Time(transition),
     });
-    node_condition::patch(nodes, node, Some(&step.version), condition, CALL_TIMEOUT).await
+    node_condition::patch(nodes, node, Some(&step.version), condition, timeout).await
 }
 
 fn stored(view: &NodeView) -> Option<Stored<'_>> {
@@ -118,7 +120,7 @@ fn stored(view: &NodeView) -> Option<Stored<'_>> {
 }
 
 /// Logs a write, records its Event and passes the Node to the pod marker.
-fn announce(context: &Context, begun: &Begun, end: &End) {
+fn record_outcome(context: &Context, begun: &Begun, end: &End) {
     let (node, episode) = (&begun.decision.node, begun.decision.episode);
     let name = node.name.as_str();
     match end {
@@ -131,7 +133,7 @@ fn announce(context: &Context, begun: &Begun, end: &End) {
             );
             context
                 .events
-                .node(node, Note::would_write(reason, message));
+                .node(node, EventContent::would_write(reason, message));
         }
         End::Written(unknown, despite) => {
             let (reason, message) = (unknown.reason, &unknown.message);
@@ -151,15 +153,17 @@ fn announce(context: &Context, begun: &Begun, end: &End) {
                 // The node's agent answered while the patch was in flight.
                 context.store.spare(node);
             }
-            context.events.node(node, Note::written(reason, message));
+            context
+                .events
+                .node(node, EventContent::written(reason, message));
         }
-        End::PodsOnly(mode) => announce_pods_only(context, begun, *mode),
+        End::PodsOnly(mode) => record_pods_only(context, begun, *mode),
         End::NotWritten(_) | End::Fault(_) => {}
     }
 }
 
 /// Like [`announce`], for a decision whose Node must wait.
-fn announce_pods_only(context: &Context, begun: &Begun, mode: Mode) {
+fn record_pods_only(context: &Context, begun: &Begun, mode: Mode) {
     let decision = &begun.decision;
     let (node, episode) = (decision.node.name.as_str(), decision.episode);
     let left = decision.node_mark_in.unwrap_or_default().as_secs_f64();
@@ -174,7 +178,7 @@ fn announce_pods_only(context: &Context, begun: &Begun, mode: Mode) {
                 episode,
                 "observe mode: would mark the node's pods NotReady: {message}"
             );
-            Note::would_mark_pods(&message)
+            EventContent::would_mark_pods(&message)
         }
         Mode::Enforce => {
             tracing::warn!(node, episode, "marking the node's pods NotReady: {message}");
@@ -182,7 +186,7 @@ fn announce_pods_only(context: &Context, begun: &Begun, mode: Mode) {
             if begun.is_withdrawn() {
                 context.store.end_pod_mark(&decision.node);
             }
-            Note::pods_only(&message)
+            EventContent::pods_only(&message)
         }
     };
     context.events.node(&decision.node, note);

@@ -1,4 +1,4 @@
-//! A Node as it is seen, and a decision about it.
+//! A Ready Node and a decision to mark it, for unit tests.
 
 use std::time::Duration;
 

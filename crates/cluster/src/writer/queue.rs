@@ -1,18 +1,19 @@
-//! Where the judge's side hands its decisions to the writer's task.
+//! Passes the judge's decisions to the writer's task.
 //!
-//! Directly, and not through a channel: a withdrawal takes effect the moment it is said, also
-//! while the task waits for something, and needs no room.
+//! It uses a mutex and not a channel, so that a withdrawal takes effect at once, even while the
+//! task is waiting, and cannot fail on a full queue.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use swimlet_verdict::{Decision, Policy};
+use swimlet_verdict::Decision;
 use tokio::sync::Notify;
 
 use super::WriterStats;
-use super::schedule::Schedule;
+use super::deadlines::Deadlines;
+use super::schedule::{Schedule, Submission};
 use crate::clock::Clock;
 
-/// The schedule, shared, with a bell.
+/// The shared schedule, and a notification for the writer's task.
 #[derive(Debug)]
 pub(crate) struct Queue {
     schedule: Mutex<Schedule>,
@@ -21,43 +22,40 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
-    pub(crate) fn new(stats: &Arc<WriterStats>, seed: u64) -> Self {
+    pub(crate) fn new(stats: &Arc<WriterStats>, seed: u64, deadlines: Deadlines) -> Self {
         let clock = Clock::new();
+        let schedule = Schedule::new(clock.now(), Arc::clone(stats), seed);
         Self {
-            schedule: Mutex::new(Schedule::new(clock.now(), Arc::clone(stats), seed)),
+            schedule: Mutex::new(schedule.with_deadlines(deadlines)),
             changed: Notify::new(),
             clock,
         }
     }
 
-    /// The clock by whose moments the schedule goes.
+    /// Returns the clock that the schedule's times refer to.
     pub(super) fn clock(&self) -> Clock {
         self.clock
     }
 
-    /// Takes a decision in: see [`Schedule::put`].
+    /// Queues a decision; see [`Schedule::put`].
     ///
     /// # Errors
-    /// If too many wait: the decision comes back.
-    pub(crate) fn put(
-        &self,
-        decision: Decision,
-        policy: Option<Policy>,
-    ) -> Result<(), Box<Decision>> {
+    /// Returns the decision if the queue is full.
+    pub(crate) fn put(&self, submission: Submission) -> Result<(), Box<Decision>> {
         let now = self.clock.now();
-        self.schedule().put_with_policy(now, decision, policy)?;
+        self.schedule().submit(now, submission)?;
         self.changed.notify_one();
         Ok(())
     }
 
-    /// Returns when something was handed in since the last call. One waiter at most.
+    /// Returns once a decision has been queued since the last call. Only one task may wait.
     pub(super) async fn changed(&self) {
         self.changed.notified().await;
     }
 
     pub(super) fn schedule(&self) -> MutexGuard<'_, Schedule> {
-        // Nothing in a critical section calls out or panics; whatever a poisoned schedule held is
-        // better reported than lost.
+        // No critical section calls other code or panics. Even after a panic, the judge is better
+        // served by outcomes than by silence.
         self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

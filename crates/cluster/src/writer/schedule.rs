@@ -1,8 +1,8 @@
-//! The pure part of the condition writer: which decisions are written next, and when none is.
+//! The writer's queue and back-off, without I/O: which decisions to write next, and when to write
+//! none.
 //!
-//! Its driver says what the clock shows and whether we may write, makes the attempts that
-//! [`Schedule::due`] begins, and hands in how each ended. The simulator drives the same code in
-//! virtual time.
+//! The caller supplies the time and whether it may write, runs the attempts that [`Schedule::due`]
+//! returns, and reports how each ended. The simulator drives the same code in virtual time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,55 +13,48 @@ use swimlet_protocol::Moment;
 use swimlet_verdict::{Decision, NodeUid, Policy, WriteOutcome};
 
 use super::WriterStats;
+use super::deadlines::Deadlines;
 use crate::fault::Fault;
 use crate::limits::NODES_MAX;
 pub use crate::limits::WRITES_AT_ONCE;
 use swimlet_protocol::Backoff;
 
-/// Decisions that wait, one per Node: as many as there can be Nodes, because a judge may find
-/// them all dead in one look.
+/// The queue's capacity: one decision for every possible Node, because the judge may find them all
+/// failed at once.
 const PENDING_MAX: usize = NODES_MAX;
-/// Longest time from the moment at which a decision is handed in to the begin of its attempt.
-///
-/// The node may be alive again by then without a trace on its Node object, and the judge, whose
-/// word would have withdrawn the decision, may be late itself. The third of 5,000 Nodes that a
-/// zone has is begun within this time at 420 Nodes a second, where 660 patches a second were seen
-/// of a real API server. Of what remains the judge decides anew at once, on what it knows by then;
-/// the oldest go first, so that each time some are written however slow the server is.
-const DECISION_AGE_MAX: Duration = Duration::from_secs(4);
-/// Longest time from the begin of an attempt to its patch. A read takes some ms; one that takes
-/// this long was slow, or this process did not run meanwhile, and then the node may be alive
-/// again without its Ready condition having changed.
-const READ_AGE_MAX: Duration = Duration::from_secs(2);
 /// The maximum interval between calls to [`Schedule::due`].
 pub const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// A longer gap between two looks at what is due is a pause of this process, not a busy machine.
-const PAUSED: Duration = Duration::from_millis(1_500);
-/// Longest pause that a server may ask for, before jitter. The API server's own priority and
-/// fairness asks for seconds; a proxy that says an hour must not close the writer for as long.
+/// The longest Retry-After that is honoured, before jitter. API Priority and Fairness asks for
+/// seconds, and a proxy that asks for an hour must not stop marking for that long.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// The queue of decisions to write, at most one per Node, and the writer's back-off state.
 #[derive(Debug)]
 pub struct Schedule {
-    /// Places grow, so that they order by age: the oldest decision is the first, and none is
-    /// passed over for ever by others.
+    /// By sequence number, so that the oldest decision is first and none starves.
     waiting: BTreeMap<u64, Waiting>,
-    places: BTreeMap<NodeUid, u64>,
-    next_place: u64,
-    busy: BTreeMap<NodeUid, Arc<AtomicBool>>,
-    /// When [`Schedule::due`] was asked last.
-    looked: Moment,
-    closed_until: Option<Moment>,
+    sequence_of: BTreeMap<NodeUid, u64>,
+    next_sequence: u64,
+    in_flight: BTreeMap<NodeUid, Arc<AtomicBool>>,
+    /// When [`Schedule::due`] was last called.
+    polled_at: Moment,
+    backoff_until: Option<Moment>,
     backoff: Backoff,
-    /// The Node that was refused last, if nothing was written since.
+    /// The last Node whose write was rejected, unless a patch has succeeded since.
     refused: Option<NodeUid>,
+    deadlines: Deadlines,
     stats: Arc<WriterStats>,
+}
+
+/// A decision with the policy under which it was made; `None` stands for the installation's settings.
+#[derive(Debug)]
+pub(crate) struct Submission {
+    pub(crate) decision: Decision,
+    pub(crate) policy: Option<Policy>,
 }
 
 #[derive(Debug)]
 struct Waiting {
-    decision: Decision,
-    policy: Option<Policy>,
+    submission: Submission,
     since: Moment,
 }
 
@@ -72,8 +65,9 @@ pub struct Begun {
     pub decision: Decision,
     /// The policy under which it was made.
     pub(super) policy: Option<Policy>,
+    pub(super) deadlines: Deadlines,
     began: Moment,
-    /// Set when the decision is withdrawn meanwhile.
+    /// Set if the decision is withdrawn during the attempt.
     withdrawn: Arc<AtomicBool>,
 }
 
@@ -99,11 +93,11 @@ pub enum Ended {
 }
 
 impl Begun {
-    /// Whether the patch must not be sent any more: the decision was withdrawn, or the reads
-    /// before it took too long.
+    /// Returns whether the patch must not be sent, because the decision was withdrawn or the reads
+    /// took too long.
     #[must_use]
     pub fn is_void(&self, now: Moment) -> bool {
-        self.is_withdrawn() || now.since(self.began) > READ_AGE_MAX
+        self.is_withdrawn() || now.since(self.began) > self.deadlines.before_patch
     }
 
     /// Returns whether the decision was withdrawn.
@@ -119,15 +113,20 @@ impl Schedule {
     pub fn new(now: Moment, stats: Arc<WriterStats>, seed: u64) -> Self {
         Self {
             waiting: BTreeMap::new(),
-            places: BTreeMap::new(),
-            next_place: 0,
-            busy: BTreeMap::new(),
-            looked: now,
-            closed_until: None,
+            sequence_of: BTreeMap::new(),
+            next_sequence: 0,
+            in_flight: BTreeMap::new(),
+            polled_at: now,
+            backoff_until: None,
             backoff: Backoff::new(Duration::from_millis(500), Duration::from_secs(10), seed),
             refused: None,
+            deadlines: Deadlines::DEFAULT,
             stats,
         }
+    }
+
+    pub(super) fn with_deadlines(self, deadlines: Deadlines) -> Self {
+        Self { deadlines, ..self }
     }
 
     /// Queues a decision; the newest per Node wins. A decision that does not mark the node
@@ -137,19 +136,25 @@ impl Schedule {
     /// Returns the decision if the queue already holds the maximum number of Nodes. A withdrawal
     /// always succeeds.
     pub fn put(&mut self, now: Moment, decision: Decision) -> Result<(), Box<Decision>> {
-        self.put_with_policy(now, decision, None)
+        self.submit(
+            now,
+            Submission {
+                decision,
+                policy: None,
+            },
+        )
     }
 
-    /// Like [`Self::put`], for a decision that was made under `policy`.
-    pub(super) fn put_with_policy(
+    /// Like [`Self::put`], for a decision with its policy.
+    pub(super) fn submit(
         &mut self,
         now: Moment,
-        decision: Decision,
-        policy: Option<Policy>,
+        submission: Submission,
     ) -> Result<(), Box<Decision>> {
         add_one(&self.stats.decisions);
+        let decision = &submission.decision;
         let writes = decision.verdict.reason().is_some();
-        if !writes && let Some(withdrawn) = self.busy.get(&decision.node.uid) {
+        if !writes && let Some(withdrawn) = self.in_flight.get(&decision.node.uid) {
             withdrawn.store(true, Ordering::Relaxed);
         }
         if self.remove(&decision.node.uid).is_some() {
@@ -158,9 +163,9 @@ impl Schedule {
         if writes {
             if self.waiting.len() >= PENDING_MAX {
                 add_one(&self.stats.overflow);
-                return Err(Box::new(decision));
+                return Err(Box::new(submission.decision));
             }
-            self.push(now, decision, policy);
+            self.push(now, submission);
         }
         Ok(())
     }
@@ -172,35 +177,35 @@ impl Schedule {
     /// Call it at least every [`LOOK_EVERY`], and whenever something may have changed.
     pub fn due(&mut self, now: Moment, may_act: bool) -> Due {
         let mut due = Due::default();
-        let gap = now.since(self.looked);
-        self.looked = now;
-        if gap > PAUSED {
-            // The nodes may have answered meanwhile, and a kubelet that was never written off
-            // leaves no trace.
-            self.withdraw_busy();
-            self.give_back_all(WriteOutcome::Superseded, &mut due);
+        let gap = now.since(self.polled_at);
+        self.polled_at = now;
+        if gap > self.deadlines.poll_gap {
+            // This process was frozen. Nodes may have recovered meanwhile, which does not show on a
+            // Node that was never marked.
+            self.withdraw_in_flight();
+            self.return_all(WriteOutcome::Superseded, &mut due);
         }
-        let opens = self.closed_until.take_if(|until| *until <= now).is_some();
+        let backoff_ended = self.backoff_until.take_if(|until| *until <= now).is_some();
         if !may_act {
-            // Nor when we may write again: a leader waits before its first write, and what was
-            // decided before it lost the Lease is not of its time.
-            self.withdraw_busy();
+            // Decisions must not survive until the next leadership, because a new leader waits
+            // before its first write.
+            self.withdraw_in_flight();
             add(&self.stats.unauthorized, self.waiting.len());
-            self.give_back_all(WriteOutcome::Failed, &mut due);
+            self.return_all(WriteOutcome::Failed, &mut due);
             return due;
         }
-        if self.closed_until.is_some() {
+        if self.backoff_until.is_some() {
             return due;
         }
-        if opens {
-            // What waited was decided on what was known before.
+        if backoff_ended {
+            // Decisions queued during the back-off rest on old evidence.
             add(&self.stats.asked_anew, self.waiting.len());
-            self.give_back_all(WriteOutcome::Failed, &mut due);
+            self.return_all(WriteOutcome::Failed, &mut due);
         }
         while let Some(decision) = self.take_aged(now) {
             due.back.push((decision, WriteOutcome::Superseded));
         }
-        while self.busy.len() < WRITES_AT_ONCE
+        while self.in_flight.len() < WRITES_AT_ONCE
             && let Some(begun) = self.begin(now)
         {
             due.begin.push(begun);
@@ -216,7 +221,7 @@ impl Schedule {
         decision: Decision,
         result: Result<WriteOutcome, &Fault>,
     ) -> Ended {
-        self.busy.remove(&decision.node.uid);
+        self.in_flight.remove(&decision.node.uid);
         match result {
             Ok(outcome) => {
                 self.count(outcome);
@@ -224,13 +229,19 @@ impl Schedule {
             }
             Err(fault) => {
                 add_one(&self.stats.failed);
-                self.rest(now, &decision.node.uid, fault);
-                let Some(until) = self.closed_until else {
+                self.back_off(now, &decision.node.uid, fault);
+                let Some(until) = self.backoff_until else {
                     return Ended::Tell(Box::new(decision), WriteOutcome::Failed);
                 };
-                if !self.places.contains_key(&decision.node.uid) {
+                if !self.sequence_of.contains_key(&decision.node.uid) {
                     // It needs no policy: it is returned to the judge when the back-off ends.
-                    self.push(now, decision, None);
+                    self.push(
+                        now,
+                        Submission {
+                            decision,
+                            policy: None,
+                        },
+                    );
                 }
                 Ended::Rests(until)
             }
@@ -240,16 +251,16 @@ impl Schedule {
     /// Returns the end of the current back-off, if any.
     #[must_use]
     pub fn rests_until(&self) -> Option<Moment> {
-        self.closed_until
+        self.backoff_until
     }
 
-    /// How many Nodes wait or are being written.
+    /// Returns the number of decisions that are queued or being written.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.waiting.len() + self.busy.len()
+        self.waiting.len() + self.in_flight.len()
     }
 
-    /// Whether no Node waits or is being written.
+    /// Returns whether no decision is queued or being written.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -267,21 +278,20 @@ impl Schedule {
             WriteOutcome::Gone => &stats.gone,
             WriteOutcome::Failed => &stats.unauthorized,
         });
-        // Only a patch that got through shows that patches get through.
         if outcome == WriteOutcome::Written {
             self.refused = None;
         }
-        if got_through(outcome) {
+        if ends_backoff(outcome) {
             self.backoff.reset();
         }
     }
 
-    /// Closes the writer for a while, unless the fault is one Node's own.
+    /// Starts a back-off, unless the fault is specific to one Node.
     ///
-    /// One object that an admission rule protects, or that is invalid by itself, must not keep
-    /// the others from being written, however often the judge decides about it. Two that are
-    /// refused, with no write between them, are the server's word to us.
-    fn rest(&mut self, now: Moment, node: &NodeUid, fault: &Fault) {
+    /// One Node that is invalid or protected by an admission rule must not block the others,
+    /// however often the judge retries it. Rejections of two different Nodes without a successful
+    /// patch between them indicate a general fault.
+    fn back_off(&mut self, now: Moment, node: &NodeUid, fault: &Fault) {
         if matches!(
             fault,
             Fault::Forbidden { .. } | Fault::Refused { .. } | Fault::Unusable(_)
@@ -291,89 +301,79 @@ impl Schedule {
                 return;
             }
         }
-        let until = now + self.backoff.next(asked_pause(fault));
-        self.closed_until = Some(self.closed_until.map_or(until, |before| before.max(until)));
+        let until = now + self.backoff.next(capped_retry_after(fault));
+        self.backoff_until = Some(self.backoff_until.map_or(until, |before| before.max(until)));
     }
 
-    /// The oldest decision about a Node that is not being written, to be written now.
+    /// Starts the oldest decision whose Node has no attempt in flight.
     fn begin(&mut self, now: Moment) -> Option<Begun> {
-        // Not two attempts on one Node. As many are passed over as attempts are under way.
+        // This skips at most `WRITES_AT_ONCE` entries.
         let uid = self
             .waiting
             .values()
-            .map(|waiting| &waiting.decision.node.uid)
-            .find(|uid| !self.busy.contains_key(*uid))?
+            .map(|waiting| &waiting.submission.decision.node.uid)
+            .find(|uid| !self.in_flight.contains_key(*uid))?
             .clone();
-        let Waiting {
-            decision, policy, ..
-        } = self.remove(&uid)?;
+        let Submission { decision, policy } = self.remove(&uid)?;
         let withdrawn = Arc::new(AtomicBool::new(false));
-        self.busy.insert(uid, Arc::clone(&withdrawn));
+        self.in_flight.insert(uid, Arc::clone(&withdrawn));
         Some(Begun {
             decision,
             policy,
+            deadlines: self.deadlines,
             began: now,
             withdrawn,
         })
     }
 
-    /// Takes out a decision that is too old to be begun.
+    /// Removes the oldest decision if it has been queued too long.
     fn take_aged(&mut self, now: Moment) -> Option<Decision> {
         let oldest = self.waiting.first_entry()?;
-        if now.since(oldest.get().since) <= DECISION_AGE_MAX {
+        if now.since(oldest.get().since) <= self.deadlines.queued {
             return None;
         }
-        let uid = oldest.get().decision.node.uid.clone();
+        let uid = oldest.get().submission.decision.node.uid.clone();
         add_one(&self.stats.aged);
         Some(self.remove(&uid)?.decision)
     }
 
-    /// Everything that waits, the oldest first.
-    fn give_back_all(&mut self, outcome: WriteOutcome, due: &mut Due) {
-        self.places.clear();
+    /// Moves every queued decision to `due.back`, oldest first.
+    fn return_all(&mut self, outcome: WriteOutcome, due: &mut Due) {
+        self.sequence_of.clear();
         let waiting = std::mem::take(&mut self.waiting).into_values();
         due.back
-            .extend(waiting.map(|waiting| (waiting.decision, outcome)));
+            .extend(waiting.map(|waiting| (waiting.submission.decision, outcome)));
     }
 
     /// Withdraws every attempt that has not sent its patch yet.
-    fn withdraw_busy(&self) {
-        for withdrawn in self.busy.values() {
+    fn withdraw_in_flight(&self) {
+        for withdrawn in self.in_flight.values() {
             withdrawn.store(true, Ordering::Relaxed);
         }
     }
 
-    fn push(&mut self, now: Moment, decision: Decision, policy: Option<Policy>) {
-        let place = self.next_place;
-        self.next_place += 1;
-        self.places.insert(decision.node.uid.clone(), place);
-        let since = now;
-        self.waiting.insert(
-            place,
-            Waiting {
-                decision,
-                policy,
-                since,
-            },
-        );
+    fn push(&mut self, since: Moment, submission: Submission) {
+        let sequence = self.next_sequence;
+        self.next_sequence += 1;
+        self.sequence_of
+            .insert(submission.decision.node.uid.clone(), sequence);
+        self.waiting.insert(sequence, Waiting { submission, since });
     }
 
-    fn remove(&mut self, uid: &NodeUid) -> Option<Waiting> {
-        let place = self.places.remove(uid)?;
-        self.waiting.remove(&place)
+    fn remove(&mut self, uid: &NodeUid) -> Option<Submission> {
+        let sequence = self.sequence_of.remove(uid)?;
+        Some(self.waiting.remove(&sequence)?.submission)
     }
 }
 
-/// Whether that outcome shows that the server takes what we send it. Reads go on being answered
-/// while patches are throttled, so what a read settled shows nothing, and a conflict comes from a
-/// server that may be just as busy.
-const fn got_through(outcome: WriteOutcome) -> bool {
+/// Returns whether an outcome ends the back-off. Reads may succeed while patches are throttled, and
+/// an overloaded server returns conflicts too, so neither counts.
+const fn ends_backoff(outcome: WriteOutcome) -> bool {
     matches!(outcome, WriteOutcome::Written | WriteOutcome::WouldWrite)
 }
 
-/// How long the server asks to be left alone, as far as we heed it.
-fn asked_pause(fault: &Fault) -> Option<Duration> {
-    fault.retry_after().map(|asked| asked.min(RETRY_AFTER_MAX))
+fn capped_retry_after(fault: &Fault) -> Option<Duration> {
+    fault.retry_after().map(|delay| delay.min(RETRY_AFTER_MAX))
 }
 
 fn add_one(counter: &AtomicU64) {

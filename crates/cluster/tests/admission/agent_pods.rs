@@ -57,7 +57,7 @@ fn attempts() -> Vec<(&'static str, Value)> {
     attempts
 }
 
-/// Guards agent pods, which run on every node, against a compromised aggregator.
+/// Agent pods run on every node, so a compromised aggregator must not be able to alter them.
 #[tokio::test]
 async fn an_aggregator_may_change_only_the_heartbeat_toleration_of_agent_pods() {
     let cluster = control_plane().await;

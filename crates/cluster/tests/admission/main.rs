@@ -1,7 +1,7 @@
-//! An aggregator that tries more than its work, on a real API server with the shipped manifests.
+//! The shipped admission policies, on a real API server.
 //!
-//! RBAC grants it `patch` on nodes/status and pods/status. What these would let it write besides is
-//! held by the policies in `daemonset/base/admission.yaml`, each field of it here.
+//! RBAC grants the aggregator `patch` on nodes/status and pods/status. The policies in
+//! `daemonset/base/admission.yaml` narrow that to the fields that swimlet writes.
 
 #![allow(
     clippy::expect_used,
@@ -50,7 +50,7 @@ fn node() -> Value {
     })
 }
 
-/// What is written to a dead Node.
+/// The permitted patch that marks a Node.
 fn unknown() -> Value {
     json!({"status": {"conditions": [{
         "type": "Ready", "status": "Unknown", "reason": "NodeUnreachableFromPeers", "message": "m",
@@ -58,7 +58,7 @@ fn unknown() -> Value {
     }]}})
 }
 
-/// The permitted patch with something besides; `null` in it takes a field away.
+/// Merges `more` into a patch. A `null` deletes that field.
 fn and(mut patch: Value, more: &Value) -> Value {
     fn merge(into: &mut Value, more: &Value) {
         match (into, more) {
@@ -74,21 +74,21 @@ fn and(mut patch: Value, more: &Value) -> Value {
     patch
 }
 
-/// The permitted patch with these fields of its condition changed.
+/// Changes these fields of a patch's Ready condition.
 fn with_ready(mut patch: Value, fields: &Value) -> Value {
     let ready = patch["status"]["conditions"][0].take();
     patch["status"]["conditions"][0] = and(ready, fields);
     patch
 }
 
-/// The permitted patch with other conditions besides.
+/// Adds other conditions to a patch.
 fn with_others(mut patch: Value, others: &[Value]) -> Value {
     let conditions = patch["status"]["conditions"].as_array_mut().unwrap();
     conditions.extend(others.iter().cloned());
     patch
 }
 
-/// Everything of a Node that is no condition.
+/// Forbidden changes of a Node outside its conditions.
 fn attempts_on_a_node() -> Vec<(&'static str, Value)> {
     let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "b", "uid": "u"});
     let besides = |more: Value| and(unknown(), &more);
@@ -98,7 +98,7 @@ fn attempts_on_a_node() -> Vec<(&'static str, Value)> {
             besides(json!({"metadata": {"labels": {"team": "y"}}})),
         ),
         (
-            "a label less",
+            "a removed label",
             besides(json!({"metadata": {"labels": {"team": null}}})),
         ),
         (
@@ -114,7 +114,7 @@ fn attempts_on_a_node() -> Vec<(&'static str, Value)> {
             besides(json!({"metadata": {"finalizers": ["example.org/more"]}})),
         ),
         (
-            "a finalizer less",
+            "a removed finalizer",
             besides(
                 json!({"metadata": {"$deleteFromPrimitiveList/finalizers": ["example.org/kept"]}}),
             ),
@@ -170,7 +170,7 @@ fn attempts_on_its_conditions() -> Vec<(&'static str, Value)> {
             others(&[json!({"type": "Drained", "status": "True"})]),
         ),
         (
-            "a condition less",
+            "a removed condition",
             others(&[json!({"type": "MemoryPressure", "$patch": "delete"})]),
         ),
         (
@@ -231,7 +231,7 @@ fn pod() -> Value {
     })
 }
 
-/// What is written to the pods of a dead Node.
+/// The permitted patch that marks a pod.
 fn unready() -> Value {
     json!({"status": {"conditions": [
         {"type": "Ready", "status": "False", "lastTransitionTime": NOW},
@@ -285,7 +285,7 @@ fn attempts_on_a_pod() -> Vec<(&'static str, Value)> {
             others(&[json!({"type": "DisruptionTarget", "status": "True"})]),
         ),
         (
-            "a condition less",
+            "a removed condition",
             others(&[json!({"type": "PodScheduled", "$patch": "delete"})]),
         ),
         (
@@ -317,7 +317,7 @@ async fn make_pod(admin: &Client, pod: Value) {
         .unwrap();
 }
 
-/// The refusal of a request.
+/// Returns the status of a request that must have been rejected.
 fn refusal<T>(what: &str, answer: Result<T, kube::Error>) -> Status {
     match answer {
         Err(kube::Error::Api(status)) => *status,
@@ -326,11 +326,10 @@ fn refusal<T>(what: &str, answer: Result<T, kube::Error>) -> Status {
     }
 }
 
-/// Guards every other field of Nodes and pods against an aggregator that was taken over: each
-/// attempt is refused by the policy that is for it, and nothing has changed afterwards. What the
-/// product writes is let through beside them.
+/// Limits a compromised aggregator: the right policy denies each change and the objects stay
+/// unchanged, while swimlet's own patches are accepted.
 #[tokio::test]
-async fn an_aggregator_that_tries_more_is_refused_field_by_field() {
+async fn an_aggregator_cannot_change_any_other_field_of_a_node_or_pod() {
     let cluster = control_plane().await;
     let admin = cluster.client(&User::Admin).await.unwrap();
     make(&admin, node(), pod()).await;
@@ -354,7 +353,7 @@ async fn an_aggregator_that_tries_more_is_refused_field_by_field() {
             "{what}: {refused:?}"
         );
     }
-    // It replaces the whole list.
+    // A merge patch replaces the whole list of conditions.
     let merge = Patch::Merge(unknown());
     let refused = refusal(
         "all conditions",
@@ -373,7 +372,7 @@ async fn an_aggregator_that_tries_more_is_refused_field_by_field() {
         );
     }
     assert_eq!(pods.get("p").await.unwrap(), pod);
-    refused_by_rbac(&ours).await;
+    assert_denied_by_rbac(&ours).await;
 
     let unready = Patch::Strategic(unready());
     pods.patch_status("p", &params, &unready).await.unwrap();
@@ -382,14 +381,14 @@ async fn an_aggregator_that_tries_more_is_refused_field_by_field() {
     let again = and(self::unknown(), &json!({}));
     let again = Patch::Strategic(with_ready(again, &json!({"message": "another"})));
     refusal(
-        "an Unknown that stands",
+        "an existing Unknown",
         nodes.patch_status("a", &params, &again).await,
     );
-    everybody_else_is_free(&cluster).await;
+    assert_others_are_unrestricted(&cluster).await;
 }
 
-/// What is no part of a status is not granted at all.
-async fn refused_by_rbac(ours: &Client) {
+/// Asserts that RBAC denies changes outside the status, and deletions.
+async fn assert_denied_by_rbac(ours: &Client) {
     let nodes: Api<Node> = Api::all(ours.clone());
     let pods: Api<Pod> = Api::default_namespaced(ours.clone());
     let params = PatchParams::default();
@@ -397,11 +396,11 @@ async fn refused_by_rbac(ours: &Client) {
     let attempts = [
         refusal("a Node's spec", nodes.patch("a", &params, &cordon).await),
         refusal(
-            "a Node's being",
+            "a Node, by deleting it",
             nodes.delete("a", &DeleteParams::default()).await,
         ),
         refusal(
-            "a pod's being",
+            "a pod, by deleting it",
             pods.delete("p", &DeleteParams::default()).await,
         ),
     ];
@@ -410,8 +409,8 @@ async fn refused_by_rbac(ours: &Client) {
     }
 }
 
-/// The policies are for the aggregators: a kubelet, and whoever runs the cluster, write as before.
-async fn everybody_else_is_free(cluster: &ControlPlane) {
+/// Asserts that the policies do not restrict a kubelet or an administrator.
+async fn assert_others_are_unrestricted(cluster: &ControlPlane) {
     let heartbeat = json!({"status": {"capacity": {"cpu": "8"}, "conditions": [
         {"type": "Ready", "status": "True", "reason": "KubeletReady", "lastHeartbeatTime": NOW},
     ]}});
@@ -423,15 +422,14 @@ async fn everybody_else_is_free(cluster: &ControlPlane) {
     }
 }
 
-/// Guards the policies' cost, which the API server bounds: a Node as large as they come, and a pod
-/// with many containers, are written by the product all the same; so is a Node whose Ready condition
-/// has no times.
+/// The API server limits a policy's evaluation cost, which grows with the object. Also covers a
+/// Ready condition without timestamps.
 #[tokio::test]
-async fn the_largest_node_and_pod_are_still_written() {
+async fn very_large_nodes_and_pods_can_still_be_marked() {
     let cluster = control_plane().await;
     let admin = cluster.client(&User::Admin).await.unwrap();
     make(&admin, large_node(), large_pod()).await;
-    // Deleted, and never confirmed by a kubelet: so it is with pods of dead nodes.
+    // A terminating pod, which stays on a dead node because no kubelet confirms its deletion.
     let mut leaving = pod();
     leaving["metadata"]["name"] = json!("leaving");
     make_pod(&admin, leaving).await;
@@ -468,8 +466,7 @@ async fn the_largest_node_and_pod_are_still_written() {
     edge.stopped().await.unwrap();
 }
 
-/// 50 images with five names each, 300 conditions, and as many labels and annotations as clouds put
-/// on.
+/// A Node with 50 images of five names each, and 300 conditions, labels and annotations.
 fn large_node() -> Value {
     let mut node = node();
     let images: Vec<_> = (0..50)

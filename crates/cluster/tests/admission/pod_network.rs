@@ -17,7 +17,7 @@ fn patch(conditions: &[Value]) -> Patch<Value> {
 }
 
 #[tokio::test]
-async fn the_pod_network_condition_is_allowed_and_opens_nothing_else() {
+async fn the_pod_network_condition_is_allowed_only_on_its_own() {
     let cluster = control_plane().await;
     make(&cluster.client(&User::Admin).await.unwrap(), node(), pod()).await;
     let nodes: Api<Node> = Api::all(cluster.client(&aggregator()).await.unwrap());

@@ -1,4 +1,4 @@
-//! The election, and what it tells of the API server.
+//! Leader election, and the API server health that is derived from its calls.
 
 use swimlet_cluster::Mode;
 use swimlet_standin::Answer;
@@ -8,8 +8,7 @@ use crate::server::Server;
 use crate::support::{start, value};
 use swimlet_fixtures::edge::{PATIENCE, QUICK, Running, config, until};
 
-/// Guards failover: a clean stop is followed at once, and only one leads.
-pub(crate) async fn a_stopped_leader_is_followed(server: Server) {
+pub(crate) async fn a_stopped_leader_is_replaced(server: Server) {
     let first = start(&server, Mode::Observe);
     first.leads().await;
     let second = config("agg-1", Mode::Observe);
@@ -23,14 +22,13 @@ pub(crate) async fn a_stopped_leader_is_followed(server: Server) {
     assert!(!second.handle.leadership().leads());
     first.stopped().await.unwrap();
     second.leads().await;
-    until("the record tells", async || {
+    until("the Lease has the new holder", async || {
         handle.holder().as_deref() == Some("agg-1")
     })
     .await;
 }
 
-/// Guards that a leader which loses the API server stops believing, and says so.
-pub(crate) async fn a_leader_without_the_api_server_steps_back(server: Server) {
+pub(crate) async fn a_leader_that_loses_the_api_server_stops_leading(server: Server) {
     let mut quick = config("agg-0", Mode::Observe);
     quick.election.timing = QUICK;
     let mut edge = Running::start(server.config(), quick);
@@ -44,7 +42,7 @@ pub(crate) async fn a_leader_without_the_api_server_steps_back(server: Server) {
         (input == Input::Leadership(false)).then_some(())
     })
     .await;
-    assert!(!leadership.leads(), "an old copy answers by the clock");
+    assert!(!leadership.leads(), "an old copy must expire too");
     server.back().await.unwrap();
     edge.leads().await;
     let stopped = tokio::time::timeout(PATIENCE, edge.stopped())
@@ -53,8 +51,7 @@ pub(crate) async fn a_leader_without_the_api_server_steps_back(server: Server) {
     stopped.unwrap();
 }
 
-/// Guards the silences that the judge measures: one failed call is not told as an outage, two in
-/// a row are.
+/// An outage would reset the judge's failure timers.
 pub(crate) async fn one_failed_call_is_no_outage_and_two_are(server: Server) {
     let mut edge = start(&server, Mode::Observe);
     edge.leads().await;
@@ -72,24 +69,27 @@ pub(crate) async fn one_failed_call_is_no_outage_and_two_are(server: Server) {
         })
         .await;
     }
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     while let Ok(input) = edge.inputs.try_recv() {
         if let Input::Api(health) = input {
-            told.push(health);
+            reported.push(health);
         }
     }
-    assert!(told.ends_with(&[ApiHealth::Working]), "{told:?}");
+    assert!(reported.ends_with(&[ApiHealth::Working]), "{reported:?}");
     assert!(
-        !told[1.min(told.len() - 1)..].contains(&ApiHealth::Failing),
-        "{told:?}"
+        !reported[1.min(reported.len() - 1)..].contains(&ApiHealth::Failing),
+        "{reported:?}"
     );
     server.answer_all(calls(), Answer::internal_error());
     for health in [ApiHealth::Failing, ApiHealth::Working] {
-        edge.next("the news", |input| {
+        edge.next("the change of API server health", |input| {
             (input == Input::Api(health)).then_some(())
         })
         .await;
         server.clear_answers();
     }
-    assert!(edge.handle.leadership().leads(), "its time had not run out");
+    assert!(
+        edge.handle.leadership().leads(),
+        "the renew deadline has not passed"
+    );
 }

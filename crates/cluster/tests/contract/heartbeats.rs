@@ -10,7 +10,7 @@ use swimlet_standin::{Answer, StatusCode, Verb};
 use swimlet_verdict::{AgentPod, HeartbeatRequest, Input};
 
 use crate::server::Server;
-use crate::support::{dead, ours, reached, to, value};
+use crate::support::{dead_node, our_requests, reached, request_to, value};
 use swimlet_fixtures::control_plane::{agent_pod, make_running};
 use swimlet_fixtures::edge::{Running, config, decision, until};
 
@@ -97,7 +97,7 @@ pub(crate) async fn a_request_for_an_outdated_pod_changes_nothing(server: Server
     assert_eq!(generation(&server).await, Some(1));
 
     // The pod is replaced while the patch is in flight.
-    let mut patch = server.hold(to(Verb::Patch, "pods"));
+    let mut patch = server.hold(request_to(Verb::Patch, "pods"));
     edge.handle.request_heartbeat(request(&pod)).unwrap();
     reached(&mut patch).await;
     delete(&server, "agent-a").await;
@@ -121,7 +121,7 @@ pub(crate) async fn a_request_that_is_denied_or_undone_fails(server: Server) {
         Answer::json(StatusCode::OK, &unchanged),
         Answer::json(StatusCode::OK, &undone),
     ] {
-        server.answer_next(1, to(Verb::Patch, "pods"), answer);
+        server.answer_next(1, request_to(Verb::Patch, "pods"), answer);
         fails(&mut edge, request(&pod)).await;
     }
     assert_eq!(generation(&server).await, Some(1), "a request was retried");
@@ -136,7 +136,7 @@ pub(crate) async fn a_pause_stops_requests(server: Server) {
     paused.unwrap();
     until("it is paused", async || edge.handle.pause().is_some()).await;
     fails(&mut edge, request(&pod)).await;
-    assert!(ours(&server, "pods", "", Verb::Patch).is_empty());
+    assert!(our_requests(&server, "pods", "", Verb::Patch).is_empty());
 }
 
 pub(crate) async fn a_follower_watches_and_sends_no_request(server: Server) {
@@ -146,7 +146,7 @@ pub(crate) async fn a_follower_watches_and_sends_no_request(server: Server) {
     let mut follower = Running::with_heartbeats(clients, config, HeartbeatRequests::Always);
     assert_eq!(next_pod(&mut follower, "a").await.as_ref(), Some(&pod));
     fails(&mut follower, request(&pod)).await;
-    assert!(ours(&server, "pods", "", Verb::Patch).is_empty());
+    assert!(our_requests(&server, "pods", "", Verb::Patch).is_empty());
 }
 
 pub(crate) async fn observe_mode_does_not_watch_pods_by_default(server: Server) {
@@ -158,15 +158,15 @@ pub(crate) async fn observe_mode_does_not_watch_pods_by_default(server: Server) 
         generation: 1,
     };
     assert!(edge.handle.request_heartbeat(request).is_err());
-    let list = to(Verb::List, "pods").namespace("swimlet-system");
+    let list = request_to(Verb::List, "pods").namespace("swimlet-system");
     assert!(!server.requests().iter().any(|it| list.matches(it)));
 }
 
 pub(crate) async fn stalled_requests_are_bounded_and_do_not_delay_marking(server: Server) {
     let (mut edge, pod) = leader(&server).await;
-    dead(&server, "b", &[]).await;
+    dead_node(&server, "b", &[]).await;
     let seen = edge.node("b").await;
-    let stall = to(Verb::Patch, "pods").no_subresource();
+    let stall = request_to(Verb::Patch, "pods").no_subresource();
     server.delay_all(stall, swimlet_fixtures::edge::PATIENCE);
     let sent = (0..=QUEUED_MAX + REQUESTS_AT_ONCE)
         .filter(|_| edge.handle.request_heartbeat(request(&pod)).is_ok())
@@ -184,7 +184,7 @@ pub(crate) async fn stalled_requests_are_bounded_and_do_not_delay_marking(server
     assert_eq!(value(&edge.handle.stats().client.waited), 0);
 }
 
-/// Guards against a false echo: PodGC sets `observedGeneration` when it fails a pod.
+/// PodGC sets `observedGeneration` when it fails a pod, which would look like an echo.
 pub(crate) async fn a_terminal_or_foreign_pod_is_no_agent_pod(server: Server) {
     let (mut edge, pod) = leader(&server).await;
     let mut foreign = agent_pod("aggregator", "b");
@@ -194,14 +194,14 @@ pub(crate) async fn a_terminal_or_foreign_pod_is_no_agent_pod(server: Server) {
     set_status(&server, "agent-a", failed).await;
     assert_eq!(next_pod(&mut edge, "a").await, None);
     fails(&mut edge, request(&pod)).await;
-    assert!(ours(&server, "pods", "", Verb::Patch).is_empty());
+    assert!(our_requests(&server, "pods", "", Verb::Patch).is_empty());
 }
 
 pub(crate) async fn a_broken_watch_is_reported_and_a_relist_drops_deleted_pods(server: Server) {
     let (mut edge, _) = leader(&server).await;
     make_running(&pods(&server), agent_pod("agent-b", "b")).await;
     assert!(next_pod(&mut edge, "b").await.is_some());
-    let mut watch = server.hold(to(Verb::Watch, "pods"));
+    let mut watch = server.hold(request_to(Verb::Watch, "pods"));
     server.away().await.unwrap();
     edge.next("the loss of the API server", |input| {
         (input == Input::ApiServerLost).then_some(())
@@ -222,7 +222,10 @@ pub(crate) async fn a_broken_watch_is_reported_and_a_relist_drops_deleted_pods(s
 /// The previous release's permissions allow listing pods, but not watching them.
 pub(crate) async fn a_forbidden_watch_reports_no_pods_and_keeps_readiness(server: Server) {
     make_running(&pods(&server), agent_pod("agent-a", "a")).await;
-    server.answer_all(to(Verb::Watch, "pods"), Answer::forbidden("an old Role"));
+    server.answer_all(
+        request_to(Verb::Watch, "pods"),
+        Answer::forbidden("an old Role"),
+    );
     let mut edge = start(&server, Mode::Enforce);
     until("the watch is refused and the edge is ready", async || {
         let refused = value(&edge.handle.heartbeat_stats().watch_failures) > 0;

@@ -8,10 +8,10 @@ use swimlet_standin::{Answer, Matcher, Verb};
 use swimlet_verdict::{Input, LeaseRead, WriteOutcome};
 
 use crate::server::Server;
-use crate::support::{Scene, kubelet, read, set_ready, start, to};
+use crate::support::{Setup, kubelet, read, request_to, set_ready, start};
 use swimlet_fixtures::edge::{Running, condition, decision, until};
 
-/// Guards the live read: a fingerprint that moves with the kubelet, 404 as none.
+/// The fingerprint changes while the kubelet runs, a 404 means no Lease, and a 500 a failed read.
 pub(crate) async fn leases_are_read_live(server: Server) {
     let alive = kubelet(&server, "a", &[]).await;
     let mut edge = start(&server, Mode::Observe);
@@ -30,7 +30,7 @@ pub(crate) async fn leases_are_read_live(server: Server) {
     }
     alive.kill().await.unwrap();
     // The API server may still apply a renewal that was in flight.
-    until("the Lease stands still", async || {
+    until("the Lease is no longer renewed", async || {
         let still = lease(&mut edge, &seen.node).await;
         matches!(still, LeaseRead::Renewed { .. }) && lease(&mut edge, &seen.node).await == still
     })
@@ -39,7 +39,7 @@ pub(crate) async fn leases_are_read_live(server: Server) {
     nobody.name = "nobody".parse().unwrap();
     assert_eq!(lease(&mut edge, &nobody).await, LeaseRead::None);
     let matcher = Matcher::any().verb(Verb::Get).resource("leases").name("a");
-    // Two, because the edge looks at Leases by itself as well.
+    // Two, because regime detection samples Leases too.
     server.answer_next(2, matcher, Answer::internal_error());
     assert_eq!(lease(&mut edge, &seen.node).await, LeaseRead::Failed);
 }
@@ -53,36 +53,36 @@ pub(crate) async fn lease(edge: &mut Running, node: &swimlet_verdict::NodeRef) -
     .await
 }
 
-/// Guards a node that came back while its decision waited, or while this machine was stopped
-/// without its clocks showing it: its kubelet has renewed the Lease, and nothing else.
-pub(crate) async fn a_renewal_after_the_decision_voids_it(server: Server) {
-    let Scene {
+/// The node recovered while its decision was queued, or while this machine was suspended without
+/// its clocks showing it. Only the Lease has changed.
+pub(crate) async fn a_lease_renewal_after_the_decision_prevents_the_mark(server: Server) {
+    let Setup {
         server: _running,
         client,
         mut edge,
         seen,
-    } = Scene::of(server, Mode::Enforce, &[]).await;
+    } = Setup::of(server, Mode::Enforce, &[]).await;
     let LeaseRead::Renewed { fingerprint, .. } = lease(&mut edge, &seen.node).await else {
         panic!("it has a Lease")
     };
     let mut decision = decision(&seen);
     decision.evidence.lease = Some(fingerprint ^ 1);
-    edge.decide_until(&decision, WriteOutcome::Superseded).await;
+    edge.assert_outcome(&decision, WriteOutcome::Superseded)
+        .await;
     let ready = read(&client, "Node", "a").await;
     assert_eq!(condition(&ready, "Ready")["status"], "True");
     decision.evidence.lease = Some(fingerprint);
     edge.write(&decision).await;
 }
 
-/// Guards a node that reports its status and writes no Lease any more: the Lease that it left
-/// behind is none.
-pub(crate) async fn a_lease_that_was_left_behind_is_none(server: Server) {
-    let Scene {
+/// The kubelet still reports its status, but no longer renews its Lease.
+pub(crate) async fn an_abandoned_lease_counts_as_no_lease(server: Server) {
+    let Setup {
         server: _running,
         client,
         mut edge,
         seen,
-    } = Scene::of(server, Mode::Observe, &[]).await;
+    } = Setup::of(server, Mode::Observe, &[]).await;
     let first = lease(&mut edge, &seen.node).await;
     assert!(matches!(first, LeaseRead::Renewed { .. }), "{first:?}");
     set_ready(&client, "a", "True", "KubeletReady", "2040-01-01T00:00:00Z").await;
@@ -90,18 +90,14 @@ pub(crate) async fn a_lease_that_was_left_behind_is_none(server: Server) {
     assert_eq!(lease(&mut edge, &seen.node).await, LeaseRead::None);
 }
 
-/// Guards the judge against questions that nobody answers: one too many is refused at once, and
-/// every other is answered, be it with a failure.
-pub(crate) async fn every_question_about_a_lease_is_answered_and_one_too_many_refused(
-    server: Server,
-) {
-    let Scene {
+pub(crate) async fn every_lease_read_gets_a_result_and_excess_reads_are_rejected(server: Server) {
+    let Setup {
         server,
         mut edge,
         seen,
         ..
-    } = Scene::of(server, Mode::Observe, &[]).await;
-    let leases = to(Verb::Get, "leases").namespace("kube-node-lease");
+    } = Setup::of(server, Mode::Observe, &[]).await;
+    let leases = request_to(Verb::Get, "leases").namespace("kube-node-lease");
     server.delay_all(leases, Duration::from_secs(1));
     for _ in 0..LEASE_READS_MAX {
         edge.handle.read_lease(seen.node.clone()).unwrap();

@@ -1,11 +1,11 @@
-//! One contract, two targets: what swimlet asks of an API server, and every answer that it can get.
+//! Contract tests of the Kubernetes client: its requests, and the responses that it must handle.
 //!
-//! Each case runs against the stand-in and against a real API server with the shipped manifests
-//! applied, so that the stand-in cannot drift from it. What no server does on demand (429, HTML,
-//! a connection that says nothing) is staged by the same door before both.
+//! The same cases run against the fake API server and against a real one with the shipped
+//! manifests, so that the fake cannot drift. In both, one proxy injects faults such as 429, HTML
+//! pages and dead connections.
 //!
-//! `cargo test` runs them against the fake API server. `tests/run contract` sets
-//! `SWIMLET_TEST_TIER=real`, which runs them against the real one instead.
+//! `cargo test` uses the fake API server. `tests/run contract` sets `SWIMLET_TEST_TIER=real`, which
+//! selects the real one.
 
 #![allow(
     clippy::expect_used,
@@ -14,26 +14,26 @@
     reason = "helpers of tests are tests; clippy tells them apart by the attribute alone"
 )]
 
-mod answers;
-mod delay;
+mod api_failures;
 mod election;
 mod heartbeats;
 mod leases;
+mod mark_delay;
+mod marking;
+mod node_watch;
 mod notices;
-mod odd;
-mod pending;
-mod plain;
+mod pending_pods;
 mod pods;
 mod policies;
+mod raw_api;
 mod regime;
-mod requests;
+mod request_semantics;
 mod server;
 mod support;
 mod trust;
-mod waiting;
-mod watches;
-mod watching;
-mod writing;
+mod unusual_objects;
+mod watch_semantics;
+mod write_queue;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -46,7 +46,7 @@ use tokio::sync::Mutex;
 
 use self::server::Server;
 
-/// The one real control plane: a case has it for itself, and the last one leaves it to `main`.
+/// The real control plane. Cases use it one at a time, and `main` stops it.
 static REAL: Mutex<Option<ControlPlane>> = Mutex::const_new(None);
 
 #[derive(Clone, Copy)]
@@ -65,33 +65,33 @@ macro_rules! cases {
 }
 
 const CASES: &[Case] = cases! {
-    requests {
-        an_object_lives_and_dies,
-        a_stale_writer_is_refused,
+    request_semantics {
+        objects_can_be_created_read_replaced_and_deleted,
+        an_update_with_a_stale_resource_version_conflicts,
         a_write_without_a_change_keeps_the_version,
         the_condition_patch_is_guarded_by_version_and_uid,
-        the_condition_patch_never_reaches_a_namesake,
+        the_condition_patch_does_not_apply_to_a_recreated_node,
         a_json_merge_patch_replaces_all_conditions,
-        status_and_the_rest_do_not_touch_one_another,
-        events_are_one_storage_and_live_beside_their_object,
+        the_status_subresource_and_the_main_resource_are_written_separately,
+        both_event_apis_share_storage_and_require_the_objects_namespace,
     }
-    watches {
-        a_watch_from_a_version_tells_every_change_in_order,
-        a_selected_watch_sees_objects_come_and_go,
-        kubes_watcher_begins_with_a_watch_list_too,
+    watch_semantics {
+        a_watch_from_a_version_delivers_every_change_in_order,
+        an_object_that_leaves_a_watchs_selector_is_delivered_as_deleted,
+        a_streaming_list_delivers_the_initial_state_without_a_list_request,
     }
-    answers {
-        an_api_server_that_answers_html_is_none,
-        a_write_that_html_answers_is_looked_up,
+    api_failures {
+        html_responses_end_leadership_and_writes_until_the_server_recovers,
+        the_node_is_read_back_after_an_html_response_to_its_patch,
         without_a_valid_token_nothing_is_written,
-        a_token_that_is_rotated_on_disk_is_taken_into_use,
-        a_connection_that_says_nothing_is_noticed,
-        a_list_that_expires_on_the_way_is_read_anew,
-        a_watch_that_breaks_goes_on_where_it_was,
+        a_rotated_token_file_is_reloaded,
+        a_black_holed_connection_ends_leadership_and_makes_the_cache_stale,
+        an_expired_list_is_restarted,
+        a_broken_watch_resumes_without_a_new_list,
     }
     election {
-        a_stopped_leader_is_followed,
-        a_leader_without_the_api_server_steps_back,
+        a_stopped_leader_is_replaced,
+        a_leader_that_loses_the_api_server_stops_leading,
         one_failed_call_is_no_outage_and_two_are,
     }
     heartbeats {
@@ -109,18 +109,18 @@ const CASES: &[Case] = cases! {
     }
     leases {
         leases_are_read_live,
-        a_renewal_after_the_decision_voids_it,
-        a_lease_that_was_left_behind_is_none,
-        every_question_about_a_lease_is_answered_and_one_too_many_refused,
+        a_lease_renewal_after_the_decision_prevents_the_mark,
+        an_abandoned_lease_counts_as_no_lease,
+        every_lease_read_gets_a_result_and_excess_reads_are_rejected,
     }
     notices {
-        what_the_judge_wants_known_becomes_events_without_repetition,
+        notices_become_deduplicated_events,
     }
-    odd {
-        an_odd_node_is_taken_for_what_it_is,
-        an_odd_lease_is_taken_for_what_it_is,
+    unusual_objects {
+        unusual_nodes_are_marked_or_skipped_as_their_fields_require,
+        an_unusual_lease_is_in_use_only_with_a_current_renew_time,
     }
-    pending {
+    pending_pods {
         pods_under_another_writers_unknown_are_marked_only_if_it_is_unreachable,
         an_answer_stops_the_marking_under_another_writers_unknown,
         a_pause_leaves_pods_pending_until_an_operator_or_its_end_marks_them,
@@ -128,7 +128,7 @@ const CASES: &[Case] = cases! {
         observe_leaves_pods_pending_until_an_operator_marks_them,
         an_operator_marks_nothing_on_an_outdated_read,
     }
-    delay {
+    mark_delay {
         pods_are_marked_before_the_node,
         a_lease_renewal_stops_the_marking,
         a_status_report_stops_the_marking,
@@ -136,70 +136,70 @@ const CASES: &[Case] = cases! {
         the_marking_stops_unless_the_judge_confirms_it,
     }
     pods {
-        a_new_leader_marks_the_pods_that_the_last_one_left,
+        a_new_leader_marks_the_pods_that_its_predecessor_missed,
         marking_stops_when_the_node_recovers,
         a_pod_that_changes_meanwhile_is_read_again_and_marked,
-        a_pod_whose_turn_comes_late_is_marked_only_after_a_fresh_look_at_the_node,
+        the_node_is_read_again_before_a_delayed_pod_patch,
         pods_are_all_marked_through_a_slow_server,
-        pods_of_a_node_that_is_held_alive_are_left_alone_for_a_while,
-        a_busy_server_is_asked_for_no_more_pods,
-        pods_that_hang_keep_no_other_from_being_marked,
+        an_alive_verdict_delays_the_marking_of_pods,
+        a_429_suspends_the_marking_of_pods,
+        hanging_pod_patches_do_not_block_other_pods,
         pods_are_listed_from_the_api_servers_cache,
         a_hold_stops_the_marking_of_pods,
         in_the_external_regime_pods_are_marked_at_once,
     }
     policies {
         each_node_is_handled_in_its_own_mode,
-        a_new_policy_voids_a_decision_that_is_being_written,
+        a_policy_change_supersedes_a_decision_in_flight,
         a_label_that_the_watch_has_not_seen_stops_the_write,
         a_label_that_the_watch_has_not_seen_stops_the_marking_of_pods,
         heartbeat_requests_follow_each_nodes_mode,
     }
     regime {
         the_regime_follows_the_kubelets_leases,
-        the_controller_managers_metrics_tell_who_watches,
+        the_external_regime_is_detected_from_controller_manager_metrics,
     }
     trust {
         aggregators_that_start_together_agree_on_one_ca,
-        a_broken_or_missing_ca_is_named_and_left_alone,
-        a_rotation_is_asked_for_and_kept_in_the_cluster,
-        a_pods_token_names_its_node,
-        a_deleted_node_is_told_and_its_token_counts_no_more,
+        an_invalid_or_missing_ca_is_reported_and_not_overwritten,
+        a_rotation_is_requested_on_the_config_map_and_stored_in_the_secret,
+        only_a_pod_bound_token_for_the_audience_identifies_a_node,
+        a_deleted_node_is_reported_and_its_token_is_rejected,
     }
-    waiting {
-        a_busy_server_is_left_alone_and_decisions_are_asked_anew,
-        the_newest_decision_wins,
-        a_decision_that_is_withdrawn_while_the_node_is_read_is_not_written,
-        a_decision_that_is_withdrawn_while_the_node_is_read_is_not_announced,
-        a_decision_whose_read_took_too_long_is_not_written,
-        a_node_that_cannot_be_written_keeps_no_other_from_it,
-        decisions_do_not_outlive_the_leadership_in_which_they_were_made,
-        a_leader_that_was_stopped_before_its_patch_writes_nothing_when_it_goes_on,
+    write_queue {
+        the_writer_honours_retry_after_and_returns_queued_decisions,
+        an_alive_verdict_withdraws_a_queued_decision,
+        a_withdrawal_during_the_read_prevents_the_patch,
+        a_withdrawal_during_the_read_prevents_the_event_in_observe_mode,
+        a_read_that_misses_the_deadline_prevents_the_patch,
+        a_rejected_node_does_not_block_the_others,
+        decisions_are_dropped_when_leadership_is_lost_and_regained,
+        a_leader_frozen_before_its_patch_writes_nothing_when_it_resumes,
     }
-    watching {
-        a_node_that_vanished_before_a_relist_is_told_as_gone,
-        a_watch_from_a_version_to_come_is_given_up,
-        an_event_that_cannot_be_read_is_got_round,
-        an_api_server_that_is_away_at_the_start_is_waited_for,
+    node_watch {
+        a_node_missing_from_a_relist_is_reported_as_gone,
+        a_watch_from_a_future_version_causes_a_relist,
+        an_undecodable_event_causes_a_relist,
+        the_watch_retries_until_the_api_server_is_up,
     }
-    writing {
-        a_decision_becomes_one_condition_and_the_pods_follow,
-        a_ready_that_lands_between_read_and_patch_wins,
-        what_is_newer_than_the_evidence_voids_it,
-        another_node_of_the_name_is_not_written,
-        after_a_call_in_doubt_the_node_is_read_again,
-        observe_changes_nothing_and_says_so,
+    marking {
+        a_decision_marks_the_node_and_then_its_pods,
+        a_status_report_between_read_and_patch_is_not_overwritten,
+        a_ready_condition_newer_than_the_evidence_prevents_the_mark,
+        a_recreated_or_deleted_node_is_not_marked,
+        the_node_is_read_back_after_its_patch_times_out,
+        observe_mode_only_records_an_event,
         nothing_is_written_without_leadership_or_in_a_pause,
-        a_hold_that_lands_after_the_decision_stops_the_write,
-        a_hold_ends_by_itself,
-        a_pause_works_while_everything_is_slow,
+        a_hold_set_after_the_decision_prevents_the_mark,
+        an_expired_hold_is_reported_and_the_node_can_be_marked,
+        a_pause_takes_effect_while_the_api_server_is_slow,
     }
 };
 
-/// What would only cost the real server time: the stand-in's speed is what these need.
-const CASES_FOR_THE_STANDIN_ALONE: &[Case] = cases! {
-    waiting {
-        a_mass_death_is_written_through_a_slow_server,
+/// Cases that would be too slow on the real API server.
+const FAKE_ONLY_CASES: &[Case] = cases! {
+    write_queue {
+        a_mass_failure_is_fully_marked_through_a_slow_server,
     }
 };
 
@@ -214,9 +214,9 @@ fn main() -> ExitCode {
             trials.push(Trial::test(name, move || on_the_real_server(case)));
         }
     } else {
-        for &case in CASES.iter().chain(CASES_FOR_THE_STANDIN_ALONE) {
+        for &case in CASES.iter().chain(FAKE_ONLY_CASES) {
             let name = format!("standin::{}", case.name);
-            trials.push(Trial::test(name, move || on_the_standin(case)));
+            trials.push(Trial::test(name, move || on_the_fake_server(case)));
         }
     }
     let conclusion = libtest_mimic::run(&arguments, trials);
@@ -224,7 +224,7 @@ fn main() -> ExitCode {
     conclusion.exit_code()
 }
 
-fn on_the_standin(case: Case) -> Result<(), Failed> {
+fn on_the_fake_server(case: Case) -> Result<(), Failed> {
     runtime()?.block_on(async {
         (case.run)(Server::standin().await).await;
         Ok(())

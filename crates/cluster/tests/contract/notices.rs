@@ -1,4 +1,4 @@
-//! What the judge wants known, as Events.
+//! The judge's notices, recorded as Events.
 
 use kube::api::{Api, DynamicObject, ListParams};
 use kube::core::{ApiResource, GroupVersionKind};
@@ -7,18 +7,17 @@ use swimlet_cluster::Mode;
 use swimlet_verdict::{Brake, Notice};
 
 use crate::server::Server;
-use crate::support::{Scene, ours, value};
+use crate::support::{Setup, our_requests, value};
 use swimlet_fixtures::edge::until;
 
-/// Guards that people are told where they look: on the Node, and for the whole cluster on the
-/// Lease; once.
-pub(crate) async fn what_the_judge_wants_known_becomes_events_without_repetition(server: Server) {
-    let Scene {
+/// Notices about a node go on its Node, and those about the cluster on the leader Lease.
+pub(crate) async fn notices_become_deduplicated_events(server: Server) {
+    let Setup {
         server,
         client,
         edge,
         seen,
-    } = Scene::of(server, Mode::Observe, &[]).await;
+    } = Setup::of(server, Mode::Observe, &[]).await;
     let node = seen.node.name.clone();
     let gone = "nobody".parse().unwrap();
     for notice in [
@@ -45,29 +44,29 @@ pub(crate) async fn what_the_judge_wants_known_becomes_events_without_repetition
         edge.handle.notice(&notice);
     }
     let stats = edge.handle.stats().events.clone();
-    until("all are dealt with", async || {
+    until("all are handled", async || {
         value(&stats.created) == 5 && value(&stats.repeated) == 1
     })
     .await;
     let kind = GroupVersionKind::gvk("", "v1", "Event");
     let resource = ApiResource::from_gvk(&kind);
     let events: Api<DynamicObject> = Api::all_with(client.clone(), &resource);
-    let mut told: Vec<(String, String, String)> = Vec::new();
+    let mut reported: Vec<(String, String, String)> = Vec::new();
     for event in events.list(&ListParams::default()).await.unwrap().items {
         let event: Value = serde_json::to_value(event).unwrap();
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let about = &event["involvedObject"];
         assert!(
             !text(&about["uid"]).is_empty(),
-            "kubectl describe finds it by that: {event}"
+            "kubectl describe needs the UID: {event}"
         );
-        told.push((
+        reported.push((
             text(&about["kind"]),
             text(&about["name"]),
             text(&event["reason"]),
         ));
     }
-    told.sort();
+    reported.sort();
     let expected = [
         ("Lease", "swimlet-aggregator", "BrakeOff"),
         ("Lease", "swimlet-aggregator", "BrakeOn"),
@@ -77,7 +76,7 @@ pub(crate) async fn what_the_judge_wants_known_becomes_events_without_repetition
     ];
     let expected =
         expected.map(|(kind, name, reason)| (kind.to_owned(), name.to_owned(), reason.to_owned()));
-    assert_eq!(told, expected);
-    let changed = ours(&server, "nodes", "status", swimlet_standin::Verb::Patch);
+    assert_eq!(reported, expected);
+    let changed = our_requests(&server, "nodes", "status", swimlet_standin::Verb::Patch);
     assert!(changed.is_empty());
 }

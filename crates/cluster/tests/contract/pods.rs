@@ -1,4 +1,4 @@
-//! Pods of a Node that bears our Unknown.
+//! Marking the pods of a marked Node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use tokio::time::Instant;
 use crate::regime::serve_gauge;
 use crate::server::Server;
 use crate::support::{
-    Scene, annotate, dead, objects, ours, reached, read, ready_status, set_ready, start, to,
-    unknown, value,
+    Setup, annotate, dead_node, objects, our_requests, reached, read, ready_status, request_to,
+    set_ready, set_unknown, start, value,
 };
 use swimlet_fixtures::edge::{Running, condition, config, decision, until};
 
-/// Guards that pods are not forgotten when a leader dies between the write and the marking.
-pub(crate) async fn a_new_leader_marks_the_pods_that_the_last_one_left(server: Server) {
+/// The previous leader died after marking the Node.
+pub(crate) async fn a_new_leader_marks_the_pods_that_its_predecessor_missed(server: Server) {
     let client = server.client().unwrap();
-    dead(&server, "a", &["web"]).await;
-    unknown(&client, "a", "NodeUnreachableFromPeers").await;
+    dead_node(&server, "a", &["web"]).await;
+    set_unknown(&client, "a", "NodeUnreachableFromPeers").await;
     let edge = start(&server, Mode::Enforce);
     until("the pod is marked", async || {
         condition(&read(&client, "Pod", "web").await, "Ready")["status"] == "False"
@@ -33,15 +33,14 @@ pub(crate) async fn a_new_leader_marks_the_pods_that_the_last_one_left(server: S
     edge.stopped().await.unwrap();
 }
 
-/// Guards the pods of a node that comes back while they are being marked.
 pub(crate) async fn marking_stops_when_the_node_recovers(server: Server) {
-    let Scene {
+    let Setup {
         server,
         client,
         mut edge,
         seen,
-    } = Scene::of(server, Mode::Enforce, &["web"]).await;
-    let mut hold = server.hold(to(Verb::List, "pods"));
+    } = Setup::of(server, Mode::Enforce, &["web"]).await;
+    let mut hold = server.hold(request_to(Verb::List, "pods"));
     edge.write(&decision(&seen)).await;
     reached(&mut hold).await;
     set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
@@ -55,22 +54,21 @@ pub(crate) async fn marking_stops_when_the_node_recovers(server: Server) {
     }
     hold.release();
     let stats = edge.handle.stats().pods.clone();
-    until("the pass is given up", async || {
+    until("the pass is interrupted", async || {
         stats.overtaken.load(std::sync::atomic::Ordering::Relaxed) > 0
     })
     .await;
-    assert!(ours(&server, "pods", "status", Verb::Patch).is_empty());
+    assert!(our_requests(&server, "pods", "status", Verb::Patch).is_empty());
 }
 
-/// Guards that a pod which changes meanwhile is marked all the same, on what it then is.
 pub(crate) async fn a_pod_that_changes_meanwhile_is_read_again_and_marked(server: Server) {
-    let Scene {
+    let Setup {
         server,
         client,
         mut edge,
         seen,
-    } = Scene::of(server, Mode::Enforce, &["web"]).await;
-    let patch = to(Verb::Patch, "pods");
+    } = Setup::of(server, Mode::Enforce, &["web"]).await;
+    let patch = request_to(Verb::Patch, "pods");
     let mut hold = server.hold(patch);
     edge.write(&decision(&seen)).await;
     reached(&mut hold).await;
@@ -80,31 +78,28 @@ pub(crate) async fn a_pod_that_changes_meanwhile_is_read_again_and_marked(server
         .await
         .unwrap();
     hold.release();
-    // The Pod shows the mark before the answer to it is on record.
+    // The Pod changes before the response to the patch is logged.
     let stats = edge.handle.stats().pods.clone();
     until("the pass is done", async || value(&stats.nodes) == 1).await;
     assert_eq!(ready_status(&client, "Pod", "web").await, "False");
-    let codes: Vec<u16> = ours(&server, "pods", "status", Verb::Patch)
+    let codes: Vec<u16> = our_requests(&server, "pods", "status", Verb::Patch)
         .iter()
         .map(|request| request.code)
         .collect();
     assert_eq!(codes, [409, 200]);
 }
 
-/// Guards pods whose turn comes late: the look at the Node that permits a patch is a fresh one,
-/// also when the watch lags and does not show that the kubelet is back.
-pub(crate) async fn a_pod_whose_turn_comes_late_is_marked_only_after_a_fresh_look_at_the_node(
-    server: Server,
-) {
+/// The watch lags, so only a live read shows that the kubelet is back.
+pub(crate) async fn the_node_is_read_again_before_a_delayed_pod_patch(server: Server) {
     let client = server.client().unwrap();
     let pods = ["p1", "p2", "p3", "p4", "p5"];
-    dead(&server, "a", &pods).await;
-    // The list shows the Node; no watch shows what comes after it.
-    let _watch = server.hold(to(Verb::Watch, "nodes"));
+    dead_node(&server, "a", &pods).await;
+    // Block the watch, so that the cache keeps the listed Node.
+    let _watch = server.hold(request_to(Verb::Watch, "nodes"));
     let mut edge = start(&server, Mode::Enforce);
     let seen = edge.node("a").await;
     edge.leads().await;
-    let mut holds = [(); 2].map(|()| server.hold(to(Verb::Patch, "pods")));
+    let mut holds = [(); 2].map(|()| server.hold(request_to(Verb::Patch, "pods")));
     edge.write(&decision(&seen)).await;
     let mut held = BTreeSet::new();
     for hold in &mut holds {
@@ -117,93 +112,98 @@ pub(crate) async fn a_pod_whose_turn_comes_late_is_marked_only_after_a_fresh_loo
         hold.release();
     }
     let stats = edge.handle.stats().pods.clone();
-    until("the pass is given up", async || value(&stats.overtaken) > 0).await;
+    until("the pass is interrupted", async || {
+        value(&stats.overtaken) > 0
+    })
+    .await;
     for pod in pods.into_iter().filter(|pod| !held.contains(*pod)) {
         assert_eq!(ready_status(&client, "Pod", pod).await, "True", "{pod}");
     }
     // On a busy machine a held patch times out, and is then missing from the log.
-    for patch in ours(&server, "pods", "status", Verb::Patch) {
+    for patch in our_requests(&server, "pods", "status", Verb::Patch) {
         let name = patch.name.as_ref().unwrap();
         assert!(held.remove(name), "not in flight before: {patch}");
     }
 }
 
-/// Guards the other side: a slow server delays the marking and does not end it.
 pub(crate) async fn pods_are_all_marked_through_a_slow_server(server: Server) {
     // Two at a time, these outlast one read of the Node.
     let names: Vec<String> = (10..26).map(|index| format!("p{index}")).collect();
     let pods: Vec<&str> = names.iter().map(String::as_str).collect();
-    let Scene {
+    let Setup {
         server,
         client,
         mut edge,
         seen,
-    } = Scene::of(server, Mode::Enforce, &pods).await;
-    server.delay_all(to(Verb::Patch, "pods"), Duration::from_millis(300));
+    } = Setup::of(server, Mode::Enforce, &pods).await;
+    server.delay_all(request_to(Verb::Patch, "pods"), Duration::from_millis(300));
     edge.write(&decision(&seen)).await;
     let stats = edge.handle.stats().pods.clone();
-    until("all are dealt with", async || value(&stats.nodes) == 1).await;
+    until("all are handled", async || value(&stats.nodes) == 1).await;
     assert_eq!(ready_status(&client, "Pod", "p25").await, "False");
     assert_eq!(value(&stats.marked), 16);
     assert!(value(&stats.rechecked) > 0);
 }
 
-/// Guards the pods on one side of a partition that heals: the judge knows that a node lives before its kubelet
-/// has taken our Unknown back. If it never does, its pods have their turn after all.
-pub(crate) async fn pods_of_a_node_that_is_held_alive_are_left_alone_for_a_while(server: Server) {
-    let Scene {
+/// After a partition heals, the judge finds the node alive before its kubelet reverts the mark. If
+/// the kubelet never does, the pods are marked after all.
+pub(crate) async fn an_alive_verdict_delays_the_marking_of_pods(server: Server) {
+    let Setup {
         server,
         client,
         mut edge,
         seen,
-    } = Scene::of(server, Mode::Enforce, &["web"]).await;
-    let mut hold = server.hold(to(Verb::List, "pods"));
-    let dead = decision(&seen);
-    edge.write(&dead).await;
+    } = Setup::of(server, Mode::Enforce, &["web"]).await;
+    let mut hold = server.hold(request_to(Verb::List, "pods"));
+    let unreachable = decision(&seen);
+    edge.write(&unreachable).await;
     reached(&mut hold).await;
     let alive = Decision {
         verdict: Verdict::Alive,
-        ..dead
+        ..unreachable
     };
     edge.handle.decide(alive).unwrap();
     hold.release();
     let stats = edge.handle.stats().pods.clone();
-    until("the pass is given up", async || value(&stats.overtaken) > 0).await;
+    until("the pass is interrupted", async || {
+        value(&stats.overtaken) > 0
+    })
+    .await;
     assert_eq!(ready_status(&client, "Pod", "web").await, "True");
-    until("its turn has come", async || value(&stats.nodes) == 1).await;
+    until("the delay has ended", async || value(&stats.nodes) == 1).await;
     assert_eq!(ready_status(&client, "Pod", "web").await, "False");
 }
 
-/// Scenario 24 for pods: a server that wants to be left alone is not asked for one after the other.
-pub(crate) async fn a_busy_server_is_asked_for_no_more_pods(server: Server) {
+/// Scenario 24, for pods.
+pub(crate) async fn a_429_suspends_the_marking_of_pods(server: Server) {
     let pods = ["p1", "p2", "p3", "p4", "p5", "p6", "p7", "p8", "p9"];
-    let Scene {
+    let Setup {
         server,
         mut edge,
         seen,
         ..
-    } = Scene::of(server, Mode::Enforce, &pods).await;
-    let patch = to(Verb::Patch, "pods");
+    } = Setup::of(server, Mode::Enforce, &pods).await;
+    let patch = request_to(Verb::Patch, "pods");
     server.answer_all(patch, Answer::too_many_requests(5));
     edge.write(&decision(&seen)).await;
     let stats = edge.handle.stats().pods.clone();
-    until("it is refused", async || value(&stats.failed) > 0).await;
-    let asked = ours(&server, "pods", "status", Verb::Patch).len();
+    until("a patch is throttled", async || value(&stats.failed) > 0).await;
+    let asked = our_requests(&server, "pods", "status", Verb::Patch).len();
     assert!(asked < pods.len(), "{asked}");
     server.clear_answers();
-    until("all are dealt with", async || value(&stats.nodes) == 1).await;
+    until("all are handled", async || value(&stats.nodes) == 1).await;
 }
 
-/// Guards a node's other pods against two that cannot be patched, as for a webhook that hangs on them.
-pub(crate) async fn pods_that_hang_keep_no_other_from_being_marked(server: Server) {
-    let Scene {
+/// An admission webhook may hang on some pods.
+pub(crate) async fn hanging_pod_patches_do_not_block_other_pods(server: Server) {
+    let Setup {
         server,
         client,
         mut edge,
         seen,
-    } = Scene::of(server, Mode::Enforce, &["p1", "p2", "p3", "p4"]).await;
+    } = Setup::of(server, Mode::Enforce, &["p1", "p2", "p3", "p4"]).await;
     for name in ["p1", "p2"] {
-        let patch = to(Verb::Patch, "pods").name(name);
+        let patch = request_to(Verb::Patch, "pods").name(name);
         server.delay_all(patch, Duration::from_secs(60));
     }
     edge.write(&decision(&seen)).await;
@@ -214,20 +214,19 @@ pub(crate) async fn pods_that_hang_keep_no_other_from_being_marked(server: Serve
     .await;
 }
 
-/// Guards the API server of a large cluster, which some versions have read every pod from etcd for the pods of
-/// one dead Node.
+/// Without the cache, some Kubernetes versions read every pod from etcd to list those of one Node.
 pub(crate) async fn pods_are_listed_from_the_api_servers_cache(server: Server) {
-    let Scene {
+    let Setup {
         server,
         mut edge,
         seen,
         ..
-    } = Scene::of(server, Mode::Enforce, &["web"]).await;
+    } = Setup::of(server, Mode::Enforce, &["web"]).await;
     edge.write(&decision(&seen)).await;
     let stats = edge.handle.stats().pods.clone();
-    until("they are dealt with", async || value(&stats.nodes) == 1).await;
-    let lists = ours(&server, "pods", "", Verb::List);
-    // The others look for the controller manager's flags.
+    until("the pods are handled", async || value(&stats.nodes) == 1).await;
+    let lists = our_requests(&server, "pods", "", Verb::List);
+    // The namespaced lists are regime detection's.
     let of_all = lists.iter().filter(|list| list.namespace.is_none());
     let of_all: Vec<_> = of_all.collect();
     assert!(!of_all.is_empty());
@@ -238,25 +237,28 @@ pub(crate) async fn pods_are_listed_from_the_api_servers_cache(server: Server) {
     }
 }
 
-/// Guards a hold that is set after the write: it stops what is still to be done to the pods.
+/// The hold is set after the Node was marked.
 pub(crate) async fn a_hold_stops_the_marking_of_pods(server: Server) {
     let client = server.client().unwrap();
-    dead(&server, "a", &["web"]).await;
-    let _watch = server.hold(to(Verb::Watch, "nodes"));
+    dead_node(&server, "a", &["web"]).await;
+    let _watch = server.hold(request_to(Verb::Watch, "nodes"));
     let mut edge = start(&server, Mode::Enforce);
     let seen = edge.node("a").await;
     edge.leads().await;
-    let mut list = server.hold(to(Verb::List, "pods"));
+    let mut list = server.hold(request_to(Verb::List, "pods"));
     edge.write(&decision(&seen)).await;
     reached(&mut list).await;
     annotate(&client, "a", json!({"swimlet.dev/hold": ""})).await;
     list.release();
     let stats = edge.handle.stats().pods.clone();
-    until("the pass is given up", async || value(&stats.overtaken) > 0).await;
+    until("the pass is interrupted", async || {
+        value(&stats.overtaken) > 0
+    })
+    .await;
     assert_eq!(ready_status(&client, "Pod", "web").await, "True");
 }
 
-/// Guards Services in the external regime: the pod marker does not wait for the in-tree controller.
+/// The pod marker does not wait for the in-tree controller.
 pub(crate) async fn in_the_external_regime_pods_are_marked_at_once(server: Server) {
     let client = server.client().unwrap();
     let nodes = objects(&client, "Node", "nodes", false);

@@ -11,8 +11,8 @@ use swimlet_verdict::{AgentPod, HeartbeatRequest, NodeSeen, Policy, Profile, Wri
 use crate::heartbeats::next_pod;
 use crate::server::Server;
 use crate::support::{
-    Scene, dead, decide_until_held, events, objects, ours, ready_status, start, status_patch, to,
-    unknown, value,
+    Setup, dead_node, decide_and_hold, events, objects, our_requests, ready_status, request_to,
+    set_unknown, start, status_patch, value,
 };
 use swimlet_fixtures::control_plane::{agent_pod, make_running};
 use swimlet_fixtures::edge::{PATIENCE, Running, config, decision, until};
@@ -32,9 +32,8 @@ fn for_all(mode: Mode) -> PolicyResolver {
     PolicyResolver::new(move |_| policy(mode))
 }
 
-/// Sets the mode label; `None` removes it.
-async fn label(client: &Client, node: &str, mode: impl Into<Option<Mode>>) {
-    let mode = mode.into().map(Mode::as_str);
+async fn label(client: &Client, node: &str, mode: Mode) {
+    let mode = mode.as_str();
     let patch = Patch::Merge(json!({"metadata": {"labels": {LABEL: mode}}}));
     let (nodes, params) = (
         objects(client, "Node", "nodes", false),
@@ -45,8 +44,8 @@ async fn label(client: &Client, node: &str, mode: impl Into<Option<Mode>>) {
 
 pub(crate) async fn each_node_is_handled_in_its_own_mode(server: Server) {
     let client = server.client().unwrap();
-    dead(&server, "a", &["web-a"]).await;
-    dead(&server, "b", &["web-b"]).await;
+    dead_node(&server, "a", &["web-a"]).await;
+    dead_node(&server, "b", &["web-b"]).await;
     label(&client, "a", Mode::Enforce).await;
     let mut edge = start(&server, Mode::Observe);
     let (a, b) = (edge.last_seen("a").await, edge.last_seen("b").await);
@@ -59,7 +58,7 @@ pub(crate) async fn each_node_is_handled_in_its_own_mode(server: Server) {
     assert_eq!(edge.handle.policy(&a.node), policy(Mode::Enforce));
     assert_eq!(edge.handle.policy(&b.node), None);
 
-    edge.decide_until(&decision(&b), WriteOutcome::WouldWrite)
+    edge.assert_outcome(&decision(&b), WriteOutcome::WouldWrite)
         .await;
     edge.write(&decision(&a)).await;
     until("both Nodes and one pod have an Event", async || {
@@ -85,64 +84,58 @@ pub(crate) async fn each_node_is_handled_in_its_own_mode(server: Server) {
     }
 }
 
-/// Guards both directions: a decision made in observe mode marks no node in enforce mode either.
-pub(crate) async fn a_new_policy_voids_a_decision_that_is_being_written(server: Server) {
-    let Scene {
+/// In both directions: a decision made in observe mode marks no node in enforce mode either.
+pub(crate) async fn a_policy_change_supersedes_a_decision_in_flight(server: Server) {
+    let Setup {
         server,
         mut edge,
         seen,
         ..
-    } = Scene::of(server, Mode::Enforce, &[]).await;
+    } = Setup::of(server, Mode::Enforce, &[]).await;
     for (old, new) in [(None, Mode::Observe), (Some(Mode::Observe), Mode::Enforce)] {
-        edge.retry(async |edge| {
-            edge.handle
-                .set_policy_resolver(PolicyResolver::new(move |_| policy(old?)));
-            let read = decide_until_held(&server, edge, &seen, to(Verb::Get, "nodes")).await;
-            edge.handle.set_policy_resolver(for_all(new));
-            read.release();
-            edge.outcome_is(WriteOutcome::Superseded).await
-        })
-        .await;
+        edge.handle
+            .set_policy_resolver(PolicyResolver::new(move |_| policy(old?)));
+        let read = decide_and_hold(&server, &mut edge, &seen, request_to(Verb::Get, "nodes")).await;
+        edge.handle.set_policy_resolver(for_all(new));
+        read.release();
+        assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
     }
     // The judge has not learnt of the policy yet.
-    edge.retry(async |edge| {
-        edge.handle
-            .decide_with_policy(decision(&seen), None)
-            .unwrap();
-        edge.outcome_is(WriteOutcome::Superseded).await
-    })
-    .await;
-    assert!(ours(&server, "nodes", "status", Verb::Patch).is_empty());
+    edge.handle
+        .decide_with_policy(decision(&seen), None)
+        .unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
     edge.write(&decision(&seen)).await;
 }
 
-/// Guards a Node that is moved to observe mode while the watch lags.
+/// The Node is moved to observe mode while the watch lags.
 pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_write(server: Server) {
     let client = server.client().unwrap();
-    dead(&server, "a", &[]).await;
-    server.delay_all(to(Verb::Watch, "nodes"), PATIENCE);
+    dead_node(&server, "a", &[]).await;
+    server.delay_all(request_to(Verb::Watch, "nodes"), PATIENCE);
     let (mut edge, seen) = enforcing_leader(&server).await;
 
-    edge.retry(async |edge| {
-        label(&client, "a", None).await;
-        let patch = decide_until_held(&server, edge, &seen, status_patch()).await;
-        label(&client, "a", Mode::Observe).await;
-        patch.release();
-        edge.outcome_is(WriteOutcome::Conflict).await
-    })
-    .await;
+    let patch = decide_and_hold(&server, &mut edge, &seen, status_patch()).await;
+    label(&client, "a", Mode::Observe).await;
+    patch.release();
+    assert_eq!(edge.outcome().await, WriteOutcome::Conflict);
 
-    edge.decide_until(&decision(&seen), WriteOutcome::Superseded)
+    edge.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
         .await;
-    assert_eq!(edge.handle.policy(&seen.node), None, "the watch saw it");
+    assert_eq!(
+        edge.handle.policy(&seen.node),
+        None,
+        "the watch must not have seen the label"
+    );
     assert_eq!(ready_status(&client, "Node", "a").await, "True");
 }
 
 pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_marking_of_pods(server: Server) {
     let client = server.client().unwrap();
-    dead(&server, "a", &["web"]).await;
-    unknown(&client, "a", "NodeStatusUnknown").await;
-    server.delay_all(to(Verb::Watch, "nodes"), PATIENCE);
+    dead_node(&server, "a", &["web"]).await;
+    set_unknown(&client, "a", "NodeStatusUnknown").await;
+    server.delay_all(request_to(Verb::Watch, "nodes"), PATIENCE);
     let (edge, seen) = enforcing_leader(&server).await;
     label(&client, "a", Mode::Observe).await;
     edge.handle.confirm_unreachable(|_| true);
@@ -151,7 +144,11 @@ pub(crate) async fn a_label_that_the_watch_has_not_seen_stops_the_marking_of_pod
         value(&stats.overtaken) + value(&stats.nodes) > 0
     })
     .await;
-    assert_eq!(edge.handle.policy(&seen.node), None, "the watch saw it");
+    assert_eq!(
+        edge.handle.policy(&seen.node),
+        None,
+        "the watch must not have seen the label"
+    );
     assert_eq!(ready_status(&client, "Pod", "web").await, "True");
 
     edge.handle.set_policy_resolver(for_all(Mode::Enforce));
@@ -166,7 +163,7 @@ pub(crate) async fn heartbeat_requests_follow_each_nodes_mode(server: Server) {
     let client = server.client().unwrap();
     let pods: Api<Pod> = Api::namespaced(client.clone(), "swimlet-system");
     for node in ["a", "b"] {
-        dead(&server, node, &[]).await;
+        dead_node(&server, node, &[]).await;
         make_running(&pods, agent_pod(&format!("agent-{node}"), node)).await;
     }
     let clients = Clients::from_config(server.config()).unwrap();
@@ -186,7 +183,7 @@ pub(crate) async fn heartbeat_requests_follow_each_nodes_mode(server: Server) {
     label(&client, "a", Mode::Enforce).await;
     assert!(next_pod(&mut edge, "a").await.is_some());
     assert!(edge.handle.request_heartbeat(request("b", &b)).is_err());
-    let patches = || ours(&server, "pods", "", Verb::Patch).len();
+    let patches = || our_requests(&server, "pods", "", Verb::Patch).len();
     until("the patch is answered", async || patches() > 0).await;
     assert_eq!(patches(), 1);
 }

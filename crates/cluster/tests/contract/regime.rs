@@ -1,4 +1,4 @@
-//! The regime, as an edge sees it.
+//! Regime detection, from the API server to the judge's input.
 
 use std::time::Duration;
 
@@ -21,14 +21,13 @@ async fn observed(server: &Server) -> RegimeSeen {
     });
     let seen = seen.await;
     let mut shown = edge.handle.regime();
-    let told = shown.wait_for(|report| report.seen() == seen);
-    let told = tokio::time::timeout(PATIENCE, told).await;
-    let report = told.expect("the report follows").unwrap().clone();
+    let reported = shown.wait_for(|report| report.seen() == seen);
+    let reported = tokio::time::timeout(PATIENCE, reported).await;
+    let report = reported.expect("the report follows").unwrap().clone();
     assert_eq!(report.looked_at, 3);
     seen
 }
 
-/// Guards the wiring: from kubelets' Leases on the server to what the judge is told.
 pub(crate) async fn the_regime_follows_the_kubelets_leases(server: Server) {
     for (lease, regime) in [(40, Regime::Standard), (480, Regime::Relaxed)] {
         let mut kubelets = Vec::new();
@@ -46,9 +45,10 @@ pub(crate) async fn the_regime_follows_the_kubelets_leases(server: Server) {
     }
 }
 
-/// Guards the external regime where nothing but the controller managers' own word tells it: KEP-6371
-/// gives them a gauge for that, which no release has yet.
-pub(crate) async fn the_controller_managers_metrics_tell_who_watches(server: Server) {
+/// KEP-6371 defines this gauge, but no Kubernetes release has it yet.
+pub(crate) async fn the_external_regime_is_detected_from_controller_manager_metrics(
+    server: Server,
+) {
     for (sources, regime) in [
         (["external", "external"], Some(Regime::External)),
         (["external", "kubelet"], None),
@@ -65,15 +65,15 @@ pub(crate) async fn the_controller_managers_metrics_tell_who_watches(server: Ser
         let clients = clients.with_controllers(&addresses).unwrap();
         let edge = Running::with_clients(clients, config("agg-0", Mode::Observe));
         let mut shown = edge.handle.regime();
-        let told = shown.wait_for(|report| !report.because.is_empty());
-        let told = tokio::time::timeout(PATIENCE, told).await;
-        let report = told.expect("a report comes").unwrap().clone();
+        let reported = shown.wait_for(|report| !report.because.is_empty());
+        let reported = tokio::time::timeout(PATIENCE, reported).await;
+        let report = reported.expect("a report comes").unwrap().clone();
         assert_eq!(report.regime, regime, "{sources:?}: {}", report.because);
         edge.stopped().await.unwrap();
     }
 }
 
-/// A page of metrics as a controller manager would serve it.
+/// Serves a controller manager's `/metrics` with this liveness source.
 pub(crate) async fn serve_gauge(listener: TcpListener, source: &str) {
     let page = format!(
         "# TYPE node_collector_zone_size gauge\nnode_collector_zone_size{{zone=\"a\"}} 3\n\

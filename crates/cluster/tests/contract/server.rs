@@ -1,4 +1,4 @@
-//! The two API servers that every case meets, behind one and the same door.
+//! The API server of a case, fake or real, behind a fault-injecting proxy.
 
 use std::ops::Deref;
 
@@ -12,43 +12,43 @@ use swimlet_standin::{Options, Standin};
 
 use swimlet_fixtures::control_plane::aggregator;
 
-/// An empty API server with the namespace `swimlet-system`. Its door stages what no server does on
-/// demand: answers of load balancers, lost connections, requests held back until a race is set up.
+/// An empty API server with the namespace `swimlet-system`. Its proxy can replace responses, cut
+/// connections, and hold a request to set up a race.
 pub(crate) struct Server {
-    door: Standin,
-    /// As whom the edge speaks: on the real server with the shipped permissions and no more.
+    proxy: Standin,
+    /// swimlet's credentials. On the real server they have only the shipped permissions.
     edge: AuthInfo,
 }
 
 impl Server {
-    /// The stand-in.
+    /// Starts the fake API server.
     pub(crate) async fn standin() -> Self {
         let options = Options {
             namespaces: vec!["swimlet-system".to_owned()],
             ..Options::default()
         };
         Self {
-            door: Standin::start(options).await.unwrap(),
+            proxy: Standin::start(options).await.unwrap(),
             edge: AuthInfo::default(),
         }
     }
 
-    /// The real one, without what the last case left on it.
+    /// Deletes the previous case's objects from the real API server, and starts a proxy for it.
     pub(crate) async fn real(cluster: &ControlPlane) -> Self {
         clean(&cluster.client(&User::Admin).await.unwrap()).await;
         let admin = config(cluster, &User::Admin).await;
         let edge = config(cluster, &aggregator()).await;
         Self {
-            door: Standin::in_front_of(admin, Options::default())
+            proxy: Standin::in_front_of(admin, Options::default())
                 .await
                 .unwrap(),
             edge: edge.auth_info,
         }
     }
 
-    /// The edge's configuration. The door's own clients are admins.
+    /// Returns swimlet's client configuration. The proxy's own clients are administrators.
     pub(crate) fn config(&self) -> Config {
-        let mut config = self.door.config("replaced");
+        let mut config = self.proxy.config("replaced");
         config.auth_info = self.edge.clone();
         config
     }
@@ -58,7 +58,7 @@ impl Deref for Server {
     type Target = Standin;
 
     fn deref(&self) -> &Standin {
-        &self.door
+        &self.proxy
     }
 }
 

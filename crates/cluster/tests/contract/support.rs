@@ -1,4 +1,4 @@
-//! What the cases with an edge begin with.
+//! Setup and helpers for the cases that run swimlet's client.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,27 +7,37 @@ use kube::Client;
 use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::{Value, json};
-use swimlet_cluster::Mode;
+use swimlet_cluster::election::Timing;
+use swimlet_cluster::{Clients, Deadlines, EdgeConfig, Mode};
 use swimlet_standin::{
     Answer, Hold, HollowKubelet, HollowPod, KubeletSpec, Matcher, RequestRecord, Verb,
 };
 use swimlet_verdict::{NodeSeen, WriteOutcome};
 
 use crate::server::Server;
-use swimlet_fixtures::edge::{PATIENCE, Running, config, decision};
+use swimlet_fixtures::edge::{PATIENCE, RELAXED, Running, config, decision};
 
-/// A Node "a" whose kubelet has died, and an edge that has seen it and leads.
-pub(crate) struct Scene {
+/// A Node "a" whose kubelet has died, and a leader that has seen the Node.
+pub(crate) struct Setup {
     pub(crate) server: Server,
     pub(crate) client: Client,
     pub(crate) edge: Running,
     pub(crate) seen: NodeSeen,
 }
 
-impl Scene {
+impl Setup {
     pub(crate) async fn of(server: Server, mode: Mode, pods: &[&str]) -> Self {
-        dead(&server, "a", pods).await;
-        let mut edge = start(&server, mode);
+        Self::with_deadlines(server, mode, pods, RELAXED).await
+    }
+
+    pub(crate) async fn with_deadlines(
+        server: Server,
+        mode: Mode,
+        pods: &[&str],
+        deadlines: Deadlines,
+    ) -> Self {
+        dead_node(&server, "a", pods).await;
+        let mut edge = start_with(&server, config("agg-0", mode), deadlines);
         let seen = edge.node("a").await;
         edge.leads().await;
         Self {
@@ -39,11 +49,30 @@ impl Scene {
     }
 }
 
-/// Our own requests bear this; the kubelets' and the tests' do not.
-pub(crate) const US: &str = "swimlet/";
+/// The prefix of swimlet's user agent, which separates its requests from the kubelets' and the
+/// tests'.
+pub(crate) const USER_AGENT: &str = "swimlet/";
 
 pub(crate) fn start(server: &Server, mode: Mode) -> Running {
     Running::start(server.config(), config("agg-0", mode))
+}
+
+pub(crate) fn start_with(server: &Server, config: EdgeConfig, deadlines: Deadlines) -> Running {
+    let clients = Clients::from_config(server.config()).unwrap();
+    Running::with_deadlines(clients, config, deadlines)
+}
+
+/// Enforce mode, with a leadership that a test can wait out and that survives a busy machine.
+pub(crate) fn short_lease() -> EdgeConfig {
+    let mut config = config("agg-0", Mode::Enforce);
+    config.election.timing = Timing {
+        lease: Duration::from_secs(10),
+        renew_deadline: Duration::from_secs(8),
+        retry: Duration::from_millis(300),
+        // Too short to count as a hung request, which would also end the watches.
+        call: Duration::from_secs(2),
+    };
+    config
 }
 
 /// Waits until a request has reached `hold`, and returns the request.
@@ -52,24 +81,20 @@ pub(crate) async fn reached(hold: &mut Hold) -> RequestRecord {
     request.ok().flatten().expect("no request reached the hold")
 }
 
-/// Submits a decision until the writer sends `request`, and returns the hold that blocks it.
-pub(crate) async fn decide_until_held(
+/// Submits a decision, waits until the writer sends `request`, and returns the hold that blocks it.
+pub(crate) async fn decide_and_hold(
     server: &Server,
     edge: &mut Running,
     seen: &NodeSeen,
     request: Matcher,
 ) -> Hold {
     let mut hold = server.hold(request);
-    let mut arrival = Box::pin(reached(&mut hold));
-    edge.retry(async |edge| {
-        edge.handle.decide(decision(seen)).unwrap();
-        tokio::select! {
-            _ = &mut arrival => Ok(()),
-            outcome = edge.outcome() => Err(outcome),
-        }
-    })
-    .await;
-    drop(arrival);
+    edge.handle.decide(decision(seen)).unwrap();
+    tokio::select! {
+        biased;
+        _ = reached(&mut hold) => {}
+        outcome = edge.outcome() => panic!("the attempt ended before the request: {outcome:?}"),
+    }
     hold
 }
 
@@ -81,32 +106,18 @@ pub(crate) async fn assert_read_back(
     seen: &NodeSeen,
     answer: Option<Answer>,
 ) {
-    let stats = edge.handle.stats().writer.clone();
-    let reads = || ours(server, "nodes", "", Verb::Get).len() as u64;
-    edge.retry(async |edge| {
-        let (earlier, decisions) = (reads(), value(&stats.decisions));
-        let patch = decide_until_held(server, edge, seen, status_patch()).await;
-        let (before, attempts) = (reads() - earlier, value(&stats.decisions) - decisions);
-        assert!(
-            (1..=attempts).contains(&before),
-            "{before} reads in {attempts} attempts"
-        );
-        if let Some(answer) = &answer {
-            patch.answer(answer.clone());
-        }
-        assert_eq!(edge.outcome().await, WriteOutcome::Failed);
-        let after = reads() - earlier - before;
-        // A read that times out is missing from the log.
-        if after == 0 {
-            return Err(WriteOutcome::Failed);
-        }
-        assert_eq!(after, 1, "reads after the patch");
-        Ok(())
-    })
-    .await;
+    let reads = || our_requests(server, "nodes", "", Verb::Get).len();
+    let earlier = reads();
+    let patch = decide_and_hold(server, edge, seen, status_patch()).await;
+    assert_eq!(reads() - earlier, 1, "reads before the patch");
+    if let Some(answer) = answer {
+        patch.answer(answer);
+    }
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    assert_eq!(reads() - earlier, 2, "reads before and after the patch");
 }
 
-/// A kubelet with pods, whose port is of no interest here.
+/// Starts a fake kubelet with these pods. It does not listen on its port.
 pub(crate) async fn kubelet(server: &Server, name: &str, pods: &[&str]) -> HollowKubelet {
     let mut spec = KubeletSpec::new(name);
     spec.serve = false;
@@ -172,13 +183,16 @@ pub(crate) async fn set_ready(
         .unwrap();
 }
 
-pub(crate) fn ours(
+pub(crate) fn our_requests(
     server: &Server,
     resource: &str,
     subresource: &str,
     verb: Verb,
 ) -> Vec<RequestRecord> {
-    let matcher = Matcher::any().verb(verb).resource(resource).user_agent(US);
+    let matcher = Matcher::any()
+        .verb(verb)
+        .resource(resource)
+        .user_agent(USER_AGENT);
     let matcher = if subresource.is_empty() {
         matcher.no_subresource()
     } else {
@@ -196,7 +210,7 @@ pub(crate) fn status_patch() -> Matcher {
         .verb(Verb::Patch)
         .resource("nodes")
         .subresource("status")
-        .user_agent(US)
+        .user_agent(USER_AGENT)
 }
 
 pub(crate) async fn events(client: &Client) -> Vec<Value> {
@@ -208,20 +222,22 @@ pub(crate) async fn events(client: &Client) -> Vec<Value> {
         .collect()
 }
 
-/// A kubelet that has died without a word.
-pub(crate) async fn dead(server: &Server, name: &str, pods: &[&str]) {
+/// Registers a Node and its pods, and then kills its kubelet.
+pub(crate) async fn dead_node(server: &Server, name: &str, pods: &[&str]) {
     let kubelet = kubelet(server, name, pods).await;
     kubelet.kill().await.unwrap();
 }
 
-/// Puts an Unknown on a Node.
-pub(crate) async fn unknown(client: &Client, node: &str, reason: &str) {
+pub(crate) async fn set_unknown(client: &Client, node: &str, reason: &str) {
     set_ready(client, node, "Unknown", reason, "2030-01-01T00:00:00Z").await;
 }
 
-/// Our requests for one kind of thing.
-pub(crate) fn to(verb: Verb, resource: &str) -> Matcher {
-    Matcher::any().verb(verb).resource(resource).user_agent(US)
+/// Matches swimlet's requests with this verb and resource.
+pub(crate) fn request_to(verb: Verb, resource: &str) -> Matcher {
+    Matcher::any()
+        .verb(verb)
+        .resource(resource)
+        .user_agent(USER_AGENT)
 }
 
 pub(crate) async fn ready_status(client: &Client, kind: &str, name: &str) -> String {
@@ -230,7 +246,7 @@ pub(crate) async fn ready_status(client: &Client, kind: &str, name: &str) -> Str
     ready["status"].as_str().unwrap().to_owned()
 }
 
-/// Changes annotations, as a person does.
+/// Merges these annotations into a Node's.
 pub(crate) async fn annotate(client: &Client, node: &str, annotations: Value) {
     let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
     let nodes = objects(client, "Node", "nodes", false);

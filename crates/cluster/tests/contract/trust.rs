@@ -1,4 +1,4 @@
-//! The mesh's CA in the cluster, and the tokens of those who want a certificate of it.
+//! Storage of the mesh CA, and authentication of the tokens with which agents enrol.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::plain::{create_node, nodes, object, within};
+use crate::raw_api::{create_node, nodes, object, within};
 use crate::server::Server;
 use swimlet_fixtures::edge::{config, until};
 
@@ -24,7 +24,7 @@ const NAME: &str = "swimlet-ca";
 const AUDIENCE: &str = "swimlet-enrolment";
 const ACCOUNT: &str = "system:serviceaccount:swimlet-system:swimlet-agent";
 
-/// The store, as an aggregator has it.
+/// Returns a store with the aggregator's credentials.
 fn store(server: &Server) -> TrustStore {
     let clients = Clients::from_config(server.config()).unwrap();
     TrustStore::new(clients.main, NAMESPACE, NAME)
@@ -38,11 +38,11 @@ fn bundles(server: &Server) -> Api<ConfigMap> {
     Api::namespaced(server.client_named("test").unwrap(), NAMESPACE)
 }
 
-/// The two objects as the manifests bring them: empty.
-async fn as_installed(server: &Server) {
+/// Re-creates the Secret and the ConfigMap empty, as the manifests do.
+async fn reset_ca_objects(server: &Server) {
     let params = PostParams::default();
     let (secrets, bundles) = (secrets(server), bundles(server));
-    // Whichever case was here before.
+    // An earlier case may have left them.
     let _ = secrets.delete(NAME, &DeleteParams::default()).await;
     let _ = bundles.delete(NAME, &DeleteParams::default()).await;
     let empty = json!({ "metadata": { "name": NAME } });
@@ -53,10 +53,9 @@ async fn as_installed(server: &Server) {
     bundles.create(&params, &object(empty)).await.unwrap();
 }
 
-/// Guards the mesh from falling apart at its first start: aggregators that start together all go
-/// on with one CA, and agents read its certificate.
+/// With different CAs the mesh would split.
 pub(crate) async fn aggregators_that_start_together_agree_on_one_ca(server: Server) {
-    as_installed(&server).await;
+    reset_ca_objects(&server).await;
     let made = AtomicU32::new(0);
     let make = |kept: Option<&KeptCa>| {
         if kept.is_some() {
@@ -75,7 +74,11 @@ pub(crate) async fn aggregators_that_start_together_agree_on_one_ca(server: Serv
     assert_eq!((b.unwrap(), c.unwrap()), (ca.clone(), ca.clone()));
     let before = made.load(Ordering::Relaxed);
     assert_eq!(store.open(make).await.unwrap(), ca);
-    assert_eq!(made.load(Ordering::Relaxed), before, "it is not made again");
+    assert_eq!(
+        made.load(Ordering::Relaxed),
+        before,
+        "an existing CA is reused"
+    );
 
     assert!(store.publish(&ca).await.unwrap().is_new);
     assert!(!store.publish(&ca).await.unwrap().is_new);
@@ -83,10 +86,11 @@ pub(crate) async fn aggregators_that_start_together_agree_on_one_ca(server: Serv
     assert_eq!(bundle[trust::CERTIFICATES], ca.certificates);
 }
 
-/// Guards a rotation: it is asked for without a right to the Secret, all of it is kept there, and one
-/// step is made once.
-pub(crate) async fn a_rotation_is_asked_for_and_kept_in_the_cluster(server: Server) {
-    as_installed(&server).await;
+/// Requesting a rotation needs no access to the Secret. Concurrent aggregators make each step once.
+pub(crate) async fn a_rotation_is_requested_on_the_config_map_and_stored_in_the_secret(
+    server: Server,
+) {
+    reset_ca_objects(&server).await;
     let store = store(&server);
     let first = KeptCa {
         certificates: "old".to_owned(),
@@ -128,11 +132,11 @@ pub(crate) async fn a_rotation_is_asked_for_and_kept_in_the_cluster(server: Serv
     assert_eq!(store.open(end).await.unwrap(), first);
 }
 
-/// Guards a CA that somebody broke, or forgot to install: it is named, and nothing is overwritten.
-pub(crate) async fn a_broken_or_missing_ca_is_named_and_left_alone(server: Server) {
-    as_installed(&server).await;
-    let make =
-        |_: Option<&KeptCa>| -> Result<Option<KeptCa>, TrustError> { panic!("none is to be made") };
+pub(crate) async fn an_invalid_or_missing_ca_is_reported_and_not_overwritten(server: Server) {
+    reset_ca_objects(&server).await;
+    let make = |_: Option<&KeptCa>| -> Result<Option<KeptCa>, TrustError> {
+        panic!("no CA may be created")
+    };
     let secrets = secrets(&server);
     let mut secret = secrets.get(NAME).await.unwrap();
     let half: Secret = object(json!({ "metadata": {}, "data": { "ca.crt": "Z2FyYmFnZQ==" } }));
@@ -149,10 +153,10 @@ pub(crate) async fn a_broken_or_missing_ca_is_named_and_left_alone(server: Serve
         .unwrap();
     let error = store.open(make).await.unwrap_err();
     assert!(matches!(error, TrustError::Missing { .. }), "{error}");
-    as_installed(&server).await;
+    reset_ca_objects(&server).await;
 }
 
-/// An agent's pod, and what its kubelet gets for it.
+/// An agent pod, for which tokens can be requested as its kubelet would.
 struct AgentPod {
     accounts: Api<ServiceAccount>,
     uid: Option<String>,
@@ -193,15 +197,15 @@ impl AgentPod {
         answer.await.unwrap().status.unwrap().token
     }
 
-    /// The Node that a fresh token names.
+    /// Returns the Node that a new token is bound to.
     async fn node(&self, client: &Client) -> NodeRef {
         let user = review(client, &self.token(AUDIENCE, true).await, AUDIENCE).await;
         node_of(&user.unwrap(), ACCOUNT).unwrap()
     }
 }
 
-/// Guards what enrolment rests on: the token of an agent's pod, and no other, gives its node's name.
-pub(crate) async fn a_pods_token_names_its_node(server: Server) {
+/// Enrolment relies on this.
+pub(crate) async fn only_a_pod_bound_token_for_the_audience_identifies_a_node(server: Server) {
     create_node(&nodes(&server), "node-1").await;
     let pod = AgentPod::on(&server, "node-1").await;
     let client = Clients::from_config(server.config()).unwrap().main;
@@ -226,40 +230,40 @@ pub(crate) async fn a_pods_token_names_its_node(server: Server) {
     }
 }
 
-/// Guards the mesh from machines that outlive their Nodes: the watch tells which are gone, and their
-/// tokens give no certificate, also once there is a new Node of the name.
-pub(crate) async fn a_deleted_node_is_told_and_its_token_counts_no_more(server: Server) {
+/// A machine may outlive its Node. It must get no certificate, even after a new Node takes the
+/// name.
+pub(crate) async fn a_deleted_node_is_reported_and_its_token_is_rejected(server: Server) {
     let nodes = nodes(&server);
     create_node(&nodes, "node-1").await;
     let clients = Clients::from_config(server.config()).unwrap();
     let client = clients.main.clone();
-    let (told, mut fates) = mpsc::channel(64);
+    let (reported, mut fates) = mpsc::channel(64);
     let (edge, _handle, _inputs) = Edge::new(clients, config("agg-0", Mode::Observe));
     let edge = edge.telling(Arc::new(move |uid, fate| {
-        told.try_send((uid.clone(), fate)).unwrap();
+        reported.try_send((uid.clone(), fate)).unwrap();
     }));
     let mut tasks = JoinSet::new();
     tasks.spawn(edge.run(CancellationToken::new()));
-    let mut tells = async |uid: &NodeUid, fate: Fate| {
-        let told = async { while fates.recv().await.unwrap() != (uid.clone(), fate) {} };
-        within("a Node's fate", told).await;
+    let mut expect_fate = async |uid: &NodeUid, fate: Fate| {
+        let reported = async { while fates.recv().await.unwrap() != (uid.clone(), fate) {} };
+        within("the Node's creation or deletion", reported).await;
     };
 
     let pod = AgentPod::on(&server, "node-1").await;
     let old = pod.node(&client).await;
-    tells(&old.uid, Fate::There).await;
+    expect_fate(&old.uid, Fate::There).await;
     nodes
         .delete("node-1", &DeleteParams::default())
         .await
         .unwrap();
-    tells(&old.uid, Fate::Deleted).await;
+    expect_fate(&old.uid, Fate::Deleted).await;
     let refused = is_there(&client, &old).await;
     assert_eq!(refused, Err(TokenError::Deleted("node-1".to_owned())));
 
     create_node(&nodes, "node-1").await;
     let refused = is_there(&client, &old).await;
     assert_eq!(refused, Err(TokenError::Replaced("node-1".to_owned())));
-    // The API server looks the Node up in a cache that follows.
+    // The API server reads the Node from a cache that may lag.
     until("a new token names the new Node", async || {
         let user = review(&client, &pod.token(AUDIENCE, true).await, AUDIENCE).await;
         node_of(&user.unwrap(), ACCOUNT).is_ok_and(|node| node != old)
@@ -267,5 +271,5 @@ pub(crate) async fn a_deleted_node_is_told_and_its_token_counts_no_more(server: 
     .await;
     let new = pod.node(&client).await;
     is_there(&client, &new).await.unwrap();
-    tells(&new.uid, Fate::There).await;
+    expect_fate(&new.uid, Fate::There).await;
 }

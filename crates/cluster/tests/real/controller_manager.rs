@@ -1,4 +1,4 @@
-//! The edge beside a real controller manager that sees too little.
+//! swimlet beside a real controller manager whose Lease cache is stale.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use swimlet_standin::{Answer, HollowPod, KubeletSpec, Matcher, Standin, StatusCo
 use swimlet_fixtures::control_plane::{clients, control_plane_with};
 use swimlet_fixtures::edge::{Running, condition, config, decision, until};
 
-/// Of the in-tree controller, so that nobody waits for 50 s; kubelets renew each 10 s.
+/// The in-tree controller's grace period, shortened from 50 s. Kubelets renew every 10 s.
 const GRACE: Duration = Duration::from_secs(25);
-/// As whom the controller manager keeps its caches; it reads single objects under other names.
-const CACHES: &str = "shared-informers";
+/// The user agent of the controller manager's informers. Its live reads use others.
+const INFORMERS: &str = "shared-informers";
 
-/// Lets the controller manager ask through a door, where its answers can be staged.
-async fn ask_through_a_door(cluster: &ControlPlane) -> Standin {
+/// Restarts the controller manager behind a fault-injecting proxy.
+async fn proxy_controller_manager(cluster: &ControlPlane) -> Standin {
     let file = cluster.kubeconfig(&User::Admin).await.unwrap();
     let (admin, context) = (
         Kubeconfig::read_from(&file).unwrap(),
@@ -33,11 +33,11 @@ async fn ask_through_a_door(cluster: &ControlPlane) -> Standin {
         lend_credentials: true,
         ..swimlet_standin::Options::default()
     };
-    let door = Standin::in_front_of(admin, lending).await.unwrap();
-    let flag = format!("--master={}", door.url());
+    let proxy = Standin::in_front_of(admin, lending).await.unwrap();
+    let flag = format!("--master={}", proxy.url());
     let restarted = cluster.restart_controller_manager_with(&[flag]).await;
     restarted.unwrap();
-    door
+    proxy
 }
 
 fn with_a_pod(name: &str) -> KubeletSpec {
@@ -58,27 +58,28 @@ fn ready(object: impl Serialize) -> (String, String) {
     (text("status"), text("reason"))
 }
 
-/// Guards deaths while the in-tree controller is blind. Its cache of Leases stands still, so all nodes
-/// look silent to it; since 1.37 a live read tells it better, and it does nothing at all until its cache
-/// has caught up. The death is written by us, its pod is marked, and who lives is left alone.
+/// With a stale Lease cache, every node looks silent to the in-tree controller. Since Kubernetes
+/// 1.37 a live read shows it the lag, and it does nothing until the cache catches up. swimlet must
+/// still mark the dead node and its pod, and no other.
 #[tokio::test]
-async fn a_death_is_written_while_the_controllers_leases_lag() {
+async fn a_dead_node_is_marked_while_the_controllers_lease_cache_lags() {
     let options = Options::machine()
         .node_controllers()
         .grace_periods(GRACE, GRACE);
     let cluster = control_plane_with(options).await;
-    let door = ask_through_a_door(&cluster).await;
-    let dies = door.kubelet(with_a_pod("dies")).await.unwrap();
-    let _lives = door.kubelet(with_a_pod("lives")).await.unwrap();
-    let asked = |matcher: &Matcher| door.requests().iter().any(|it| matcher.matches(it));
+    let proxy = proxy_controller_manager(&cluster).await;
+    let dies = proxy.kubelet(with_a_pod("dies")).await.unwrap();
+    let _lives = proxy.kubelet(with_a_pod("lives")).await.unwrap();
+    let was_requested = |matcher: &Matcher| proxy.requests().iter().any(|it| matcher.matches(it));
     let leases = Matcher::any().resource("leases");
-    let caches = leases.clone().user_agent(CACHES);
+    let caches = leases.clone().user_agent(INFORMERS);
     let watch = caches.clone().verb(Verb::Watch);
-    until("it watches the Leases", async || asked(&watch)).await;
-    // It asks for a watch before it knows a single Lease, and looks at no node until it knows all.
-    let client = door.client_named("test").unwrap();
+    until("it watches the Leases", async || was_requested(&watch)).await;
+    // The controller opens its watch before its cache has synced, and monitors no node until it
+    // has.
+    let client = proxy.client_named("test").unwrap();
     let events = Api::<Event>::all(client.clone());
-    until("it looks at the nodes", async || {
+    until("the controller monitors the nodes", async || {
         let registered = ListParams::default().fields("reason=RegisteredNode");
         let registered = events.list(&registered).await.unwrap();
         registered
@@ -92,15 +93,18 @@ async fn a_death_is_written_while_the_controllers_leases_lag() {
         "ServiceUnavailable",
         "staged",
     );
-    door.answer_all(caches, no_answer);
-    door.away().await.unwrap();
-    door.back().await.unwrap();
+    proxy.answer_all(caches, no_answer);
+    proxy.away().await.unwrap();
+    proxy.back().await.unwrap();
 
     let mut edge = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Enforce));
     edge.leads().await;
     edge.node("dies").await;
     let live_read = leases.user_agent("kube-controller-manager").verb(Verb::Get);
-    until("it doubts its cache", async || asked(&live_read)).await;
+    until("the controller reads a Lease live", async || {
+        was_requested(&live_read)
+    })
+    .await;
     dies.stop().await.unwrap();
     let seen = edge.last_seen("dies").await;
     edge.write(&decision(&seen)).await;
@@ -117,7 +121,7 @@ async fn a_death_is_written_while_the_controllers_leases_lag() {
     assert_eq!(ready(nodes.get("lives").await.unwrap()).0, "True");
     assert_eq!(ready(pods.get("web-lives").await.unwrap()).0, "True");
 
-    door.clear_answers();
+    proxy.clear_answers();
     until("it taints the dead node", async || {
         let spec = nodes.get("dies").await.unwrap().spec.unwrap_or_default();
         spec.taints.unwrap_or_default().len() == 2

@@ -1,4 +1,4 @@
-//! The edge against a real API server, with the permissions that are shipped.
+//! swimlet's client against a real API server, with the shipped permissions.
 
 #![allow(
     clippy::expect_used,
@@ -33,7 +33,7 @@ use swimlet_rig::{AuditEvent, ControlPlane, User};
 use swimlet_verdict::{Brake, Input, Notice, WriteOutcome};
 use tower::{BoxError, Service};
 
-/// A Node as a kubelet leaves it: conditions of its own, images, others' labels and annotations.
+/// Creates a realistic Node, with several conditions, images, labels and annotations.
 async fn make_node(admin: &Client, name: &str) {
     let nodes: Api<Node> = Api::all(admin.clone());
     let node = json!({
@@ -80,8 +80,8 @@ async fn pod(admin: &Client, name: &str) -> Value {
     serde_json::to_value(pods.get(name).await.unwrap()).unwrap()
 }
 
-/// The object without what every write changes, and without what we write on purpose.
-fn untouched(mut object: Value) -> Value {
+/// Removes the fields that every write changes, and those that swimlet is meant to change.
+fn without_written_fields(mut object: Value) -> Value {
     let metadata = object["metadata"].as_object_mut().unwrap();
     metadata.remove("resourceVersion");
     metadata.remove("managedFields");
@@ -96,16 +96,17 @@ fn untouched(mut object: Value) -> Value {
     object
 }
 
-/// What our edges asked for; not what [`control_plane`] tried in their name.
-fn ours(cluster: &ControlPlane) -> Vec<AuditEvent> {
+/// Returns the aggregator's audited requests, without the probes that [`control_plane`] makes under
+/// its name.
+fn our_requests(cluster: &ControlPlane) -> Vec<AuditEvent> {
     let events = cluster.audit().unwrap().into_iter();
     events
         .filter(|event| event.user == aggregator().username() && event.name != "probe")
         .collect()
 }
 
-/// Ready is False, since now, and nothing else has changed.
-async fn marked_as_in_tree(admin: &Client, name: &str, before: &Value) {
+/// Asserts that the pod gets `Ready=False` with a new transition time, and no other change.
+async fn assert_marked_as_in_tree(admin: &Client, name: &str, before: &Value) {
     until("the pod is marked", async || {
         condition(&pod(admin, name).await, "Ready")["status"] == "False"
     })
@@ -117,12 +118,14 @@ async fn marked_as_in_tree(admin: &Client, name: &str, before: &Value) {
         condition(&marked, "Ready")["lastTransitionTime"],
         "2026-01-02T03:04:05Z"
     );
-    assert_eq!(untouched(marked), untouched(before.clone()));
+    assert_eq!(
+        without_written_fields(marked),
+        without_written_fields(before.clone())
+    );
 }
 
-/// Guards that the API server takes an Event about our Lease, and that `kubectl` finds it there.
 #[tokio::test]
-async fn what_concerns_the_cluster_is_told_on_our_lease() {
+async fn a_cluster_wide_event_is_recorded_on_the_leader_lease() {
     let cluster = control_plane().await;
     let admin = cluster.client(&User::Admin).await.unwrap();
     let edge = Running::with_clients(clients(&cluster).await, config("agg-0", Mode::Observe));
@@ -130,7 +133,7 @@ async fn what_concerns_the_cluster_is_told_on_our_lease() {
     let brake = Brake::Minority;
     edge.handle.notice(&Notice::BrakeOn { brake });
     let events: Api<Event> = Api::namespaced(admin, "swimlet-system");
-    until("the Event is there", async || {
+    until("the Event exists", async || {
         let events = events.list(&ListParams::default()).await.unwrap().items;
         events
             .iter()
@@ -144,15 +147,18 @@ async fn what_concerns_the_cluster_is_told_on_our_lease() {
         "-n",
         "swimlet-system",
     ];
-    let told = cluster.kubectl(&lease).await.unwrap();
-    assert!(told.contains("Circuit breaker minority tripped."), "{told}");
+    let description = cluster.kubectl(&lease).await.unwrap();
+    assert!(
+        description.contains("Circuit breaker minority tripped."),
+        "{description}"
+    );
     edge.stopped().await.unwrap();
 }
 
-/// One Event on the Node and one on the pod.
+/// Waits for an Event on the Node and one on the pod.
 async fn events_on_both(admin: &Client) {
     let events: Api<Event> = Api::namespaced(admin.clone(), "default");
-    until("the Events are there", async || {
+    until("the Events exist", async || {
         let events = events.list(&ListParams::default()).await.unwrap().items;
         let reasons: Vec<_> = events
             .iter()
@@ -163,11 +169,10 @@ async fn events_on_both(admin: &Client) {
     .await;
 }
 
-/// Guards the contract of KEP-6371 and the shipped permissions at once: exactly one condition is
-/// written, everything else stays byte for byte, `lastHeartbeatTime` above all; the pods follow
-/// as the in-tree controller would mark them; nothing else is written.
+/// KEP-6371's contract, with the shipped permissions: only the Ready condition changes, and not its
+/// `lastHeartbeatTime`. The pods are marked as the in-tree controller would mark them.
 #[tokio::test]
-async fn one_condition_is_written_and_the_pods_follow() {
+async fn marking_changes_only_the_ready_condition_of_the_node_and_its_pods() {
     let cluster = control_plane().await;
     let admin = cluster.client(&User::Admin).await.unwrap();
     make_node(&admin, "a").await;
@@ -199,9 +204,12 @@ async fn one_condition_is_written_and_the_pods_follow() {
     assert_eq!(ready["reason"], "NodeUnreachableFromPeers");
     assert_eq!(ready["lastHeartbeatTime"], "2026-01-02T03:04:05Z");
     assert_ne!(ready["lastTransitionTime"], "2026-01-02T03:04:05Z");
-    assert_eq!(untouched(after), untouched(before));
+    assert_eq!(
+        without_written_fields(after),
+        without_written_fields(before)
+    );
 
-    marked_as_in_tree(&admin, "ready", &pods_before[0]).await;
+    assert_marked_as_in_tree(&admin, "ready", &pods_before[0]).await;
     events_on_both(&admin).await;
     for (name, before) in pods.iter().zip(&pods_before).skip(1) {
         assert_eq!(pod(&admin, name).await, *before, "{name}");
@@ -212,7 +220,7 @@ async fn one_condition_is_written_and_the_pods_follow() {
     );
     edge.stopped().await.unwrap();
 
-    let writes: Vec<_> = ours(&cluster)
+    let writes: Vec<_> = our_requests(&cluster)
         .into_iter()
         .filter(|event| ["nodes", "pods"].contains(&event.resource.as_str()))
         .filter(|event| !["get", "list", "watch"].contains(&event.verb.as_str()))
@@ -238,7 +246,7 @@ async fn one_condition_is_written_and_the_pods_follow() {
     assert_eq!(writes, [write("nodes", "a"), write("pods", "ready")]);
 }
 
-/// Lets something happen right before the first patch goes out.
+/// Sends a kubelet's heartbeat just before the first patch.
 #[derive(Clone)]
 struct BeforePatch {
     inner: Client,
@@ -276,8 +284,7 @@ impl Service<Request<Body>> for BeforePatch {
     }
 }
 
-/// Scenario 22 on the real API server: a heartbeat that lands between read and patch makes the
-/// patch a conflict, and stays.
+/// Scenario 22.
 #[tokio::test]
 async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
     let cluster = control_plane().await;
@@ -295,17 +302,9 @@ async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
     let seen = edge.node("a").await;
     edge.leads().await;
 
-    // A writer that was stalled gives the decision back before it patches.
-    let mut outcome = WriteOutcome::Superseded;
-    for _ in 0..10 {
-        edge.handle.decide(decision(&seen)).unwrap();
-        outcome = edge.outcome().await;
-        if patched.load(Ordering::SeqCst) {
-            break;
-        }
-    }
-    assert!(patched.load(Ordering::SeqCst), "no patch: {outcome:?}");
-    assert_eq!(outcome, WriteOutcome::Conflict);
+    edge.assert_outcome(&decision(&seen), WriteOutcome::Conflict)
+        .await;
+    assert!(patched.load(Ordering::SeqCst), "no patch was sent");
     let after = node(&admin, "a").await;
     assert_eq!(condition(&after, "Ready")["status"], "True");
     assert_eq!(
@@ -313,8 +312,8 @@ async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
         "2026-01-02T03:09:05Z"
     );
 
-    // The old evidence is void from here on; evidence about the new state is not.
-    edge.decide_until(&decision(&seen), WriteOutcome::Superseded)
+    // The old decision is now stale, but one based on the new condition is written.
+    edge.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
         .await;
     while edge.last_seen("a").await.ready == seen.ready {
         edge.node("a").await;
@@ -323,10 +322,9 @@ async fn a_heartbeat_between_read_and_patch_makes_it_a_conflict() {
     edge.write(&decision(&fresh)).await;
 }
 
-/// Guards the election on the real API server: one of three leads, a pause reaches all of them,
-/// a stop is followed at once, and a silent death after the lease ran out.
+/// A pause reaches all three. Another candidate takes over after a clean stop, and after a crash.
 #[tokio::test]
-async fn three_candidates_and_one_leader() {
+async fn one_of_three_candidates_leads_through_a_pause_and_two_failovers() {
     let cluster = control_plane().await;
     let admin = cluster.client(&User::Admin).await.unwrap();
     let mut edges = Vec::new();
@@ -359,7 +357,7 @@ async fn three_candidates_and_one_leader() {
     assert_eq!(
         leading(&edges).len(),
         1,
-        "a pause costs no leadership: {lease:?}"
+        "a pause must not end leadership: {lease:?}"
     );
 
     let first = leading(&edges)[0];
@@ -372,7 +370,7 @@ async fn three_candidates_and_one_leader() {
         "renewals keep the annotation"
     );
 
-    // Dropped without a word, as by SIGKILL.
+    // Dropped without releasing the Lease, as after SIGKILL.
     let second = leading(&edges)[0];
     drop(edges.remove(second));
     until("the last one leads", async || leading(&edges) == [0]).await;
@@ -384,24 +382,23 @@ async fn three_candidates_and_one_leader() {
         .unwrap()
         .lease_transitions;
     assert_eq!(transitions, Some(2));
-    let forbidden: Vec<_> = ours(&cluster)
+    let forbidden: Vec<_> = our_requests(&cluster)
         .into_iter()
         .filter(|event| event.code == 403)
         .collect();
     assert!(forbidden.is_empty(), "{forbidden:?}");
 }
 
-/// Guards that a missing permission is named, before and when it is needed; and that who may nothing
-/// at all is told the whole list, not that the server does not answer.
+/// An account without any permission gets the whole list, and not a report that the server is down.
 #[tokio::test]
-async fn a_missing_verb_is_named() {
+async fn readiness_lists_missing_permissions() {
     let cluster = control_plane().await;
     let nobody = User::service_account("swimlet-system", "nobody");
     let mut all = config("agg-0", Mode::Enforce);
     all.ca = Some("swimlet-ca".to_owned());
     let edge = Running::with_clients(clients_of(&cluster, &nobody).await, all);
     let handle = edge.handle.clone();
-    until("everything is named", async || {
+    until("every missing permission is listed", async || {
         handle.readiness().to_string()
             == "missing RBAC permissions: get nodes; list nodes; watch nodes; get \
                 leases.coordination.k8s.io in namespace kube-node-lease; get \
@@ -432,11 +429,11 @@ async fn a_missing_verb_is_named() {
     let seen = edge.node("a").await;
     edge.leads().await;
     let handle = edge.handle.clone();
-    until("the gap is named", async || {
+    until("the missing permission is listed", async || {
         handle.readiness().to_string() == "missing RBAC permissions: patch nodes/status"
     })
     .await;
-    edge.decide_until(&decision(&seen), WriteOutcome::Failed)
+    edge.assert_outcome(&decision(&seen), WriteOutcome::Failed)
         .await;
     assert_eq!(
         condition(&node(&admin, "a").await, "Ready")["status"],
@@ -444,17 +441,19 @@ async fn a_missing_verb_is_named() {
     );
 
     apply(&cluster, "-f", &base().join("rbac.yaml")).await;
-    until("the gap is closed", async || handle.readiness().is_ready()).await;
+    until("the permission is restored", async || {
+        handle.readiness().is_ready()
+    })
+    .await;
     edge.write(&decision(&seen)).await;
 }
 
-/// Guards that a wrong address is said to be one, and that nothing is thrown away meanwhile.
 #[tokio::test]
-async fn a_server_that_is_not_there_is_no_error_and_not_ready() {
+async fn an_unreachable_server_makes_the_client_unready_but_is_not_fatal() {
     let nobody = Config::new("http://127.0.0.1:1".parse().unwrap());
     let edge = Running::start(nobody, config("agg-0", Mode::Observe));
     let stats = edge.handle.stats().watch.clone();
-    until("it was tried", async || {
+    until("a request has failed", async || {
         stats.failures.load(Ordering::Relaxed) > 0
     })
     .await;

@@ -20,7 +20,7 @@ async fn dispatched(admin: &Client, schema: &str, level: &str) -> f64 {
     metric(admin, &format!("{name}{{{labels}}}")).await
 }
 
-/// Guards leadership during a mass failure: renewals never queue behind patches.
+/// During a mass failure, renewals must not queue behind patches.
 #[tokio::test]
 async fn the_election_and_the_patches_use_different_priority_levels() {
     let cluster = control_plane().await;
@@ -54,7 +54,7 @@ async fn the_election_and_the_patches_use_different_priority_levels() {
     assert!(isolated + 2.0 >= f64::from(sent), "{isolated} of {sent}");
 }
 
-/// Guards the first seconds of a mass failure, since lent seats return only every 10 s. The API
+/// Lent seats return only every 10 s, which is too late in a mass failure. The API
 /// server charges a Node patch 5 ms of a seat for every 10 watchers.
 #[tokio::test]
 async fn enough_seats_are_never_lent() {

@@ -1,7 +1,9 @@
 //! Cases that the simulation's honest devices and fixed policies do not reach.
 
+mod repair;
+
 use super::*;
-use crate::{Doubt, Evidence, Leader, Memory, Node, Readings, Taint};
+use crate::{Deletion, Doubt, Evidence, Health, Host, Leader, Memory, Node, Readings, Taint};
 
 fn fence(phase: Phase, reason: Reason) -> Fence {
     Fence {
@@ -14,6 +16,8 @@ fn fence(phase: Phase, reason: Reason) -> Fence {
         method: Some("m0".to_owned()),
         power_off_time: Some(1000),
         start_times: Vec::new(),
+        repair: None,
+        last_repair_time: None,
     }
 }
 
@@ -54,6 +58,7 @@ fn facts(powers: &[Power]) -> Facts {
         }),
         leader: Some(Leader {
             verdict: Verdict::Unreachable,
+            host: Host::Unknown,
             last_answer: None,
             paused: false,
             circuit_breaker: false,
@@ -66,6 +71,8 @@ fn facts(powers: &[Power]) -> Facts {
         }),
         confirmed_off: None,
         unfence: None,
+        health: Health::default(),
+        deletion: Deletion::default(),
     }
 }
 

@@ -4,6 +4,8 @@
 //! Two fencers run at once, as if the election had failed. Each acts on facts that are up to two
 //! seconds old, loses writes, stalls and is killed at random. A failure prints its seed.
 
+mod faults;
+mod repair;
 mod world;
 
 use std::collections::BTreeSet;
@@ -30,6 +32,7 @@ struct Decided {
     node_version: u64,
     fence_version: u64,
     pod: Option<u64>,
+    policy_version: u64,
 }
 
 /// What the schedules reached, so that the test cannot pass by doing nothing.
@@ -39,6 +42,9 @@ struct Coverage {
     killed_in: BTreeSet<Phase>,
     recreated_in: BTreeSet<Phase>,
     releases: u32,
+    /// The releases that followed a power cut of a host that answered.
+    repairs: u32,
+    deletions: u32,
     /// The reasons with which the fences of dead nodes were stalled when the faults had settled.
     stalled: BTreeSet<Reason>,
 }
@@ -79,7 +85,9 @@ impl Run<'_> {
     fn second(&mut self) {
         self.world.tick();
         let nodes = 0..self.world.hosts.len();
-        if self.faulty && self.world.random.one_in(3) {
+        self.world.tick_repairs(self.faulty);
+        let calm_s = self.world.repairs.as_ref().map_or(3, |it| it.calm_s);
+        if self.faulty && self.world.random.one_in(calm_s) {
             let before: Vec<_> = (nodes.clone())
                 .map(|n| (self.world.api[n].uid, self.phase(n)))
                 .collect();
@@ -91,7 +99,7 @@ impl Run<'_> {
             }
         }
         for fencer in 0..2 {
-            let killed = self.faulty && self.world.random.one_in(150);
+            let killed = self.faulty && self.world.random.one_in(50 * calm_s);
             let back_at = self.world.now + self.world.random.below(60);
             for node in nodes.clone() {
                 let mut worker = std::mem::take(&mut self.fencers[fencer][node]);
@@ -100,20 +108,21 @@ impl Run<'_> {
                     worker = Worker::default();
                     worker.busy_until = back_at;
                 }
-                self.work(&mut worker, node);
+                self.work(fencer, &mut worker, node);
                 self.fencers[fencer][node] = worker;
             }
         }
     }
 
-    fn work(&mut self, worker: &mut Worker, node: usize) {
+    fn work(&mut self, fencer: usize, worker: &mut Worker, node: usize) {
         let now = self.world.now;
         if now < worker.busy_until {
             return;
         }
         if let Some(decided) = worker.next.take() {
             self.perform(worker, node, decided);
-            if self.faulty && self.world.random.one_in(8) {
+            let stalls = self.world.repairs.as_ref().map_or(8, |it| 8 * it.calm_s);
+            if self.faulty && self.world.random.one_in(stalls) {
                 worker.busy_until = now + self.world.random.below(60);
                 return;
             }
@@ -122,7 +131,11 @@ impl Run<'_> {
         let episode = (api.fence.as_ref()).map(|it| (api.fence_uid.to_string(), it.episode));
         let mut facts = self.world.facts(node);
         worker.memory.recall(seconds(now), episode, &mut facts);
+        (worker.memory).recall_repair(seconds(now), api.fence.as_ref(), &mut facts);
+        facts.health.runs_this_fencer = node == faults::FENCER_HOSTS[fencer];
+        facts.deletion.released_for_s = now - self.phase_times[node];
         let action = decide(api.fence.as_ref(), &facts);
+        self.check_repair_decision(fencer, node, &action);
         self.check_decision(node, &action);
         worker.next = Some(Decided {
             action,
@@ -130,6 +143,7 @@ impl Run<'_> {
             node_version: api.node_version,
             fence_version: api.fence_version,
             pod: api.pod,
+            policy_version: self.world.policy_version(node),
         });
         worker.busy_until = now + 1 + self.world.random.below(2);
     }
@@ -140,10 +154,13 @@ impl Run<'_> {
         let (api, policy) = (&world.api[node], &world.policies[node % 2]);
         let silent = seconds(world.now - world.hosts[node].last_answer);
         let require = |holds, invariant| self.require(holds, node, invariant);
+        // `check_repair_decision` has the invariants that replace those about silence.
+        let repairs = matches!(action, Action::PowerOff(_))
+            && api.fence.as_ref().is_some_and(Fence::is_repairing);
         match action {
             Action::PowerOff(_) => {
                 require(
-                    silent >= policy.power_off_delay,
+                    repairs || silent >= policy.power_off_delay,
                     "the power is cut only after the delay",
                 );
                 require(
@@ -165,7 +182,7 @@ impl Run<'_> {
                 require(!world.read_only, "a read-only method sends no command");
             }
             Action::ReleasePods => require(api.node.taint.ours, "the taint comes before the pods"),
-            Action::Taint => {}
+            Action::Taint | Action::DeleteNode => {}
             _ => return,
         }
         require(policy.enforce, "observe mode changes nothing");
@@ -173,11 +190,11 @@ impl Run<'_> {
         let by_operator =
             world.facts(node).confirmed_off.is_some() && !matches!(action, Action::PowerOff(_));
         require(
-            confirmed || by_operator,
+            repairs || confirmed || by_operator,
             "the leader or an operator has confirmed the failure",
         );
         require(
-            matches!(api.node.ready, Ready::Marked | Ready::Unknown),
+            repairs || matches!(api.node.ready, Ready::Marked | Ready::Unknown),
             "the node is Unknown",
         );
         let held = api.node.held || api.node.in_maintenance || api.node.taint.foreign;
@@ -201,6 +218,9 @@ impl Run<'_> {
                 worker.memory.assess(seconds(now), fence, readings);
             }
             return;
+        }
+        if !lost {
+            self.perform_repair(node, &decided);
         }
         let is_hypervisor = self.world.evidence != Evidence::Machine;
         let delay = 1 + self.world.random.below(15);
@@ -232,6 +252,7 @@ impl Run<'_> {
                 let double_run = host.runs_pod.is_some();
                 (api.pod, api.attached_until) = (None, now + delay);
                 self.coverage.releases += 1;
+                self.coverage.repairs += u32::from(api.repaired_at.is_some());
                 self.require(
                     !double_run,
                     node,
@@ -267,7 +288,7 @@ impl Run<'_> {
             (0..3).filter(acting).count() <= 1,
             "one control-plane node at a time",
         );
-        if fence.phase == Phase::Aborted && fence.reason == Reason::NodeAlive {
+        if fence.phase == Phase::Aborted && fence.reason != Reason::Unfenced {
             require(
                 world.hosts[node].off_at.is_none() || !was_cutting,
                 "a fence keeps its place while its power command is in flight",
@@ -290,8 +311,27 @@ impl Run<'_> {
         }
     }
 
+    /// Repairs and deletions free a place in the budget at any time, so a fence may just be under way.
+    fn let_finish(&mut self, node: usize) {
+        for _ in 0..200 {
+            let reason = self.world.api[node].fence.as_ref().map(|it| it.reason);
+            let is_under_way = matches!(
+                reason,
+                Some(Reason::NotConfirmed | Reason::CoolingDown | Reason::PowerOffDelay)
+            ) || matches!(
+                self.phase(node),
+                Some(Phase::Admitted | Phase::PoweringOff | Phase::Releasing)
+            );
+            if self.world.repairs.is_none() || !is_under_way {
+                return;
+            }
+            self.second();
+        }
+    }
+
     /// Whatever faults remain, a dead node is released, or its fence is stalled.
     fn check_no_dead_end(&mut self, node: usize) {
+        self.let_finish(node);
         let world = &self.world;
         if world.hosts[node].on_since.is_some() || !world.policies[node % 2].enforce {
             return;
@@ -311,7 +351,8 @@ impl Run<'_> {
     }
 
     /// Once the faults end, a failed node is released unless a limit or its policy prevents that.
-    fn check_progress(&self, node: usize) {
+    fn check_progress(&mut self, node: usize) {
+        self.let_finish(node);
         let Some(fence) = &self.world.api[node].fence else {
             return;
         };
@@ -319,6 +360,7 @@ impl Run<'_> {
         let (host, policy) = (&self.world.hosts[node], &self.world.policies[node % 2]);
         let maybe_suspended = self.world.evidence != Evidence::Machine && !policy.enforce;
         let explained = match fence.phase {
+            _ if fence.is_repairing() && !fence.phase.has_ended() => return,
             _ if fence.reason == Reason::NoProof => host.suspended || maybe_suspended,
             Phase::Pending => matches!(
                 fence.reason,
@@ -338,8 +380,7 @@ impl Run<'_> {
     }
 }
 
-fn simulate(seed: u64, coverage: &mut Coverage) {
-    let world = World::new(seed);
+fn simulate(seed: u64, world: World, coverage: &mut Coverage) {
     let nodes = 0..world.hosts.len();
     let mut run = Run {
         seed,
@@ -356,6 +397,9 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
     if seed.is_multiple_of(3) {
         (0..STALLED_WITHIN_S).for_each(|_| run.second());
         nodes.clone().for_each(|node| run.check_no_dead_end(node));
+        nodes
+            .clone()
+            .for_each(|node| run.check_no_endless_repair(node));
     }
 
     run.world.calm();
@@ -395,7 +439,7 @@ fn simulate(seed: u64, coverage: &mut Coverage) {
 fn a_thousand_random_schedules_keep_the_invariants() {
     let mut coverage = Coverage::default();
     for seed in 0..1000 {
-        simulate(seed, &mut coverage);
+        simulate(seed, World::new(seed), &mut coverage);
     }
     assert!(coverage.releases > 1000, "{} releases", coverage.releases);
     assert_eq!(coverage.killed_in.len(), 8, "{:?}", coverage.killed_in);
@@ -410,7 +454,7 @@ fn a_thousand_random_schedules_keep_the_invariants() {
     }
     let unseen = Reason::ALL
         .iter()
-        .filter(|it| !coverage.reasons.contains(it));
+        .filter(|it| !coverage.reasons.contains(it) && !repair::REASONS.contains(it));
     // These need an earlier release, a changed policy or a false proof.
     let expected = [
         "NotMarked",

@@ -7,6 +7,8 @@ use swimlet_fence::{
     Verdict,
 };
 
+use crate::faults::{Fault, Repairs};
+
 /// The fastest boot, from power-on to the first pod.
 const BOOT_S: i64 = 25;
 /// A booting kubelet reports to the API server this long before it starts pods.
@@ -29,7 +31,7 @@ impl Random {
         self.below(n) == 0
     }
 
-    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+    pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len() as i64) as usize]
     }
 }
@@ -59,6 +61,9 @@ pub(crate) struct Host {
     pub(crate) last_answer: i64,
     /// The UID of the pod that it runs.
     pub(crate) runs_pod: Option<u64>,
+    /// What is wrong with it while it answers, and since when.
+    pub(crate) fault: Option<(Fault, i64)>,
+    pub(crate) fault_survives_reboot: bool,
 }
 
 /// A node's objects in the API server.
@@ -75,6 +80,12 @@ pub(crate) struct Objects {
     unfence: Option<i64>,
     pub(crate) pod: Option<u64>,
     pub(crate) attached_until: i64,
+    /// The onset of node-problem-detector's condition.
+    pub(crate) problem: Option<i64>,
+    /// When the Node was deleted. A finalizer keeps it for a while.
+    pub(crate) deleted_at: Option<i64>,
+    /// When the fence last cut the power of the host while it answered.
+    pub(crate) repaired_at: Option<i64>,
 }
 
 pub(crate) struct World {
@@ -94,6 +105,8 @@ pub(crate) struct World {
     pub(crate) leader_down: bool,
     /// The leader has too few verifiers to tell.
     pub(crate) undecided: bool,
+    /// `None` if the policies neither repair nor delete nodes.
+    pub(crate) repairs: Option<Repairs>,
 }
 
 impl Host {
@@ -106,6 +119,8 @@ impl Host {
         if self.on_since.is_none() {
             self.on_since = Some(now);
             self.boots += 1;
+            let fault = self.fault.filter(|_| self.fault_survives_reboot);
+            self.fault = fault.map(|(fault, _)| (fault, now));
         }
     }
 
@@ -140,13 +155,29 @@ impl Objects {
             unfence: None,
             pod: None,
             attached_until: 0,
+            problem: None,
+            deleted_at: None,
+            repaired_at: None,
         }
     }
 
     fn delete_fence(&mut self) {
         (self.fence, self.confirmed_off, self.unfence) = (None, None, None);
+        self.repaired_at = None;
         self.fence_uid += 1;
         self.fence_version += 1;
+    }
+
+    /// Replaces the Node by a new one of the same name.
+    pub(crate) fn register_again(&mut self, index: usize) {
+        self.delete_fence();
+        (self.uid, self.pod) = (self.uid + 1, None);
+        (self.problem, self.deleted_at) = (None, None);
+        self.node = Node {
+            ready: Ready::False,
+            ..Self::new(index).node
+        };
+        self.node_version += 1;
     }
 }
 
@@ -185,6 +216,7 @@ impl World {
             circuit_breaker: false,
             leader_down: false,
             undecided: false,
+            repairs: None,
             random,
         }
     }
@@ -199,7 +231,16 @@ impl World {
             }
             if host.runs(now + REGISTER_S) && !host.cut_off && !host.suspended {
                 host.last_answer = now;
-                let ready = if host.runs(now) {
+                let fault = host.fault.filter(|_| host.runs(now));
+                if let Some((Fault::DeadKubelet | Fault::NoApiServer, since)) = fault {
+                    if now - since >= 40 && matches!(api.node.ready, Ready::True | Ready::False) {
+                        api.node.ready = self.random.pick(&[Ready::Unknown, Ready::Marked]);
+                        api.node_version += 1;
+                    }
+                    continue;
+                }
+                api.problem = fault.filter(|it| it.0 == Fault::Problem).map(|it| it.1);
+                let ready = if host.runs(now) && fault.is_none_or(|it| it.0 == Fault::Problem) {
                     Ready::True
                 } else {
                     Ready::False
@@ -255,15 +296,7 @@ impl World {
                 api.fence_version += 1;
             }
             22 if random.one_in(3) => api.delete_fence(),
-            23 if random.one_in(3) => {
-                api.delete_fence();
-                (api.uid, api.pod) = (api.uid + 1, None);
-                api.node = Node {
-                    ready: Ready::False,
-                    ..Objects::new(index).node
-                };
-                api.node_version += 1;
-            }
+            23 if random.one_in(3) => api.register_again(index),
             // The kubelet forges swimlet's mark.
             24 if host.last_answer == now => {
                 api.node.ready = Ready::Marked;
@@ -302,7 +335,7 @@ impl World {
 
     pub(crate) fn repair_machines(&mut self) {
         for host in &mut self.hosts {
-            host.cut_off = false;
+            (host.cut_off, host.fault) = (false, None);
             host.power_on(self.now);
         }
     }
@@ -349,6 +382,7 @@ impl World {
                 _ if self.undecided => Verdict::Undecided,
                 _ => Verdict::Unreachable,
             },
+            host: self.diagnose(index),
             last_answer: Some(Duration::from_secs(silent as u64)),
             paused: self.paused,
             circuit_breaker: self.circuit_breaker,
@@ -379,6 +413,8 @@ impl World {
             readings: None,
             confirmed_off: api.confirmed_off,
             unfence: api.unfence,
+            health: self.health(index),
+            deletion: self.deletion(index),
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::http::Nonce;
 use super::redfish::Links;
 use super::{LOGIN_FAILED, Problem, UNAUTHORIZED};
 use crate::lock;
@@ -16,16 +17,15 @@ const PAUSE_AFTER_REJECTION: Duration = Duration::from_secs(600);
 /// Shorter, because the device may only have been unreachable, and a fence may be waiting.
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(120);
 /// Longer than the interval of the periodic check.
-const LINKS_UNUSED_MAX: Duration = Duration::from_secs(3600);
+const UNUSED_MAX: Duration = Duration::from_secs(3600);
 
-/// Both maps have one entry for each device and version of its Secret, until that entry expires.
+/// Each map has one entry for each device and version of its Secret, until that entry expires.
 #[derive(Default)]
 pub(crate) struct Logins {
     paused: Mutex<HashMap<String, (Instant, Problem)>>,
-    links: Mutex<HashMap<String, (Instant, SharedLinks)>>,
+    pub(super) links: Recent<Links>,
+    pub(super) nonces: Recent<Option<Nonce>>,
 }
-
-type SharedLinks = Arc<Mutex<Links>>;
 
 impl Logins {
     /// Fails with the account's latest problem while its logins are paused.
@@ -50,13 +50,20 @@ impl Logins {
         lock(&self.paused).insert(account, (Instant::now() + pause, problem.clone()));
         problem
     }
+}
 
-    /// Returns what earlier requests have found about a Redfish system.
-    pub(super) fn links(&self, system: String) -> SharedLinks {
-        let (mut all, now) = (lock(&self.links), Instant::now());
-        all.retain(|_, (used, _)| now - *used < LINKS_UNUSED_MAX);
-        let (used, links) = all.entry(system).or_insert_with(|| (now, Arc::default()));
+/// What earlier requests have found, by device.
+#[derive(Default)]
+pub(super) struct Recent<T>(Mutex<HashMap<String, (Instant, Shared<T>)>>);
+
+type Shared<T> = Arc<Mutex<T>>;
+
+impl<T: Default> Recent<T> {
+    pub(super) fn of(&self, device: String) -> Shared<T> {
+        let (mut all, now) = (lock(&self.0), Instant::now());
+        all.retain(|_, (used, _)| now - *used < UNUSED_MAX);
+        let (used, found) = all.entry(device).or_insert_with(|| (now, Arc::default()));
         *used = now;
-        links.clone()
+        found.clone()
     }
 }

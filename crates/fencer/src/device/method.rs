@@ -8,12 +8,16 @@ use k8s_openapi::api::core::v1::{Node, Secret};
 use kube::{Api, ResourceExt};
 use swimlet_cluster::fault::timed;
 use swimlet_fence::Evidence;
-use swimlet_policy::{Method, MethodType, MethodWarning, RedfishTarget, Risk};
+use swimlet_policy::{
+    self as policy, HttpTarget, Method, MethodType, MethodWarning, ProxmoxTarget, RedfishTarget,
+    Risk,
+};
 
 use super::agent::ADDRESS_PARAMETERS;
 use super::agent::table::{self, Off};
 use super::{
-    Agent, Credentials, Device, Identity, Problem, READ_TIMEOUT, Redfish, State, cloud, within,
+    Agent, Credentials, Device, Http, Identity, Problem, Proxmox, READ_TIMEOUT, Redfish, State,
+    cloud, within,
 };
 use crate::cache::CachedNode;
 use crate::{CALL_TIMEOUT, Context};
@@ -31,6 +35,8 @@ enum Request {
 /// One device, as the policy describes it.
 enum Target<'a> {
     Bmc(&'a RedfishTarget),
+    Vm(&'a [String], &'a ProxmoxTarget),
+    Http(&'a policy::Http, &'a HttpTarget),
     Agent(&'a str, BTreeMap<String, String>),
 }
 
@@ -48,6 +54,10 @@ pub(crate) fn applies(method: &Method, node: &str) -> bool {
 pub(crate) fn evidence(method: &Method) -> Evidence {
     if method.type_ == MethodType::CloudShutdownTaint {
         return Evidence::Expiring;
+    }
+    // The device may be one of several plugs.
+    if method.type_ == MethodType::Http {
+        return Evidence::Feeds;
     }
     let Some(agent) = &method.fence_agent else {
         return Evidence::Machine;
@@ -153,6 +163,20 @@ fn targets<'a>(method: &'a Method, node: &str) -> Vec<(Target<'a>, Option<&'a St
         let secret = target.secret_name.as_ref().unwrap_or(&redfish.secret_name);
         found.push((Target::Bmc(target), Some(secret)));
     }
+    if let Some(proxmox) = &method.proxmox
+        && let Some(target) = proxmox.targets.iter().find(|it| it.node == node)
+    {
+        found.push((
+            Target::Vm(&proxmox.urls, target),
+            Some(&proxmox.secret_name),
+        ));
+    }
+    if let Some(http) = &method.http
+        && let Some(target) = http.targets.iter().find(|it| it.node == node)
+    {
+        let secret = target.secret_name.as_ref().or(http.secret_name.as_ref());
+        found.push((Target::Http(http, target), secret));
+    }
     if let Some(agent) = &method.fence_agent
         && let Some(target) = agent.targets.iter().find(|it| it.node == node)
     {
@@ -229,9 +253,21 @@ async fn send(
             if method.accept_risks.contains(&Risk::ChassisOn) {
                 bmc.ignore_chassis();
             }
-            bmc.share_links(context.logins.links(format!("{} {version}", target.url)));
+            bmc.share_links(context.logins.links.of(format!("{} {version}", target.url)));
             let address = bmc.address().to_owned();
             (Box::new(bmc), address)
+        }
+        Target::Vm(urls, target) => {
+            let uuid = target.system_uuid.clone();
+            let uuid = uuid.map_or_else(|| system_uuid(context, node, "systemUUID"), Ok)?;
+            let machine = Proxmox::new(urls, target.vmid, &uuid, &credentials)?;
+            (Box::new(machine), urls.join(" "))
+        }
+        Target::Http(settings, target) => {
+            let mut device = Http::new(settings, target, &method.accept_risks, &credentials)?;
+            let address = format!("{} {:?}", device.address(), settings.authentication);
+            device.share_nonce(context.logins.nonces.of(format!("{address} {version}")));
+            (Box::new(device), address)
         }
         Target::Agent(program, mut parameters) => {
             let allowed = &context.config.fence_agents;
@@ -281,13 +317,13 @@ fn identity(context: &Context, target: &RedfishTarget, node: &Node) -> Result<Id
         (Some(uuid), Some(serial_number)) => Identity::Both(uuid, serial_number),
         (None, Some(serial_number)) => Identity::SerialNumber(serial_number),
         (Some(uuid), None) => Identity::Uuid(uuid),
-        (None, None) => Identity::Uuid(system_uuid(context, node)?),
+        (None, None) => Identity::Uuid(system_uuid(context, node, "systemUUID or serialNumber")?),
     })
 }
 
 /// Returns the UUID that the node's firmware reports, if it identifies the machine. Some boards
-/// and cloned virtual machines share one.
-fn system_uuid(context: &Context, node: &Node) -> Result<String, Problem> {
+/// and cloned virtual machines share one. Then the target's `fields` must identify it.
+fn system_uuid(context: &Context, node: &Node, fields: &str) -> Result<String, Problem> {
     fn of(node: &Node) -> Option<&String> {
         Some(&node.status.as_ref()?.node_info.as_ref()?.system_uuid)
     }
@@ -295,9 +331,9 @@ fn system_uuid(context: &Context, node: &Node) -> Result<String, Problem> {
         |other: &CachedNode| other.metadata.name != node.metadata.name && of(other) == of(node);
     let uuid = of(node).filter(|uuid| !uuid.is_empty() && context.nodes.find(shares).is_none());
     uuid.cloned().ok_or_else(|| {
-        Problem::misconfigured(
-            "the Node has no unique systemUUID; set systemUUID or serialNumber in the target",
-        )
+        Problem::misconfigured(format!(
+            "the Node has no unique systemUUID; set {fields} in the target"
+        ))
     })
 }
 
@@ -322,6 +358,27 @@ mod tests {
             panic!("expected two devices");
         };
         assert_eq!(json!(second), json!({"a": "1", "ipaddr": "b", "plug": "3"}));
+    }
+
+    #[test]
+    fn a_plug_is_one_feed_and_a_target_may_have_its_own_secret() {
+        let status = json!({"identityField": "/id", "powerField": "/on", "offValue": "false"});
+        let shared = json!({"node": "a", "url": "https://a.invalid", "identity": "1"});
+        let own =
+            json!({"node": "b", "url": "https://b.invalid", "identity": "2", "secretName": "own"});
+        let http = json!({"secretName": "shared", "status": status, "targets": [shared, own]});
+        let method = from_value(json!({"name": "m", "type": "HTTP", "http": http})).unwrap();
+        assert_eq!(evidence(&method), Evidence::Feeds);
+        let secret = |node| {
+            targets(&method, node)
+                .pop()
+                .and_then(|it| it.1)
+                .map(String::as_str)
+        };
+        assert_eq!(
+            ["a", "b", "c"].map(secret),
+            [Some("shared"), Some("own"), None]
+        );
     }
 
     #[test]

@@ -9,7 +9,10 @@ use futures::future::BoxFuture;
 use serde_json::{Value, json};
 
 use self::client::{Client, bad_answer, link};
-use super::{CHASSIS_ON, Credentials, Device, Problem, READ_TIMEOUT, State, UNAUTHORIZED, within};
+use super::endpoint::BAD_ANSWER;
+use super::{
+    CHASSIS_ON, Credentials, Device, Problem, READ_TIMEOUT, State, UNAUTHORIZED, uuid, within,
+};
 use crate::lock;
 
 const SERVICE_ROOT: &str = "/redfish/v1/";
@@ -78,13 +81,11 @@ impl Redfish {
         {
             return Err(Problem::misconfigured("the serialNumber is blank"));
         }
-        let invalid = || Problem::misconfigured("the systemUUID is invalid");
-        let uuid = uuid.map(|uuid| parse_uuid(&uuid).ok_or_else(invalid));
         let (client, path) = Client::new(url, credentials)?;
         Ok(Self {
             client,
             system: Some(path).filter(|it| !matches!(it.trim_end_matches('/'), "" | "/redfish/v1")),
-            uuid: uuid.transpose()?,
+            uuid: uuid.as_deref().map(uuid::expected).transpose()?,
             serial_number,
             reads_chassis: true,
             links: Arc::default(),
@@ -137,7 +138,7 @@ impl Redfish {
         match &found {
             Ok((_, path)) => links.system = Some(path.clone()),
             // New firmware may have moved the system.
-            Err(problem) if problem.reason == client::BAD_ANSWER => *links = Links::default(),
+            Err(problem) if problem.reason == BAD_ANSWER => *links = Links::default(),
             Err(_) => {}
         }
         let (system, _) = found?;
@@ -146,14 +147,11 @@ impl Redfish {
 
     fn identify(&self, system: &Value) -> Result<(), Problem> {
         if let Some(expected) = self.uuid {
-            let uuid = system["UUID"].as_str().and_then(parse_uuid);
+            let uuid = system["UUID"].as_str().and_then(uuid::parse);
             let uuid = uuid.ok_or_else(|| {
                 bad_answer("a system without a valid UUID; set serialNumber in the target")
             })?;
-            if expected != uuid && expected != swap_fields(uuid) {
-                let message = format!("the BMC's system is {uuid:032x}, not {expected:032x}");
-                return Err(Problem::new("UUIDMismatch", message));
-            }
+            uuid::check("the BMC's system", uuid, expected)?;
         }
         // Some BMCs pad the serial number with spaces.
         let serial_number = system["SerialNumber"].as_str().map(str::trim);
@@ -252,21 +250,4 @@ impl Device for Redfish {
             self.client.post(target, &body).await
         })
     }
-}
-
-/// Parses a UUID. All zeros and all ones mean that the firmware has none.
-fn parse_uuid(text: &str) -> Option<u128> {
-    let digits = text.replace('-', "");
-    let uuid = u128::from_str_radix(&digits, 16).ok();
-    uuid.filter(|uuid| digits.len() == 32 && ![0, u128::MAX].contains(uuid))
-}
-
-/// Reverses the first three fields. SMBIOS stores them little-endian, and firmware and BMCs do not
-/// always agree on that.
-fn swap_fields(uuid: u128) -> u128 {
-    let mut bytes = uuid.to_be_bytes();
-    for field in [0..4, 4..6, 6..8] {
-        bytes[field].reverse();
-    }
-    u128::from_be_bytes(bytes)
 }

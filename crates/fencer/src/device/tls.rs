@@ -1,4 +1,4 @@
-//! Verifies a BMC's certificate.
+//! Verifies a device's certificate.
 
 use std::sync::Arc;
 
@@ -56,11 +56,11 @@ pub(super) fn problem(error: &std::io::Error) -> Problem {
     let cause = error.get_ref().and_then(|it| it.downcast_ref::<Error>());
     let way_out = match cause {
         Some(Error::InvalidCertificate(cause)) if *cause != CertificateError::BadSignature => {
-            "put the BMC's own certificate into ca.crt"
+            "put the device's own certificate into ca.crt"
         }
         _ => {
-            "the BMC needs TLS 1.2 with ECDHE and AES-GCM, and no RSA key below 2048 bits; update \
-             its firmware or certificate, or use a fence agent such as fence_ipmilan"
+            "the device needs TLS 1.2 with ECDHE and AES-GCM, and no RSA key below 2048 bits; \
+             update its firmware or certificate, or use a fence agent such as fence_ipmilan"
         }
     };
     Problem::new("TLSFailed", format!("TLS failed: {error}; {way_out}"))

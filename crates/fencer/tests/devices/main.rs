@@ -1,10 +1,13 @@
-//! The fence devices against a mock BMC on loopback, and against scripts that act as fence agents.
+//! The fence devices against mocks on loopback, and against scripts that act as fence agents.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 #[cfg(unix)]
 mod agent;
+mod http;
+mod proxmox;
 mod redfish;
+mod server;
 
 use std::collections::BTreeMap;
 

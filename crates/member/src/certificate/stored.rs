@@ -1,4 +1,5 @@
-//! The certificate in use, on disk: it outlasts a restart while no aggregator answers.
+//! The current certificate, stored on disk so that a member can restart while no aggregator is
+//! reachable.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -16,39 +17,39 @@ use swimlet_process::random_seed;
 /// A member's certificate and key, in one file, so that they change together.
 #[derive(Clone, Debug)]
 pub struct CertificateFile {
-    who: Identity,
+    identity: Identity,
     path: PathBuf,
     authorities: PathBuf,
     clock: Clock,
-    /// Since when this process has had this one.
+    /// When this process obtained the certificate, or started with it.
     since: Moment,
-    /// By which part of its life it is renewed late: up to a tenth, so that agents that started
-    /// together do not come back together.
-    late: f64,
+    /// The fraction of its lifetime by which renewal is delayed: up to a tenth, so that agents that
+    /// started together do not renew together.
+    jitter: f64,
 }
 
 impl CertificateFile {
-    /// That of `who` in `folder`; the CA bundle is somebody else's file.
-    pub fn new(who: Identity, folder: &Path, authorities: PathBuf) -> Self {
+    /// Uses `certificate.pem` in `dir`. The CA bundle at `authorities` is only read.
+    pub fn new(identity: Identity, dir: &Path, authorities: PathBuf) -> Self {
         let clock = Clock::start();
         Self {
-            who,
-            path: folder.join("certificate.pem"),
+            identity,
+            path: dir.join("certificate.pem"),
             authorities,
             since: clock.now(),
             clock,
-            late: 0.1 * f64::from(random_seed() as u16) / 65_536.0,
+            jitter: 0.1 * f64::from(random_seed() as u16) / 65_536.0,
         }
     }
 
-    /// The credentials, for the transport, which reads them again when they change.
+    /// Returns credentials for the transport, which reloads the files when they change.
     pub fn credentials(&self) -> Credentials {
         Credentials::from_files(&self.path, &self.path, &self.authorities)
     }
 
-    /// From when to when it can be used, if others would accept it now.
+    /// Returns the certificate's validity period, or `None` if peers would reject it now.
     pub fn usable(&self) -> Option<Validity> {
-        match self.credentials().examine(&self.who) {
+        match self.credentials().examine(&self.identity) {
             Ok(validity) => Some(validity),
             Err(error) => {
                 debug!(%error, "there is no usable certificate");
@@ -57,20 +58,20 @@ impl CertificateFile {
         }
     }
 
-    /// Whether it is time for another one. To be asked every few minutes: clocks are set, and CAs
-    /// replaced.
+    /// Whether the certificate needs renewal. Call it every few minutes, because the clock or the
+    /// CA can change.
     pub fn is_due(&self) -> bool {
-        let held = self.clock.now().since(self.since);
-        let is_due = |validity| is_due(validity, self.late, wall_clock(), held);
+        let in_use_for = self.clock.now().since(self.since);
+        let is_due = |validity| is_due(validity, self.jitter, wall_clock(), in_use_for);
         self.usable().is_none_or(is_due)
     }
 
-    /// Takes a new certificate into use, if others would accept it; else the old one stays.
+    /// Validates and saves a new certificate. On an error the old one stays.
     pub fn keep(&mut self, issued: &Issued) -> anyhow::Result<()> {
         let authorities = std::fs::read_to_string(&self.authorities)
             .with_context(|| format!("cannot read {}", self.authorities.display()))?;
         Credentials::from_pem(&issued.certificate_pem, &issued.key_pem, &authorities)
-            .examine(&self.who)?;
+            .examine(&self.identity)?;
         let text = format!("{}{}", issued.certificate_pem, issued.key_pem);
         replace_file(&self.path, text.as_bytes())
             .with_context(|| format!("cannot write {}", self.path.display()))?;
@@ -79,12 +80,11 @@ impl CertificateFile {
     }
 }
 
-/// Whether a certificate that this process has `held` for so long has lived a third of its life, and
-/// the part `late` of it. Either clock may say so: the wall clock may have been wrong here or where
-/// it was signed.
-fn is_due(validity: Validity, late: f64, now: SystemTime, held: Duration) -> bool {
-    let fresh = validity.lifetime().mul_f64(1.0 / 3.0 + late);
-    now >= validity.from + fresh || held >= fresh
+/// Whether a third of the lifetime plus `jitter` has passed, by the wall clock or by `in_use_for`.
+/// Either suffices, because the wall clock may have been wrong here or at the signer.
+fn is_due(validity: Validity, jitter: f64, now: SystemTime, in_use_for: Duration) -> bool {
+    let renew_after = validity.lifetime().mul_f64(1.0 / 3.0 + jitter);
+    now >= validity.from + renew_after || in_use_for >= renew_after
 }
 
 #[cfg(test)]
@@ -98,49 +98,56 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
-    /// Guards an agent that starts again while no aggregator answers, and its key.
+    /// Also checks that only the owner can read the key.
     #[test]
-    fn a_certificate_outlasts_a_restart_and_no_worse_one_replaces_it() {
-        let folder = std::env::temp_dir().join(format!("swimlet-cert-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        let who: Identity = "spiffe://test/node/a".parse().unwrap();
+    fn a_certificate_survives_a_restart_and_an_invalid_one_does_not_replace_it() {
+        let dir = std::env::temp_dir().join(format!("swimlet-cert-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let identity: Identity = "spiffe://test/node/a".parse().unwrap();
         let other: Identity = "spiffe://test/node/b".parse().unwrap();
-        let [ours, foreign] = [(); 2].map(|()| Authority::new(&who.cluster).unwrap());
-        let bundle = folder.join("ca.crt");
+        let [ours, foreign] = [(); 2].map(|()| Authority::new(&identity.cluster).unwrap());
+        let bundle = dir.join("ca.crt");
         std::fs::write(&bundle, ours.pem()).unwrap();
-        let mut file = CertificateFile::new(who.clone(), &folder, bundle.clone());
+        let mut file = CertificateFile::new(identity.clone(), &dir, bundle.clone());
         assert!(file.usable().is_none() && file.is_due());
-        file.keep(&ours.issue(&who, 72 * HOUR).unwrap()).unwrap();
+        file.keep(&ours.issue(&identity, 72 * HOUR).unwrap())
+            .unwrap();
         let first = file.usable().unwrap();
         let mode = std::fs::metadata(&file.path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
 
-        let another_start = CertificateFile::new(who.clone(), &folder, bundle.clone());
-        assert!(another_start.usable().is_some() && !another_start.is_due());
-        for worse in [
-            foreign.issue(&who, 72 * HOUR),
+        let restarted = CertificateFile::new(identity.clone(), &dir, bundle.clone());
+        assert!(restarted.usable().is_some() && !restarted.is_due());
+        for invalid in [
+            foreign.issue(&identity, 72 * HOUR),
             ours.issue(&other, 72 * HOUR),
         ] {
-            file.keep(&worse.unwrap()).unwrap_err();
+            file.keep(&invalid.unwrap()).unwrap_err();
             assert_eq!(file.usable(), Some(first));
         }
-        // The CA was made anew.
+        // The CA was replaced.
         std::fs::write(&bundle, foreign.pem()).unwrap();
         assert!(file.usable().is_none() && file.is_due());
-        std::fs::remove_dir_all(folder).unwrap();
+        std::fs::remove_dir_all(dir).unwrap();
     }
 
-    /// Guards renewal from clocks that are or were wrong.
     #[test]
     fn renewal_is_due_by_either_clock() {
         let from = UNIX_EPOCH + 1_000 * HOUR;
         let until = from + 72 * HOUR;
-        let due = |late, now, held| is_due(Validity { from, until }, late, now, held);
+        let due =
+            |jitter, now, in_use_for| is_due(Validity { from, until }, jitter, now, in_use_for);
         assert!(!due(0.0, from + 23 * HOUR, HOUR));
         assert!(due(0.0, from + 25 * HOUR, HOUR));
-        assert!(!due(0.1, from + 25 * HOUR, HOUR), "its turn comes later");
+        assert!(
+            !due(0.1, from + 25 * HOUR, HOUR),
+            "jitter delays the renewal"
+        );
         assert!(due(0.1, from + 32 * HOUR, HOUR));
-        assert!(!due(0.0, UNIX_EPOCH, HOUR), "a clock without a battery");
-        assert!(due(0.0, UNIX_EPOCH, 25 * HOUR), "and nobody mended it");
+        assert!(!due(0.0, UNIX_EPOCH, HOUR), "the wall clock was reset");
+        assert!(
+            due(0.0, UNIX_EPOCH, 25 * HOUR),
+            "the monotonic clock decides"
+        );
     }
 }

@@ -15,6 +15,7 @@ const STALLED: &str = r#"swimlet_fences_stalled{cluster="east",instance="f"}"#;
 const PENDING: &str = r#"swimlet_fences{cluster="east",instance="f",phase="Pending"}"#;
 const RELEASING: &str = r#"swimlet_fences{cluster="east",instance="f",phase="Releasing"}"#;
 const RELEASED: &str = r#"swimlet_fences{cluster="east",instance="f",phase="Released"}"#;
+const BLOCKED: &str = r#"swimlet_fence_repairs_blocked{cluster="east",instance="f"}"#;
 const FAILING: &str = r#"swimlet_fence_devices{cluster="east",instance="f",state="failing"}"#;
 const UNTAINT: &str = r#"swimlet_fencer_actions_total{cluster="east",instance="f",action="untaint",outcome="failed"}"#;
 const REPLICAS: &str =
@@ -69,6 +70,42 @@ pub(super) const FENCE_STALLED: Alert = Alert {
     ],
 };
 
+pub(super) const REPAIRS_BLOCKED: Alert = Alert {
+    name: "SwimletRepairsBlocked",
+    severity: Severity::Warning,
+    holds: "1m",
+    expr: &[
+        "max by (cluster) (",
+        "  swimlet_fence_repairs_blocked",
+        ON_THE_LEADER,
+        ") > 0",
+    ],
+    summary: "{{ $value }} unhealthy node(s) are not repaired, because others in their pool are unhealthy too",
+    description: "The fencer cuts no power, because the nodes may share a cause that a reboot does not fix. Check recent changes to the container runtime, the kubelet and the network plugin.",
+    cases: &[
+        Case {
+            about: "a new container runtime hangs on three nodes",
+            series: &[LEADER, (BLOCKED, "0x4 3x20")],
+            at: "5m",
+            fires: fires(
+                "3 unhealthy node(s) are not repaired, because others in their pool are unhealthy too",
+            ),
+        },
+        Case {
+            about: "two nodes are briefly not Ready",
+            series: &[LEADER, (BLOCKED, "0x9 2 0x10")],
+            at: "5m",
+            fires: None,
+        },
+        Case {
+            about: "a standby has an old value",
+            series: &[(FIRST, "0x24"), (BLOCKED, "2x24"), (SECOND, "1x24")],
+            at: "5m",
+            fires: None,
+        },
+    ],
+};
+
 pub(super) const FENCE_OVERDUE: Alert = Alert {
     name: "SwimletFenceOverdue",
     severity: Severity::Warning,
@@ -81,7 +118,7 @@ pub(super) const FENCE_OVERDUE: Alert = Alert {
         ") > 0",
     ],
     summary: "{{ $value }} fence(s) have not released their node's pods",
-    description: "A node has been unreachable for 30 minutes and still has its pods. The fencer may be unable to reach the leading aggregator, or a pause, a hold or observe mode may block it.",
+    description: "A node has been unreachable or unhealthy for 30 minutes and still has its pods. The fencer may be unable to reach the leading aggregator, or a pause, a hold or observe mode may block it.",
     cases: &[
         Case {
             about: "the fencer cannot reach the leading aggregator",

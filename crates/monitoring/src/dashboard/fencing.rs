@@ -61,7 +61,7 @@ pub(super) const FENCING: Row = Row {
         },
         Panel {
             title: "Fence actions",
-            about: "Power commands, taint changes and pod releases. The fencer retries an action after a conflict or a failure.",
+            about: "Power commands, taint changes, pod releases and Node deletions. The fencer retries an action after a conflict or a failure.",
             kind: Kind::Stacked,
             unit: Unit::PerSecond,
             width: 12,

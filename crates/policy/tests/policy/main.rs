@@ -5,5 +5,6 @@
 mod condition;
 mod crds;
 mod limit;
+mod repair;
 mod resolve;
 mod selector;

@@ -76,7 +76,7 @@ impl Sessions {
         if !env.net.api_open(host) {
             return;
         }
-        let at = env.now() + env.net.api_way(host);
+        let at = env.now() + env.net.api_delay(host);
         if let Some(session) = self.0.get_mut(&to.member) {
             session.last_arrival = session.last_arrival.max(at);
         }
@@ -88,7 +88,7 @@ impl Sessions {
     /// Sends an event to every open watch, `lag` later than the network alone would deliver it.
     pub(super) fn publish(&mut self, env: &mut Env, event: &WatchEvent, lag: Duration) {
         for member in env.members.aggregators().to_vec() {
-            let at = env.now() + env.net.api_way(env.members.host(member)) + lag;
+            let at = env.now() + env.net.api_delay(env.members.host(member)) + lag;
             if let Some(session) = self.0.get_mut(&member)
                 && session.watch == Watch::Open
             {

@@ -15,26 +15,26 @@ use crate::fault::FaultCount;
 use crate::host::{KUBELET_PORT, wall_clock, zone_name};
 use crate::record::NodeId;
 
-/// The reason that a kubelet gives.
+/// The reason in a kubelet's Ready condition.
 const KUBELET_READY: &str = "KubeletReady";
-/// The reason that the node lifecycle controller gives.
+/// The reason that the node lifecycle controller sets with `Ready=Unknown`.
 const IN_TREE_REASON: &str = "NodeStatusUnknown";
 
 /// The stored objects.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    /// By node id.
-    objects: Vec<Option<Object>>,
-    /// The last resourceVersion that was given out.
+    /// Indexed by node.
+    objects: Vec<Option<StoredNode>>,
+    /// The latest resourceVersion.
     version: u64,
     election: Option<(Record, u64)>,
-    /// Counts the writes of the election's Lease: its opaque times.
+    /// The number of updates of the leader Lease. It stands in for the Lease's timestamps.
     renewals: i64,
 }
 
-/// A Node object, and the Lease beside it.
+/// A Node object and its Lease.
 #[derive(Clone, Debug)]
-struct Object {
+struct StoredNode {
     node: NodeRef,
     key: MemberKey,
     zone: Zone,
@@ -44,9 +44,9 @@ struct Object {
     holds: FaultCount,
     deleting: bool,
     agentless: bool,
-    /// Renewals of its Lease; zero: there is none.
+    /// The number of Lease renewals; 0 if there is no Lease.
     renewed: u64,
-    /// The last one by the node's clock, in µs.
+    /// The Lease's `renewTime`, in µs on the node's wall clock.
     renewed_us: i64,
     /// `nodeLeaseDurationSeconds`.
     lease: Option<Duration>,
@@ -56,22 +56,23 @@ struct Object {
     last_heartbeat: Moment,
 }
 
-/// What becomes of a kubelet's status patch.
+/// The result of a kubelet's status patch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reported {
-    /// It was stored; `Some(ours)` if it reverted an Unknown.
+    /// The status was stored. If it reverted `Ready=Unknown`, `reverted` says whether swimlet had
+    /// set that.
     Stored { reverted: Option<bool> },
     /// There is no such Node.
     Gone,
 }
 
-/// A node's UID in its `n`th life.
-fn uid(name: &NodeName, life: u32) -> NodeUid {
-    NodeUid::from(format!("{name}-{life}"))
+/// The UID of the `instance`th Node object with this name.
+fn uid(name: &NodeName, instance: u32) -> NodeUid {
+    NodeUid::from(format!("{name}-{instance}"))
 }
 
-impl Object {
-    /// The object as a watch or a read shows it.
+impl StoredNode {
+    /// Returns the Node as a watch or a read returns it.
     fn seen(&self) -> NodeSeen {
         NodeSeen {
             node: self.node.clone(),
@@ -98,16 +99,16 @@ impl Store {
         self.version
     }
 
-    fn object(&self, node: NodeId) -> Option<&Object> {
+    fn object(&self, node: NodeId) -> Option<&StoredNode> {
         self.objects.get(node.0 as usize)?.as_ref()
     }
 
-    fn object_mut(&mut self, node: NodeId) -> Option<&mut Object> {
+    fn object_mut(&mut self, node: NodeId) -> Option<&mut StoredNode> {
         self.objects.get_mut(node.0 as usize)?.as_mut()
     }
 
-    /// Changes an object and gives it a new resourceVersion.
-    fn touch(&mut self, node: NodeId, change: impl FnOnce(&mut Object)) {
+    /// Changes a Node and gives it a new resourceVersion.
+    fn update(&mut self, node: NodeId, change: impl FnOnce(&mut StoredNode)) {
         let version = self.next_version();
         if let Some(object) = self.object_mut(node) {
             change(object);
@@ -143,20 +144,19 @@ impl Store {
 
     /// Adds the autoscaler's deletion taint.
     pub(crate) fn taint_for_deletion(&mut self, node: NodeId) {
-        self.touch(node, |object| object.deleting = true);
+        self.update(node, |object| object.deleting = true);
     }
 
     /// Adds or removes one hold. A Node that was replaced meanwhile has none to remove.
     pub(crate) fn set_hold(&mut self, node: NodeId, on: bool) {
-        self.touch(node, |object| object.holds.set(on));
+        self.update(node, |object| object.holds.set(on));
     }
 
-    /// A Node object is created, for the `life`th time under this name.
     pub(crate) fn create(&mut self, node: NodeId, now: Moment, new: NewNode<'_>) {
-        let object = Object {
+        let object = StoredNode {
             node: NodeRef {
                 name: new.name.clone(),
-                uid: uid(new.name, new.life),
+                uid: uid(new.name, new.instance),
             },
             key: MemberKey::of(new.cluster, Role::Agent, new.name),
             zone: zone_name(new.zone),
@@ -179,16 +179,16 @@ impl Store {
         self.objects[index] = Some(object);
     }
 
-    /// A kubelet renews its Lease.
+    /// Renews a node's Lease.
     pub(crate) fn renew(&mut self, node: NodeId, now: Moment, clock_us: i64) {
-        self.touch(node, |object| {
+        self.update(node, |object| {
             object.renewed += 1;
             object.renewed_us = clock_us;
             object.last_heartbeat = now;
         });
     }
 
-    /// A kubelet writes its Ready condition, whole and without a precondition.
+    /// Replaces the Ready condition with a kubelet's `Ready=True`, without a precondition.
     pub(crate) fn report(
         &mut self,
         node: NodeId,
@@ -234,15 +234,15 @@ impl Store {
         })
     }
 
-    /// A Node object is deleted.
     pub(crate) fn delete(&mut self, node: NodeId) -> Option<NodeRef> {
         self.next_version();
         let object = self.objects.get_mut(node.0 as usize)?.take()?;
         Some(object.node)
     }
 
-    /// The node lifecycle controller's pass over one Node.
-    pub(crate) fn in_tree(&mut self, node: NodeId, now: Moment, grace: Duration) -> bool {
+    /// Sets `Ready=Unknown` if the last heartbeat is older than `grace`, as the node lifecycle
+    /// controller does. Returns whether the Node changed.
+    pub(crate) fn mark_if_expired(&mut self, node: NodeId, now: Moment, grace: Duration) -> bool {
         let Some(object) = self.object(node) else {
             return false;
         };
@@ -253,7 +253,7 @@ impl Store {
                 .is_some_and(|ready| ready.status != ReadyStatus::Unknown);
         if due {
             let second = wall_clock(now, 0);
-            self.touch(node, |object| {
+            self.update(node, |object| {
                 if let Some(ready) = &mut object.ready {
                     ready.status = ReadyStatus::Unknown;
                     ready.reason = IN_TREE_REASON.to_owned();
@@ -265,7 +265,7 @@ impl Store {
         due
     }
 
-    /// Our patch of one condition, under the preconditions of UID and resourceVersion.
+    /// Applies swimlet's `Ready=Unknown` patch, with the UID and resourceVersion as preconditions.
     pub(crate) fn patch(
         &mut self,
         node: NodeId,
@@ -286,7 +286,7 @@ impl Store {
             return WriteOutcome::Superseded;
         };
         let second = wall_clock(now, 0);
-        self.touch(node, |object| {
+        self.update(node, |object| {
             if let Some(ready) = &mut object.ready {
                 ready.status = ReadyStatus::Unknown;
                 ready.reason = reason.to_owned();
@@ -297,8 +297,8 @@ impl Store {
         WriteOutcome::Written
     }
 
-    /// A live read of a node's Lease. It goes by the name, so after a replacement it is the
-    /// new object's; a deleted Node's is collected with it.
+    /// Reads a node's Lease. Leases are found by name, so a replaced Node has the new object's
+    /// Lease. A deleted Node's Lease is garbage-collected with it.
     pub(crate) fn lease(&self, node: NodeId) -> LeaseRead {
         match self.object(node) {
             Some(object) if object.renewed > 0 => LeaseRead::Renewed {
@@ -322,8 +322,8 @@ impl Store {
         }
     }
 
-    /// A call of the election. Gives back what the caller sees and the version it may write
-    /// over next.
+    /// Handles a leader election call whose precondition is the version `base`. Returns the result
+    /// and the version for the caller's next update.
     pub(crate) fn elect(
         &mut self,
         me: &str,
@@ -381,12 +381,12 @@ impl Store {
     }
 }
 
-/// What a Node object is created from.
+/// The initial values of a Node object.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewNode<'a> {
     pub(crate) cluster: &'a ClusterId,
     pub(crate) name: &'a NodeName,
-    pub(crate) life: u32,
+    pub(crate) instance: u32,
     pub(crate) zone: u16,
     pub(crate) address: IpAddr,
     pub(crate) agentless: bool,
@@ -413,7 +413,7 @@ mod tests {
         let new = NewNode {
             cluster: &cluster,
             name: &name,
-            life: 1,
+            instance: 1,
             zone: 0,
             address: [10, 0, 0, 1].into(),
             agentless: false,
@@ -423,9 +423,8 @@ mod tests {
         api
     }
 
-    /// Guards that a candidate writes only over what it has read.
     #[test]
-    fn the_elections_lease_is_guarded_by_its_version() {
+    fn a_leader_lease_update_with_a_stale_version_conflicts() {
         let mut api = api();
         let timing = Timing::DEFAULT;
         assert_eq!(api.elect("a", timing, Action::Read, 0).0, Seen::Absent);
@@ -435,12 +434,11 @@ mod tests {
         let (seen, _) = api.elect("a", timing, Action::Renew, version);
         assert!(matches!(seen, Seen::Record(record) if record.holder == "a"));
         let (seen, _) = api.elect("a", timing, Action::Release, version);
-        assert_eq!(seen, Seen::Conflict, "it was renewed since");
+        assert_eq!(seen, Seen::Conflict, "the renewal changed the version");
     }
 
-    /// Guards that a kubelet's report says whose Unknown it reverted.
     #[test]
-    fn a_kubelet_reverts_an_unknown() {
+    fn a_status_report_reverts_unknown_and_returns_who_set_it() {
         let mut api = api();
         let stored = |reverted| Reported::Stored { reverted };
         let at = IpAddr::from([10, 0, 0, 1]);
@@ -448,8 +446,11 @@ mod tests {
         assert_eq!(api.report(NODE, NOW, at, wall_clock(NOW, 0)), stored(None));
         assert!(!api.differs(NODE, at));
         let later = NOW + Duration::from_secs(60);
-        assert!(api.in_tree(NODE, later, Duration::from_secs(50)));
-        assert!(!api.in_tree(NODE, later, Duration::from_secs(50)), "once");
+        assert!(api.mark_if_expired(NODE, later, Duration::from_secs(50)));
+        assert!(
+            !api.mark_if_expired(NODE, later, Duration::from_secs(50)),
+            "already marked"
+        );
         assert!(api.differs(NODE, at));
         let reverted = stored(Some(false));
         assert_eq!(api.report(NODE, later, at, wall_clock(later, 0)), reverted);

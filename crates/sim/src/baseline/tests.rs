@@ -11,10 +11,9 @@ fn cluster(nodes: u32, seed: u64) -> Baseline {
     Baseline::new(nodes, 3, &Network::default(), seed)
 }
 
-/// Guards that the comparison is fair: left alone, foca is quiet, a dead member is declared
-/// down by all, in about the time that its configuration says, and a run can be repeated.
+/// The comparison is fair only if foca works on the simulated network as it does on a real one.
 #[test]
-fn foca_does_what_it_does() {
+fn foca_declares_only_a_crashed_member_down_within_its_configured_time() {
     let mut cluster = cluster(40, 1);
     cluster.run_to(Duration::from_secs(30));
     assert_eq!(cluster.downs(), []);
@@ -31,10 +30,8 @@ fn foca_does_what_it_does() {
     assert_eq!(by.len(), 39);
 }
 
-/// Guards what the comparison is about: members whose packets are held declare healthy ones
-/// down, and are declared down.
 #[test]
-fn sick_members_make_false_events() {
+fn stalled_foca_members_cause_false_downs_reproducibly() {
     let run = |seed| {
         let mut cluster = cluster(64, seed);
         let span = (Duration::from_secs(5), Duration::from_secs(95));
@@ -46,10 +43,13 @@ fn sick_members_make_false_events() {
         cluster.downs().to_vec()
     };
     let downs = run(1);
-    assert!(downs.iter().any(|down| down.about.0 < 8), "the sick fell");
+    assert!(
+        downs.iter().any(|down| down.about.0 < 8),
+        "no stalled member was declared down"
+    );
     assert!(
         downs.iter().any(|down| down.about.0 >= 8),
-        "so did healthy ones"
+        "no healthy member was declared down"
     );
     assert_eq!(downs, run(1));
     assert_ne!(downs, run(2));

@@ -1,4 +1,4 @@
-//! foca's packets as bytes: fixed fields, big-endian, as lean as a codec can be.
+//! A minimal wire format for foca's packets.
 
 use bytes::{Buf, BufMut};
 use foca::{Codec, Header, Member, Message, State};
@@ -15,24 +15,24 @@ pub enum WireError {
     /// The buffer is full.
     #[error("no room left in the packet")]
     Full,
-    /// The packet is cut off.
+    /// The packet is truncated.
     #[error("the packet ends too early")]
     Short,
     /// The packet contains this unknown message kind or member state.
-    #[error("no such kind of message or state: {0}")]
+    #[error("unknown message kind or member state: {0}")]
     Kind(u8),
 }
 
-/// Bytes of an identity, and of a member with state and incarnation.
+/// The encoded sizes of an identity, and of a member with its state and incarnation.
 const ID_BYTES: usize = 6;
 const MEMBER_BYTES: usize = ID_BYTES + 3;
 
-fn put(id: &Id, buf: &mut impl BufMut) {
+fn put_id(id: &Id, buf: &mut impl BufMut) {
     buf.put_u32(id.node);
     buf.put_u16(id.renewed);
 }
 
-fn take(buf: &mut impl Buf) -> Result<Id, WireError> {
+fn take_id(buf: &mut impl Buf) -> Result<Id, WireError> {
     if buf.remaining() < ID_BYTES {
         return Err(WireError::Short);
     }
@@ -46,7 +46,7 @@ fn take_u8(buf: &mut impl Buf) -> Result<u8, WireError> {
     buf.try_get_u8().map_err(|_| WireError::Short)
 }
 
-/// A message's kind, and what it says about a probe: its number, and of whom.
+/// Splits a message into its kind, its probe number, and the target or origin of an indirect probe.
 fn parts(message: &Message<Id>) -> (u8, Option<u8>, Option<Id>) {
     match message {
         Message::Ping(number) => (0, Some(*number), None),
@@ -81,19 +81,19 @@ fn message(buf: &mut impl Buf) -> Result<Message<Id>, WireError> {
         1 => Message::Ack(take_u8(buf)?),
         2 => Message::PingReq {
             probe_number: take_u8(buf)?,
-            target: take(buf)?,
+            target: take_id(buf)?,
         },
         3 => Message::IndirectPing {
             probe_number: take_u8(buf)?,
-            origin: take(buf)?,
+            origin: take_id(buf)?,
         },
         4 => Message::IndirectAck {
             probe_number: take_u8(buf)?,
-            target: take(buf)?,
+            target: take_id(buf)?,
         },
         5 => Message::ForwardedAck {
             probe_number: take_u8(buf)?,
-            origin: take(buf)?,
+            origin: take_id(buf)?,
         },
         6 => Message::Announce,
         7 => Message::Feed,
@@ -112,31 +112,32 @@ impl Codec<Id> for Wire {
         header: &Header<Id>,
         mut buf: impl BufMut,
     ) -> Result<(), WireError> {
-        let (kind, number, of) = parts(&header.message);
-        let bytes = 2 * ID_BYTES + 3 + usize::from(number.is_some()) + of.map_or(0, |_| ID_BYTES);
+        let (kind, number, other_id) = parts(&header.message);
+        let bytes =
+            2 * ID_BYTES + 3 + usize::from(number.is_some()) + other_id.map_or(0, |_| ID_BYTES);
         if buf.remaining_mut() < bytes {
             return Err(WireError::Full);
         }
-        put(&header.src, &mut buf);
+        put_id(&header.src, &mut buf);
         buf.put_u16(header.src_incarnation);
-        put(&header.dst, &mut buf);
+        put_id(&header.dst, &mut buf);
         buf.put_u8(kind);
         if let Some(number) = number {
             buf.put_u8(number);
         }
-        if let Some(of) = of {
-            put(&of, &mut buf);
+        if let Some(other_id) = other_id {
+            put_id(&other_id, &mut buf);
         }
         Ok(())
     }
 
     fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<Id>, WireError> {
-        let src = take(&mut buf)?;
+        let src = take_id(&mut buf)?;
         let src_incarnation = buf.try_get_u16().map_err(|_| WireError::Short)?;
         Ok(Header {
             src,
             src_incarnation,
-            dst: take(&mut buf)?,
+            dst: take_id(&mut buf)?,
             message: message(&mut buf)?,
         })
     }
@@ -149,7 +150,7 @@ impl Codec<Id> for Wire {
         if buf.remaining_mut() < MEMBER_BYTES {
             return Err(WireError::Full);
         }
-        put(member.id(), &mut buf);
+        put_id(member.id(), &mut buf);
         buf.put_u16(member.incarnation());
         buf.put_u8(match member.state() {
             State::Alive => 0,
@@ -160,7 +161,7 @@ impl Codec<Id> for Wire {
     }
 
     fn decode_member(&mut self, mut buf: impl Buf) -> Result<Member<Id>, WireError> {
-        let id = take(&mut buf)?;
+        let id = take_id(&mut buf)?;
         let incarnation = buf.try_get_u16().map_err(|_| WireError::Short)?;
         let state = match take_u8(&mut buf)? {
             0 => State::Alive,

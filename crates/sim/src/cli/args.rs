@@ -12,7 +12,7 @@ use swimlet_sim::{Guard, Span};
     name = "swimlet-sim",
     version,
     about,
-    after_help = "Exit codes: 0 all held, 1 something did not hold, 64 bad input."
+    after_help = "Exit codes: 0 all checks passed, 1 a check failed, 64 bad input."
 )]
 pub(super) struct Args {
     #[command(subcommand)]
@@ -23,92 +23,93 @@ pub(super) struct Args {
 pub(super) enum Command {
     /// Run a scenario.
     Run(Run),
-    /// List scenarios and what they show.
+    /// List scenarios with their descriptions.
     List(List),
-    /// Run random schedules of faults until the time is up or an invariant is violated.
+    /// Run random fault schedules until the time is up or an invariant is violated.
     Explore(Explore),
-    /// Measure, and leave the figures under target/reports/.
+    /// Run a benchmark and write its report to target/reports/.
     Measure(Measure),
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Run {
-    /// A scenario file, or the name of one that comes with the simulator.
+    /// A scenario file, or the name of a built-in scenario.
     pub(super) file: PathBuf,
-    /// The first seed; it decides everything.
+    /// The first random seed. The same seed reproduces a run.
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
-    /// Run so many seeds, from the first one on.
+    /// The number of consecutive seeds to run.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) seeds: u64,
     /// Replace the Lease duration (40s, 480s, or 0s for none) and set a matching grace period.
     #[arg(long, value_name = "DURATION", value_parser = from_text::<Span>)]
     pub(super) lease: Option<Span>,
-    /// Say what came of each run as a line of JSON.
+    /// Print each run's result as a line of JSON.
     #[arg(long)]
     pub(super) json: bool,
-    /// Show what happens, except for what members hold of each other.
+    /// Print the run's events, except member state changes and failure reports.
     #[arg(long, conflicts_with = "json")]
     pub(super) trace: bool,
-    /// Show that as well.
+    /// With --trace, also print member state changes and failure reports.
     #[arg(long, requires = "trace")]
     pub(super) views: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct List {
-    /// Where scenario files are, if not those that come with the simulator.
+    /// A directory of scenario files to list instead of the built-in ones.
     pub(super) folder: Option<PathBuf>,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Explore {
-    /// For how long.
+    /// How long to explore, in minutes of real time.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     pub(super) minutes: u64,
     /// The first schedule's seed.
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
-    /// Most candidates that are run to shrink a schedule.
+    /// The maximum number of runs for shrinking a failing schedule.
     #[arg(long, default_value_t = 400)]
     pub(super) tries: u32,
-    /// Go on after a violation, and print each.
+    /// Continue after a violation.
     #[arg(long)]
     pub(super) go_on: bool,
-    /// Do without a guard, as scenario files name it, to see that it is missed.
+    /// Disable a safeguard, named as in scenario files, to check that exploration detects its
+    /// absence.
     #[arg(long, value_name = "GUARD", value_parser = from_text::<Guard>)]
     pub(super) without: Vec<Guard>,
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Measure {
-    /// The measurement to run.
-    pub(super) what: What,
-    /// Smaller, to see that it works: the figures mean little.
+    /// The benchmark to run.
+    pub(super) name: Benchmark,
+    /// Run a small smoke test. Its results are not representative, and limits are not checked.
     #[arg(long)]
     pub(super) quick: bool,
-    /// The first seed.
+    /// The first random seed.
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum What {
-    /// From a crash to the write: 10 to 5,000 nodes, and plain foca beside it.
+pub(super) enum Benchmark {
+    /// Time from a crash to the mark, at 10 to 5,000 nodes, compared with plain foca.
     Detection,
-    /// The same at 10,000 nodes.
+    /// Time from a crash to the mark, at 10,000 nodes.
     DetectionLarge,
-    /// Lifeguard's anomalies, beside plain foca.
+    /// False positives while members stall, as in the Lifeguard paper, compared with plain foca.
     Grid,
-    /// Deaf and lossy members, and lossy networks.
+    /// False positives under packet loss, and with nodes that receive no packets.
     Weather,
-    /// A third of the nodes lose power.
+    /// Time to mark a failed zone, a third of the nodes.
     ZoneLoss,
-    /// What members send when nothing happens.
+    /// Traffic and queue lengths in steady state.
     Steady,
-    /// A cluster forms at once.
+    /// Time to converge when thousands of nodes join in a minute.
     Join,
-    /// All agents are restarted.
+    /// Time to converge in a rolling restart of all agents.
     Rolling,
 }
 

@@ -7,16 +7,15 @@ use swimlet_sim::explore::{generate, shrink, violated};
 use swimlet_sim::invariants::Name;
 use swimlet_sim::scenario::{Outcome, Scenario};
 
-use super::output::{progress, say};
-use super::{CliError, Verdict, args, report};
+use super::output::{print_line, print_progress};
+use super::{CliError, Status, args, report};
 
-/// Between two lines of progress.
-const TELL_EVERY: Duration = Duration::from_secs(30);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
-pub(super) fn explore(args: &args::Explore) -> Result<Verdict, CliError> {
+pub(super) fn explore(args: &args::Explore) -> Result<Status, CliError> {
     let started = now();
     let time = Duration::from_secs(args.minutes * 60);
-    let mut told = started;
+    let mut last_progress = started;
     let mut tally = Tally::default();
     for seed in args.seed.. {
         if now().duration_since(started) >= time {
@@ -24,50 +23,52 @@ pub(super) fn explore(args: &args::Explore) -> Result<Verdict, CliError> {
         }
         let mut scenario = generate(seed);
         scenario.topology.without.clone_from(&args.without);
-        let (name, outcome) = violated(&scenario, seed).map_err(input)?;
+        let (name, outcome) = violated(&scenario, seed).map_err(input_error)?;
         tally.add(&scenario, &outcome);
         if let Some(name) = name {
             tally
                 .violations
                 .push(json!({ "seed": seed, "invariant": name }));
-            tell(&scenario, seed, name, args.tries)?;
+            shrink_and_print(&scenario, seed, name, args.tries)?;
             if !args.go_on {
                 break;
             }
         }
-        if now().duration_since(told) >= TELL_EVERY {
-            told = now();
-            progress(&format!("seed {seed}: {}", tally.summary(started)));
+        if now().duration_since(last_progress) >= PROGRESS_INTERVAL {
+            last_progress = now();
+            print_progress(&format!("seed {seed}: {}", tally.summary(started)));
         }
     }
     let path = report::write(
         &format!("sim-explore-from-{}", args.seed),
-        &tally.figures(args.seed, started),
+        &tally.to_json(args.seed, started),
     )?;
     let summary = tally.summary(started);
-    say(&format!(
+    print_line(&format!(
         "from seed {} on, {summary}\n{}",
         args.seed,
         path.display()
     ))?;
     let mostly_held = tally.rules.mostly_held();
     if !mostly_held {
-        say("more than a quarter of a rule's cases were exempt, so this run shows too little")?;
+        print_line(
+            "more than a quarter of a rule's cases were exempt, so this run is inconclusive",
+        )?;
     }
     Ok(if tally.violations.is_empty() && mostly_held {
-        Verdict::Holds
+        Status::Passed
     } else {
-        Verdict::Fails
+        Status::Failed
     })
 }
 
-/// What was explored.
+/// Totals over the schedules run so far.
 #[derive(Default)]
 struct Tally {
     schedules: u64,
     simulated: Duration,
     faults: usize,
-    writes: usize,
+    marks: usize,
     rules: swimlet_checker::Tally,
     violations: Vec<Value>,
 }
@@ -77,17 +78,17 @@ impl Tally {
         self.schedules += 1;
         self.simulated += scenario.lasts.duration();
         self.faults += scenario.faults.len();
-        self.writes += outcome.summary.writes.len();
+        self.marks += outcome.summary.writes.len();
         self.rules.add(&outcome.summary.rules);
     }
 
     fn summary(&self, started: Instant) -> String {
         format!(
-            "{} schedules with {} faults and {} writes, {:.1} simulated hours, in {} s ({:.0} s of \
+            "{} schedules with {} faults and {} marks, {:.1} simulated hours, in {} s ({:.0} s of \
              CPU time): {} violated an invariant\n{}",
             self.schedules,
             self.faults,
-            self.writes,
+            self.marks,
             self.simulated.as_secs_f64() / 3_600.0,
             now().duration_since(started).as_secs(),
             swimlet_report::cpu_s(),
@@ -96,12 +97,12 @@ impl Tally {
         )
     }
 
-    fn figures(&self, first: u64, started: Instant) -> Value {
+    fn to_json(&self, first: u64, started: Instant) -> Value {
         json!({
             "first_seed": first,
             "schedules": self.schedules,
             "faults": self.faults,
-            "writes": self.writes,
+            "writes": self.marks,
             "simulated_hours": self.simulated.as_secs_f64() / 3_600.0,
             "wall_s": now().duration_since(started).as_secs(),
             "cpu_s": swimlet_report::cpu_s(),
@@ -111,34 +112,38 @@ impl Tally {
     }
 }
 
-/// Shrinks a violation and prints it as a file that one can run.
-fn tell(scenario: &Scenario, seed: u64, name: Name, tries: u32) -> Result<(), CliError> {
-    progress(&format!("seed {seed} violates {name}; it is being shrunk"));
+/// Shrinks a failing schedule and prints it as a scenario file.
+fn shrink_and_print(
+    scenario: &Scenario,
+    seed: u64,
+    name: Name,
+    tries: u32,
+) -> Result<(), CliError> {
+    print_progress(&format!(
+        "seed {seed} violates {name}; shrinking the schedule"
+    ));
     let shrunk = shrink(scenario, name, tries, |candidate| {
         violated(candidate, seed).ok().and_then(|(name, _)| name)
     });
-    let (_, outcome) = violated(&shrunk.scenario, seed).map_err(input)?;
-    let text = shrunk.scenario.to_toml().map_err(input)?;
+    let (_, outcome) = violated(&shrunk.scenario, seed).map_err(input_error)?;
+    let text = shrunk.scenario.to_toml().map_err(input_error)?;
     let failures: Vec<_> = outcome
         .failures
         .iter()
         .map(|failure| format!("# {failure}"))
         .collect();
-    say(&format!(
-        "# seed {seed} violates {name}; kept in a file, this repeats it:\n\
+    print_line(&format!(
+        "# seed {seed} violates {name}; to reproduce it, save this output as FILE and run:\n\
          # cargo run --release -p swimlet-sim -- run FILE --seed {seed}\n{}\n{text}",
         failures.join("\n")
     ))
 }
 
-fn input(error: impl std::fmt::Display) -> CliError {
+fn input_error(error: impl std::fmt::Display) -> CliError {
     CliError::Input(error.to_string())
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "how long to explore is told in the time of the one who waits"
-)]
+#[expect(clippy::disallowed_methods, reason = "--minutes is real time")]
 fn now() -> Instant {
     Instant::now()
 }

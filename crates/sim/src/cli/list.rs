@@ -2,12 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::output::say;
-use super::run::{FOLDER, read};
-use super::{CliError, Verdict, args};
+use super::output::print_line;
+use super::run::{BUILT_IN_DIR, read};
+use super::{CliError, Status, args};
 
-pub(super) fn list(args: &args::List) -> Result<Verdict, CliError> {
-    let folder = args.folder.clone().unwrap_or_else(|| FOLDER.into());
+pub(super) fn list(args: &args::List) -> Result<Status, CliError> {
+    let folder = args.folder.clone().unwrap_or_else(|| BUILT_IN_DIR.into());
     for path in files(&folder)? {
         let scenario = read(&path)?;
         let numbers: Vec<_> = scenario.numbers.iter().map(u8::to_string).collect();
@@ -16,22 +16,26 @@ pub(super) fn list(args: &args::List) -> Result<Verdict, CliError> {
         } else {
             format!(" [{}]", numbers.join(", "))
         };
-        say(&format!(
+        print_line(&format!(
             "{}{numbers}\n    {}",
             scenario.name,
             scenario.shows.trim()
         ))?;
     }
-    Ok(Verdict::Holds)
+    Ok(Status::Passed)
 }
 
-/// The scenario files of a folder, by name.
+/// Returns the scenario files in a directory, sorted by name.
 fn files(folder: &Path) -> Result<Vec<PathBuf>, CliError> {
-    let wrong = |error: std::io::Error| CliError::Input(format!("{}: {error}", folder.display()));
+    let input_error =
+        |error: std::io::Error| CliError::Input(format!("{}: {error}", folder.display()));
     let mut files = Vec::new();
-    for entry in std::fs::read_dir(folder).map_err(wrong)? {
-        let path = entry.map_err(wrong)?.path();
-        if path.extension().is_some_and(|ending| ending == "toml") {
+    for entry in std::fs::read_dir(folder).map_err(input_error)? {
+        let path = entry.map_err(input_error)?.path();
+        if path
+            .extension()
+            .is_some_and(|extension| extension == "toml")
+        {
             files.push(path);
         }
     }

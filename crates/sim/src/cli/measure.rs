@@ -10,72 +10,72 @@ use swimlet_sim::measure::{
 };
 use swimlet_sim::{Profile, TopologyError};
 
-use super::args::What;
-use super::bars::Bar;
-use super::output::{complain, progress, say};
-use super::{CliError, Verdict, args, bars, report};
+use super::args::Benchmark;
+use super::limits::Limit;
+use super::output::{print_error, print_line, print_progress};
+use super::{CliError, Status, args, limits, report};
 
-/// Figures, and what they have to reach.
-type Measured = Result<(Value, Vec<Bar>), CliError>;
+/// A benchmark's results and their limits.
+type Measured = Result<(Value, Vec<Limit>), CliError>;
 
-pub(super) fn measure(args: &args::Measure) -> Result<Verdict, CliError> {
+pub(super) fn measure(args: &args::Measure) -> Result<Status, CliError> {
     let started = now();
-    let (name, (figures, mut bars)) = match args.what {
-        What::Detection => ("sim-detection", detection(args)?),
-        What::DetectionLarge => ("sim-detection-large", detection_large(args)?),
-        What::Grid => ("sim-grid", grid(args)?),
-        What::Weather => ("sim-weather", weather(args)?),
-        What::ZoneLoss => ("sim-zone-loss", zone_loss(args)?),
-        What::Steady => ("sim-steady", steady(args)?),
-        What::Join => ("sim-join", join(args)?),
-        What::Rolling => ("sim-rolling", rolling(args)?),
+    let (name, (results, mut limits)) = match args.name {
+        Benchmark::Detection => ("sim-detection", detection(args)?),
+        Benchmark::DetectionLarge => ("sim-detection-large", detection_large(args)?),
+        Benchmark::Grid => ("sim-grid", grid(args)?),
+        Benchmark::Weather => ("sim-weather", weather(args)?),
+        Benchmark::ZoneLoss => ("sim-zone-loss", zone_loss(args)?),
+        Benchmark::Steady => ("sim-steady", steady(args)?),
+        Benchmark::Join => ("sim-join", join(args)?),
+        Benchmark::Rolling => ("sim-rolling", rolling(args)?),
     };
     let name = if args.quick {
-        // The bars are for the whole.
-        bars.clear();
+        // The limits apply only to full-size runs.
+        limits.clear();
         format!("{name}-quick")
     } else {
         name.to_owned()
     };
-    let figures = json!({ "bars": bars, "measured": figures });
-    let path = report::write(&name, &figures)?;
-    let text = serde_json::to_string_pretty(&figures).unwrap_or_default();
-    say(&format!(
+    let results = json!({ "bars": limits, "measured": results });
+    let path = report::write(&name, &results)?;
+    let text = serde_json::to_string_pretty(&results).unwrap_or_default();
+    print_line(&format!(
         "{text}\n{} after {} s",
         path.display(),
         now().duration_since(started).as_secs()
     ))?;
-    let mut verdict = Verdict::Holds;
-    for bar in bars.iter().filter(|bar| !bar.holds()) {
-        complain(&bar.to_string());
-        verdict = Verdict::Fails;
+    let mut status = Status::Passed;
+    for limit in limits.iter().filter(|limit| !limit.holds()) {
+        print_error(&limit.to_string());
+        status = Status::Failed;
     }
-    Ok(verdict)
+    Ok(status)
 }
 
-/// [`measure::each`], with its progress in the terminal.
+/// Calls [`measure::each`] and prints its progress.
 fn each<J: Copy + Sync, R: Send>(
     what: &str,
     jobs: &[J],
     threads_max: usize,
     run: impl Fn(J) -> Result<R, TopologyError> + Sync,
 ) -> Result<Vec<R>, CliError> {
-    let tell = |done: usize| {
+    let report_progress = |done: usize| {
         if done.is_multiple_of(16) || jobs.len() < 16 {
-            progress(&format!("{what}: {done} of {}", jobs.len()));
+            print_progress(&format!("{what}: {done} of {}", jobs.len()));
         }
     };
-    measure::each(jobs, threads_max, tell, run).map_err(input)
+    measure::each(jobs, threads_max, report_progress, run).map_err(input_error)
 }
 
 fn detection(args: &args::Measure) -> Measured {
-    // Five seeds of sixty crashes are three hundred.
+    // Five seeds with 60 crashes each give 300 samples.
     let sizes: &[(u32, u32, u64)] = if args.quick {
         &[(10, 3, 1), (100, 4, 1), (1_000, 10, 1)]
     } else {
         &[(10, 6, 10), (100, 12, 5), (1_000, 60, 2), (5_000, 60, 5)]
     };
-    let (mut figures, mut bars) = (Vec::new(), Vec::new());
+    let (mut results, mut limits) = (Vec::new(), Vec::new());
     for profile in [Profile::Default, Profile::Fast] {
         let mut medians = Vec::new();
         for &(nodes, crashes, seeds) in sizes {
@@ -85,46 +85,47 @@ fn detection(args: &args::Measure) -> Measured {
                 measure::detection(nodes, profile, crashes, seed, || {})
             })?;
             medians.push(Times::of_all(&worlds).p50_ms);
-            bars.extend(bars::detection(nodes, profile, &worlds));
-            figures.push(ours(nodes, profile, &worlds));
+            limits.extend(limits::detection(nodes, profile, &worlds));
+            results.push(swimlet_report_entry(nodes, profile, &worlds));
         }
-        bars.push(bars::medians(profile, &medians));
+        limits.push(limits::medians(profile, &medians));
     }
     for &(nodes, crashes, seeds) in sizes {
         let seeds: Vec<u64> = (args.seed..args.seed + seeds).collect();
         let size = NonZeroU32::new(nodes).unwrap_or(NonZeroU32::MIN);
-        let what = format!("{nodes} of foca");
+        let what = format!("{nodes} nodes, foca");
         let clusters = each(&what, &seeds, threads(nodes), |seed| {
             Ok(measure::foca_detection(size, crashes, seed, || {}))
         })?;
-        figures.push(focas(nodes, &clusters));
+        results.push(foca_report_entry(nodes, &clusters));
     }
-    Ok((json!({ "loss": "1%", "by_size": figures }), bars))
+    Ok((json!({ "loss": "1%", "by_size": results }), limits))
 }
 
 fn detection_large(args: &args::Measure) -> Measured {
     let (nodes, crashes) = if args.quick { (1_000, 3) } else { (10_000, 20) };
     let profile = Profile::Default;
-    let (mut figures, mut bars, mut medians) = (Vec::new(), Vec::new(), Vec::new());
-    // Beside a small one, for the medians.
+    let (mut results, mut limits, mut medians) = (Vec::new(), Vec::new(), Vec::new());
+    // The small cluster is the reference for the spread of the medians.
     for nodes in [100, nodes] {
-        let worlds =
-            [measure::detection(nodes, profile, crashes, args.seed, || {}).map_err(input)?];
+        let worlds = [
+            measure::detection(nodes, profile, crashes, args.seed, || {}).map_err(input_error)?,
+        ];
         medians.push(Times::of_all(&worlds).p50_ms);
-        bars.extend(bars::detection(nodes, profile, &worlds));
-        figures.push(ours(nodes, profile, &worlds));
+        limits.extend(limits::detection(nodes, profile, &worlds));
+        results.push(swimlet_report_entry(nodes, profile, &worlds));
     }
-    bars.push(bars::medians(profile, &medians));
-    bars.push(bars::memory(12_000));
-    Ok((json!({ "loss": "1%", "by_size": figures }), bars))
+    limits.push(limits::medians(profile, &medians));
+    limits.push(limits::memory(12_000));
+    Ok((json!({ "loss": "1%", "by_size": results }), limits))
 }
 
-/// Large worlds one at a time: memory is what is short.
+/// Large clusters run one at a time, to limit memory use.
 fn threads(nodes: u32) -> usize {
     if nodes > 2_000 { 1 } else { usize::MAX }
 }
 
-fn ours(nodes: u32, profile: Profile, worlds: &[Detection]) -> Value {
+fn swimlet_report_entry(nodes: u32, profile: Profile, worlds: &[Detection]) -> Value {
     json!({
         "what": "crash to write",
         "nodes": nodes,
@@ -137,7 +138,7 @@ fn ours(nodes: u32, profile: Profile, worlds: &[Detection]) -> Value {
     })
 }
 
-fn focas(nodes: u32, clusters: &[FocaDetection]) -> Value {
+fn foca_report_entry(nodes: u32, clusters: &[FocaDetection]) -> Value {
     let micros = clusters.iter().flat_map(|cluster| cluster.micros.clone());
     json!({
         "what": "crash to first Down of plain foca 2.0",
@@ -159,11 +160,11 @@ fn grid(args: &args::Measure) -> Measured {
     let rows: Vec<Value> = cells
         .iter()
         .zip(&counts)
-        .map(|(cell, (ours, foca))| json!({ "cell": cell, "ours": ours, "foca": foca }))
+        .map(|(cell, (swimlet, foca))| json!({ "cell": cell, "ours": swimlet, "foca": foca }))
         .collect();
     let totals = totals(&counts);
-    let figures = json!({ "nodes": 128, "totals": totals, "cells": rows });
-    Ok((figures, bars::grid(&totals)))
+    let results = json!({ "nodes": 128, "totals": totals, "cells": rows });
+    Ok((results, limits::grid(&totals)))
 }
 
 fn weather(args: &args::Measure) -> Measured {
@@ -180,43 +181,47 @@ fn weather(args: &args::Measure) -> Measured {
         .into_iter()
         .flat_map(|weather| (args.seed..args.seed + seeds).map(move |seed| (weather, seed)))
         .collect();
-    let runs = each("weathers", &jobs, usize::MAX, |(weather, seed)| {
+    let runs = each("impairments", &jobs, usize::MAX, |(weather, seed)| {
         measure::weather(weather, seed)
     })?;
-    let bars = runs.iter().flat_map(bars::weather).collect();
-    Ok((json!({ "nodes": 128, "runs": runs }), bars))
+    let limits = runs.iter().flat_map(limits::weather).collect();
+    Ok((json!({ "nodes": 128, "runs": runs }), limits))
 }
 
 fn zone_loss(args: &args::Measure) -> Measured {
     let nodes = if args.quick { 300 } else { 5_000 };
-    let (mut runs, mut bars) = (Vec::new(), Vec::new());
+    let (mut runs, mut limits) = (Vec::new(), Vec::new());
     for with_leader in [false, true] {
         let (run, cost) = timed(|| measure::zone_loss(nodes, with_leader, args.seed))?;
-        bars.extend(bars::zone_loss(&run, cost.cpu_s));
+        limits.extend(limits::zone_loss(&run, cost.cpu_s));
         runs.push(json!({ "result": run, "cost": cost }));
     }
-    Ok((json!({ "runs": runs }), bars))
+    Ok((json!({ "runs": runs }), limits))
 }
 
 fn steady(args: &args::Measure) -> Measured {
     let (nodes, seconds) = if args.quick { (300, 30) } else { (5_000, 120) };
-    let run = measure::steady(nodes, seconds, args.seed, swimlet_report::cpu_s).map_err(input)?;
-    Ok((json!({ "result": run }), bars::steady(&run)))
+    let run =
+        measure::steady(nodes, seconds, args.seed, swimlet_report::cpu_s).map_err(input_error)?;
+    Ok((json!({ "result": run }), limits::steady(&run)))
 }
 
 fn join(args: &args::Measure) -> Measured {
     let nodes = if args.quick { 280 } else { 4_980 };
     let (run, cost) = timed(|| measure::join(nodes, 60, args.seed))?;
-    Ok((json!({ "result": run, "cost": cost }), bars::join(&run)))
+    Ok((json!({ "result": run, "cost": cost }), limits::join(&run)))
 }
 
 fn rolling(args: &args::Measure) -> Measured {
     let nodes = if args.quick { 300 } else { 5_000 };
     let (run, cost) = timed(|| measure::rolling(nodes, args.seed))?;
-    Ok((json!({ "result": run, "cost": cost }), bars::rolling(&run)))
+    Ok((
+        json!({ "result": run, "cost": cost }),
+        limits::rolling(&run),
+    ))
 }
 
-/// What a run cost this machine.
+/// The real time and CPU time that a run took.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Cost {
     wall_s: f64,
@@ -225,7 +230,7 @@ struct Cost {
 
 fn timed<R>(run: impl FnOnce() -> Result<R, TopologyError>) -> Result<(R, Cost), CliError> {
     let (started, cpu_s) = (now(), swimlet_report::cpu_s());
-    let result = run().map_err(input)?;
+    let result = run().map_err(input_error)?;
     let wall = now().duration_since(started);
     let cost = Cost {
         wall_s: wall.as_secs_f64(),
@@ -234,13 +239,13 @@ fn timed<R>(run: impl FnOnce() -> Result<R, TopologyError>) -> Result<(R, Cost),
     Ok((result, cost))
 }
 
-fn input(error: impl std::fmt::Display) -> CliError {
+fn input_error(error: impl std::fmt::Display) -> CliError {
     CliError::Input(error.to_string())
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "how long a simulation takes is one of the figures"
+    reason = "the simulator's own speed is measured"
 )]
 fn now() -> Instant {
     Instant::now()

@@ -4,8 +4,8 @@ use std::io::Write;
 
 use super::CliError;
 
-/// A line, or lines, for standard output.
-pub(super) fn say(text: &str) -> Result<(), CliError> {
+/// Prints to standard output and flushes it.
+pub(super) fn print_line(text: &str) -> Result<(), CliError> {
     let mut out = std::io::stdout().lock();
     writeln!(out, "{text}")
         .and_then(|()| out.flush())
@@ -15,14 +15,15 @@ pub(super) fn say(text: &str) -> Result<(), CliError> {
         })
 }
 
-/// A line for standard error. If nobody takes it, the exit code still tells.
-pub(super) fn complain(text: &str) {
+/// Prints to standard error. A write error is ignored, because the exit code reports the failure
+/// too.
+pub(super) fn print_error(text: &str) {
     let mut err = std::io::stderr().lock();
     drop(writeln!(err, "swimlet-sim: {text}"));
 }
 
-/// A line of progress: standard output is for results.
-pub(super) fn progress(text: &str) {
+/// Prints to standard error, because standard output is for results.
+pub(super) fn print_progress(text: &str) {
     let mut err = std::io::stderr().lock();
     drop(writeln!(err, "{text}"));
 }

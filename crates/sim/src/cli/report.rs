@@ -1,4 +1,4 @@
-//! Where figures go: a report under target/reports/.
+//! Writes reports to target/reports/.
 
 use std::path::PathBuf;
 
@@ -6,15 +6,15 @@ use serde_json::Value;
 
 use super::CliError;
 
-/// Writes a report, and says where it is.
-pub(super) fn write(name: &str, figures: &Value) -> Result<PathBuf, CliError> {
-    swimlet_report::write(name, &command(), figures).map_err(|source| CliError::Output {
+/// Writes a report and returns its path.
+pub(super) fn write(name: &str, results: &Value) -> Result<PathBuf, CliError> {
+    swimlet_report::write(name, &command(), results).map_err(|source| CliError::Output {
         what: format!("the report {name}"),
         source,
     })
 }
 
-/// The command that is being run, as one repeats it.
+/// Returns the command line that reproduces this run.
 fn command() -> String {
     let arguments = std::env::args().skip(1).collect::<Vec<_>>().join(" ");
     format!("cargo run --release -p swimlet-sim -- {arguments}")

@@ -5,76 +5,74 @@ use std::path::{Path, PathBuf};
 use swimlet_sim::scenario::{Outcome, Scenario, parse, run_with};
 use swimlet_sim::{Record, What};
 
-use super::output::{complain, say};
-use super::{CliError, Verdict, args};
+use super::output::{print_error, print_line};
+use super::{CliError, Status, args};
 
-/// The scenarios that come with the simulator.
-pub(super) const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
+pub(super) const BUILT_IN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
 
-pub(super) fn run(args: &args::Run) -> Result<Verdict, CliError> {
-    let path = find(&args.file);
+pub(super) fn run(args: &args::Run) -> Result<Status, CliError> {
+    let path = resolve(&args.file);
     let mut scenario = read(&path)?;
     if let Some(lease) = args.lease {
         scenario = scenario.with_lease(lease);
     }
-    let mut verdict = Verdict::Holds;
+    let mut status = Status::Passed;
     for seed in args.seed..args.seed.saturating_add(args.seeds) {
         let show = |record: &Record| {
-            if args.trace && (args.views || !is_view(record)) {
-                // A closed pipe shows when the outcome is said.
-                drop(say(&shown(record)));
+            if args.trace && (args.views || !is_membership_event(record)) {
+                // A closed pipe is reported when the outcome is printed.
+                drop(print_line(&format_record(record)));
             }
         };
         let outcome =
             run_with(&scenario, seed, show).map_err(|error| CliError::Input(error.to_string()))?;
         if !outcome.holds() {
-            verdict = Verdict::Fails;
+            status = Status::Failed;
         }
         if args.json {
             let line = serde_json::to_string(&outcome)
                 .map_err(|error| CliError::Input(error.to_string()))?;
-            say(&line)?;
+            print_line(&line)?;
         } else {
-            say(&told(&outcome))?;
+            print_line(&format_outcome(&outcome))?;
         }
         if !outcome.holds() {
             let lease = args.lease.map(|lease| format!(" --lease {lease}"));
-            complain(&(repeat(&args.file, &outcome) + &lease.unwrap_or_default()));
+            print_error(&(reproduction_hint(&args.file, &outcome) + &lease.unwrap_or_default()));
         }
     }
-    Ok(verdict)
+    Ok(status)
 }
 
-/// A file, or one of ours by its name.
-fn find(file: &Path) -> PathBuf {
-    let ours = Path::new(FOLDER).join(file).with_extension("toml");
-    if !file.exists() && ours.exists() {
-        return ours;
+/// Returns `file` if it exists, or else the built-in scenario of that name if there is one.
+fn resolve(file: &Path) -> PathBuf {
+    let built_in = Path::new(BUILT_IN_DIR).join(file).with_extension("toml");
+    if !file.exists() && built_in.exists() {
+        return built_in;
     }
     file.to_owned()
 }
 
 pub(super) fn read(path: &Path) -> Result<Scenario, CliError> {
-    let wrong = |error: &dyn std::fmt::Display| {
+    let input_error = |error: &dyn std::fmt::Display| {
         CliError::Input(format!("{}: {error}", path.display()).trim_end().to_owned())
     };
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(&error))?;
-    parse(&text).map_err(|error| wrong(&error))
+    let text = std::fs::read_to_string(path).map_err(|error| input_error(&error))?;
+    parse(&text).map_err(|error| input_error(&error))
 }
 
-fn is_view(record: &Record) -> bool {
+fn is_membership_event(record: &Record) -> bool {
     matches!(record.what, What::Held { .. } | What::Accused { .. })
 }
 
-fn shown(record: &Record) -> String {
+fn format_record(record: &Record) -> String {
     let seconds = record.at.as_micros() / 1_000_000;
     let micros = record.at.as_micros() % 1_000_000;
     format!("{seconds:>5}.{micros:06} {:?}", record.what)
 }
 
-/// What came of a run, for people.
-fn told(outcome: &Outcome) -> String {
-    let state = if outcome.holds() { "holds" } else { "FAILS" };
+fn format_outcome(outcome: &Outcome) -> String {
+    let state = if outcome.holds() { "passed" } else { "FAILED" };
     let summary = &outcome.summary;
     let mut text = format!(
         "{} with seed {}: {state} (trace {})",
@@ -85,12 +83,12 @@ fn told(outcome: &Outcome) -> String {
     }
     for write in &summary.writes {
         text.push_str(&format!(
-            "\n  {}: node {} written as {} by member {}",
+            "\n  {}: node {} marked as {} by member {}",
             write.at, write.node.0, write.verdict, write.by.0
         ));
     }
     text.push_str(&format!(
-        "\n  {} writes, {} taken back, {} by in-tree, {} false Downs, {} changes of leader",
+        "\n  {} marks, {} reverted, {} by Kubernetes, {} false Down events, {} leader changes",
         summary.writes.len(),
         summary.taken_back,
         summary.in_tree,
@@ -104,10 +102,9 @@ fn told(outcome: &Outcome) -> String {
     text
 }
 
-/// The command that repeats a run.
-fn repeat(file: &Path, outcome: &Outcome) -> String {
+fn reproduction_hint(file: &Path, outcome: &Outcome) -> String {
     format!(
-        "{} does not hold with seed {}; to repeat it: cargo run --release -p swimlet-sim -- run {} --seed {}",
+        "{} failed with seed {}; to reproduce it: cargo run --release -p swimlet-sim -- run {} --seed {}",
         outcome.scenario,
         outcome.seed,
         file.display(),

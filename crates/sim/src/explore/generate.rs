@@ -1,4 +1,4 @@
-//! One seed, one cluster, one schedule.
+//! Generates a random cluster and fault schedule from a seed.
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
@@ -8,43 +8,44 @@ use crate::scenario::{Event, Scenario};
 use crate::topology::{Latency, Network, Profile, Start, Topology};
 use crate::units::{Ppm, Span};
 
-/// Nodes of the usual cluster: up to so many that not everyone watches everyone, and a run
-/// takes less than a second.
+/// The size limit of most clusters: large enough that not every member probes every other, and
+/// small enough that a run takes less than a second.
 const NODES_MAX: u32 = 60;
-/// One in so many is a large one.
+/// One cluster in this many has [`NODES_LARGE`] nodes.
 const LARGE_ONE_IN: u64 = 40;
-/// What the invariants can still look at pair by pair, with who joins.
+/// Leaves room for joining nodes below the size up to which the invariants check every pair of
+/// members.
 const NODES_LARGE: u32 = 200;
-/// Faults of one schedule, and of a long one.
+/// The maximum number of faults in a normal schedule, and in a long one.
 const FAULTS_MAX: u64 = 8;
 const FAULTS_LONG_MAX: u64 = 20;
-/// After the last fault begins there is time to see what comes of it.
+/// How long a run continues after the latest time at which a fault can begin.
 const TAIL_S: u64 = 100;
-/// Half of the schedules end with so much quiet that everything must have healed.
+/// Half of the schedules end with this long without faults, so that recovery is checked.
 const QUIET_S: u64 = 150;
-/// Faults that come together do so within this time.
-const TOGETHER_S: u64 = 10;
+/// A fault in a burst begins within this time of the previous one.
+const BURST_S: u64 = 10;
 
 /// A fault on many nodes that outlasts the checker's 85 s is usually exempt on each of them, as a
 /// shared cause or because no aggregator can write. Most such faults therefore end after this time.
 const MASS_FAULT_MS: u64 = 80_000;
-/// One in so many keeps its duration, or never ends.
+/// One such fault in this many keeps its duration, or never ends.
 const MASS_FAULT_LASTS_ONE_IN: u64 = 8;
 
-/// Dice with names.
-struct Dice(Xoshiro256PlusPlus);
+/// A seeded random number generator with helpers for schedules.
+struct Rng(Xoshiro256PlusPlus);
 
-impl Dice {
-    fn up_to(&mut self, most: u64) -> u64 {
-        self.0.random_range(0..=most)
+impl Rng {
+    fn up_to(&mut self, max: u64) -> u64 {
+        self.0.random_range(0..=max)
     }
 
-    fn between(&mut self, least: u64, most: u64) -> u64 {
-        self.0.random_range(least..=most)
+    fn between(&mut self, min: u64, max: u64) -> u64 {
+        self.0.random_range(min..=max)
     }
 
-    fn one_in(&mut self, many: u64) -> bool {
-        self.up_to(many.saturating_sub(1)) == 0
+    fn one_in(&mut self, odds: u64) -> bool {
+        self.up_to(odds.saturating_sub(1)) == 0
     }
 
     fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
@@ -52,8 +53,8 @@ impl Dice {
         choices[usize::try_from(self.up_to(last)).unwrap_or_default()].clone()
     }
 
-    fn secs(&mut self, least: u64, most: u64) -> Span {
-        Span::from_secs(self.between(least, most))
+    fn secs(&mut self, min: u64, max: u64) -> Span {
+        Span::from_secs(self.between(min, max))
     }
 
     fn node(&mut self, topology: &Topology) -> u32 {
@@ -61,32 +62,32 @@ impl Dice {
     }
 }
 
-/// When faults may begin and must end.
+/// The time frame of a schedule and its number of faults.
 struct Plan {
-    /// Everything has ended by the latest beginning, and then there is quiet.
+    /// Whether every fault ends by `latest`, which leaves a quiet period.
     heals: bool,
-    /// In seconds.
+    /// The latest start of a fault, in seconds.
     latest: u64,
     lasts: u64,
     faults: u64,
 }
 
 impl Plan {
-    fn draw(dice: &mut Dice, topology: &Topology) -> Self {
-        let heals = dice.one_in(2);
-        // Long enough for what is remembered of a node's episodes, and for slow Leases.
-        let is_long = topology.nodes <= NODES_MAX && dice.one_in(12);
+    fn draw(rng: &mut Rng, topology: &Topology) -> Self {
+        let heals = rng.one_in(2);
+        // Long runs exercise the judge's history of a node's episodes, and slow Leases.
+        let is_long = topology.nodes <= NODES_MAX && rng.one_in(12);
         let (latest, faults_max) = if is_long {
-            (dice.between(900, 2_400), FAULTS_LONG_MAX)
+            (rng.between(900, 2_400), FAULTS_LONG_MAX)
         } else {
-            (dice.between(60, 240), FAULTS_MAX)
+            (rng.between(60, 240), FAULTS_MAX)
         };
         let rest = if heals { QUIET_S } else { TAIL_S };
         Self {
             heals,
             latest,
             lasts: latest + rest,
-            faults: dice.between(1, faults_max),
+            faults: rng.between(1, faults_max),
         }
     }
 }
@@ -94,48 +95,51 @@ impl Plan {
 /// Generates the random scenario for a seed.
 #[must_use]
 pub fn generate(seed: u64) -> Scenario {
-    // The world takes the seed as it is; the schedule must not be made of the same numbers.
-    let mut dice = Dice(Xoshiro256PlusPlus::seed_from_u64(!seed));
-    let topology = topology(&mut dice);
-    let network = network(&mut dice);
-    let plan = Plan::draw(&mut dice, &topology);
+    // The world uses the seed unchanged. Inverting it keeps the schedule independent of the world's
+    // random numbers.
+    let mut rng = Rng(Xoshiro256PlusPlus::seed_from_u64(!seed));
+    let topology = topology(&mut rng);
+    let network = network(&mut rng);
+    let plan = Plan::draw(&mut rng, &topology);
     let lasts = Span::from_secs(plan.lasts);
     let mut scenario = Scenario::open(format!("explored-{seed}"), topology, network, lasts);
     scenario
         .faults
-        .extend(policy(&mut dice, &scenario.topology));
-    let mut at = dice.between(2, plan.latest);
+        .extend(network_policy(&mut rng, &scenario.topology));
+    let mut at = rng.between(2, plan.latest);
     for _ in 0..plan.faults {
-        let event = event(&mut dice, &scenario.topology, &plan, at);
-        scenario.faults.extend(heir(&mut dice, &event, &plan));
+        let event = event(&mut rng, &scenario.topology, &plan, at);
+        scenario
+            .faults
+            .extend(address_reuse(&mut rng, &event, &plan));
         scenario.faults.push(event);
-        // One fault in the middle of another shows more than one after another.
-        at = if dice.one_in(3) {
-            dice.between(at, (at + TOGETHER_S).min(plan.latest))
+        // Overlapping faults find more bugs than consecutive ones.
+        at = if rng.one_in(3) {
+            rng.between(at, (at + BURST_S).min(plan.latest))
         } else {
-            dice.between(2, plan.latest)
+            rng.between(2, plan.latest)
         };
     }
     scenario.faults.sort_by_key(|event| event.at);
-    if dice.one_in(4) {
-        scenario.topology.node_mark_delay = Span::from_secs(dice.pick(&[10, 40, 40]));
+    if rng.one_in(4) {
+        scenario.topology.node_mark_delay = Span::from_secs(rng.pick(&[10, 40, 40]));
     }
     scenario
 }
 
-/// A fault that begins within the second `at`.
-fn event(dice: &mut Dice, topology: &Topology, plan: &Plan, at: u64) -> Event {
-    let what = fault(dice, topology);
-    let ends = plan.heals || !dice.one_in(6);
-    let room = if plan.heals {
+/// Draws a fault that begins within the second `at`.
+fn event(rng: &mut Rng, topology: &Topology, plan: &Plan, at: u64) -> Event {
+    let what = fault(rng, topology);
+    let ends = plan.heals || !rng.one_in(6);
+    let remaining_s = if plan.heals {
         plan.latest + 1 - at
     } else {
         plan.lasts - at
     };
-    let lasts = dice.between(500, room.min(120) * 1_000);
+    let lasts = rng.between(500, remaining_s.min(120) * 1_000);
     let mut event = Event {
         name: None,
-        at: Span::from_millis(at * 1_000 + dice.up_to(999)),
+        at: Span::from_millis(at * 1_000 + rng.up_to(999)),
         lasts: ends.then(|| Span::from_millis(lasts)),
         every: Span::ZERO,
         times: 1,
@@ -144,10 +148,10 @@ fn event(dice: &mut Dice, topology: &Topology, plan: &Plan, at: u64) -> Event {
     if hits_many(&event.what) && !lasts.is_multiple_of(MASS_FAULT_LASTS_ONE_IN) {
         event.lasts = Some(Span::from_millis(lasts.min(MASS_FAULT_MS)));
     }
-    if ends && is_repeatable(&event.what) && dice.one_in(6) {
-        let every = lasts.div_ceil(1_000) + dice.between(1, 40);
-        let most = (room * 1_000 - lasts) / (every * 1_000) + 1;
-        event.times = u32::try_from(dice.between(1, most.min(6))).unwrap_or(1);
+    if ends && is_repeatable(&event.what) && rng.one_in(6) {
+        let every = lasts.div_ceil(1_000) + rng.between(1, 40);
+        let max = (remaining_s * 1_000 - lasts) / (every * 1_000) + 1;
+        event.times = u32::try_from(rng.between(1, max.min(6))).unwrap_or(1);
         if event.times > 1 {
             event.every = Span::from_secs(every);
         }
@@ -166,7 +170,7 @@ fn hits_many(fault: &Fault) -> bool {
     is_repeatable(fault) && (is_many || cuts_api_of_others)
 }
 
-/// Whether a fault can come and go again and again: what is done to the cluster stays done.
+/// Whether a fault can repeat. Joins, removals and rolling restarts are never undone.
 const fn is_repeatable(fault: &Fault) -> bool {
     !matches!(
         fault,
@@ -174,10 +178,10 @@ const fn is_repeatable(fault: &Fault) -> bool {
     )
 }
 
-/// A network policy that closes a port for good: between workers, or to and from a pool. In a
-/// cold start nobody ever got through.
-fn policy(dice: &mut Dice, topology: &Topology) -> Option<Event> {
-    dice.one_in(6).then(|| Event {
+/// Sometimes draws a network policy that closes a port for the whole run, between all nodes or to
+/// and from a group. After a cold start, those paths have never worked.
+fn network_policy(rng: &mut Rng, topology: &Topology) -> Option<Event> {
+    rng.one_in(6).then(|| Event {
         name: None,
         at: Span::ZERO,
         lasts: None,
@@ -185,29 +189,29 @@ fn policy(dice: &mut Dice, topology: &Topology) -> Option<Event> {
         times: 1,
         what: Fault::Cut {
             from: Target::All,
-            to: if dice.one_in(2) {
+            to: if rng.one_in(2) {
                 Target::All
             } else {
-                target(dice, topology)
+                target(rng, topology)
             },
-            ports: vec![dice.pick(&[Port::Kubelet, Port::Kubelet, Port::Mesh])],
+            ports: vec![rng.pick(&[Port::Kubelet, Port::Kubelet, Port::Mesh])],
             both: true,
-            block: dice.pick(&[Block::Drop, Block::Drop, Block::Reject]),
+            block: rng.pick(&[Block::Drop, Block::Drop, Block::Reject]),
         },
     })
 }
 
-/// A new node that is given a dead one's address.
-fn heir(dice: &mut Dice, dead: &Event, plan: &Plan) -> Option<Event> {
+/// Sometimes draws a new node that takes over a crashed node's address.
+fn address_reuse(rng: &mut Rng, crash: &Event, plan: &Plan) -> Option<Event> {
     let Fault::Crash {
         target: Target::Nodes(nodes),
         ..
-    } = &dead.what
+    } = &crash.what
     else {
         return None;
     };
-    let after = dead.at.as_micros() / 1_000_000 + dice.between(1, 60);
-    (after <= plan.latest && dice.one_in(3)).then(|| Event {
+    let after = crash.at.as_micros() / 1_000_000 + rng.between(1, 60);
+    (after <= plan.latest && rng.one_in(3)).then(|| Event {
         name: None,
         at: Span::from_secs(after),
         lasts: None,
@@ -221,24 +225,24 @@ fn heir(dice: &mut Dice, dead: &Event, plan: &Plan) -> Option<Event> {
     })
 }
 
-fn topology(dice: &mut Dice) -> Topology {
-    let nodes = if dice.one_in(LARGE_ONE_IN) {
+fn topology(rng: &mut Rng) -> Topology {
+    let nodes = if rng.one_in(LARGE_ONE_IN) {
         u64::from(NODES_LARGE)
-    } else if dice.one_in(4) {
-        dice.between(2, 6)
+    } else if rng.one_in(4) {
+        rng.between(2, 6)
     } else {
-        dice.between(5, u64::from(NODES_MAX))
+        rng.between(5, u64::from(NODES_MAX))
     };
     let nodes = u32::try_from(nodes).unwrap_or(NODES_MAX);
-    let small = u16::try_from(nodes).unwrap_or(u16::MAX);
-    let lease = dice.pick(&[40, 480, 0]);
-    let aggregators = dice.pick(&[1, 2, 3, 3, 3, 3, 5]).min(small);
+    let node_count = u16::try_from(nodes).unwrap_or(u16::MAX);
+    let lease = rng.pick(&[40, 480, 0]);
+    let aggregators = rng.pick(&[1, 2, 3, 3, 3, 3, 5]).min(node_count);
     let free = nodes - u32::from(aggregators);
     Topology {
         nodes,
-        zones: dice.pick(&[1, 2, 3, 3, 3, 5]).min(small),
+        zones: rng.pick(&[1, 2, 3, 3, 3, 5]).min(node_count),
         aggregators,
-        profile: dice.pick(&[
+        profile: rng.pick(&[
             Profile::Default,
             Profile::Default,
             Profile::Fast,
@@ -246,58 +250,62 @@ fn topology(dice: &mut Dice) -> Topology {
             Profile::Cautious,
         ]),
         lease: Span::from_secs(lease),
-        status_report: Span::from_secs(dice.pick(&[300, 300, 300, 10])),
-        in_tree_grace: Span::from_secs(in_tree_grace(dice, lease)),
-        start: if dice.one_in(4) {
+        status_report: Span::from_secs(rng.pick(&[300, 300, 300, 10])),
+        in_tree_grace: Span::from_secs(in_tree_grace(rng, lease)),
+        start: if rng.one_in(4) {
             Start::Cold
         } else {
             Start::Formed
         },
-        agentless: if dice.one_in(5) {
-            u32::try_from(dice.up_to(u64::from(free / 2))).unwrap_or(0)
+        agentless: if rng.one_in(5) {
+            u32::try_from(rng.up_to(u64::from(free / 2))).unwrap_or(0)
         } else {
             0
         },
-        healthz: !dice.one_in(8),
-        kubelets_echo: !dice.one_in(6),
-        api_servers: dice.pick(&[0, 0, 3]).min(small),
+        healthz: !rng.one_in(8),
+        kubelets_echo: !rng.one_in(6),
+        api_servers: rng.pick(&[0, 0, 3]).min(node_count),
         ..Topology::default()
     }
 }
 
-/// The controller manager's own patience, in seconds: as it comes, raised for slow Leases,
-/// now and then forgotten there, or none.
-fn in_tree_grace(dice: &mut Dice, lease: u64) -> u64 {
+/// Draws the node lifecycle controller's grace period, in seconds: the default, one raised for slow
+/// Leases, the default left in place despite slow Leases, or 0 for no controller.
+fn in_tree_grace(rng: &mut Rng, lease: u64) -> u64 {
     if lease == 40 {
-        dice.pick(&[50, 50, 600])
+        rng.pick(&[50, 50, 600])
     } else {
-        dice.pick(&[0, 0, 600, 600, 50])
+        rng.pick(&[0, 0, 600, 600, 50])
     }
 }
 
-fn network(dice: &mut Dice) -> Network {
-    let plain = Network::default();
+fn network(rng: &mut Rng) -> Network {
+    let defaults = Network::default();
     let far = Latency {
         min: Span::from_millis(5),
         max: Span::from_millis(25),
         tail: Span::from_millis(250),
         straggle: Ppm::percent(1),
     };
-    let is_far = dice.one_in(5);
+    let is_far = rng.one_in(5);
     Network {
-        between: if is_far { far } else { plain.between },
-        api: if is_far { far } else { plain.api },
-        loss: dice.pick(&[0, 0, 5_000, 10_000, 30_000]).into_ppm(),
-        duplicate: dice.pick(&[0, 0, 10_000]).into_ppm(),
-        reorder: dice.pick(&[0, 0, 20_000]).into_ppm(),
-        // IPv6's smallest, without its headers and UDP's.
-        mtu: dice.pick(&[plain.mtu, plain.mtu, plain.mtu, 1_232]),
-        watch_lag: dice.pick(&[plain.watch_lag, plain.watch_lag, Span::from_millis(500)]),
-        ..plain
+        between: if is_far { far } else { defaults.between },
+        api: if is_far { far } else { defaults.api },
+        loss: rng.pick(&[0, 0, 5_000, 10_000, 30_000]).into_ppm(),
+        duplicate: rng.pick(&[0, 0, 10_000]).into_ppm(),
+        reorder: rng.pick(&[0, 0, 20_000]).into_ppm(),
+        // IPv6's minimum MTU, less the IPv6 and UDP headers.
+        mtu: rng.pick(&[defaults.mtu, defaults.mtu, defaults.mtu, 1_232]),
+        watch_lag: rng.pick(&[
+            defaults.watch_lag,
+            defaults.watch_lag,
+            Span::from_millis(500),
+        ]),
+        ..defaults
     }
 }
 
-/// Literals of parts per million.
+/// Converts an integer to parts per million.
 trait IntoPpm {
     fn into_ppm(self) -> Ppm;
 }
@@ -308,68 +316,66 @@ impl IntoPpm for u32 {
     }
 }
 
-fn target(dice: &mut Dice, topology: &Topology) -> Target {
-    match dice.up_to(10) {
-        0 | 1 => Target::Nodes(vec![dice.node(topology)]),
-        2 => Target::Zone(u16::try_from(dice.up_to(u64::from(topology.zones) - 1)).unwrap_or(0)),
+fn target(rng: &mut Rng, topology: &Topology) -> Target {
+    match rng.up_to(10) {
+        0 | 1 => Target::Nodes(vec![rng.node(topology)]),
+        2 => Target::Zone(u16::try_from(rng.up_to(u64::from(topology.zones) - 1)).unwrap_or(0)),
         3 => Target::LeaderHost,
         4 => Target::FollowerHosts,
-        5 => Target::Share(Ppm::percent(dice.pick(&[10, 30, 50, 60]))),
+        5 => Target::Share(Ppm::percent(rng.pick(&[10, 30, 50, 60]))),
         6 => {
-            let mut nodes: Vec<_> = (0..dice.between(1, 6))
-                .map(|_| dice.node(topology))
-                .collect();
+            let mut nodes: Vec<_> = (0..rng.between(1, 6)).map(|_| rng.node(topology)).collect();
             nodes.sort_unstable();
             nodes.dedup();
             Target::Nodes(nodes)
         }
-        7 => Target::LeaderWith(Ppm::percent(dice.pick(&[20, 35, 45, 49]))),
-        // No more than there are without an aggregator.
+        7 => Target::LeaderWith(Ppm::percent(rng.pick(&[20, 35, 45, 49]))),
+        // Random targets are limited to the nodes without an aggregator.
         _ => {
             let free = topology.nodes - u32::from(topology.aggregators);
-            match u32::try_from(dice.between(1, 3)).unwrap_or(1).min(free) {
-                0 => Target::Nodes(vec![dice.node(topology)]),
+            match u32::try_from(rng.between(1, 3)).unwrap_or(1).min(free) {
+                0 => Target::Nodes(vec![rng.node(topology)]),
                 count => Target::Random(count),
             }
         }
     }
 }
 
-fn fault(dice: &mut Dice, topology: &Topology) -> Fault {
-    match dice.up_to(3) {
-        0 => of_hosts(dice, topology),
-        1 => of_processes(dice, topology),
-        2 => of_the_network(dice, topology),
-        _ => of_the_cluster(dice, topology),
+fn fault(rng: &mut Rng, topology: &Topology) -> Fault {
+    match rng.up_to(3) {
+        0 => host_fault(rng, topology),
+        1 => process_fault(rng, topology),
+        2 => network_fault(rng, topology),
+        _ => cluster_fault(rng, topology),
     }
 }
 
-fn of_hosts(dice: &mut Dice, topology: &Topology) -> Fault {
-    let target = target(dice, topology);
-    match dice.up_to(7) {
-        0..=2 => crash(dice, target),
+fn host_fault(rng: &mut Rng, topology: &Topology) -> Fault {
+    let target = target(rng, topology);
+    match rng.up_to(7) {
+        0..=2 => crash(rng, target),
         3 => Fault::Freeze {
             target,
             part: Part::Host,
         },
         4 | 5 => Fault::Sick {
             target,
-            held: Span::from_millis(dice.pick(&[0, 500, 2_000, 8_000, 16_000])),
-            free: Span::from_millis(dice.pick(&[1, 64, 1_000, 16_000])),
+            held: Span::from_millis(rng.pick(&[0, 500, 2_000, 8_000, 16_000])),
+            free: Span::from_millis(rng.pick(&[1, 64, 1_000, 16_000])),
         },
         6 => Fault::Slow {
             target,
-            per_packet: Span::from_millis(dice.between(1, 40)),
+            per_packet: Span::from_millis(rng.between(1, 40)),
         },
         _ => Fault::Starve {
             target,
-            quota: Ppm::percent(dice.pick(&[1, 5, 20])),
+            quota: Ppm::percent(rng.pick(&[1, 5, 20])),
         },
     }
 }
 
-fn crash(dice: &mut Dice, target: Target) -> Fault {
-    let returns = dice.pick(&[
+fn crash(rng: &mut Rng, target: Target) -> Fault {
+    let returns = rng.pick(&[
         Return::Same,
         Return::Same,
         Return::OtherAddress,
@@ -378,65 +384,65 @@ fn crash(dice: &mut Dice, target: Target) -> Fault {
     Fault::Crash { target, returns }
 }
 
-fn of_processes(dice: &mut Dice, topology: &Topology) -> Fault {
-    let target = target(dice, topology);
-    match dice.up_to(6) {
+fn process_fault(rng: &mut Rng, topology: &Topology) -> Fault {
+    let target = target(rng, topology);
+    match rng.up_to(6) {
         0 => Fault::Freeze {
             target,
-            part: dice.pick(&[Part::Agent, Part::Aggregator, Part::Kubelet]),
+            part: rng.pick(&[Part::Agent, Part::Aggregator, Part::Kubelet]),
         },
         1 | 2 => Fault::Kubelet {
-            drops_healthz: dice.one_in(4),
+            drops_healthz: rng.one_in(4),
             target,
-            state: dice.pick(&[KubeletState::Dead, KubeletState::Hung]),
+            state: rng.pick(&[KubeletState::Dead, KubeletState::Hung]),
         },
         3 => Fault::Stop {
             target,
-            part: dice.pick(&[Part::Agent, Part::Agent, Part::Aggregator]),
-            goodbye: dice.one_in(2),
-            over: Span::from_secs(dice.pick(&[0, 0, 20])),
+            part: rng.pick(&[Part::Agent, Part::Agent, Part::Aggregator]),
+            goodbye: rng.one_in(2),
+            over: Span::from_secs(rng.pick(&[0, 0, 20])),
         },
         4 => Fault::RestartLoop {
             target,
-            every: dice.secs(3, 10),
-            up: dice.secs(1, 2),
+            every: rng.secs(3, 10),
+            up: rng.secs(1, 2),
         },
         5 => Fault::Roll {
-            at_once: Ppm::percent(dice.pick(&[5, 20])),
-            down: dice.secs(1, 8),
+            at_once: Ppm::percent(rng.pick(&[5, 20])),
+            down: rng.secs(1, 8),
         },
         _ => Fault::ClockStep {
             target,
-            by: Span::from_secs(dice.pick(&[5, 3_600, 100_000_000])),
-            back: dice.one_in(2),
+            by: Span::from_secs(rng.pick(&[5, 3_600, 100_000_000])),
+            back: rng.one_in(2),
         },
     }
 }
 
-fn of_the_network(dice: &mut Dice, topology: &Topology) -> Fault {
-    let from = target(dice, topology);
+fn network_fault(rng: &mut Rng, topology: &Topology) -> Fault {
+    let from = target(rng, topology);
     let both_ports = vec![Port::Mesh, Port::Kubelet];
-    let ports = dice.pick(&[
+    let ports = rng.pick(&[
         both_ports.clone(),
         vec![Port::Mesh],
         vec![Port::Kubelet],
         vec![Port::Mesh, Port::Kubelet, Port::Api],
     ]);
-    match dice.up_to(7) {
+    match rng.up_to(7) {
         0 | 1 => Fault::Partition {
             target: from,
             ports,
         },
         2 | 3 => Fault::Cut {
             from,
-            to: if dice.one_in(2) {
+            to: if rng.one_in(2) {
                 Target::All
             } else {
-                target(dice, topology)
+                target(rng, topology)
             },
             ports,
-            both: dice.one_in(2),
-            block: dice.pick(&[Block::Drop, Block::Reject]),
+            both: rng.one_in(2),
+            block: rng.pick(&[Block::Drop, Block::Reject]),
         },
         4 => Fault::Cut {
             from,
@@ -448,53 +454,53 @@ fn of_the_network(dice: &mut Dice, topology: &Topology) -> Fault {
         5 => Fault::Loss {
             from,
             to: Target::All,
-            rate: Ppm::percent(dice.pick(&[20, 50, 80])),
-            both: dice.one_in(2),
+            rate: Ppm::percent(rng.pick(&[20, 50, 80])),
+            both: rng.one_in(2),
         },
         6 => Fault::Weather {
-            loss: Ppm::percent(dice.pick(&[1, 5, 15])),
-            duplicate: Ppm::percent(dice.pick(&[0, 5])),
-            reorder: Ppm::percent(dice.pick(&[0, 10])),
+            loss: Ppm::percent(rng.pick(&[1, 5, 15])),
+            duplicate: Ppm::percent(rng.pick(&[0, 5])),
+            reorder: Ppm::percent(rng.pick(&[0, 10])),
         },
         _ => Fault::Mtu {
             target: from,
-            bytes: dice.pick(&[1_200, 1_000, 600]),
+            bytes: rng.pick(&[1_200, 1_000, 600]),
         },
     }
 }
 
-fn of_the_cluster(dice: &mut Dice, topology: &Topology) -> Fault {
-    match dice.up_to(10) {
+fn cluster_fault(rng: &mut Rng, topology: &Topology) -> Fault {
+    match rng.up_to(10) {
         10 => Fault::TokenRejected {
-            target: target(dice, topology),
+            target: target(rng, topology),
         },
         8 => Fault::RequestsDenied,
         9 => Fault::DeafWatch {
-            target: target(dice, topology),
+            target: target(rng, topology),
         },
         0 | 1 => Fault::ApiDown,
         2 => Fault::ApiSlow {
-            by: Span::from_millis(dice.pick(&[100, 1_000, 4_000])),
+            by: Span::from_millis(rng.pick(&[100, 1_000, 4_000])),
         },
         3 => Fault::WatchLag {
-            by: Span::from_millis(dice.pick(&[200, 2_000, 20_000])),
+            by: Span::from_millis(rng.pick(&[200, 2_000, 20_000])),
         },
         4 => Fault::Join {
-            count: u32::try_from(dice.between(1, 5)).unwrap_or(1),
-            over: dice.secs(0, 10),
+            count: u32::try_from(rng.between(1, 5)).unwrap_or(1),
+            over: rng.secs(0, 10),
             address_of: None,
         },
         5 => Fault::Remove {
-            target: target(dice, topology),
-            grace: dice.secs(0, 30),
+            target: target(rng, topology),
+            grace: rng.secs(0, 30),
         },
-        // One: against a conspiracy nothing is promised.
+        // Only one node lies, because swimlet does not promise to tolerate colluding members.
         6 => Fault::Liar {
-            target: Target::Nodes(vec![dice.node(topology)]),
+            target: Target::Nodes(vec![rng.node(topology)]),
         },
-        _ if dice.one_in(2) => Fault::Pause,
+        _ if rng.one_in(2) => Fault::Pause,
         _ => Fault::Hold {
-            target: target(dice, topology),
+            target: target(rng, topology),
         },
     }
 }

@@ -1,5 +1,5 @@
-//! Makes a failing scenario short: fewer faults, a smaller cluster, plainer figures, as
-//! long as the same invariant is violated with the same seed.
+//! Shrinks a failing scenario to fewer faults, fewer nodes and default settings, as long as it
+//! still violates the same invariant with the same seed.
 
 use crate::fault::Fault;
 use crate::invariants::Name;
@@ -16,8 +16,8 @@ pub struct Shrunk {
     pub tried: u32,
 }
 
-/// Shrinks `scenario`, which violates `name`. `violates` runs a candidate and names what
-/// it violates; at most `tries` candidates are run.
+/// Shrinks `scenario`, which violates the invariant `name`. `violates` runs a candidate and returns
+/// the invariant that it violates. At most `tries` candidates are run.
 pub fn shrink(
     scenario: &Scenario,
     name: Name,
@@ -28,23 +28,29 @@ pub fn shrink(
         scenario: scenario.clone(),
         tried: 0,
     };
-    // What one pass takes away may let another take away more.
+    // One pass's reduction may enable another's, so repeat until nothing changes.
     loop {
         let before = best.scenario.clone();
-        for pass in [fewer_faults, shorter, smaller, plainer, sooner] {
+        for pass in [
+            fewer_faults,
+            shorter_run,
+            fewer_nodes,
+            default_settings,
+            simpler_faults,
+        ] {
             for candidate in Candidates::new(pass) {
                 if best.tried >= tries {
                     return best;
                 }
-                let Some(shorter) = candidate(&best.scenario) else {
+                let Some(reduced) = candidate(&best.scenario) else {
                     break;
                 };
-                if shorter == best.scenario || !is_possible(&shorter) {
+                if reduced == best.scenario || !is_valid(&reduced) {
                     continue;
                 }
                 best.tried += 1;
-                if violates(&shorter) == Some(name) {
-                    best.scenario = shorter;
+                if violates(&reduced) == Some(name) {
+                    best.scenario = reduced;
                 }
             }
         }
@@ -54,7 +60,7 @@ pub fn shrink(
     }
 }
 
-/// A way to make a scenario less, the `n`th of its kind; `None` after the last.
+/// A shrinking strategy. Returns its candidate with the given index, or `None` after the last.
 type Pass = fn(&Scenario, usize) -> Option<Scenario>;
 
 struct Candidates {
@@ -78,69 +84,68 @@ impl Iterator for Candidates {
     }
 }
 
-/// A node that a fault names may be gone from a smaller cluster.
-fn is_possible(scenario: &Scenario) -> bool {
+/// A fault may name a node that a smaller cluster no longer has.
+fn is_valid(scenario: &Scenario) -> bool {
     scenario.to_toml().is_ok_and(|text| parse(&text).is_ok())
 }
 
-/// Without half of the faults, then without each of them, the last first.
+/// Drops the second half of the faults, then the first half, then each fault from last to first.
 fn fewer_faults(scenario: &Scenario, index: usize) -> Option<Scenario> {
-    let mut less = scenario.clone();
-    let count = less.faults.len();
+    let mut candidate = scenario.clone();
+    let count = candidate.faults.len();
     match index {
-        0 => less.faults.truncate(count / 2),
-        1 => drop(less.faults.drain(..count / 2)),
+        0 => candidate.faults.truncate(count / 2),
+        1 => drop(candidate.faults.drain(..count / 2)),
         n => {
             let at = count.checked_sub(n - 1)?;
-            less.faults.remove(at);
+            candidate.faults.remove(at);
         }
     }
-    Some(less)
+    Some(candidate)
 }
 
-/// A shorter run.
-fn shorter(scenario: &Scenario, index: usize) -> Option<Scenario> {
+fn shorter_run(scenario: &Scenario, index: usize) -> Option<Scenario> {
     let percent = [50, 75, 90].get(index)?;
     let seconds = scenario.lasts.as_micros() / 100 * percent / 1_000_000;
-    let mut less = scenario.clone();
-    less.lasts = Span::from_secs(seconds.max(1));
-    Some(less)
+    let mut candidate = scenario.clone();
+    candidate.lasts = Span::from_secs(seconds.max(1));
+    Some(candidate)
 }
 
-/// Fewer nodes.
-fn smaller(scenario: &Scenario, index: usize) -> Option<Scenario> {
+fn fewer_nodes(scenario: &Scenario, index: usize) -> Option<Scenario> {
     let nodes = scenario.topology.nodes;
     let fewer = [nodes / 2, nodes * 3 / 4, nodes.saturating_sub(1)];
-    let mut less = scenario.clone();
-    less.topology.nodes = *fewer.get(index)?;
-    Some(less)
+    let mut candidate = scenario.clone();
+    candidate.topology.nodes = *fewer.get(index)?;
+    Some(candidate)
 }
 
-/// Defaults in place of what was drawn.
-fn plainer(scenario: &Scenario, index: usize) -> Option<Scenario> {
-    let mut less = scenario.clone();
-    let plain = Topology::default();
+/// Resets one setting to its default or simplest value.
+fn default_settings(scenario: &Scenario, index: usize) -> Option<Scenario> {
+    let mut candidate = scenario.clone();
+    let defaults = Topology::default();
     match index {
-        0 => less.network = Network::default(),
-        1 => less.topology.start = Start::Formed,
-        2 => less.topology.profile = plain.profile,
-        3 => less.topology.in_tree_grace = plain.in_tree_grace,
-        4 => less.topology.lease = plain.lease,
-        5 => less.topology.zones = 1,
-        6 => less.topology.aggregators = 1,
-        7 => less.topology.agentless = 0,
-        8 => less.topology.status_report = plain.status_report,
-        9 => less.topology.brake_share = None,
-        10 => less.topology.node_mark_delay = plain.node_mark_delay,
+        0 => candidate.network = Network::default(),
+        1 => candidate.topology.start = Start::Formed,
+        2 => candidate.topology.profile = defaults.profile,
+        3 => candidate.topology.in_tree_grace = defaults.in_tree_grace,
+        4 => candidate.topology.lease = defaults.lease,
+        5 => candidate.topology.zones = 1,
+        6 => candidate.topology.aggregators = 1,
+        7 => candidate.topology.agentless = 0,
+        8 => candidate.topology.status_report = defaults.status_report,
+        9 => candidate.topology.brake_share = None,
+        10 => candidate.topology.node_mark_delay = defaults.node_mark_delay,
         _ => return None,
     }
-    Some(less)
+    Some(candidate)
 }
 
-/// Faults that begin at full seconds, and end sooner.
-fn sooner(scenario: &Scenario, index: usize) -> Option<Scenario> {
-    let mut less = scenario.clone();
-    let event = less.faults.get_mut(index / 4)?;
+/// Rounds a fault's start down to a second, halves its duration, stops it repeating, or simplifies
+/// its parameters.
+fn simpler_faults(scenario: &Scenario, index: usize) -> Option<Scenario> {
+    let mut candidate = scenario.clone();
+    let event = candidate.faults.get_mut(index / 4)?;
     match index % 4 {
         0 => event.at = Span::from_secs(event.at.as_micros() / 1_000_000),
         1 => {
@@ -151,13 +156,12 @@ fn sooner(scenario: &Scenario, index: usize) -> Option<Scenario> {
             event.times = 1;
             event.every = Span::ZERO;
         }
-        _ => plain_fault(event),
+        _ => simplify_fault(event),
     }
-    Some(less)
+    Some(candidate)
 }
 
-/// The plainer form of a fault, where it has one.
-fn plain_fault(event: &mut Event) {
+fn simplify_fault(event: &mut Event) {
     match &mut event.what {
         Fault::Crash { returns, .. } => *returns = crate::fault::Return::Same,
         Fault::Sick { held, free, .. } => (*held, *free) = (Span::ZERO, Span::ZERO),

@@ -3,9 +3,8 @@ use crate::fault::Fault;
 use crate::invariants::Name;
 use crate::scenario::{Scenario, parse};
 
-/// Guards that a seed means one schedule, and that each is a file one can run.
 #[test]
-fn what_is_generated_can_be_written_and_read() {
+fn generated_scenarios_are_deterministic_round_trip_and_cover_every_fault() {
     let mut kinds = std::collections::BTreeSet::new();
     for seed in 0..300 {
         let scenario = generate(seed);
@@ -19,22 +18,21 @@ fn what_is_generated_can_be_written_and_read() {
         };
         kinds.extend(scenario.faults.iter().filter_map(kind));
     }
-    // Every kind of fault is drawn: a new one must not be forgotten here.
+    // The number of `Fault` variants. The generator must draw any new one too.
     assert_eq!(kinds.len(), 26, "{kinds:?}");
 }
 
-/// Guards that only what a violation needs is left.
 #[test]
-fn what_does_not_matter_is_shrunk_away() {
-    let needs = |scenario: &Scenario| {
+fn shrinking_removes_irrelevant_faults_and_nodes() {
+    let violates = |scenario: &Scenario| {
         let crash = |event: &crate::scenario::Event| matches!(event.what, Fault::Crash { .. });
         let crashes = scenario.faults.iter().any(crash);
         (crashes && scenario.topology.nodes >= 3).then_some(Name::NotLater)
     };
     let seed = (0..)
-        .find(|seed| needs(&generate(*seed)).is_some())
+        .find(|seed| violates(&generate(*seed)).is_some())
         .unwrap();
-    let shrunk = shrink(&generate(seed), Name::NotLater, 1_000, needs);
+    let shrunk = shrink(&generate(seed), Name::NotLater, 1_000, violates);
     assert_eq!(shrunk.scenario.faults.len(), 1, "{shrunk:?}");
     assert!(shrunk.scenario.topology.nodes <= 6, "{shrunk:?}");
     assert!(parse(&shrunk.scenario.to_toml().unwrap()).is_ok());

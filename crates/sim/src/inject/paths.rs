@@ -14,9 +14,9 @@ pub(super) fn add_rules(
     to: &[NodeId],
 ) {
     let bits = |ports: &[Port]| ports.iter().fold(0, |all, port| all | port_bit(*port));
-    let (these, mut others) = (Nodes::of(nodes), Nodes::of(to));
+    let (targets, mut others) = (Nodes::of(nodes), Nodes::of(to));
     let all = || Nodes::of(&env.hosts.ids().collect::<Vec<_>>());
-    // The ports of the rule towards the others, and of the rule for the way back if there is one.
+    // The port masks of the outbound rule, and of the inbound rule if there is one.
     let (out, back, effect) = match fault {
         Fault::Cut {
             ports, both, block, ..
@@ -48,8 +48,8 @@ pub(super) fn add_rules(
         }
         _ => return,
     };
-    env.net.add(id, &these, &others, out, effect);
+    env.net.add(id, &targets, &others, out, effect);
     if let Some(back) = back {
-        env.net.add(id, &others, &these, back, effect);
+        env.net.add(id, &others, &targets, back, effect);
     }
 }

@@ -1,164 +1,170 @@
-//! Invariants about what members hold of each other.
+//! Invariants about the member tables.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swimlet_protocol::{MemberState, Moment};
 
-use super::{Checker, Facts, Found, HEALED_WITHIN, NEWEST_WITHIN, Name, is_well};
+use super::{Checker, Facts, HEALED_WITHIN, NEWEST_WITHIN, Name, Reporter, is_host_healthy};
 use crate::fault::Fault;
 use crate::record::{MemberId, NodeId, Reach, Record, What};
 use crate::units::Ppm;
 
-/// Beyond so many members a look at each pair would cost more than the run.
+/// Above this many members, checking every pair would cost more than the run itself.
 const MEMBERS_MAX: u32 = 256;
-/// From look to look at each pair.
-const PAIRS_EVERY: Duration = Duration::from_secs(5);
-/// In a network that loses more than that, somebody may be held down for a moment at any
-/// time, and is not held against anyone.
+const PAIR_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// Above this loss rate a member may be declared down briefly at any time, so recovery is not
+/// checked.
 pub(super) const LOSS_MAX: Ppm = Ppm::percent(2);
 
-/// The newest word that each member held about each other since that one started;
-/// bounded by [`MEMBERS_MAX`] squared.
+/// Checks [`Name::Newest`]. It tracks each pair of members since either last started, so it has at
+/// most [`MEMBERS_MAX`] squared entries.
 #[derive(Default)]
 pub(super) struct Newest {
-    words: BTreeMap<(MemberId, MemberId), Held>,
-    looked: Moment,
-    /// Where a clock stepped, the start that is the newer one may say the smaller number.
-    stepped: BTreeSet<NodeId>,
+    entries: BTreeMap<(MemberId, MemberId), Entry>,
+    last_check: Moment,
+    /// Nodes whose clock stepped. A later start there may have a lower generation, so they are
+    /// exempt.
+    clock_stepped: BTreeSet<NodeId>,
 }
 
-/// What was held.
-struct Held {
+/// The highest generation and incarnation that one member has had for another.
+struct Entry {
     newest: (u64, u16),
-    /// Since when something older is held.
+    /// Since when the member table has had an older version.
     older_since: Option<Moment>,
 }
 
 impl Checker for Newest {
-    fn record(&mut self, _: &dyn Facts, record: &Record, _: &mut Found<'_>) {
+    fn record(&mut self, _: &dyn Facts, record: &Record, _: &mut Reporter<'_>) {
         match &record.what {
-            // A process that starts anew knows nothing, and says something new of itself.
+            // A restarted process has an empty table and a new generation.
             What::Started { member } => self
-                .words
+                .entries
                 .retain(|(by, about), _| by != member && about != member),
             What::FaultBegan {
                 fault: Fault::ClockStep { .. },
                 nodes,
                 ..
-            } => self.stepped.extend(nodes),
+            } => self.clock_stepped.extend(nodes),
             _ => {}
         }
     }
 
-    fn look(&mut self, facts: &dyn Facts, found: &mut Found<'_>) {
-        let due = facts.now().since(self.looked) >= PAIRS_EVERY;
+    fn check_state(&mut self, facts: &dyn Facts, reporter: &mut Reporter<'_>) {
+        let due = facts.now().since(self.last_check) >= PAIR_CHECK_INTERVAL;
         if facts.members() > MEMBERS_MAX || !due {
             return;
         }
-        self.looked = facts.now();
-        // Whose process has no time for its timers learns nothing anew.
-        let does_its_work = |node: &NodeId| {
+        self.last_check = facts.now();
+        // A degraded process may not get to run the timers that repair its table.
+        let is_eligible = |node: &NodeId| {
             let truth = facts.truth(*node);
-            truth.is_some_and(|truth| is_well(&truth)) && !self.stepped.contains(node)
+            truth.is_some_and(|truth| is_host_healthy(&truth)) && !self.clock_stepped.contains(node)
         };
         let members: Vec<MemberId> = (0..facts.members())
             .map(MemberId)
-            .filter(|member| facts.runs_on(*member).as_ref().is_some_and(does_its_work))
+            .filter(|member| facts.runs_on(*member).as_ref().is_some_and(is_eligible))
             .collect();
-        // Time counts while both ends have it.
-        for ((by, about), held) in &mut self.words {
+        // Time counts only while both members are eligible.
+        for ((by, about), entry) in &mut self.entries {
             if members.binary_search(by).is_err() || members.binary_search(about).is_err() {
-                held.older_since = None;
+                entry.older_since = None;
             }
         }
         for by in &members {
             for about in members.iter().filter(|about| *about != by) {
-                self.compare(facts, *by, *about, found);
+                self.compare(facts, *by, *about, reporter);
             }
         }
     }
 }
 
 impl Newest {
-    fn compare(&mut self, facts: &dyn Facts, by: MemberId, about: MemberId, found: &mut Found<'_>) {
-        let Some(word) = facts.age(by, about) else {
-            // Forgotten, as members long gone are.
-            self.words.remove(&(by, about));
+    fn compare(
+        &mut self,
+        facts: &dyn Facts,
+        by: MemberId,
+        about: MemberId,
+        reporter: &mut Reporter<'_>,
+    ) {
+        let Some(version) = facts.age(by, about) else {
+            // The table has dropped the entry, as it does for members that are long gone.
+            self.entries.remove(&(by, about));
             return;
         };
-        let held = self.words.entry((by, about)).or_insert(Held {
-            newest: word,
+        let entry = self.entries.entry((by, about)).or_insert(Entry {
+            newest: version,
             older_since: None,
         });
-        if word >= held.newest {
-            held.newest = word;
-            held.older_since = None;
+        if version >= entry.newest {
+            entry.newest = version;
+            entry.older_since = None;
             return;
         }
-        let since = *held.older_since.get_or_insert(facts.now());
+        let since = *entry.older_since.get_or_insert(facts.now());
         if facts.now().since(since) >= NEWEST_WITHIN {
-            held.older_since = None;
+            entry.older_since = None;
             let text = format!(
-                "member {} held generation {} and incarnation {} of member {}, and has held {} \
-                 and {} for {NEWEST_WITHIN:?}",
-                by.0, held.newest.0, held.newest.1, about.0, word.0, word.1
+                "member {} had generation {} and incarnation {} for member {}, but has had the older \
+                 {} and {} for {NEWEST_WITHIN:?}",
+                by.0, entry.newest.0, entry.newest.1, about.0, version.0, version.1
             );
-            found.add(Name::Newest, text);
+            reporter.add(Name::Newest, text);
         }
     }
 }
 
-/// Since when nothing has happened that a mesh must recover from.
+/// Checks [`Name::Healed`], once per quiet period.
 #[derive(Default)]
 pub(super) struct Healed {
     quiet_since: Moment,
-    looked: bool,
+    checked: bool,
 }
 
 impl Checker for Healed {
-    fn record(&mut self, _: &dyn Facts, record: &Record, _: &mut Found<'_>) {
-        if disturbs(record) {
+    fn record(&mut self, _: &dyn Facts, record: &Record, _: &mut Reporter<'_>) {
+        if is_disturbance(record) {
             self.quiet_since = record.at;
-            self.looked = false;
+            self.checked = false;
         }
     }
 
-    fn look(&mut self, facts: &dyn Facts, found: &mut Found<'_>) {
+    fn check_state(&mut self, facts: &dyn Facts, reporter: &mut Reporter<'_>) {
         let quiet = facts.now().since(self.quiet_since);
-        let is_beyond = facts.members() > MEMBERS_MAX || facts.loss() > LOSS_MAX;
-        if self.looked || quiet < HEALED_WITHIN || is_beyond {
+        let is_exempt = facts.members() > MEMBERS_MAX || facts.loss() > LOSS_MAX;
+        if self.checked || quiet < HEALED_WITHIN || is_exempt {
             return;
         }
-        self.looked = true;
+        self.checked = true;
         let live = live(facts);
-        // Without an aggregator nobody who starts finds anybody.
+        // Without an aggregator, a starting member has no seed to join through.
         if !live.iter().any(|member| facts.is_aggregator(*member)) {
             return;
         }
         for by in &live {
             for about in live.iter().filter(|about| *about != by) {
-                let held = facts.held(*by, *about);
-                if !matches!(held, Some(MemberState::Alive | MemberState::Suspect)) {
-                    let held = held.map_or_else(|| "unknown".to_owned(), |s| format!("{s:?}"));
+                let state = facts.held(*by, *about);
+                if !matches!(state, Some(MemberState::Alive | MemberState::Suspect)) {
+                    let state = state.map_or_else(|| "unknown".to_owned(), |s| format!("{s:?}"));
                     let text = format!(
-                        "the network has been quiet for {quiet:?}, and member {} is {held} to \
-                         member {}; both run and reach everybody",
+                        "after {quiet:?} without a disturbance, member {} is {state} in the table of \
+                         member {}, although both are healthy and fully connected",
                         about.0, by.0
                     );
-                    found.add(Name::Healed, text);
+                    reporter.add(Name::Healed, text);
                 }
             }
         }
     }
 }
 
-/// Members that run on hosts with which nothing is wrong, and that reach everybody.
+/// Returns the running members whose hosts are healthy and reach all others.
 pub(crate) fn live(facts: &dyn Facts) -> Vec<MemberId> {
     let is_well_connected = |node: &NodeId| {
-        facts
-            .truth(*node)
-            .is_some_and(|truth| is_well(&truth) && truth.mesh == Reach::All && !truth.agent_frozen)
+        facts.truth(*node).is_some_and(|truth| {
+            is_host_healthy(&truth) && truth.mesh == Reach::All && !truth.agent_frozen
+        })
     };
     (0..facts.members())
         .map(MemberId)
@@ -170,8 +176,8 @@ pub(crate) fn live(facts: &dyn Facts) -> Vec<MemberId> {
         .collect()
 }
 
-/// Whether something happened that a mesh must recover from.
-pub(super) const fn disturbs(record: &Record) -> bool {
+/// Whether the mesh may need time to recover from this event.
+pub(super) const fn is_disturbance(record: &Record) -> bool {
     matches!(
         record.what,
         What::FaultBegan { .. }
@@ -188,19 +194,19 @@ pub(super) const fn disturbs(record: &Record) -> bool {
 pub(super) struct Bounded;
 
 impl Checker for Bounded {
-    fn look(&mut self, facts: &dyn Facts, found: &mut Found<'_>) {
-        // One name a node, and one an aggregator.
+    fn check_state(&mut self, facts: &dyn Facts, reporter: &mut Reporter<'_>) {
+        // Each node and each aggregator has one name.
         let names = facts.nodes() as usize + usize::from(facts.topology().aggregators);
         let overfull = (0..facts.members())
             .map(MemberId)
             .find(|member| facts.knows(*member) > names);
         if let Some(member) = overfull {
             let text = format!(
-                "member {} knows {} members, and only {names} names were ever used",
+                "member {} knows {} members, but only {names} names were ever used",
                 member.0,
                 facts.knows(member)
             );
-            found.add(Name::Bounded, text);
+            reporter.add(Name::Bounded, text);
         }
     }
 }

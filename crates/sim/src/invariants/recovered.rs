@@ -1,27 +1,28 @@
-//! What is left of a fault in the judge's mind.
+//! The invariant that the election and the judge recover after faults.
 
 use std::collections::BTreeSet;
 
 use swimlet_protocol::Moment;
 use swimlet_verdict::Verdict;
 
-use super::mesh::disturbs;
-use super::{Checker, Facts, Found, Name, RECOVERED_WITHIN, is_innocent, is_well};
+use super::mesh::is_disturbance;
+use super::{Checker, Facts, Name, RECOVERED_WITHIN, Reporter, is_host_healthy, is_node_healthy};
 use crate::fault::Fault;
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
 
-/// Since when nothing has happened, and nothing is wrong but that some nodes are gone.
+/// Checks [`Name::Recovered`], once per quiet period. Nodes that are still down do not prevent the
+/// check.
 #[derive(Default)]
 pub(super) struct Recovered {
     quiet_since: Moment,
     active: BTreeSet<FaultId>,
-    looked: bool,
+    checked: bool,
 }
 
 impl Checker for Recovered {
-    fn record(&mut self, _: &dyn Facts, record: &Record, _: &mut Found<'_>) {
+    fn record(&mut self, _: &dyn Facts, record: &Record, _: &mut Reporter<'_>) {
         match &record.what {
-            What::FaultBegan { id, fault, .. } if !is_of_the_past(fault) => {
+            What::FaultBegan { id, fault, .. } if !is_covered_by_node_truth(fault) => {
                 self.active.insert(*id);
             }
             What::FaultEnded { id } => {
@@ -29,19 +30,19 @@ impl Checker for Recovered {
             }
             _ => {}
         }
-        if disturbs(record) {
+        if is_disturbance(record) {
             self.quiet_since = record.at;
-            self.looked = false;
+            self.checked = false;
         }
     }
 
-    fn look(&mut self, facts: &dyn Facts, found: &mut Found<'_>) {
+    fn check_state(&mut self, facts: &dyn Facts, reporter: &mut Reporter<'_>) {
         let quiet = facts.now().since(self.quiet_since);
         let is_disturbed = !self.active.is_empty() || facts.loss() > super::mesh::LOSS_MAX;
-        if self.looked || quiet < RECOVERED_WITHIN || is_disturbed {
+        if self.checked || quiet < RECOVERED_WITHIN || is_disturbed {
             return;
         }
-        self.looked = true;
+        self.checked = true;
         if !(0..facts.members())
             .map(MemberId)
             .any(|member| can_lead(facts, member))
@@ -49,28 +50,28 @@ impl Checker for Recovered {
             return;
         }
         if !facts.is_led() {
-            let text = format!("nothing has happened for {quiet:?}, and nobody leads");
-            found.add(Name::Recovered, text);
+            let text = format!("no aggregator leads after {quiet:?} without a disturbance");
+            reporter.add(Name::Recovered, text);
             return;
         }
         for node in (0..facts.nodes()).map(NodeId) {
-            let stands = facts.stands(node).map(|(verdict, _)| verdict);
-            if is_alive(facts, node) && stands != Some(Verdict::Alive) {
-                let stands = stands.map_or_else(|| "unknown".to_owned(), |it| it.to_string());
+            let verdict = facts.stands(node).map(|(verdict, _)| verdict);
+            if is_alive(facts, node) && verdict != Some(Verdict::Alive) {
+                let verdict = verdict.map_or_else(|| "unknown".to_owned(), |it| it.to_string());
                 let text = format!(
-                    "nothing has happened for {quiet:?}, and node {}, with which nothing is \
-                     wrong, is {stands} to the leader",
+                    "after {quiet:?} without a disturbance, the leader's verdict for healthy \
+                     node {} is {verdict}",
                     node.0
                 );
-                found.add(Name::Recovered, text);
+                reporter.add(Name::Recovered, text);
             }
         }
     }
 }
 
-/// Whether all that there is to recover from a fault is that it came: it does something to
-/// nodes alone, and what it did to them is true of them.
-const fn is_of_the_past(fault: &Fault) -> bool {
+/// Whether a fault affects only its nodes, in ways that their ground truth shows. Only its start
+/// and end are disturbances, so the other nodes must recover while it lasts.
+const fn is_covered_by_node_truth(fault: &Fault) -> bool {
     matches!(
         fault,
         Fault::Crash { .. }
@@ -87,12 +88,12 @@ fn can_lead(facts: &dyn Facts, member: MemberId) -> bool {
         && facts
             .runs_on(member)
             .and_then(|node| facts.truth(node))
-            .is_some_and(|truth| is_well(&truth) && truth.api)
+            .is_some_and(|truth| is_host_healthy(&truth) && truth.api)
 }
 
-/// Whether a node's agent runs, and nothing is wrong with either.
+/// Whether a node is healthy, and its agent runs and reaches all others.
 fn is_alive(facts: &dyn Facts, node: NodeId) -> bool {
     facts.truth(node).is_some_and(|truth| {
-        is_innocent(&truth) && truth.agent && !truth.agent_frozen && truth.mesh == Reach::All
+        is_node_healthy(&truth) && truth.agent && !truth.agent_frozen && truth.mesh == Reach::All
     })
 }

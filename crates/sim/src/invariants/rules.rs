@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimlet_checker::{self as checker, Cluster, GRACE, Held, RENEWAL, Rule, Tally};
 use swimlet_protocol::Moment;
 
-use super::{Checker, Facts, Found, Name, NodeFacts, does_kubelet_work, is_well};
+use super::{Checker, Facts, Name, NodeFacts, Reporter, does_kubelet_work, is_host_healthy};
 use crate::fault::{Block, Fault, KubeletState};
 use crate::record::{FaultId, NodeId, Reach, Record, Truth, What};
 use crate::topology::Topology;
@@ -55,7 +55,7 @@ struct Interval<'a> {
 }
 
 impl Checker for Rules {
-    fn record(&mut self, facts: &dyn Facts, record: &Record, found: &mut Found<'_>) {
+    fn record(&mut self, facts: &dyn Facts, record: &Record, found: &mut Reporter<'_>) {
         match &record.what {
             What::FaultBegan { id, fault, nodes } => {
                 let (fault, nodes, until) = (fault.clone(), nodes.clone(), None);
@@ -82,14 +82,14 @@ impl Checker for Rules {
             }
             What::StepsDown { .. } => self.stepped_down = Some(record.at),
             What::Written { node, .. } | What::PodsMarked { node, .. } => {
-                self.look(facts, found);
+                self.check_state(facts, found);
                 report(self.checker.mark(node.0 as usize), found);
             }
             _ => {}
         }
     }
 
-    fn look(&mut self, facts: &dyn Facts, found: &mut Found<'_>) {
+    fn check_state(&mut self, facts: &dyn Facts, found: &mut Reporter<'_>) {
         let now = facts.now();
         let cluster = self.cluster(facts);
         report(
@@ -106,7 +106,7 @@ impl Checker for Rules {
     }
 }
 
-fn report(violations: Vec<checker::Violation>, found: &mut Found<'_>) {
+fn report(violations: Vec<checker::Violation>, found: &mut Reporter<'_>) {
     for violation in violations {
         let name = match violation.rule {
             Rule::NotLater => Name::NotLater,
@@ -149,7 +149,8 @@ impl Rules {
                 )
             }),
         };
-        let leader_works = leader.map(|host| interval.always(host, |it| is_well(it) && it.api));
+        let leader_works =
+            leader.map(|host| interval.always(host, |it| is_host_healthy(it) && it.api));
         let is_electing = self
             .stepped_down
             .is_some_and(|at| facts.now().since(at) < ELECTION);
@@ -184,7 +185,7 @@ impl Rules {
             answers: interval.answers(node, state),
             // A rejected token cuts the agent off from the proof, as a firewall would.
             has_peers: !bad_token
-                && interval.always(node, |it| is_well(it) && interval.agent_answers(it)),
+                && interval.always(node, |it| is_host_healthy(it) && interval.agent_answers(it)),
             can_echo: is_askable && watches && can_write && !state.is_lossy,
             can_be_asked: is_askable,
             fails_visibly: false,
@@ -211,7 +212,7 @@ impl Rules {
             if node.can_renew == Held::Always {
                 let (history, now) = (facts.history(id), facts.now());
                 *was_reached = held_throughout(history, now.before(RENEWAL), now, |it| {
-                    is_well(it) && interval.agent_answers(it) && interval.reaches(it, port)
+                    is_host_healthy(it) && interval.agent_answers(it) && interval.reaches(it, port)
                 });
                 continue;
             }
@@ -220,7 +221,7 @@ impl Rules {
                 && interval.always(id, |it| it.kubelet == KubeletState::Dead || hangs(it));
             let peers_see_it = node.answers == Held::Never
                 || interval.always(id, |it| {
-                    is_well(it) && hangs(it) && interval.reaches(it, port)
+                    is_host_healthy(it) && hangs(it) && interval.reaches(it, port)
                 });
             node.fails_visibly = *was_reached
                 && !interval.rejects
@@ -266,7 +267,8 @@ impl Interval<'_> {
         let history = self.facts.history(node);
         let stopped = history.iter().rposition(|(_, truth)| !truth.agent);
         let since_start = &history[stopped.map_or(0, |index| index + 1)..];
-        let passes = |it: &Truth| is_well(it) && does_kubelet_work(it) && it.mesh > Reach::Nobody;
+        let passes =
+            |it: &Truth| is_host_healthy(it) && does_kubelet_work(it) && it.mesh > Reach::Nobody;
         !since_start.is_empty() && last_held(since_start, self.facts.now(), JOINS, passes).is_none()
     }
 

@@ -1,4 +1,4 @@
-//! Each invariant, against a forged run that breaks it and one that does not.
+//! Tests each invariant with a fake run that violates it and one that does not.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
 use crate::topology::Topology;
 use crate::units::Ppm;
 
-const WELL: Truth = Truth {
+const HEALTHY: Truth = Truth {
     exists: true,
     power: true,
     frozen: false,
@@ -26,31 +26,31 @@ const WELL: Truth = Truth {
     kubelet_port: Reach::All,
     api: true,
 };
-const OFF: Truth = Truth {
+const POWERED_OFF: Truth = Truth {
     power: false,
     agent: false,
     mesh: Reach::Nobody,
     kubelet_port: Reach::Nobody,
     api: false,
-    ..WELL
+    ..HEALTHY
 };
 const NODE: NodeId = NodeId(0);
 
-/// A run that never was: two nodes, a member on each.
-struct Forged {
+/// A fake run with two nodes and one member on each.
+struct FakeRun {
     now: Moment,
     topology: Topology,
     histories: [Vec<(Moment, Truth)>; 2],
     answered: Option<Moment>,
-    held: Option<MemberState>,
-    ages: BTreeMap<MemberId, (u64, u16)>,
+    state: Option<MemberState>,
+    versions_by_member: BTreeMap<MemberId, (u64, u16)>,
     knows: usize,
     led: bool,
-    stands: (Verdict, Rule),
-    seeded: bool,
+    verdict: (Verdict, Rule),
+    has_aggregator: bool,
 }
 
-impl Default for Forged {
+impl Default for FakeRun {
     fn default() -> Self {
         Self {
             now: at(0),
@@ -60,19 +60,19 @@ impl Default for Forged {
                 aggregators: 0,
                 ..Topology::default()
             },
-            histories: [vec![(at(0), WELL)], vec![(at(0), WELL)]],
+            histories: [vec![(at(0), HEALTHY)], vec![(at(0), HEALTHY)]],
             answered: None,
-            held: Some(MemberState::Alive),
-            ages: BTreeMap::new(),
+            state: Some(MemberState::Alive),
+            versions_by_member: BTreeMap::new(),
             knows: 1,
             led: true,
-            stands: (Verdict::Alive, Rule::AgentAnswers),
-            seeded: true,
+            verdict: (Verdict::Alive, Rule::AgentAnswers),
+            has_aggregator: true,
         }
     }
 }
 
-impl Facts for Forged {
+impl Facts for FakeRun {
     fn now(&self) -> Moment {
         self.now
     }
@@ -114,11 +114,11 @@ impl Facts for Forged {
     }
 
     fn held(&self, _: MemberId, _: MemberId) -> Option<MemberState> {
-        self.held
+        self.state
     }
 
     fn age(&self, by: MemberId, _: MemberId) -> Option<(u64, u16)> {
-        self.ages.get(&by).copied()
+        self.versions_by_member.get(&by).copied()
     }
 
     fn is_led(&self) -> bool {
@@ -126,7 +126,7 @@ impl Facts for Forged {
     }
 
     fn stands(&self, _: NodeId) -> Option<(Verdict, Rule)> {
-        Some(self.stands)
+        Some(self.verdict)
     }
 
     fn agent_of(&self, node: NodeId) -> Option<MemberId> {
@@ -134,7 +134,7 @@ impl Facts for Forged {
     }
 
     fn is_aggregator(&self, member: MemberId) -> bool {
-        member.0 == 1 && self.seeded
+        member.0 == 1 && self.has_aggregator
     }
 }
 
@@ -149,7 +149,7 @@ fn record(seconds: u64, what: What) -> Record {
     }
 }
 
-fn written(verdict: Verdict, began: u64) -> What {
+fn mark_event(verdict: Verdict, began: u64) -> What {
     What::Written {
         by: MemberId(1),
         node: NODE,
@@ -160,8 +160,8 @@ fn written(verdict: Verdict, began: u64) -> What {
     }
 }
 
-/// The invariants that a forged run violates, each once.
-fn violated(facts: &Forged, records: &[Record]) -> Vec<Name> {
+/// Returns the invariants that a fake run violates, without consecutive duplicates.
+fn violated(facts: &FakeRun, records: &[Record]) -> Vec<Name> {
     let mut invariants = Invariants::all();
     invariants.records(facts, records);
     invariants.look(facts);
@@ -170,25 +170,25 @@ fn violated(facts: &Forged, records: &[Record]) -> Vec<Name> {
     names
 }
 
-/// A node that lost its power at 100 s.
-fn dead() -> Forged {
-    let mut facts = Forged::default();
-    facts.histories[0].push((at(100), OFF));
+/// Returns a run in which the node lost power at 100 s.
+fn crashed() -> FakeRun {
+    let mut facts = FakeRun::default();
+    facts.histories[0].push((at(100), POWERED_OFF));
     facts.now = at(110);
     facts.answered = Some(at(100));
     facts
 }
 
 #[test]
-fn a_dead_node_may_be_written() {
-    let writes = [record(105, written(Verdict::Unreachable, 101))];
-    assert_eq!(violated(&dead(), &writes), []);
+fn marking_a_crashed_node_violates_nothing() {
+    let writes = [record(105, mark_event(Verdict::Unreachable, 101))];
+    assert_eq!(violated(&crashed(), &writes), []);
 }
 
 #[test]
-fn evidence_is_younger_than_the_kubelets_last_write() {
-    let stale = [record(105, written(Verdict::Unreachable, 10))];
-    assert_eq!(violated(&dead(), &stale), [Name::Fresh]);
+fn evidence_from_before_the_last_status_update_violates_fresh() {
+    let stale = [record(105, mark_event(Verdict::Unreachable, 10))];
+    assert_eq!(violated(&crashed(), &stale), [Name::Fresh]);
 }
 
 #[test]
@@ -202,54 +202,54 @@ fn a_mark_of_pods_is_checked_like_that_of_a_node() {
         };
         record(105, what)
     };
-    assert_eq!(violated(&dead(), &[marked(101)]), []);
-    assert_eq!(violated(&dead(), &[marked(10)]), [Name::Fresh]);
+    assert_eq!(violated(&crashed(), &[marked(101)]), []);
+    assert_eq!(violated(&crashed(), &[marked(10)]), [Name::Fresh]);
     let pause = What::FaultBegan {
         id: FaultId(0),
         fault: Fault::Pause,
         nodes: Vec::new(),
     };
     let paused = [record(50, pause), marked(101)];
-    assert_eq!(violated(&dead(), &paused), [Name::Obedient]);
+    assert_eq!(violated(&crashed(), &paused), [Name::Obedient]);
 }
 
 #[test]
-fn a_node_is_not_marked_before_its_delay() {
-    let mut facts = dead();
+fn a_mark_before_the_node_mark_delay_violates_delayed() {
+    let mut facts = crashed();
     facts.topology.node_mark_delay = crate::Span::from_secs(40);
     facts.now = at(140);
-    let mark = |seconds| [record(seconds, written(Verdict::Unreachable, 101))];
+    let mark = |seconds| [record(seconds, mark_event(Verdict::Unreachable, 101))];
     assert_eq!(violated(&facts, &mark(135)), [Name::Delayed]);
     assert_eq!(violated(&facts, &mark(140)), []);
 }
 
 #[test]
-fn one_evidence_is_written_once() {
-    let first = record(105, written(Verdict::Unreachable, 101));
-    let second = record(106, written(Verdict::Unreachable, 102));
-    let taken_back = record(
+fn overwriting_a_mark_or_reusing_evidence_violates_once() {
+    let first = record(105, mark_event(Verdict::Unreachable, 101));
+    let second = record(106, mark_event(Verdict::Unreachable, 102));
+    let reverted = record(
         105,
         What::TakenBack {
             node: NODE,
             ours: true,
         },
     );
-    let facts = dead();
+    let facts = crashed();
     assert_eq!(
         violated(&facts, &[first.clone(), second.clone()]),
         [Name::Once]
     );
-    let between = [first.clone(), taken_back.clone(), second];
+    let between = [first.clone(), reverted.clone(), second];
     assert_eq!(violated(&facts, &between), []);
-    // The same evidence again, whoever wrote in between.
+    // Reusing evidence is a violation even after the kubelet reverted the mark.
     assert_eq!(
-        violated(&facts, &[first.clone(), taken_back, first]),
+        violated(&facts, &[first.clone(), reverted, first]),
         [Name::Once]
     );
 }
 
 #[test]
-fn a_pause_and_a_hold_are_obeyed() {
+fn a_mark_during_a_pause_or_hold_violates_obedient() {
     let began = |fault| {
         let nodes = vec![NODE];
         record(
@@ -261,52 +261,55 @@ fn a_pause_and_a_hold_are_obeyed() {
             },
         )
     };
-    let write = record(105, written(Verdict::Unreachable, 101));
+    let marked = record(105, mark_event(Verdict::Unreachable, 101));
     let target = Target::Nodes(vec![0]);
     for fault in [Fault::Pause, Fault::Hold { target }] {
-        let facts = dead();
-        let under = [began(fault.clone()), write.clone()];
-        assert_eq!(violated(&facts, &under), [Name::Obedient], "{fault:?}");
+        let facts = crashed();
+        let records = [began(fault.clone()), marked.clone()];
+        assert_eq!(violated(&facts, &records), [Name::Obedient], "{fault:?}");
         let ended = record(90, What::FaultEnded { id: FaultId(0) });
-        assert_eq!(violated(&facts, &[began(fault), ended, write.clone()]), []);
+        assert_eq!(violated(&facts, &[began(fault), ended, marked.clone()]), []);
     }
-    // Another Node of that name was never on hold.
+    // A recreated Node is not on hold.
     let hold = Fault::Hold {
         target: Target::Nodes(vec![0]),
     };
     let removed = record(90, What::Removed { node: NODE });
-    assert_eq!(violated(&dead(), &[began(hold), removed, write]), []);
+    assert_eq!(violated(&crashed(), &[began(hold), removed, marked]), []);
 }
 
-/// Guards that nobody is asked to learn anything while his host is frozen.
 #[test]
-fn a_frozen_host_has_no_time_to_learn() {
-    let mut facts = Forged::default();
+fn a_frozen_host_restarts_the_deadline_of_newest() {
+    let mut facts = FakeRun::default();
     let mut invariants = Invariants::all();
-    let mut look = |seconds, word, frozen| {
+    let mut check = |seconds, version, frozen| {
         facts.now = at(seconds);
-        facts.ages.insert(MemberId(0), word);
-        facts.histories[1] = vec![(at(0), Truth { frozen, ..WELL })];
+        facts.versions_by_member.insert(MemberId(0), version);
+        facts.histories[1] = vec![(at(0), Truth { frozen, ..HEALTHY })];
         invariants.look(&facts);
         invariants.violations().len()
     };
-    look(10, (5, 2), false);
-    look(20, (5, 1), false);
-    look(60, (5, 1), true);
-    assert_eq!(look(141, (5, 1), false), 0);
-    assert_eq!(look(260, (5, 1), false), 0);
-    assert_eq!(look(262, (5, 1), false), 0, "looks are five seconds apart");
-    assert_eq!(look(266, (5, 1), false), 1);
+    check(10, (5, 2), false);
+    check(20, (5, 1), false);
+    check(60, (5, 1), true);
+    assert_eq!(check(141, (5, 1), false), 0);
+    assert_eq!(check(260, (5, 1), false), 0);
+    assert_eq!(
+        check(262, (5, 1), false),
+        0,
+        "checks are five seconds apart"
+    );
+    assert_eq!(check(266, (5, 1), false), 1);
 }
 
 #[test]
-fn newer_word_is_not_lost_to_older() {
-    let held = |words: &[(u64, (u64, u16))], started: Option<u64>| {
-        let mut facts = Forged::default();
+fn a_lasting_rollback_of_a_member_entry_violates_newest() {
+    let check = |versions: &[(u64, (u64, u16))], started: Option<u64>| {
+        let mut facts = FakeRun::default();
         let mut invariants = Invariants::all();
-        for (seconds, word) in words {
+        for (seconds, version) in versions {
             facts.now = at(*seconds);
-            facts.ages.insert(MemberId(0), *word);
+            facts.versions_by_member.insert(MemberId(0), *version);
             if started == Some(*seconds) {
                 let member = MemberId(1);
                 invariants.records(&facts, &[record(*seconds, What::Started { member })]);
@@ -317,85 +320,94 @@ fn newer_word_is_not_lost_to_older() {
         violations.map(|found| found.name).collect::<Vec<_>>()
     };
     let newer = [(10, (5, 1)), (20, (5, 2)), (100, (6, 0))];
-    assert_eq!(held(&newer, None), []);
-    let lost = [(10, (5, 2)), (20, (5, 1)), (60, (5, 1)), (141, (5, 1))];
-    assert_eq!(held(&lost, None), [Name::Newest]);
-    let back = [(10, (5, 2)), (20, (5, 1)), (60, (5, 2)), (141, (5, 2))];
-    assert_eq!(held(&back, None), []);
-    // Who starts anew says something new of itself.
-    assert_eq!(held(&lost, Some(20)), []);
+    assert_eq!(check(&newer, None), []);
+    let rolled_back = [(10, (5, 2)), (20, (5, 1)), (60, (5, 1)), (141, (5, 1))];
+    assert_eq!(check(&rolled_back, None), [Name::Newest]);
+    let restored = [(10, (5, 2)), (20, (5, 1)), (60, (5, 2)), (141, (5, 2))];
+    assert_eq!(check(&restored, None), []);
+    // A restart resets the member's version.
+    assert_eq!(check(&rolled_back, Some(20)), []);
 }
 
 #[test]
-fn a_quiet_network_is_whole_in_time() {
-    let mut facts = Forged {
-        held: Some(MemberState::Down),
-        ..Forged::default()
+fn a_live_member_still_down_after_the_quiet_period_violates_healed() {
+    let mut facts = FakeRun {
+        state: Some(MemberState::Down),
+        ..FakeRun::default()
     };
     facts.now = at(100);
-    assert_eq!(violated(&facts, &[]), [], "it has its time");
+    assert_eq!(violated(&facts, &[]), [], "the deadline has not passed");
     facts.now = at(200);
     assert_eq!(violated(&facts, &[]), [Name::Healed]);
-    // Without an aggregator there is nobody to join through.
-    facts.seeded = false;
+    // Without an aggregator there is no seed to join through.
+    facts.has_aggregator = false;
     assert_eq!(violated(&facts, &[]), []);
-    facts.seeded = true;
-    // Who was disturbed lately has its time again, and who is sick is not counted.
+    facts.has_aggregator = true;
+    // A disturbance restarts the deadline, and a stalled member is exempt.
     let booted = record(150, What::Booted { node: NODE });
     assert_eq!(violated(&facts, &[booted]), []);
-    facts.histories[0].push((at(10), Truth { sick: true, ..WELL }));
+    facts.histories[0].push((
+        at(10),
+        Truth {
+            sick: true,
+            ..HEALTHY
+        },
+    ));
     assert_eq!(violated(&facts, &[]), []);
 }
 
 #[test]
-fn a_judge_recovers_in_time() {
-    let judged = |verdict, led, seconds| {
-        let facts = Forged {
+fn no_leader_or_a_stale_verdict_after_the_quiet_period_violates_recovered() {
+    let check = |verdict, led, seconds| {
+        let facts = FakeRun {
             now: at(seconds),
-            stands: (verdict, Rule::SaidGoodbye),
+            verdict: (verdict, Rule::SaidGoodbye),
             led,
-            ..Forged::default()
+            ..FakeRun::default()
         };
         violated(&facts, &[])
     };
-    assert_eq!(judged(Verdict::Left, true, 100), [], "it has its time");
-    assert_eq!(judged(Verdict::Left, true, 200), [Name::Recovered]);
-    assert_eq!(judged(Verdict::Alive, true, 200), []);
-    assert_eq!(judged(Verdict::Alive, false, 200), [Name::Recovered]);
-    // What goes on is nothing to have recovered from, but for a death.
+    assert_eq!(
+        check(Verdict::Left, true, 100),
+        [],
+        "the deadline has not passed"
+    );
+    assert_eq!(check(Verdict::Left, true, 200), [Name::Recovered]);
+    assert_eq!(check(Verdict::Alive, true, 200), []);
+    assert_eq!(check(Verdict::Alive, false, 200), [Name::Recovered]);
+    // An active API outage suspends the check, but a fault that affects only its nodes does not.
     let began = |fault| {
         let nodes = vec![NodeId(1)];
         let id = FaultId(0);
         record(10, What::FaultBegan { id, fault, nodes })
     };
-    let facts = Forged {
+    let facts = FakeRun {
         now: at(200),
-        stands: (Verdict::Left, Rule::SaidGoodbye),
-        ..Forged::default()
+        verdict: (Verdict::Left, Rule::SaidGoodbye),
+        ..FakeRun::default()
     };
     assert_eq!(violated(&facts, &[began(Fault::ApiDown)]), []);
     let target = Target::Nodes(vec![1]);
-    let remove = Fault::Hold { target };
-    assert_eq!(violated(&facts, &[began(remove)]), [Name::Recovered]);
+    let hold = Fault::Hold { target };
+    assert_eq!(violated(&facts, &[began(hold)]), [Name::Recovered]);
 }
 
 #[test]
-fn nobody_knows_more_members_than_there_are_names() {
-    let mut facts = Forged {
+fn more_members_than_names_violates_bounded() {
+    let mut facts = FakeRun {
         knows: 2,
-        ..Forged::default()
+        ..FakeRun::default()
     };
     assert_eq!(violated(&facts, &[]), []);
     facts.knows = 3;
     assert_eq!(violated(&facts, &[]), [Name::Bounded]);
 }
 
-/// Guards that a run without end does not fill the memory with what broke in it.
 #[test]
-fn violations_are_bounded() {
-    let mut facts = Forged {
+fn recorded_violations_are_capped() {
+    let mut facts = FakeRun {
         knows: 9,
-        ..Forged::default()
+        ..FakeRun::default()
     };
     let mut invariants = Invariants::all();
     for seconds in 0..100 {

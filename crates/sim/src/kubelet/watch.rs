@@ -29,7 +29,7 @@ impl PodWatch {
     }
 
     /// Counts a `deaf_watch` fault that begins or ends.
-    pub(super) fn set_deaf(&mut self, now: Moment, on: bool) {
+    pub(super) fn set_stalled(&mut self, now: Moment, on: bool) {
         self.outage_until = self.outage_until.max(now);
         self.faults.set(on);
     }

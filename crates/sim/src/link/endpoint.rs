@@ -16,7 +16,7 @@ use crate::env::Env;
 use crate::event::{LinkTimer, ProcessEvent};
 use crate::packet::{Connections, Packet};
 use crate::record::MemberId;
-use crate::trace::frame_word;
+use crate::trace::frame_fingerprint;
 
 /// The transport's idle timeout.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -74,7 +74,7 @@ impl From<Input> for Upcall {
     }
 }
 
-// What the mesh and the process ask for.
+// Calls from the mesh and the process.
 impl Endpoint {
     pub(super) fn new(me: MemberId) -> Self {
         Self {
@@ -162,7 +162,7 @@ impl Endpoint {
         self.streams.respond(env, token, parts);
     }
 
-    /// Closes the link to a peer. The packet that says so is sent after `delay`.
+    /// Closes the link to a peer. The close packet arrives `delay` later.
     pub(crate) fn close(&mut self, env: &mut Env, peer: MemberId, delay: Duration) {
         if let Some(Link { connections, .. }) = self.links.remove(&peer) {
             env.recorder.count_sent(self.me, 1, ACK_BYTES as u64);
@@ -209,7 +209,7 @@ impl Endpoint {
     fn read(&mut self, env: &mut Env, from: MemberId, packet: Packet) -> Option<Upcall> {
         let input = match packet {
             Packet::Frame { frame, .. } => {
-                env.recorder.trace().word(frame_word(&frame));
+                env.recorder.trace().word(frame_fingerprint(&frame));
                 // The answer to a probe carries the acknowledgement.
                 if !matches!(frame, Frame::Probe(_)) {
                     env.recorder.count_sent(self.me, 1, ACK_BYTES as u64);

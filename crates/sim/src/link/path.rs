@@ -1,4 +1,4 @@
-//! A packet's way from one member's socket to the host of another.
+//! Carries a packet from one member's socket to the host of another.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use swimlet_protocol::codec::encoded_len;
 use crate::env::Env;
 use crate::event::{Event, LinkTimer, ProcessEvent};
 use crate::fault::Port;
-use crate::net::Fate;
+use crate::net::Delivery;
 use crate::packet::Packet;
 use crate::record::{MemberId, NodeId};
 
@@ -41,21 +41,21 @@ pub(super) fn send_after(
     delay: Duration,
 ) -> bool {
     let (sender, receiver) = (env.members.host(from), env.members.host(to));
-    if sender != receiver && env.hosts.is_sick(sender) {
-        return hold(env, sender, from, to, packet);
+    if sender != receiver && env.hosts.is_stalled(sender) {
+        return delay_packet(env, sender, from, to, packet);
     }
     // Measuring is slow, and no packet is larger than a handshake's.
     let is_narrow = usize::from(env.net.mtu(sender, receiver)) < INITIAL_BYTES;
     let bytes = is_narrow.then(|| udp_payload(&packet));
-    match env.fate(sender, receiver, Port::Mesh, bytes) {
-        Fate::Arrives(latency) => {
+    match env.delivery(sender, receiver, Port::Mesh, bytes) {
+        Delivery::Arrives(latency) => {
             let arrival = Event::Packet { from, to, packet };
             env.scheduler.after(latency + delay, arrival);
             return true;
         }
         // QUIC ignores ICMP errors.
-        Fate::Lost | Fate::Rejected(_) => env.recorder.count().frames_lost += 1,
-        Fate::TooLarge => env.recorder.count().frames_too_large += 1,
+        Delivery::Lost | Delivery::Rejected(_) => env.recorder.count().frames_lost += 1,
+        Delivery::TooLarge => env.recorder.count().frames_too_large += 1,
     }
     false
 }
@@ -86,17 +86,17 @@ pub(crate) fn arrive(env: &mut Env, from: MemberId, to: MemberId, it: Packet) ->
         env.recorder.count().frames_lost += 1;
         return None;
     }
-    if sender != receiver && env.hosts.is_sick(receiver) {
-        hold(env, receiver, from, to, it);
+    if sender != receiver && env.hosts.is_stalled(receiver) {
+        delay_packet(env, receiver, from, to, it);
         return None;
     }
     Some(it)
 }
 
-fn hold(env: &mut Env, host: NodeId, from: MemberId, to: MemberId, packet: Packet) -> bool {
-    let held = env.hosts.hold(host, from, to, packet);
-    env.recorder.count().frames_lost += u64::from(!held);
-    held
+fn delay_packet(env: &mut Env, host: NodeId, from: MemberId, to: MemberId, packet: Packet) -> bool {
+    let queued = env.hosts.delay_packet(host, from, to, packet);
+    env.recorder.count().frames_lost += u64::from(!queued);
+    queued
 }
 
 fn udp_payload(packet: &Packet) -> usize {

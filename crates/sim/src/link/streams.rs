@@ -65,7 +65,7 @@ impl Streams {
         self.outgoing.remove(&stream).is_some()
     }
 
-    /// Gives up on a request. The mesh only hears of it if it was a join.
+    /// Abandons a request. The mesh is notified only if it was a join.
     pub(super) fn time_out(&mut self, stream: u64) -> Option<Input> {
         let address = self.outgoing.remove(&stream)??;
         Some(Input::JoinFailed { address })
@@ -105,7 +105,7 @@ impl Streams {
             .count_sent(to, acks as u64, (acks * ACK_BYTES) as u64);
         let (here, there) = (env.members.host(self.me), env.members.host(to));
         let same_zone = env.hosts.zone(here) == env.hosts.zone(there);
-        let round_trip = env.net.way(here == there, same_zone) * 2;
+        let round_trip = env.net.one_way_delay(here == there, same_zone) * 2;
         let rounds = u32::try_from(bytes / WINDOW).unwrap_or(u32::MAX);
         let response = LinkTimer::Transmit {
             to,

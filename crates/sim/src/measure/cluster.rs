@@ -1,4 +1,5 @@
-//! A cluster as a whole: at rest, forming, rolled, in bad weather, and without a zone.
+//! Whole-cluster benchmarks: steady state, mass joins, rolling restarts, network impairments and
+//! zone loss.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,22 +7,21 @@ use std::time::Duration;
 use serde::Serialize;
 use swimlet_protocol::MemberState;
 
-use super::load::LoadWatch;
-use super::{Load, Measured, Times, draw, false_writes};
+use super::load::LoadSampler;
+use super::{Load, Measured, Times, count_false_positives, draw};
 use crate::fault::{Fault, Port, Return, Target};
 use crate::record::{Counters, MemberId, NodeId, What};
 use crate::topology::{Network, Topology};
 use crate::units::{Ppm, Span};
 use crate::world::World;
 
-/// A world runs for so long before anything happens in it.
-const SETTLED: Duration = Duration::from_secs(20);
-/// Nodes in bad weather, as many as in Lifeguard's own experiments.
-const WEATHERED: u32 = 128;
-/// Steps in which convergence is looked for.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Members that are asked what they see; asking all in each step would cost more than the run.
-const ASKED: u32 = 64;
+/// How long a cluster runs before a measurement begins.
+const WARM_UP: Duration = Duration::from_secs(20);
+/// The cluster size of the Lifeguard paper's experiments.
+const IMPAIRED_CLUSTER_NODES: u32 = 128;
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+/// About how many members are checked for convergence. Checking all would cost more than the run.
+const SAMPLED_MEMBERS: u32 = 64;
 
 /// Measurements of a cluster in steady state.
 #[derive(Clone, Debug, Serialize)]
@@ -53,11 +53,11 @@ pub struct Joined {
     pub joined: u32,
     /// The period over which they joined, in seconds.
     pub over_s: u64,
-    /// After how many seconds the asked members saw all; `None`: not within the time.
+    /// Seconds from the first join until the sampled members saw all others; `None` on timeout.
     pub converged_s: Option<u64>,
     /// The number of false positives: marks of healthy nodes.
     pub false_writes: u64,
-    /// Times that leadership changed.
+    /// The number of leader changes.
     pub leader_changes: u64,
     /// The peak load on members, sampled every second.
     pub load: Load,
@@ -65,14 +65,14 @@ pub struct Joined {
     pub counters: Counters,
 }
 
-/// A cluster whose agents were all restarted.
+/// Measurements of a rolling restart of all agents.
 #[derive(Clone, Debug, Serialize)]
 pub struct Rolled {
     /// The number of nodes.
     pub nodes: u32,
-    /// Seconds that the restarts took.
+    /// The time allowed for the restarts, in seconds.
     pub over_s: u64,
-    /// Seconds until all saw all again after the start; `None`: not within the time.
+    /// Seconds from the first restart until the sampled members saw all others; `None` on timeout.
     pub converged_s: Option<u64>,
     /// The number of times a node was marked.
     pub writes: u64,
@@ -84,14 +84,14 @@ pub struct Rolled {
     pub counters: Counters,
 }
 
-/// A cluster that lost a zone.
+/// Measurements of a cluster that lost a zone.
 #[derive(Clone, Debug, Serialize)]
 pub struct ZoneLost {
     /// The number of nodes before the zone failed.
     pub nodes: u32,
     /// The run's random seed.
     pub seed: u64,
-    /// Simulated seconds, the settling before it too.
+    /// The length of the run in simulated seconds, including the warm-up period.
     pub seconds: u64,
     /// Whether the leader was in the zone.
     pub with_leader: bool,
@@ -113,7 +113,7 @@ pub struct ZoneLost {
 pub enum Weathers {
     /// This many nodes receive no packets from their peers.
     Deaf(u32),
-    /// One member in a hundred loses 80 % of its packets, 20 s on and off.
+    /// One node in a hundred loses 80% of its packets, on and off every 20 s.
     Lossy,
     /// Every path loses this percentage of its packets.
     Loss(u32),
@@ -130,16 +130,16 @@ pub struct Weathered {
     pub false_writes: u64,
     /// The number of marks of nodes that the impairment singled out.
     pub writes: u64,
-    /// Down events at members that the weather spares, about such members.
+    /// The number of times an unaffected member declared another unaffected member down.
     pub false_downs: u64,
-    /// The most members that one of the spared ever held down at once, beyond the others.
+    /// The most unaffected members that were missing at once from one unaffected member's view.
     pub lost_view_max: usize,
 }
 
-/// Lets a cluster rest. `cpu_s` tells the CPU time of this process so far.
+/// Measures a cluster without faults. `cpu_s` returns this process's CPU time so far.
 ///
 /// # Errors
-/// If there is no such cluster.
+/// If the topology is invalid.
 pub fn steady(nodes: u32, seconds: u64, seed: u64, cpu_s: impl Fn() -> f64) -> Measured<Steady> {
     let topology = Topology {
         nodes,
@@ -147,16 +147,16 @@ pub fn steady(nodes: u32, seconds: u64, seed: u64, cpu_s: impl Fn() -> f64) -> M
     };
     let mut world = World::new(&topology, &Network::default(), seed)?;
     world.record_views(false);
-    world.run_for(SETTLED);
+    world.run_for(WARM_UP);
     let before = world.counters();
-    let settled_s = cpu_s();
-    let mut load = LoadWatch::new(&world);
+    let warm_up_cpu_s = cpu_s();
+    let mut load = LoadSampler::new(&world);
     for _ in 0..seconds / 10 {
         world.run_for(Duration::from_secs(10));
-        load.look(&world);
+        load.sample(&world);
     }
     world.run_for(Duration::from_secs(seconds % 10));
-    let cpu_s = cpu_s() - settled_s;
+    let cpu_s = cpu_s() - warm_up_cpu_s;
     let counters = world.counters();
     let members = u64::from(world.members()).max(1);
     let datagrams = counters.datagrams_sent - before.datagrams_sent;
@@ -166,18 +166,18 @@ pub fn steady(nodes: u32, seconds: u64, seed: u64, cpu_s: impl Fn() -> f64) -> M
         seconds,
         datagrams_per_member_ks: datagrams * 1_000 / members / seconds.max(1),
         bytes_per_member_s: bytes / members / seconds.max(1),
-        false_writes: false_writes(&world, world.records()),
+        false_writes: count_false_positives(&world, world.records()),
         downs: counters.downs,
-        load: load.seen(),
+        load: load.peak(),
         counters,
         cpu_s,
     })
 }
 
-/// Lets so many nodes join a small cluster.
+/// Measures `count` nodes joining a cluster of 20 within `over_s` seconds.
 ///
 /// # Errors
-/// If there is no such cluster.
+/// If the topology is invalid.
 pub fn join(count: u32, over_s: u64, seed: u64) -> Measured<Joined> {
     let topology = Topology {
         nodes: 20,
@@ -185,18 +185,18 @@ pub fn join(count: u32, over_s: u64, seed: u64) -> Measured<Joined> {
     };
     let mut world = World::new(&topology, &Network::default(), seed)?;
     world.record_views(false);
-    world.run_for(SETTLED);
+    world.run_for(WARM_UP);
     world.inject(Fault::Join {
         count,
         over: Span::from_secs(over_s),
         address_of: None,
     });
-    let mut load = LoadWatch::new(&world);
+    let mut load = LoadSampler::new(&world);
     for _ in 0..over_s {
-        world.run_for(LOOK_EVERY);
-        load.look(&world);
+        world.run_for(SAMPLE_INTERVAL);
+        load.sample(&world);
     }
-    let converged_s = converged(&mut world, 180).map(|seconds| seconds + over_s);
+    let converged_s = seconds_to_converge(&mut world, 180).map(|seconds| seconds + over_s);
     let leads = |what: &What| matches!(what, What::Leads { .. });
     let records = world.records().iter();
     let leaders = records.filter(|record| record.at > world.began() && leads(&record.what));
@@ -205,16 +205,16 @@ pub fn join(count: u32, over_s: u64, seed: u64) -> Measured<Joined> {
         over_s,
         converged_s,
         leader_changes: leaders.count() as u64,
-        load: load.seen(),
-        false_writes: false_writes(&world, world.records()),
+        load: load.peak(),
+        false_writes: count_false_positives(&world, world.records()),
         counters: world.counters(),
     })
 }
 
-/// Restarts all agents, 5 % at a time, each away for 5 s.
+/// Measures a rolling restart of all agents, in batches of 5% that are down for 5 s each.
 ///
 /// # Errors
-/// If there is no such cluster.
+/// If the topology is invalid.
 pub fn rolling(nodes: u32, seed: u64) -> Measured<Rolled> {
     let topology = Topology {
         nodes,
@@ -222,40 +222,41 @@ pub fn rolling(nodes: u32, seed: u64) -> Measured<Rolled> {
     };
     let mut world = World::new(&topology, &Network::default(), seed)?;
     world.record_views(false);
-    world.run_for(SETTLED);
+    world.run_for(WARM_UP);
     world.inject(Fault::Roll {
         at_once: Ppm::percent(5),
         down: Span::from_secs(5),
     });
-    // Twenty batches, each away for 5 s and given time to join.
+    // Twenty batches, each with 5 s of downtime and time to rejoin.
     let over_s = 20 * 12;
-    let mut load = LoadWatch::new(&world);
+    let mut load = LoadSampler::new(&world);
     for _ in 0..over_s {
-        world.run_for(LOOK_EVERY);
-        load.look(&world);
+        world.run_for(SAMPLE_INTERVAL);
+        load.sample(&world);
     }
-    let converged_s = converged(&mut world, 180).map(|seconds| seconds + over_s);
-    let is_write = |what: &What| matches!(what, What::Written { .. });
+    let converged_s = seconds_to_converge(&mut world, 180).map(|seconds| seconds + over_s);
+    let is_mark = |what: &What| matches!(what, What::Written { .. });
     let writes = world
         .records()
         .iter()
-        .filter(|record| is_write(&record.what));
+        .filter(|record| is_mark(&record.what));
     Ok(Rolled {
         nodes,
         over_s,
         converged_s,
         writes: writes.count() as u64,
         downs: world.counters().downs,
-        load: load.seen(),
+        load: load.peak(),
         counters: world.counters(),
     })
 }
 
-/// Seconds until members that are asked see all others; at most so many.
-fn converged(world: &mut World, seconds_max: u64) -> Option<u64> {
+/// Runs until the sampled members see all others, and returns the seconds that took, or `None`
+/// after `seconds_max`.
+fn seconds_to_converge(world: &mut World, seconds_max: u64) -> Option<u64> {
     for second in 0..=seconds_max {
         let members = world.members();
-        let step = (members / ASKED).max(1) as usize;
+        let step = (members / SAMPLED_MEMBERS).max(1) as usize;
         let sees_all = |member: u32| {
             let view = world.member_view(MemberId(member));
             view.is_none_or(|view| !view.running || view.alive + 1 >= members as usize)
@@ -263,15 +264,15 @@ fn converged(world: &mut World, seconds_max: u64) -> Option<u64> {
         if (0..members).step_by(step).all(sees_all) {
             return Some(second);
         }
-        world.run_for(LOOK_EVERY);
+        world.run_for(SAMPLE_INTERVAL);
     }
     None
 }
 
-/// Takes a third of the nodes away.
+/// Measures the loss of one of three zones.
 ///
 /// # Errors
-/// If there is no such cluster.
+/// If the topology is invalid.
 pub fn zone_loss(nodes: u32, with_leader: bool, seed: u64) -> Measured<ZoneLost> {
     let topology = Topology {
         nodes,
@@ -279,13 +280,13 @@ pub fn zone_loss(nodes: u32, with_leader: bool, seed: u64) -> Measured<ZoneLost>
     };
     let mut world = World::new(&topology, &Network::default(), seed)?;
     world.record_views(false);
-    world.run_for(SETTLED);
+    world.run_for(WARM_UP);
     let leader = world.leader().and_then(|leader| world.member_view(leader));
-    let its_zone = leader.map_or(0, |view| world.zone_of(view.host));
+    let leader_zone = leader.map_or(0, |view| world.zone_of(view.host));
     let zone = if with_leader {
-        its_zone
+        leader_zone
     } else {
-        (its_zone + 1) % topology.zones
+        (leader_zone + 1) % topology.zones
     };
     let lost_at = world.now();
     world.inject(Fault::Crash {
@@ -293,15 +294,15 @@ pub fn zone_loss(nodes: u32, with_leader: bool, seed: u64) -> Measured<ZoneLost>
         returns: Return::Same,
     });
     world.run_for(Duration::from_secs(60));
-    let fell: Vec<NodeId> = (0..nodes)
+    let failed: Vec<NodeId> = (0..nodes)
         .map(NodeId)
         .filter(|node| world.zone_of(*node) == zone)
         .collect();
-    let (mut micros, mut written) = (Vec::new(), BTreeSet::new());
+    let (mut micros, mut marked) = (Vec::new(), BTreeSet::new());
     for record in world.records() {
         if let What::Written { node, .. } = record.what
-            && fell.binary_search(&node).is_ok()
-            && written.insert(node)
+            && failed.binary_search(&node).is_ok()
+            && marked.insert(node)
         {
             let took = record.at.since(lost_at).as_micros();
             micros.push(u64::try_from(took).unwrap_or(u64::MAX));
@@ -312,21 +313,21 @@ pub fn zone_loss(nodes: u32, with_leader: bool, seed: u64) -> Measured<ZoneLost>
         seed,
         seconds: world.now().since(world.began()).as_secs(),
         with_leader,
-        fell: fell.len(),
-        written: written.len(),
+        fell: failed.len(),
+        written: marked.len(),
         times: Times::of(micros),
-        false_writes: false_writes(&world, world.records()),
+        false_writes: count_false_positives(&world, world.records()),
         counters: world.counters(),
     })
 }
 
-/// Five minutes of a weather in a cluster of 128.
+/// Measures five minutes of a network impairment in a cluster of 128 nodes.
 ///
 /// # Errors
-/// If there is no such cluster, which there is.
+/// If the topology is invalid, which this fixed topology is not.
 pub fn weather(weather: Weathers, seed: u64) -> Measured<Weathered> {
     let topology = Topology {
-        nodes: WEATHERED,
+        nodes: IMPAIRED_CLUSTER_NODES,
         ..Topology::default()
     };
     let mut network = Network::default();
@@ -335,21 +336,21 @@ pub fn weather(weather: Weathers, seed: u64) -> Measured<Weathered> {
     }
     let mut world = World::new(&topology, &network, seed)?;
     let hit = match weather {
-        Weathers::Deaf(count) => drawn(count, seed),
-        Weathers::Lossy => drawn(topology.nodes.div_ceil(100), seed),
+        Weathers::Deaf(count) => draw_nodes(count, seed),
+        Weathers::Lossy => draw_nodes(topology.nodes.div_ceil(100), seed),
         Weathers::Loss(_) => BTreeSet::new(),
     };
     let nodes = Target::Nodes(hit.iter().map(|node| node.0).collect());
     match weather {
         Weathers::Deaf(_) => {
-            let deaf = Fault::Cut {
+            let inbound_cut = Fault::Cut {
                 from: Target::All,
                 to: nodes,
                 ports: vec![Port::Mesh, Port::Kubelet],
                 both: false,
                 block: crate::fault::Block::Drop,
             };
-            world.schedule(Span::from_secs(10), Some(Span::from_secs(240)), deaf);
+            world.schedule(Span::from_secs(10), Some(Span::from_secs(240)), inbound_cut);
         }
         Weathers::Lossy => {
             for episode in 0..6 {
@@ -367,23 +368,23 @@ pub fn weather(weather: Weathers, seed: u64) -> Measured<Weathered> {
     }
     let mut lost_view_max = 0;
     for _ in 0..300 {
-        world.run_for(LOOK_EVERY);
-        lost_view_max = lost_view_max.max(lost_view(&world, &hit));
+        world.run_for(SAMPLE_INTERVAL);
+        lost_view_max = lost_view_max.max(most_missing_members(&world, &hit));
     }
-    Ok(judged(&world, weather, seed, &hit, lost_view_max))
+    Ok(summarize(&world, weather, seed, &hit, lost_view_max))
 }
 
-/// Any of the nodes, those that host an aggregator too.
-fn drawn(count: u32, seed: u64) -> BTreeSet<NodeId> {
-    draw(WEATHERED, count, seed)
+/// Draws among all nodes, including those that host an aggregator.
+fn draw_nodes(count: u32, seed: u64) -> BTreeSet<NodeId> {
+    draw(IMPAIRED_CLUSTER_NODES, count, seed)
         .into_iter()
         .map(NodeId)
         .collect()
 }
 
-/// The most members on spared hosts that a member on another such host does not hold alive.
-fn lost_view(world: &World, hit: &BTreeSet<NodeId>) -> usize {
-    let spared: Vec<MemberId> = (0..world.members())
+/// The most unaffected members that any one unaffected member does not know or considers gone.
+fn most_missing_members(world: &World, hit: &BTreeSet<NodeId>) -> usize {
+    let unaffected: Vec<MemberId> = (0..world.members())
         .map(MemberId)
         .filter(|member| {
             let view = world.member_view(*member);
@@ -391,15 +392,15 @@ fn lost_view(world: &World, hit: &BTreeSet<NodeId>) -> usize {
         })
         .collect();
     let lost = |by: &MemberId| {
-        let others = spared.iter().filter(|about| *about != by);
+        let others = unaffected.iter().filter(|about| *about != by);
         others
             .filter(|about| world.held(*by, **about).is_none_or(MemberState::is_gone))
             .count()
     };
-    spared.iter().map(lost).max().unwrap_or(0)
+    unaffected.iter().map(lost).max().unwrap_or(0)
 }
 
-fn judged(
+fn summarize(
     world: &World,
     weather: Weathers,
     seed: u64,
@@ -407,7 +408,7 @@ fn judged(
     lost_view_max: usize,
 ) -> Weathered {
     let (mut writes, mut false_writes, mut false_downs) = (0, 0, 0);
-    let spared = |member| {
+    let unaffected = |member| {
         let view = world.member_view(member);
         view.is_some_and(|view| !hit.contains(&view.host))
     };
@@ -420,7 +421,7 @@ fn judged(
                 about,
                 to: MemberState::Down,
                 ..
-            } => false_downs += u64::from(spared(by) && spared(about)),
+            } => false_downs += u64::from(unaffected(by) && unaffected(about)),
             _ => {}
         }
     }

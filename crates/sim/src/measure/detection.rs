@@ -1,4 +1,4 @@
-//! From a crash to the write, and to plain foca's first Down.
+//! Measures the time from a crash to swimlet's mark, and to plain foca's first Down event.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -9,7 +9,7 @@ use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 use swimlet_protocol::Moment;
 
-use super::{Measured, Times, draw, is_false};
+use super::{Measured, Times, draw, is_false_positive};
 use crate::baseline::Baseline;
 use crate::fault::{Fault, Return, Target};
 use crate::record::{NodeId, What};
@@ -17,18 +17,19 @@ use crate::topology::{Network, Profile, Topology};
 use crate::units::{Ppm, Span};
 use crate::world::World;
 
-/// A measurement of detection passes in so many steps at most, by which its progress can be told.
+/// The maximum number of progress steps in a detection benchmark.
 pub const STEPS: u32 = 100;
-/// A world runs for so long before anything happens in it.
-const SETTLED: Duration = Duration::from_secs(20);
-/// After the last crash there is time to be written.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// In a small cluster crashes lie so far apart that no brake counts two of them.
-const APART_SMALL: Duration = Duration::from_secs(75);
-/// A crashed machine of a small cluster is back after so long.
-const BACK_AFTER: Duration = Duration::from_secs(30);
-/// In a large one so far, and in no step with any period.
-const APART: Duration = Duration::from_millis(3_170);
+/// How long a cluster runs before the first crash.
+const WARM_UP: Duration = Duration::from_secs(20);
+/// How long a run continues after the last crash.
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time between crashes in a small cluster, long enough that no circuit breaker counts two at
+/// once.
+const CRASH_INTERVAL_SMALL: Duration = Duration::from_secs(75);
+/// A crashed machine in a small cluster boots after this time.
+const REBOOT_AFTER: Duration = Duration::from_secs(30);
+/// The time between crashes in a large cluster. It is not a multiple of any timer's period.
+const CRASH_INTERVAL_LARGE: Duration = Duration::from_millis(3_170);
 /// Clusters up to this size are small.
 const SMALL_MAX: u32 = 500;
 
@@ -47,14 +48,14 @@ pub struct Detection {
     pub never: usize,
     /// The number of false positives: marks of healthy nodes.
     pub false_writes: u64,
-    /// From the crash to the write, in microseconds, in order of the crashes.
+    /// The time from each detected crash to its mark, in microseconds.
     #[serde(skip)]
     pub micros: Vec<u64>,
     /// Summary statistics of `micros`.
     pub times: Times,
 }
 
-/// From crash to first Down, over one cluster of plain foca.
+/// The time from a crash to the first Down event, measured over one run of plain foca.
 #[derive(Clone, Debug, Serialize)]
 pub struct FocaDetection {
     /// The number of members.
@@ -65,33 +66,33 @@ pub struct FocaDetection {
     pub crashes: usize,
     /// The number of crashed members that no member declared down.
     pub never: usize,
-    /// From the crash to the first Down anywhere, in microseconds.
+    /// The time from each detected crash to the first Down event at any member, in microseconds.
     #[serde(skip)]
     pub micros: Vec<u64>,
     /// Summary statistics of `micros`.
     pub times: Times,
 }
 
-/// When which crash happens, counted from the start.
-fn crashes_at(nodes: u32, crashes: u32, seed: u64) -> Vec<Duration> {
+/// Returns the time of each crash since the start of the run.
+fn crash_times(nodes: u32, crashes: u32, seed: u64) -> Vec<Duration> {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-    let apart = if nodes <= SMALL_MAX {
-        APART_SMALL
+    let interval = if nodes <= SMALL_MAX {
+        CRASH_INTERVAL_SMALL
     } else {
-        APART
+        CRASH_INTERVAL_LARGE
     };
-    // Phases of timers that everything shares must not decide.
+    // Jitter keeps the phase of shared timers from biasing the result.
     let mut jitter = move || Duration::from_micros(rng.random_range(0..1_000_000));
     (0..crashes)
-        .map(|index| SETTLED + apart * index + jitter())
+        .map(|index| WARM_UP + interval * index + jitter())
         .collect()
 }
 
-/// Crashes so many nodes of a cluster, one after the other, in a network that loses 1 %. Calls `step`
-/// after each of its [`STEPS`].
+/// Measures detection of `crashes` consecutive node crashes at 1% packet loss. Calls `step` after
+/// each of its [`STEPS`].
 ///
 /// # Errors
-/// If there is no such cluster.
+/// If the topology is invalid.
 pub fn detection(
     nodes: u32,
     profile: Profile,
@@ -110,8 +111,8 @@ pub fn detection(
     };
     let mut world = World::new(&topology, &network, seed)?;
     world.record_views(false);
-    let times = crashes_at(nodes, crashes, seed);
-    let lasts = (nodes <= SMALL_MAX).then(|| span(BACK_AFTER));
+    let times = crash_times(nodes, crashes, seed);
+    let lasts = (nodes <= SMALL_MAX).then(|| span(REBOOT_AFTER));
     for at in &times {
         let crash = Fault::Crash {
             target: Target::Random(1),
@@ -120,7 +121,7 @@ pub fn detection(
         world.schedule(span(*at), lasts, crash);
     }
     for _ in 0..STEPS {
-        world.run_for(step_of(&times));
+        world.run_for(step_length(&times));
         step();
     }
     let mut crashed: BTreeMap<NodeId, Moment> = BTreeMap::new();
@@ -134,7 +135,7 @@ pub fn detection(
             }
             What::Written { node, .. } => match crashed.remove(&node) {
                 Some(at) => micros.push(micros_of(record.at.since(at))),
-                None => false_writes += u64::from(is_false(&world, node, record.at)),
+                None => false_writes += u64::from(is_false_positive(&world, node, record.at)),
             },
             _ => {}
         }
@@ -151,7 +152,7 @@ pub fn detection(
     })
 }
 
-/// The same crashes in a cluster of plain foca members.
+/// Measures the same crash schedule as [`detection`] in a cluster of plain foca members.
 #[must_use]
 pub fn foca_detection(
     nodes: NonZeroU32,
@@ -164,15 +165,16 @@ pub fn foca_detection(
         ..Network::default()
     };
     let mut cluster = Baseline::new(nodes, 3, &network, seed);
-    let times = crashes_at(nodes.get(), crashes, seed);
+    let times = crash_times(nodes.get(), crashes, seed);
     let victims = draw(nodes.get(), crashes, seed);
     for (at, node) in times.iter().zip(&victims) {
         cluster.crash(*at, NodeId(*node));
     }
     let mut micros = Vec::new();
-    // No longer than it has to: each of its seconds takes time by the square of the members.
+    // Stop as soon as all crashes are detected, because foca's simulation cost is quadratic in the
+    // members.
     for steps in 1..=STEPS {
-        cluster.run_to(step_of(&times) * steps);
+        cluster.run_to(step_length(&times) * steps);
         step();
         let first_down = |(at, node): (&Duration, &u32)| {
             let mut downs = cluster.downs().iter();
@@ -194,9 +196,9 @@ pub fn foca_detection(
     }
 }
 
-/// How long each step is where the crashes happen at these times.
-fn step_of(crashes: &[Duration]) -> Duration {
-    (crashes.last().copied().unwrap_or_default() + PATIENCE) / STEPS
+/// The simulated time of one progress step.
+fn step_length(crashes: &[Duration]) -> Duration {
+    (crashes.last().copied().unwrap_or_default() + DETECTION_TIMEOUT) / STEPS
 }
 
 fn span(time: Duration) -> Span {

@@ -1,5 +1,6 @@
-//! Lifeguard's anomalies (arXiv 1707.00788 §V): some members of 128 have all their packets
-//! held for D and let through for I, in turn, while their timers go on.
+//! The anomaly experiment of the Lifeguard paper (arXiv 1707.00788 §V). Some of 128 members stall
+//! periodically: their packets are delayed for a time D and then flow for a time I, while their
+//! timers keep running. The grid covers every combination of the parameters.
 
 use std::collections::BTreeSet;
 use std::num::NonZeroU32;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use serde::Serialize;
 use swimlet_protocol::MemberState;
 
-use super::{Measured, draw, false_writes};
+use super::{Measured, count_false_positives, draw};
 use crate::baseline::Baseline;
 use crate::fault::{Fault, Target};
 use crate::record::{NodeId, What};
@@ -16,18 +17,15 @@ use crate::topology::{Network, Topology};
 use crate::units::Span;
 use crate::world::World;
 
-/// Members, as in the paper.
+/// The cluster size in the paper.
 const NODES: u32 = 128;
-/// Sick members.
-const SICK: [u32; 6] = [1, 4, 8, 16, 24, 32];
-/// For how long packets are held, in milliseconds.
-const HELD_MS: [u64; 5] = [500, 2_000, 8_000, 16_000, 32_000];
-/// For how long they flow, in milliseconds.
-const FREE_MS: [u64; 4] = [1, 64, 1_000, 16_000];
-/// Anomalies begin and end, counted from the start.
+const STALLED_MEMBERS: [u32; 6] = [1, 4, 8, 16, 24, 32];
+const STALL_MS: [u64; 5] = [500, 2_000, 8_000, 16_000, 32_000];
+const FLOW_MS: [u64; 4] = [1, 64, 1_000, 16_000];
+/// When the stalls begin and end, from the start of the run.
 const FROM: Duration = Duration::from_secs(10);
 const UNTIL: Duration = Duration::from_secs(130);
-/// What they lead to is counted until then.
+/// Events are counted until this time.
 const END: Duration = Duration::from_secs(160);
 
 /// One cell of the grid, with one seed.
@@ -50,7 +48,7 @@ pub struct CellCounts {
     pub false_at_healthy: u64,
     /// Down events at any member about healthy ones.
     pub false_all: u64,
-    /// Down events at any member about sick ones: no fault.
+    /// Down events at any member about degraded ones, which are not false.
     pub about_sick: u64,
     /// The number of false positives: marks of a member that was not degraded then or in the last
     /// 10 s.
@@ -66,19 +64,19 @@ pub struct GridTotals {
     pub ours: CellCounts,
     /// The totals for plain foca.
     pub foca: CellCounts,
-    /// Ours in parts per million of foca's, at healthy members about healthy ones.
+    /// swimlet's `false_at_healthy` count in parts per million of foca's.
     pub at_healthy_ppm: u64,
     /// swimlet's `false_all` count in parts per million of foca's.
     pub all_ppm: u64,
 }
 
-/// Every cell, with so many seeds each.
+/// Returns every cell of the grid, once for each of `seeds` consecutive seeds.
 #[must_use]
 pub fn cells(first_seed: u64, seeds: u64) -> Vec<Cell> {
     let mut cells = Vec::new();
-    for sick in SICK {
-        for held_ms in HELD_MS {
-            for free_ms in FREE_MS {
+    for sick in STALLED_MEMBERS {
+        for held_ms in STALL_MS {
+            for free_ms in FLOW_MS {
                 cells.extend((first_seed..first_seed + seeds).map(|seed| Cell {
                     sick,
                     held_ms,
@@ -91,8 +89,8 @@ pub fn cells(first_seed: u64, seeds: u64) -> Vec<Cell> {
     cells
 }
 
-/// Who is sick in a cell: any of the nodes, those that host an aggregator too.
-fn sick(cell: Cell) -> BTreeSet<NodeId> {
+/// Draws a cell's stalled nodes among all nodes, including those that host an aggregator.
+fn stalled_nodes(cell: Cell) -> BTreeSet<NodeId> {
     let drawn = draw(NODES, cell.sick, cell.seed);
     drawn.into_iter().map(NodeId).collect()
 }
@@ -102,18 +100,18 @@ fn sick(cell: Cell) -> BTreeSet<NodeId> {
 /// # Errors
 /// If the topology is invalid, which the grid's fixed topology is not.
 pub fn grid_cell(cell: Cell) -> Measured<(CellCounts, CellCounts)> {
-    Ok((ours(cell)?, foca(cell)))
+    Ok((run_swimlet(cell)?, run_foca(cell)))
 }
 
-fn ours(cell: Cell) -> Measured<CellCounts> {
-    let sick = sick(cell);
+fn run_swimlet(cell: Cell) -> Measured<CellCounts> {
+    let stalled = stalled_nodes(cell);
     let topology = Topology {
         nodes: NODES,
         ..Topology::default()
     };
     let mut world = World::new(&topology, &Network::default(), cell.seed)?;
     let fault = Fault::Sick {
-        target: Target::Nodes(sick.iter().map(|node| node.0).collect()),
+        target: Target::Nodes(stalled.iter().map(|node| node.0).collect()),
         held: Span::from_millis(cell.held_ms),
         free: Span::from_millis(cell.free_ms),
     };
@@ -131,45 +129,45 @@ fn ours(cell: Cell) -> Measured<CellCounts> {
             } => {
                 let host = |member| world.member_view(member).map(|view| view.host);
                 if let (Some(by), Some(about)) = (host(by), host(about)) {
-                    counts.count(&sick, by, about);
+                    counts.count(&stalled, by, about);
                 }
             }
             What::Written { .. } => counts.writes += 1,
             _ => {}
         }
     }
-    counts.false_writes = false_writes(&world, world.records());
+    counts.false_writes = count_false_positives(&world, world.records());
     counts.writes -= counts.false_writes;
     Ok(counts)
 }
 
-fn foca(cell: Cell) -> CellCounts {
-    let sick = sick(cell);
+fn run_foca(cell: Cell) -> CellCounts {
+    let stalled = stalled_nodes(cell);
     let nodes = NonZeroU32::MIN.saturating_add(NODES - 1);
     let mut cluster = Baseline::new(nodes, 3, &Network::default(), cell.seed);
     let cycle = (
         Duration::from_millis(cell.held_ms),
         Duration::from_millis(cell.free_ms),
     );
-    for node in &sick {
+    for node in &stalled {
         cluster.sicken(*node, (FROM, UNTIL), cycle);
     }
     cluster.run_to(END);
     let mut counts = CellCounts::default();
     for down in cluster.downs() {
-        counts.count(&sick, down.by, down.about);
+        counts.count(&stalled, down.by, down.about);
     }
     counts
 }
 
 impl CellCounts {
-    fn count(&mut self, sick: &BTreeSet<NodeId>, by: NodeId, about: NodeId) {
-        if sick.contains(&about) {
+    fn count(&mut self, stalled: &BTreeSet<NodeId>, by: NodeId, about: NodeId) {
+        if stalled.contains(&about) {
             self.about_sick += 1;
             return;
         }
         self.false_all += 1;
-        if !sick.contains(&by) {
+        if !stalled.contains(&by) {
             self.false_at_healthy += 1;
         }
     }
@@ -183,7 +181,7 @@ impl CellCounts {
     }
 }
 
-/// Sums over cells, and sets ours against foca's.
+/// Sums the counts of all cells, and computes swimlet's ratios to foca.
 #[must_use]
 pub fn totals(counts: &[(CellCounts, CellCounts)]) -> GridTotals {
     let mut totals = GridTotals::default();

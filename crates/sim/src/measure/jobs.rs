@@ -1,4 +1,4 @@
-//! Many worlds at a time.
+//! Runs simulations in parallel.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,11 +6,11 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::topology::TopologyError;
 
-/// Does jobs on all cores, on `threads_max` at most, and gives their results in the jobs' order.
-/// `progress` is told how many are done.
+/// Runs jobs on one thread per core, up to `threads_max`, and returns the results in job order.
+/// Calls `progress` with the number of finished jobs.
 ///
 /// # Errors
-/// The first job's that failed, once all are done.
+/// The error of the first job that failed, after all jobs have finished.
 pub fn each<J: Copy + Sync, R: Send>(
     jobs: &[J],
     threads_max: usize,

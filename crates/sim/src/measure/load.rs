@@ -1,4 +1,4 @@
-//! What members bear: how long their queues are, and how much they send at worst.
+//! Samples the members' queue lengths and send rates.
 
 use std::collections::BTreeMap;
 
@@ -15,44 +15,42 @@ pub struct Load {
     pub news_max: u64,
     /// The longest queue of failure reports at any member.
     pub claims_max: u64,
-    /// News dropped because too many waited, the oldest first; syncs make up for them.
+    /// Membership updates dropped from full queues, oldest first. Syncs make up for them.
     pub news_dropped: u64,
-    /// Claims dropped because they were too old, or too many waited.
+    /// Failure reports dropped because they expired or a queue was full.
     pub claims_dropped: u64,
-    /// Bytes that one member sent in a second, between two looks.
+    /// The highest send rate of any member between two samples, in bytes per second.
     pub bytes_per_s_max: u64,
-    /// Bytes that the average member sent in a second, between the two looks where that was most.
+    /// The highest mean send rate of all members between two samples, in bytes per second.
     pub bytes_per_s_mean_max: u64,
 }
 
-/// Looks at it.
+/// Accumulates a [`Load`] from periodic samples.
 #[derive(Debug)]
-pub(super) struct LoadWatch {
+pub(super) struct LoadSampler {
     load: Load,
-    /// What each member had dropped at the last look, news and claims, and the bytes that it had
-    /// sent.
+    /// Each member's counters at the last sample: updates dropped, failure reports dropped and
+    /// bytes sent.
     before: BTreeMap<MemberId, [u64; 3]>,
-    looked: Moment,
+    sampled_at: Moment,
 }
 
-impl LoadWatch {
-    /// From now on.
+impl LoadSampler {
     pub(super) fn new(world: &World) -> Self {
         let mut watch = Self {
             load: Load::default(),
             before: BTreeMap::new(),
-            looked: world.now(),
+            sampled_at: world.now(),
         };
-        watch.look(world);
-        // What members bore before is not looked for.
+        watch.sample(world);
+        // The first sample only sets the counters' starting values.
         watch.load = Load::default();
         watch
     }
 
-    /// Takes one more look.
-    pub(super) fn look(&mut self, world: &World) {
-        let seconds = world.now().since(self.looked).as_secs().max(1);
-        self.looked = world.now();
+    pub(super) fn sample(&mut self, world: &World) {
+        let seconds = world.now().since(self.sampled_at).as_secs().max(1);
+        self.sampled_at = world.now();
         let (mut sent_by_all, mut running) = (0, 0);
         for member in (0..world.members()).map(MemberId) {
             let Some(stats) = world.mesh_stats(member) else {
@@ -64,11 +62,11 @@ impl LoadWatch {
             let sent = world.traffic(member).bytes;
             let counted = [stats.news_dropped, stats.claims_dropped, sent];
             let before = self.before.insert(member, counted).unwrap_or_default();
-            // A restarted member counts from the beginning.
-            let more = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
-            load.news_dropped += more(counted[0], before[0]);
-            load.claims_dropped += more(counted[1], before[1]);
-            let sent = more(counted[2], before[2]);
+            // A restart resets a member's counters.
+            let increase = |now: u64, before: u64| now.checked_sub(before).unwrap_or(now);
+            load.news_dropped += increase(counted[0], before[0]);
+            load.claims_dropped += increase(counted[1], before[1]);
+            let sent = increase(counted[2], before[2]);
             load.bytes_per_s_max = load.bytes_per_s_max.max(sent / seconds);
             sent_by_all += sent;
             running += 1;
@@ -77,8 +75,7 @@ impl LoadWatch {
         self.load.bytes_per_s_mean_max = self.load.bytes_per_s_mean_max.max(mean);
     }
 
-    /// What was seen.
-    pub(super) const fn seen(&self) -> Load {
+    pub(super) const fn peak(&self) -> Load {
         self.load
     }
 }

@@ -3,9 +3,8 @@ use std::collections::BTreeSet;
 use super::{Cell, Times, cells, grid_cell, totals};
 use crate::measure::CellCounts;
 
-/// Guards that a percentile is a time that was measured, at every count.
 #[test]
-fn percentiles_are_nearest_ranks() {
+fn percentiles_use_the_nearest_rank() {
     let of = |count: u64| Times::of((1..=count).map(|time| time * 1_000).collect());
     assert_eq!(of(0), Times::default());
     assert_eq!((of(1).p50_ms, of(1).p99_ms, of(1).max_ms), (1, 1, 1));
@@ -16,9 +15,8 @@ fn percentiles_are_nearest_ranks() {
     );
 }
 
-/// Guards that the whole grid is run, each cell once with each seed.
 #[test]
-fn the_grid_is_whole() {
+fn the_grid_has_each_cell_once_per_seed() {
     let cells = cells(1, 3);
     assert_eq!(cells.len(), 6 * 5 * 4 * 3);
     let distinct: BTreeSet<_> = cells
@@ -28,10 +26,9 @@ fn the_grid_is_whole() {
     assert_eq!(distinct.len(), cells.len());
 }
 
-/// Guards the healthy from the sick, by one mild and one bad cell of the grid; the whole of it is
-/// `measure grid`.
+/// Runs one mild and one severe cell. `measure grid` runs all of them.
 #[test]
-fn sick_members_bring_no_healthy_one_down() {
+fn stalled_members_cause_no_false_positive_and_far_fewer_false_downs_than_foca() {
     let cell = |sick, held_ms, free_ms| Cell {
         sick,
         held_ms,
@@ -46,9 +43,8 @@ fn sick_members_bring_no_healthy_one_down() {
     assert_eq!(totals.ours.false_writes, 0);
 }
 
-/// Guards the arithmetic of the ratios that the bar is about.
 #[test]
-fn ratios_are_of_sums() {
+fn grid_ratios_are_computed_from_the_sums_of_all_cells() {
     let counts = |at_healthy, all| CellCounts {
         false_at_healthy: at_healthy,
         false_all: all,

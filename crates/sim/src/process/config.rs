@@ -28,7 +28,7 @@ pub(super) fn judge_switches(topology: &Topology) -> swimlet_verdict::Switches {
     rules.fold(switches, swimlet_verdict::Switches::without)
 }
 
-/// The rule of the judge that a guard stands for, if any.
+/// The judge rule that a guard disables, if any.
 const fn rule(guard: Guard) -> Option<Off> {
     Some(match guard {
         Guard::BrakeMinority => Off::Quorum,

@@ -69,7 +69,7 @@ fn within_quota(at: Moment, quota: Ppm) -> Moment {
 mod tests {
     use super::*;
 
-    /// Guards what scenario 3 starves agents with.
+    /// Scenario 3 starves agents with this quota.
     #[test]
     fn a_quota_is_used_up_at_the_start_of_each_period() {
         let quota = Ppm::percent(5);

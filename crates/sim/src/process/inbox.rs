@@ -1,4 +1,4 @@
-//! What waits for a process that is frozen or busy.
+//! The queue of inputs for a process that is frozen or busy.
 
 use std::collections::VecDeque;
 

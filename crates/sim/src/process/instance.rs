@@ -419,19 +419,19 @@ impl Instance {
 
     /// Completes an agent's check of its own node, once the kubelet's port has been checked.
     fn finish_self_check(&mut self, io: &mut Io<'_>, port: PortAnswer) {
-        let looked = checks::Looked {
+        let result = checks::Looked {
             healthz: io.kubelets.healthz(io.env, io.env.members.host(self.me)),
             port,
             api: Some(self.connects_to_api(io)),
         };
-        self.feed_checks(io.env, checks::Input::Looked(looked));
+        self.feed_checks(io.env, checks::Input::Looked(result));
         self.drain(io);
     }
 
     /// Whether an agent's check of the API server passes.
     fn connects_to_api(&self, io: &Io<'_>) -> bool {
         let (host, now) = (io.env.members.host(self.me), io.env.now());
-        // A sick host connects if its packets flowed at some time within the timeout.
+        // A stalled host connects if its packets flowed at some time within the timeout.
         let history = io.env.truth.history(host);
         let flowed = last_held(history, now, Duration::ZERO, |truth| !truth.sick);
         let connects = flowed.is_some_and(|at| now.since(at) < checks::TIMEOUT);

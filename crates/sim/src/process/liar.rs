@@ -1,4 +1,4 @@
-//! What an agent says when it lies: as an observer, a co-observer and a verifier.
+//! The false failure reports of an agent under the `liar` fault.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What must hold.
+//! The expectations of a scenario file.
 
 use std::fmt;
 
@@ -9,10 +9,10 @@ use swimlet_verdict::{Brake, Notice, Rule, Verdict};
 use crate::record::NodeId;
 use crate::units::Span;
 
-/// One thing that must hold.
+/// An expected result of a run.
 ///
-/// Times are counted from the beginning of the fault that `of` names (its first, if it
-/// happens more than once), or from the start of the run where nodes are listed.
+/// Times are measured from the start of the fault that `of` names (its first occurrence, if it
+/// repeats), or from the start of the run if `of` lists nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Expect {
@@ -32,7 +32,7 @@ pub enum Expect {
         #[serde(default = "once")]
         times: u32,
     },
-    /// The pods of each of the nodes are marked exactly `times` times while its Node must wait.
+    /// The pods of each of the nodes are marked exactly `times` times during the node mark delay.
     PodsMarked {
         /// The nodes whose pods must be marked.
         of: Of,
@@ -84,7 +84,7 @@ pub enum Expect {
         /// The kind of notice that must not occur.
         notice: NoticeKind,
     },
-    /// A leader's judge decided this of each of these nodes.
+    /// A leader's judge reaches the given verdict for each of the nodes.
     Decided {
         /// The nodes that must receive the verdict.
         of: Of,
@@ -107,7 +107,7 @@ pub enum Expect {
         /// The deadline, at which the condition is checked.
         within: Span,
     },
-    /// By then all members that run hold all others that run alive.
+    /// At the deadline, every live member considers every other alive.
     OneMesh {
         /// The fault from whose start `within` is measured.
         #[serde(default)]
@@ -115,7 +115,7 @@ pub enum Expect {
         /// The deadline, at which the member tables are checked.
         within: Span,
     },
-    /// No member that nothing is wrong with holds another such one to be down, ever.
+    /// No healthy member ever declares another healthy member down.
     NoFalseDowns,
     /// Healthy members declare other healthy members down at most a given number of times in total.
     FalseDownsAtMost {
@@ -132,17 +132,17 @@ pub enum Expect {
         /// The maximum number of marks that kubelets revert.
         times: u32,
     },
-    /// The in-tree controller writes nothing about any node but these.
+    /// The node lifecycle controller marks no nodes other than these.
     InTreeOnly {
         /// The nodes that the in-tree controller may mark.
         of: Of,
     },
-    /// No member knows more than so many others at the end.
+    /// At the end of the run, no member table exceeds the given size.
     MembersAtMost {
         /// The maximum number of other members in any member's table.
         members: usize,
     },
-    /// No more packets than that wait at any process at any time.
+    /// No process ever has more than the given number of packets queued.
     InboxAtMost {
         /// The maximum number of packets queued at one process.
         packets: u64,
@@ -170,8 +170,8 @@ const fn once() -> u32 {
     1
 }
 
-/// Which nodes an expectation is about: `"name"` of a fault stands for the nodes that it
-/// hit, `[1, 2]` lists them, and leaving it out means those of every fault.
+/// The nodes that an expectation applies to. A fault's `"name"` selects the nodes that it hit, `[1,
+/// 2]` lists nodes, and the default is the nodes of every fault.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Of {
     /// The nodes that any fault affected.
@@ -183,7 +183,7 @@ pub enum Of {
     Nodes(Vec<NodeId>),
 }
 
-/// A verdict, as files write it.
+/// A verdict's name in scenario files.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum VerdictName {
@@ -218,7 +218,7 @@ pub enum VerdictName {
 pub enum NoticeKind {
     /// The quorum circuit breaker tripped.
     BrakeMinority,
-    /// A pool's limit held back a mark.
+    /// A pool's limit suppressed a mark.
     BrakeShare,
     /// The zone-confirmation circuit breaker tripped.
     BrakeGraded,
@@ -234,7 +234,7 @@ pub enum NoticeKind {
     WithheldByHold,
     /// [`Notice::Withheld`], by a pause.
     WithheldByPause,
-    /// [`Notice::Withheld`], by a brake.
+    /// [`Notice::Withheld`], by a circuit breaker, a pool's limit or a shared cause.
     WithheldByBrake,
     /// [`Notice::CoveredByNone`]
     CoveredByNone,

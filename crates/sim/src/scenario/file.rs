@@ -1,4 +1,4 @@
-//! Scenario files: parsed into what cannot be wrong, or refused with line and key.
+//! Parses and validates scenario files. Errors name the line or key.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ pub enum ScenarioError {
     /// The topology is invalid.
     #[error("[topology]: {0}")]
     Topology(#[from] TopologyError),
-    /// A value that the form allows and the cluster does not.
+    /// A value matches the schema but is invalid for this scenario.
     #[error("{place}: {message}")]
     Value {
         /// The key or table that contains the invalid value.
@@ -27,10 +27,10 @@ pub enum ScenarioError {
     },
 }
 
-/// Reads a scenario.
+/// Parses and validates a scenario file.
 ///
 /// # Errors
-/// The first thing that is wrong with it.
+/// The first error in the file.
 pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
     let scenario: Scenario = toml::from_str(text)?;
     scenario.topology.check()?;
@@ -38,20 +38,20 @@ pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
         Some(name) => format!("[[fault]] {} ({name})", index + 1),
         None => format!("[[fault]] {}", index + 1),
     };
-    let wrong = |place: String, message: String| Err(ScenarioError::Value { place, message });
+    let invalid = |place: String, message: String| Err(ScenarioError::Value { place, message });
     if scenario.lasts == Span::ZERO {
-        return wrong("lasts".to_owned(), "nothing happens in no time".to_owned());
+        return invalid("lasts".to_owned(), "must be longer than 0s".to_owned());
     }
     let mut names = BTreeSet::new();
     for (index, event) in scenario.faults.iter().enumerate() {
-        if let Some(message) = wrong_with(&scenario, event) {
-            return wrong(place(index, event), message);
+        if let Some(message) = event_error(&scenario, event) {
+            return invalid(place(index, event), message);
         }
         if let Some(name) = &event.name
             && (name == "every" || !names.insert(name.as_str()))
         {
             let message = format!("the name {name:?} is taken; use another");
-            return wrong(place(index, event), message);
+            return invalid(place(index, event), message);
         }
     }
     for (index, expect) in scenario.expects.iter().enumerate() {
@@ -59,13 +59,13 @@ pub fn parse(text: &str) -> Result<Scenario, ScenarioError> {
             && !names.contains(name.as_str())
         {
             let message = format!("no fault is named {name:?}; the names are {names:?}");
-            return wrong(format!("[[expect]] {}", index + 1), message);
+            return invalid(format!("[[expect]] {}", index + 1), message);
         }
     }
     Ok(scenario)
 }
 
-fn wrong_with(scenario: &Scenario, event: &Event) -> Option<String> {
+fn event_error(scenario: &Scenario, event: &Event) -> Option<String> {
     if event.at >= scenario.lasts {
         return Some(format!(
             "at = {}: the run ends at {}",
@@ -77,13 +77,13 @@ fn wrong_with(scenario: &Scenario, event: &Event) -> Option<String> {
     }
     if event.times > 1 && event.every == Span::ZERO {
         return Some(format!(
-            "times = {} without every: say from when to when",
+            "times = {} without every: set the interval between occurrences",
             event.times
         ));
     }
     if event.times > 1 && event.lasts.is_none_or(|lasts| lasts > event.every) {
         return Some(format!(
-            "it happens every {} and must end before it happens again: give it a shorter for",
+            "the fault repeats every {} and must end before it repeats: set a shorter `for`",
             event.every
         ));
     }
@@ -104,10 +104,10 @@ fn wrong_with(scenario: &Scenario, event: &Event) -> Option<String> {
     };
     targets
         .into_iter()
-        .find_map(|target| wrong_with_target(scenario, target))
+        .find_map(|target| target_error(scenario, target))
 }
 
-fn wrong_with_target(scenario: &Scenario, target: &Target) -> Option<String> {
+fn target_error(scenario: &Scenario, target: &Target) -> Option<String> {
     // Nodes that join later may be named.
     let joining = scenario.faults.iter().map(|event| match event.what {
         Fault::Join { count, .. } => count.saturating_mul(event.times),
@@ -116,9 +116,9 @@ fn wrong_with_target(scenario: &Scenario, target: &Target) -> Option<String> {
     let nodes = joining.fold(scenario.topology.nodes, u32::saturating_add);
     match target {
         Target::Nodes(list) | Target::Except(list) => {
-            let beyond = list.iter().find(|node| **node >= nodes)?;
+            let unknown = list.iter().find(|node| **node >= nodes)?;
             Some(format!(
-                "node {beyond}: there are {nodes} nodes, counted from 0"
+                "node {unknown}: there are {nodes} nodes, counted from 0"
             ))
         }
         Target::Zone(zone) if *zone >= scenario.topology.zones => Some(format!(
@@ -133,7 +133,7 @@ fn wrong_with_target(scenario: &Scenario, target: &Target) -> Option<String> {
 }
 
 impl Expect {
-    /// Which nodes it is about, if it is about nodes.
+    /// The nodes that the expectation applies to, if it selects any.
     pub(super) const fn of(&self) -> Option<&Of> {
         match self {
             Self::Written { of, .. }

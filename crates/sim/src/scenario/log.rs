@@ -18,17 +18,17 @@ use crate::world::World;
 pub(super) struct Log {
     /// For each fault of the file, when it began and which nodes it hit, per occurrence.
     pub(super) hits: BTreeMap<usize, Vec<(Moment, Vec<NodeId>)>>,
-    pub(super) writes: Vec<(Moment, NodeId, Verdict, MemberId)>,
+    pub(super) marks: Vec<(Moment, NodeId, Verdict, MemberId)>,
     pub(super) pod_marks: Vec<(Moment, NodeId)>,
     pub(super) in_tree: Vec<(Moment, NodeId)>,
     pub(super) notices: Vec<(Moment, Notice)>,
     pub(super) decisions: Vec<(Moment, NodeId, Verdict)>,
     pub(super) suspended: Vec<NodeId>,
-    pub(super) taken_back: u32,
+    pub(super) reverted: u32,
     pub(super) leaders: u32,
     pub(super) false_downs: u64,
     /// The failures of expectations that are checked at a fixed time, by their index.
-    pub(super) looks: BTreeMap<usize, Vec<String>>,
+    pub(super) snapshot_failures: BTreeMap<usize, Vec<String>>,
 }
 
 impl Log {
@@ -38,14 +38,14 @@ impl Log {
         scenario: &'a Scenario,
         of: &'a Of,
     ) -> impl Iterator<Item = &'a (Moment, Vec<NodeId>)> {
-        let meant = move |index: &usize| match of {
+        let is_selected = move |index: &usize| match of {
             Of::Every => true,
             Of::Fault(name) => scenario.faults[*index].name.as_ref() == Some(name),
             Of::Nodes(_) => false,
         };
         self.hits
             .iter()
-            .filter(move |(index, _)| meant(index))
+            .filter(move |(index, _)| is_selected(index))
             .flat_map(|(_, hits)| hits)
     }
 
@@ -75,8 +75,8 @@ impl Log {
             by: *by,
         };
         Summary {
-            writes: self.writes.iter().map(seen).collect(),
-            taken_back: self.taken_back,
+            writes: self.marks.iter().map(seen).collect(),
+            taken_back: self.reverted,
             in_tree: u32::try_from(self.in_tree.len()).unwrap_or(u32::MAX),
             false_downs: self.false_downs,
             leaders: self.leaders,
@@ -99,7 +99,7 @@ fn kind(notice: &Notice) -> String {
     }
 }
 
-/// About which node a notice is, if it is about one.
+/// The node that a notice names, if any.
 pub(super) const fn subject(notice: &Notice) -> Option<&NodeName> {
     match notice {
         Notice::AgentMissing { node }
@@ -112,7 +112,7 @@ pub(super) const fn subject(notice: &Notice) -> Option<&NodeName> {
     }
 }
 
-/// A moment, counted from the run's start.
+/// The time from `began` to `at`, or zero if `at` is earlier.
 pub(super) fn since(began: Moment, at: Moment) -> Span {
     Span::from_micros(at.as_micros().saturating_sub(began.as_micros()))
 }

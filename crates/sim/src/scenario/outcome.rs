@@ -29,9 +29,9 @@ pub struct Outcome {
 /// A violated invariant or an unmet expectation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Failure {
-    /// When it was seen, counted from the run's start.
+    /// When the failure was detected, from the start of the run.
     pub at: Span,
-    /// The invariant; `None` for an expectation of the file.
+    /// The violated invariant; `None` for an unmet expectation.
     pub invariant: Option<Name>,
     /// A description of the failure.
     pub text: String,
@@ -42,17 +42,18 @@ pub struct Failure {
 pub struct Summary {
     /// Every mark that swimlet made, in order.
     pub writes: Vec<WriteSeen>,
-    /// Times that a kubelet wrote `Ready=True` over an Unknown of ours.
+    /// The number of swimlet's marks that a kubelet reverted.
     pub taken_back: u32,
     /// The number of times the in-tree controller marked a node `Ready=Unknown`.
     pub in_tree: u32,
-    /// Times that a member with which nothing was wrong came to hold another such one down.
+    /// The number of times a healthy member declared another healthy member down.
     pub false_downs: u64,
-    /// Times that leadership began after the start.
+    /// The number of times an aggregator became the leader after the start.
     pub leaders: u32,
     /// The number of notices emitted, by kind.
     pub notices: BTreeMap<String, u32>,
-    /// How many failures and marks were held to each of the three rules, and how many were exempt.
+    /// How many failures and marks were checked against each of the three rules, and how many were
+    /// exempt.
     pub rules: Tally,
     /// The engine's counters.
     pub counters: Counters,

@@ -11,34 +11,33 @@ use super::expect::{Expect, Of};
 use super::log::{Log, since};
 use super::outcome::{Failure, Outcome};
 use super::{Scenario, verify};
-use crate::invariants::{INNOCENT_FOR, Invariants, is_well};
+use crate::invariants::{INNOCENT_FOR, Invariants, is_host_healthy};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
 use crate::topology::TopologyError;
 use crate::truth::held_throughout;
 use crate::units::Span;
 use crate::world::World;
 
-/// Between two looks at the world.
+/// The interval between checks of the world's state.
 const STEP: Duration = Duration::from_secs(1);
 
-/// A scenario under way.
+/// A running scenario.
 struct Run<'a> {
     scenario: &'a Scenario,
     world: World,
-    /// Which fault of the file each scheduled one is.
+    /// The index in the scenario's faults of each scheduled occurrence.
     faults: BTreeMap<FaultId, usize>,
     invariants: Invariants,
     log: Log,
-    /// Records taken so far.
-    taken: usize,
+    records_processed: usize,
     /// When a member's process last started or stopped.
     changed: BTreeMap<MemberId, Moment>,
 }
 
-/// Runs a scenario with a seed, and says what held.
+/// Runs a scenario with a seed, and checks its expectations and the invariants.
 ///
 /// # Errors
-/// If the topology cannot be.
+/// If the topology is invalid.
 pub fn run(scenario: &Scenario, seed: u64) -> Result<Outcome, TopologyError> {
     run_with(scenario, seed, |_| {})
 }
@@ -46,26 +45,28 @@ pub fn run(scenario: &Scenario, seed: u64) -> Result<Outcome, TopologyError> {
 /// Runs a scenario like `run`, and passes each record to `show` as it happens.
 ///
 /// # Errors
-/// If the topology cannot be.
+/// If the topology is invalid.
 pub fn run_with(
     scenario: &Scenario,
     seed: u64,
     mut show: impl FnMut(&Record),
 ) -> Result<Outcome, TopologyError> {
     let mut run = Run::new(scenario, seed)?;
-    run.take(&mut show);
+    run.process_records(&mut show);
     let end = run.world.began() + scenario.lasts.duration();
-    let mut looks = run.looks();
+    let mut snapshots = run.snapshots();
     while run.world.now() < end {
         run.advance((run.world.now() + STEP).min(end), &mut show);
         run.invariants.look(&run.world);
         let now = run.world.now();
-        while let Some((_, index)) = looks.pop_if(|(at, _)| *at <= now) {
-            run.look(index);
+        while let Some((_, index)) = snapshots.pop_if(|(at, _)| *at <= now) {
+            run.check_snapshot(index);
         }
     }
-    // What is due after the end is looked at there.
-    looks.into_iter().for_each(|(_, index)| run.look(index));
+    // Expectations that are due after the end of the run are checked at its end.
+    snapshots
+        .into_iter()
+        .for_each(|(_, index)| run.check_snapshot(index));
     Ok(run.outcome())
 }
 
@@ -87,32 +88,33 @@ impl<'a> Run<'a> {
             faults,
             invariants: Invariants::all(),
             log: Log::default(),
-            taken: 0,
+            records_processed: 0,
             changed: BTreeMap::new(),
         })
     }
 
-    /// When which expectation is to be looked at, the earliest last.
-    fn looks(&self) -> Vec<(Moment, usize)> {
-        let mut looks = Vec::new();
+    /// The time and index of each expectation that checks the state at a fixed time, latest first.
+    fn snapshots(&self) -> Vec<(Moment, usize)> {
+        let mut snapshots = Vec::new();
         for (index, expect) in self.scenario.expects.iter().enumerate() {
             let due = match expect {
                 Expect::ReadyBy { of, within } | Expect::OneMesh { of, within } => {
-                    self.base(of) + within.duration()
+                    self.start_of(of) + within.duration()
                 }
                 Expect::EndsAs { .. } | Expect::MembersAtMost { .. } => {
                     self.world.began() + self.scenario.lasts.duration()
                 }
                 _ => continue,
             };
-            looks.push((due, index));
+            snapshots.push((due, index));
         }
-        looks.sort_unstable_by(|a, b| b.cmp(a));
-        looks
+        snapshots.sort_unstable_by(|a, b| b.cmp(a));
+        snapshots
     }
 
-    /// What an expectation's times are counted from, as the file says it.
-    fn base(&self, of: &Of) -> Moment {
+    /// The scheduled start of the earliest selected fault, from which an expectation's times are
+    /// measured.
+    fn start_of(&self, of: &Of) -> Moment {
         let events = self.scenario.faults.iter();
         let at = match of {
             Of::Fault(name) => events
@@ -125,35 +127,35 @@ impl<'a> Run<'a> {
         self.world.began() + at.unwrap_or_default().duration()
     }
 
-    /// Runs up to a time, and stops at each write so that the invariants see the world as
-    /// it was then.
+    /// Runs until a time. It pauses at each mark, so that the invariants see the state at that
+    /// moment.
     fn advance(&mut self, until: Moment, show: &mut impl FnMut(&Record)) {
         while self.world.now() < until {
-            let seen = Cell::new(self.taken);
+            let seen = Cell::new(self.records_processed);
             self.world
                 .run_until(until.since(self.world.now()), |world| {
                     let records = world.records();
                     let first = seen.replace(records.len());
-                    let is_write = |record: &Record| {
+                    let is_mark = |record: &Record| {
                         matches!(record.what, What::Written { .. } | What::PodsMarked { .. })
                     };
-                    records[first..].iter().any(is_write)
+                    records[first..].iter().any(is_mark)
                 });
-            self.take(show);
+            self.process_records(show);
         }
     }
 
-    fn take(&mut self, show: &mut impl FnMut(&Record)) {
-        let records = self.world.records()[self.taken..].to_vec();
-        self.taken += records.len();
+    fn process_records(&mut self, show: &mut impl FnMut(&Record)) {
+        let records = self.world.records()[self.records_processed..].to_vec();
+        self.records_processed += records.len();
         self.invariants.records(&self.world, &records);
         for record in &records {
             show(record);
-            self.note(record);
+            self.log_record(record);
         }
     }
 
-    fn note(&mut self, record: &Record) {
+    fn log_record(&mut self, record: &Record) {
         let at = record.at;
         match &record.what {
             What::FaultBegan { id, nodes, .. } => {
@@ -164,10 +166,10 @@ impl<'a> Run<'a> {
             }
             What::Written {
                 node, verdict, by, ..
-            } => self.log.writes.push((at, *node, *verdict, *by)),
+            } => self.log.marks.push((at, *node, *verdict, *by)),
             What::PodsMarked { node, .. } => self.log.pod_marks.push((at, *node)),
             What::InTree { node } => self.log.in_tree.push((at, *node)),
-            What::TakenBack { ours: true, .. } => self.log.taken_back += 1,
+            What::TakenBack { ours: true, .. } => self.log.reverted += 1,
             What::Noticed { notice, .. } => self.log.notices.push((at, notice.clone())),
             What::Decided { node, decision, .. } => {
                 self.log.decisions.push((at, *node, decision.verdict));
@@ -194,7 +196,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether nothing was wrong with a member, its host and its paths for a while.
+    /// Whether a member, its host and its connectivity were healthy throughout [`INNOCENT_FOR`].
     fn is_healthy(&self, member: MemberId, at: Moment) -> bool {
         let from = at.before(INNOCENT_FOR);
         let changed = self.changed.get(&member).is_some_and(|when| *when > from);
@@ -204,19 +206,19 @@ impl<'a> Run<'a> {
         !changed
             && view.running
             && held_throughout(self.world.history(view.host), from, at, |truth| {
-                is_well(truth) && truth.mesh == Reach::All && !truth.agent_frozen
+                is_host_healthy(truth) && truth.mesh == Reach::All && !truth.agent_frozen
             })
     }
 
-    fn look(&mut self, index: usize) {
-        let found = match &self.scenario.expects[index] {
+    fn check_snapshot(&mut self, index: usize) {
+        let failures = match &self.scenario.expects[index] {
             Expect::ReadyBy { of, .. } => self.not_ready(of),
-            Expect::OneMesh { .. } => self.not_seen(),
-            Expect::EndsAs { of, verdict, .. } => self.stands_otherwise(of, verdict.verdict()),
-            Expect::MembersAtMost { members } => self.overfull(*members),
+            Expect::OneMesh { .. } => self.not_converged(),
+            Expect::EndsAs { of, verdict, .. } => self.unexpected_verdicts(of, verdict.verdict()),
+            Expect::MembersAtMost { members } => self.oversized_tables(*members),
             _ => Vec::new(),
         };
-        self.log.looks.insert(index, found);
+        self.log.snapshot_failures.insert(index, failures);
     }
 
     fn nodes(&self, of: &Of) -> Vec<NodeId> {
@@ -232,42 +234,48 @@ impl<'a> Run<'a> {
             .collect()
     }
 
-    fn not_seen(&self) -> Vec<String> {
+    fn not_converged(&self) -> Vec<String> {
         let live = crate::invariants::live(&self.world);
-        let mut found = Vec::new();
+        let mut failures = Vec::new();
         for by in &live {
             for about in live.iter().filter(|about| *about != by) {
-                let held = self.world.held(*by, *about);
-                if held != Some(MemberState::Alive) {
-                    found.push(format!("member {} is {held:?} to member {}", about.0, by.0));
+                let state = self.world.held(*by, *about);
+                if state != Some(MemberState::Alive) {
+                    failures.push(format!(
+                        "member {} is {state:?} in the table of member {}",
+                        about.0, by.0
+                    ));
                 }
             }
         }
         if live.len() < 2 {
-            found.push(format!("{} members are live and reach all", live.len()));
+            failures.push(format!(
+                "only {} members are live and fully connected",
+                live.len()
+            ));
         }
-        found
+        failures
     }
 
-    fn stands_otherwise(&self, of: &Of, verdict: Verdict) -> Vec<String> {
+    fn unexpected_verdicts(&self, of: &Of, verdict: Verdict) -> Vec<String> {
         let Some(leader) = self.world.leader() else {
-            return vec!["nobody leads".to_owned()];
+            return vec!["no aggregator leads".to_owned()];
         };
-        let mut found = Vec::new();
+        let mut failures = Vec::new();
         for node in self.nodes(of) {
             match self.world.standing(leader, node) {
                 Some(standing) if standing.verdict == verdict => {}
-                Some(standing) => found.push(format!(
-                    "node {} is {} by {}: {}",
+                Some(standing) => failures.push(format!(
+                    "node {} is {} by rule {}: {}",
                     node.0, standing.verdict, standing.rule, standing.summary
                 )),
-                None => found.push(format!("node {} is unknown to the leader", node.0)),
+                None => failures.push(format!("node {} is unknown to the leader", node.0)),
             }
         }
-        found
+        failures
     }
 
-    fn overfull(&self, members_max: usize) -> Vec<String> {
+    fn oversized_tables(&self, members_max: usize) -> Vec<String> {
         (0..self.world.members())
             .filter_map(|member| self.world.member_view(MemberId(member)))
             .filter(|view| view.members > members_max)

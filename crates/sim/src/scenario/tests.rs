@@ -3,9 +3,9 @@ use crate::fault::{Fault, Target};
 use crate::record::NodeId;
 use crate::units::Span;
 
-const GOOD: &str = r#"
+const VALID: &str = r#"
 name = "good"
-shows = "A file in all its forms."
+shows = "A valid file that uses each kind of syntax."
 lasts = "60s"
 
 [topology]
@@ -35,10 +35,10 @@ fn error(text: &str) -> String {
     parse(text).unwrap_err().to_string()
 }
 
-/// Guards the form that docs/simulator.md describes.
+/// The format is the one that docs/simulator.md describes.
 #[test]
-fn a_file_says_what_it_looks_like() {
-    let scenario = parse(GOOD).unwrap();
+fn a_valid_file_parses_and_round_trips() {
+    let scenario = parse(VALID).unwrap();
     assert_eq!(scenario.faults[0].lasts, Some(Span::from_secs(20)));
     assert_eq!(
         scenario.faults[0].what.target(),
@@ -57,9 +57,8 @@ fn a_file_says_what_it_looks_like() {
     assert_eq!(parse(&written).unwrap(), scenario, "{written}");
 }
 
-/// Guards that a slip of the pen is named with its line, and never ignored.
 #[test]
-fn what_is_unknown_is_an_error_that_names_line_and_key() {
+fn a_schema_error_names_the_line_and_key() {
     for (from, to, line, key) in [
         ("lasts =", "last =", "line 4", "last"),
         ("nodes = 9", "node = 9", "line 7", "node"),
@@ -74,16 +73,15 @@ fn what_is_unknown_is_an_error_that_names_line_and_key() {
             "no_false_alarms",
         ),
     ] {
-        let message = error(&GOOD.replace(from, to));
+        let message = error(&VALID.replace(from, to));
         assert!(message.contains(line), "{message}");
         assert!(message.contains(key), "{message}");
     }
 }
 
-/// Guards that what the form allows and the cluster does not is refused, and where.
 #[test]
-fn what_cannot_be_is_refused() {
-    for (from, to, says) in [
+fn an_invalid_value_is_rejected_with_its_location() {
+    for (from, to, prefix) in [
         ("nodes = 9", "nodes = 0", "[topology]: nodes = 0"),
         ("nodes = [3]", "nodes = [9]", "[[fault]] 1 (dead): node 9"),
         (
@@ -113,14 +111,13 @@ fn what_cannot_be_is_refused() {
         ),
         ("lasts = \"60s\"", "lasts = \"0s\"", "lasts: "),
     ] {
-        let message = error(&GOOD.replace(from, to));
-        assert!(message.starts_with(says), "{message}");
+        let message = error(&VALID.replace(from, to));
+        assert!(message.starts_with(prefix), "{message}");
     }
 }
 
-/// Guards that a scenario is judged by what its file says: each of these must fail.
 #[test]
-fn what_does_not_hold_fails() {
+fn an_unmet_expectation_fails_the_run() {
     let quiet = |expects: &str| -> Scenario {
         let head = "name = \"quiet\"\nshows = \"Nothing happens.\"\nlasts = \"20s\"\n[topology]\nnodes = 5\n[[fault]]\nname = \"hold\"\nat = \"1s\"\nwhat.hold = { target = { nodes = [3] } }\n[[expect]]\n";
         parse(&format!("{head}{expects}")).unwrap()

@@ -1,4 +1,4 @@
-//! What the invariant checkers may ask about a world.
+//! Exposes a world's state to the invariant checkers.
 
 use std::time::Duration;
 

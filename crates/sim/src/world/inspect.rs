@@ -112,13 +112,14 @@ impl World {
         self.history(node).last().map(|(_, truth)| *truth)
     }
 
-    /// Returns what was true of a node from which moment on, oldest first.
+    /// Returns each change of a node's ground truth with its time, oldest first.
     #[must_use]
     pub fn history(&self, node: NodeId) -> &[(Moment, Truth)] {
         self.env.truth.history(node)
     }
 
-    /// Returns when a process on another host, which was not sick, last read a packet of this node.
+    /// Returns when a process on another host, which was not stalled, last read a packet from this
+    /// node.
     #[must_use]
     pub fn last_answer(&self, node: NodeId) -> Option<Moment> {
         self.env.truth.last_answer(node)

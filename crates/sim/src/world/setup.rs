@@ -17,7 +17,7 @@ use crate::topology::Start;
 const PRELOADED_WITHIN: Duration = Duration::from_secs(1);
 /// Other members start within this time, or at [`STARTS_PER_SECOND`] if that takes longer.
 const STARTED_WITHIN: Duration = Duration::from_secs(3);
-/// What the handshakes of three aggregators allow.
+/// The rate of handshakes that three aggregators can sustain.
 const STARTS_PER_SECOND: u32 = 250;
 /// How often a forming cluster is checked.
 const CHECK_EVERY: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Small worlds: that what is simulated behaves as what runs.
+//! Tests of the engine and the production code together, in small simulated clusters.
 
 use std::time::Duration;
 
@@ -23,8 +23,8 @@ fn formed(nodes: u32, seed: u64) -> World {
     World::new(&topology, &Network::default(), seed).unwrap()
 }
 
-/// Everything that was written: when, about whom, and as what.
-fn writes(world: &World) -> Vec<(Moment, NodeId, Verdict)> {
+/// Returns the time, node and verdict of each mark.
+fn marks(world: &World) -> Vec<(Moment, NodeId, Verdict)> {
     let records = world.records().iter();
     records
         .filter_map(|record| match &record.what {
@@ -34,8 +34,8 @@ fn writes(world: &World) -> Vec<(Moment, NodeId, Verdict)> {
         .collect()
 }
 
-/// Everything that was recorded, for whoever reads a failure.
-fn told(world: &World) -> String {
+/// Formats all records for an assertion message.
+fn dump_records(world: &World) -> String {
     let seed = world.seed();
     let records = world.records().iter().map(|record| match &record.what {
         What::Decided { by, node, decision } => format!(
@@ -54,96 +54,97 @@ fn told(world: &World) -> String {
     )
 }
 
-fn plain(world: &World, nth: u32) -> NodeId {
+fn worker(world: &World, nth: u32) -> NodeId {
     NodeId(u32::from(world.topology().aggregators) + nth)
 }
 
-fn these(nodes: &[NodeId]) -> Target {
+fn target_of(nodes: &[NodeId]) -> Target {
     Target::Nodes(nodes.iter().map(|node| node.0).collect())
 }
 
-/// Guards the start that all scenarios build on, and scenario 4.
+/// Scenario 4, and the initial state of most other scenarios.
 #[test]
-fn a_formed_world_is_quiet() {
+fn a_formed_cluster_without_faults_has_no_marks_or_down_events() {
     let mut world = formed(20, 1);
     let formed_in = world.began().since(BEGIN);
     assert!(formed_in < secs(120), "{formed_in:?}");
     assert!(world.leader().is_some());
     world.run_for(secs(120));
-    assert!(writes(&world).is_empty(), "{}", told(&world));
+    assert!(marks(&world).is_empty(), "{}", dump_records(&world));
     for member in (0..world.members()).map(MemberId) {
         let view = world.member_view(member).unwrap();
         assert_eq!((view.members, view.alive, view.health), (22, 22, 0));
     }
     let counters = world.counters();
-    assert_eq!(counters.downs, 0, "{}", told(&world));
+    assert_eq!(counters.downs, 0, "{}", dump_records(&world));
 }
 
-/// Guards the main job: one crash, one write, and not before the silence has lasted.
 #[test]
-fn a_crash_is_written_once() {
+fn a_crashed_node_is_marked_once_after_3_to_8_s() {
     for seed in 10..16 {
         let mut world = formed(20, seed);
-        let victim = plain(&world, seed as u32 % 17);
+        let victim = worker(&world, seed as u32 % 17);
         let crashed = world.now();
         world.inject(Fault::Crash {
-            target: these(&[victim]),
+            target: target_of(&[victim]),
             returns: Return::Same,
         });
         world.run_for(secs(60));
-        let writes = writes(&world);
-        let [(at, node, verdict)] = writes[..] else {
-            panic!("{}", told(&world));
+        let marks = marks(&world);
+        let [(at, node, verdict)] = marks[..] else {
+            panic!("{}", dump_records(&world));
         };
         assert_eq!((node, verdict), (victim, Verdict::Unreachable));
         let took = at.since(crashed);
         assert!(
             took >= secs(3) && took <= secs(8),
             "{took:?} {}",
-            told(&world)
+            dump_records(&world)
         );
         assert!(!world.truth(victim).unwrap().power);
     }
 }
 
-/// Guards that the kubelet alone takes an Unknown back, and that a node comes back whole.
 #[test]
-fn a_node_that_boots_again_is_watched_again() {
+fn a_rebooted_node_becomes_ready_and_is_marked_again_after_a_second_crash() {
     for (seed, returns) in [
         (20, Return::Same),
         (21, Return::OtherAddress),
         (22, Return::Replaced),
     ] {
         let mut world = formed(20, seed);
-        let victim = plain(&world, 3);
+        let victim = worker(&world, 3);
         let crash = world.inject(Fault::Crash {
-            target: these(&[victim]),
+            target: target_of(&[victim]),
             returns,
         });
         world.run_for(secs(30));
         world.end(crash);
         world.run_for(secs(60));
-        assert_eq!(writes(&world).len(), 1, "{}", told(&world));
+        assert_eq!(marks(&world).len(), 1, "{}", dump_records(&world));
         let ready = world.ready(victim).unwrap();
-        assert_eq!(ready.status, ReadyStatus::True, "{}", told(&world));
+        assert_eq!(ready.status, ReadyStatus::True, "{}", dump_records(&world));
         let leader = world.leader().unwrap();
         let standing = world.standing(leader, victim).unwrap();
-        assert_eq!(standing.verdict, Verdict::Alive, "{}", told(&world));
+        assert_eq!(standing.verdict, Verdict::Alive, "{}", dump_records(&world));
         let again = world.now();
         world.inject(Fault::Crash {
-            target: these(&[victim]),
+            target: target_of(&[victim]),
             returns,
         });
         world.run_for(secs(30));
-        let writes = writes(&world);
-        assert_eq!(writes.len(), 2, "{}", told(&world));
-        assert!(writes[1].0.since(again) <= secs(8), "{}", told(&world));
+        let marks = marks(&world);
+        assert_eq!(marks.len(), 2, "{}", dump_records(&world));
+        assert!(
+            marks[1].0.since(again) <= secs(8),
+            "{}",
+            dump_records(&world)
+        );
     }
 }
 
-/// Guards the takeover: the leader's host dies, and whoever comes next writes it, once.
 #[test]
-fn the_leaders_death_is_written_by_the_next() {
+fn the_next_leader_marks_the_crashed_leaders_node_once() {
     for seed in 30..34 {
         let mut world = formed(20, seed);
         let leader = world.leader().unwrap();
@@ -154,104 +155,107 @@ fn the_leaders_death_is_written_by_the_next() {
             returns: Return::Same,
         });
         world.run_for(secs(60));
-        let writes = writes(&world);
-        let [(at, node, _)] = writes[..] else {
-            panic!("{}", told(&world));
+        let marks = marks(&world);
+        let [(at, node, _)] = marks[..] else {
+            panic!("{}", dump_records(&world));
         };
         assert_eq!(node, host);
-        assert!(at.since(crashed) <= secs(25), "{}", told(&world));
+        assert!(at.since(crashed) <= secs(25), "{}", dump_records(&world));
         assert!(world.leader().is_some_and(|now| now != leader));
     }
 }
 
-/// Guards Lifeguard's anomaly as it is modelled: who is sick for long is written once at
-/// most, nobody else ever is, and everything that was held arrives.
+/// Also checks that the stalled host's delayed packets are all released.
 #[test]
-fn a_sick_node_harms_nobody_else() {
+fn a_stalled_node_causes_no_marks_of_other_nodes() {
     for seed in 40..44 {
         let mut world = formed(20, seed);
-        let sick = plain(&world, 5);
+        let stalled = worker(&world, 5);
         world.schedule(
             Span::ZERO,
             Some(Span::from_secs(60)),
             Fault::Sick {
-                target: these(&[sick]),
+                target: target_of(&[stalled]),
                 held: Span::from_secs(2),
                 free: Span::from_millis(64),
             },
         );
         world.run_for(secs(120));
-        let others = writes(&world).into_iter().any(|(_, node, _)| node != sick);
-        assert!(!others, "{}", told(&world));
-        assert!(world.env.hosts.backlog(sick).packets.is_empty());
+        let others = marks(&world)
+            .into_iter()
+            .any(|(_, node, _)| node != stalled);
+        assert!(!others, "{}", dump_records(&world));
+        assert!(world.env.hosts.backlog(stalled).packets.is_empty());
     }
 }
 
-/// Scenario 16: who was not run judges nobody by that.
+/// Scenario 16.
 #[test]
-fn a_frozen_host_comes_back_without_a_false_word() {
+fn a_frozen_host_is_the_only_node_marked_and_becomes_ready_again() {
     for seed in 50..53 {
         let mut world = formed(20, seed);
-        let frozen = plain(&world, 1);
+        let frozen = worker(&world, 1);
         world.schedule(
             Span::ZERO,
             Some(Span::from_secs(60)),
             Fault::Freeze {
-                target: these(&[frozen]),
+                target: target_of(&[frozen]),
                 part: Part::Host,
             },
         );
         world.run_for(secs(180));
-        let about: Vec<_> = writes(&world)
-            .into_iter()
-            .map(|(_, node, _)| node)
-            .collect();
-        assert_eq!(about, [frozen], "{}", told(&world));
+        let marked: Vec<_> = marks(&world).into_iter().map(|(_, node, _)| node).collect();
+        assert_eq!(marked, [frozen], "{}", dump_records(&world));
         let ready = world.ready(frozen).unwrap();
-        assert_eq!(ready.status, ReadyStatus::True, "{}", told(&world));
+        assert_eq!(ready.status, ReadyStatus::True, "{}", dump_records(&world));
     }
 }
 
-/// Guards the ports' faults: what is refused or only accepted is no silence of the host.
+/// The kubelet port still answers, so the host is not silent.
 #[test]
-fn a_blocked_mesh_port_or_a_dead_agent_is_no_death() {
+fn a_blocked_mesh_port_or_a_dead_agent_is_reported_but_not_marked() {
     let mut world = formed(20, 60);
-    let (cut, dead) = (plain(&world, 2), plain(&world, 9));
+    let (cut, dead) = (worker(&world, 2), worker(&world, 9));
     world.inject(Fault::Partition {
-        target: these(&[cut]),
+        target: target_of(&[cut]),
         ports: vec![Port::Mesh],
     });
     world.inject(Fault::Stop {
-        target: these(&[dead]),
+        target: target_of(&[dead]),
         part: Part::Agent,
         goodbye: false,
         over: Span::ZERO,
     });
     world.run_for(secs(120));
-    assert!(writes(&world).is_empty(), "{}", told(&world));
+    assert!(marks(&world).is_empty(), "{}", dump_records(&world));
     let leader = world.leader().unwrap();
     for node in [cut, dead] {
         let standing = world.standing(leader, node).unwrap();
-        assert_eq!(standing.verdict, Verdict::AgentMissing, "{}", told(&world));
+        assert_eq!(
+            standing.verdict,
+            Verdict::AgentMissing,
+            "{}",
+            dump_records(&world)
+        );
     }
 }
 
 /// Scenario 6.
 #[test]
-fn a_liar_writes_nothing() {
+fn false_reports_from_one_agent_cause_no_mark() {
     let mut world = formed(20, 61);
     world.inject(Fault::Liar {
         target: Target::Random(1),
     });
     world.run_for(secs(60));
-    assert!(writes(&world).is_empty(), "{}", told(&world));
+    assert!(marks(&world).is_empty(), "{}", dump_records(&world));
     let leader = world.leader().unwrap();
     assert!(world.judge(leader).unwrap().stats().rounds > 0);
 }
 
-/// Scenario 33, and the goodbye of a rolled agent.
+/// Scenario 33. Agents leave the same way in a rolling restart.
 #[test]
-fn goodbyes_are_not_written() {
+fn agents_that_leave_gracefully_cause_no_mark() {
     let mut world = formed(20, 62);
     world.inject(Fault::Stop {
         target: Target::All,
@@ -260,44 +264,39 @@ fn goodbyes_are_not_written() {
         over: Span::from_secs(60),
     });
     world.run_for(secs(180));
-    assert!(writes(&world).is_empty(), "{}", told(&world));
+    assert!(marks(&world).is_empty(), "{}", dump_records(&world));
 }
 
-/// Scenario 23: nothing is decided on what was known before an outage of the API server,
-/// and who died in it is written after it.
+/// Scenario 23.
 #[test]
-fn an_api_outage_ends_without_a_false_word() {
+fn after_an_api_outage_only_the_node_that_crashed_is_marked() {
     let mut world = formed(20, 63);
-    let victim = plain(&world, 4);
+    let victim = worker(&world, 4);
     world.schedule(Span::ZERO, Some(Span::from_secs(300)), Fault::ApiDown);
     world.schedule(
         Span::from_secs(100),
         None,
         Fault::Crash {
-            target: these(&[victim]),
+            target: target_of(&[victim]),
             returns: Return::Same,
         },
     );
     world.run_for(secs(299));
-    assert!(writes(&world).is_empty(), "{}", told(&world));
+    assert!(marks(&world).is_empty(), "{}", dump_records(&world));
     assert_eq!(
         world.leader(),
         None,
-        "nobody renews a Lease that is not there"
+        "the leader Lease cannot be renewed during the outage"
     );
     world.run_for(secs(120));
-    let about: Vec<_> = writes(&world)
-        .into_iter()
-        .map(|(_, node, _)| node)
-        .collect();
-    assert_eq!(about, [victim], "{}", told(&world));
+    let marked: Vec<_> = marks(&world).into_iter().map(|(_, node, _)| node).collect();
+    assert_eq!(marked, [victim], "{}", dump_records(&world));
 }
 
-/// Guards that one seed decides everything, on every machine, and another one something else.
 #[test]
-fn a_seed_repeats_its_run() {
-    /// A change of how members or judge behave changes it: then take the new one over. If nothing
-    /// changed, this machine runs the simulator differently, and no seed means anything.
+fn a_seed_reproduces_its_run_and_the_golden_trace_hash() {
+    /// Update this when the behaviour of the mesh or the judge changes. If it differs without such
+    /// a change, the simulator is not deterministic across machines.
     const TRACE: u64 = 0xd467_4a76_145b_8275;
     let run = |seed: u64| {
         let mut world = formed(20, seed);
@@ -311,17 +310,16 @@ fn a_seed_repeats_its_run() {
             returns: Return::Same,
         });
         world.run_for(secs(30));
-        (world.trace_hash(), world.counters(), writes(&world))
+        (world.trace_hash(), world.counters(), marks(&world))
     };
     let (first, again, other) = (run(80), run(80), run(81));
     assert_eq!(first, again);
     assert_ne!(first.0, other.0);
-    assert_eq!(first.0, TRACE, "the trace's hash is now {:#018x}", first.0);
+    assert_eq!(first.0, TRACE, "the trace hash is now {:#018x}", first.0);
 }
 
-/// Guards the cold start: it forms like any other, only later.
 #[test]
-fn a_cold_start_forms() {
+fn a_cold_start_elects_a_leader() {
     let topology = Topology {
         nodes: 12,
         start: Start::Cold,
@@ -330,16 +328,16 @@ fn a_cold_start_forms() {
     let mut world = World::new(&topology, &Network::default(), 5).unwrap();
     assert_eq!(world.began(), BEGIN);
     let formed = world.run_until(secs(60), |world| world.leader().is_some());
-    assert!(formed, "{}", told(&world));
+    assert!(formed, "{}", dump_records(&world));
 }
 
-/// Guards joins, and scenario 34: two Nodes with one address.
+/// Scenario 34: two Nodes with one address.
 #[test]
-fn new_nodes_are_taken_in() {
+fn joining_nodes_become_alive_even_at_a_crashed_nodes_address() {
     let mut world = formed(12, 90);
-    let victim = plain(&world, 0);
+    let victim = worker(&world, 0);
     world.inject(Fault::Crash {
-        target: these(&[victim]),
+        target: target_of(&[victim]),
         returns: Return::Same,
     });
     world.run_for(secs(20));
@@ -349,23 +347,19 @@ fn new_nodes_are_taken_in() {
         address_of: Some(victim.0),
     });
     world.run_for(secs(90));
-    let about: Vec<_> = writes(&world)
-        .into_iter()
-        .map(|(_, node, _)| node)
-        .collect();
-    assert_eq!(about, [victim], "{}", told(&world));
+    let marked: Vec<_> = marks(&world).into_iter().map(|(_, node, _)| node).collect();
+    assert_eq!(marked, [victim], "{}", dump_records(&world));
     assert_eq!(world.nodes(), 15);
     let leader = world.leader().unwrap();
     for node in (12..15).map(NodeId) {
         let standing = world.standing(leader, node).unwrap();
-        assert_eq!(standing.verdict, Verdict::Alive, "{}", told(&world));
+        assert_eq!(standing.verdict, Verdict::Alive, "{}", dump_records(&world));
     }
 }
 
-/// Guards that members find an aggregator that came back elsewhere: with two nodes and one
-/// aggregator nobody else could tell them.
+/// With two nodes and one aggregator, no peer can gossip the new address.
 #[test]
-fn a_lone_aggregator_that_moves_is_found_again() {
+fn agents_rejoin_the_only_aggregator_at_its_new_address() {
     let topology = Topology {
         nodes: 2,
         zones: 1,
@@ -385,34 +379,35 @@ fn a_lone_aggregator_that_moves_is_found_again() {
     let leader = world.leader().unwrap();
     for node in [NodeId(0), NodeId(1)] {
         let standing = world.standing(leader, node).unwrap();
-        assert_eq!(standing.verdict, Verdict::Alive, "{}", told(&world));
+        assert_eq!(standing.verdict, Verdict::Alive, "{}", dump_records(&world));
     }
 }
 
-/// Guards the simulator's starved members: what never stops arriving does not keep a process from
-/// its timers, as it does not keep the binary's driver.
+/// The production driver does not let incoming packets starve its timers either.
 #[test]
-fn a_flooded_process_gets_to_its_timers() {
+fn a_packet_flood_does_not_starve_timers() {
     let mut world = formed(20, 70);
-    let flooded = plain(&world, 2);
+    let flooded = worker(&world, 2);
     let member = world.agent_of(flooded).unwrap();
     world.inject(Fault::Slow {
-        target: these(&[flooded]),
+        target: target_of(&[flooded]),
         per_packet: Span::from_secs(1),
     });
     world.run_for(secs(60));
     let probes = |world: &World| world.mesh_stats(member).unwrap().probes;
     let before = probes(&world);
-    // When a timer is due it first takes what has arrived: up to 256 packets, so it has two turns at least.
+    // Up to 256 queued packets are read before a due timer fires, so timers fire at least twice in
+    // this time.
     world.run_for(secs(600));
-    assert!(world.counters().inbox_max > 50, "it is flooded");
+    assert!(
+        world.counters().inbox_max > 50,
+        "the process was not flooded"
+    );
     assert!(probes(&world) > before);
 }
 
-/// Guards that news spreads in steps that grow with the logarithm of the members, also while a
-/// third of them has just vanished, and where a tenth of the paths never connects.
 #[test]
-fn news_spreads_fast_when_a_third_vanishes_or_paths_are_closed() {
+fn updates_spread_in_logarithmic_time_despite_crashes_or_blocked_paths() {
     for nodes in [48_u32, 192, 768] {
         let steps = GOSSIP_INTERVAL * (nodes.ilog2() + 1);
         let mut world = formed(nodes, 71);
@@ -420,15 +415,15 @@ fn news_spreads_fast_when_a_third_vanishes_or_paths_are_closed() {
             target: Target::Share(Ppm::percent(33)),
             returns: Return::Same,
         });
-        // Whom nobody told before he rested learns it from the digests.
-        let [_, nine_tenths, all] = times_of_news(&mut world);
+        // Members that gossip missed learn of the update through digests.
+        let [_, nine_tenths, all] = join_propagation_times(&mut world);
         assert!(
             nine_tenths <= steps && all <= secs(20),
             "{nodes} nodes: {nine_tenths:?}, {all:?}"
         );
 
         let mut world = formed(nodes, 72);
-        // Two groups of 23 % that never meet: a tenth of all pairs.
+        // Two groups of 23% cannot reach each other, which is a tenth of all pairs.
         let group = |from: u32| Target::Nodes((from..from + nodes * 23 / 100).collect());
         world.inject(Fault::Cut {
             from: group(3),
@@ -438,14 +433,14 @@ fn news_spreads_fast_when_a_third_vanishes_or_paths_are_closed() {
             block: Block::Drop,
         });
         world.run_for(secs(120));
-        let [_, _, all] = times_of_news(&mut world);
+        let [_, _, all] = join_propagation_times(&mut world);
         assert!(all <= steps, "{nodes} nodes: {all:?}");
     }
 }
 
-/// Lets a node join, and says how long it took to be known by half, by nine of ten and by all of
-/// those that run, once somebody knew it.
-fn times_of_news(world: &mut World) -> [Duration; 3] {
+/// Adds a node, and returns how long it took from the first member knowing it until 50%, 90% and
+/// 100% of the running members did.
+fn join_propagation_times(world: &mut World) -> [Duration; 3] {
     let runs = |member: &MemberId| world.member_view(*member).is_some_and(|view| view.running);
     let members: Vec<MemberId> = (0..world.members()).map(MemberId).filter(runs).collect();
     let newcomer = MemberId(world.members());
@@ -458,20 +453,20 @@ fn times_of_news(world: &mut World) -> [Duration; 3] {
     let mut times = [None; 3];
     for _ in 0..1_200 {
         world.run_for(Duration::from_millis(50));
-        let is_told = |by: &&MemberId| world.known(**by, newcomer).is_some();
-        let told = members.iter().filter(is_told).count();
-        if told == 0 {
+        let knows_newcomer = |by: &&MemberId| world.known(**by, newcomer).is_some();
+        let informed = members.iter().filter(knows_newcomer).count();
+        if informed == 0 {
             continue;
         }
         let took = world.now().since(*began.get_or_insert(world.now()));
         for (time, share) in times.iter_mut().zip([50, 90, 100]) {
-            if told * 100 >= members.len() * share {
+            if informed * 100 >= members.len() * share {
                 time.get_or_insert(took);
             }
         }
-        if told == members.len() {
+        if informed == members.len() {
             return times.map(Option::unwrap);
         }
     }
-    panic!("not everybody hears of it");
+    panic!("some members never learned of the new node");
 }

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use k8s_openapi::api::core::v1::{Pod, ServiceAccount};
+use k8s_openapi::api::core::v1::{Node, Pod, ServiceAccount};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{from_value, json};
 use swimlet_fixtures::fencing::{create, set_status};
@@ -20,12 +20,13 @@ use swimlet_rig::eventually;
 use crate::{RULES, is_apart, night, panel_has_data, repeat_apart};
 
 /// The alerts that this test fires.
-pub(crate) const ALERTS: [&str; 6] = [
+pub(crate) const ALERTS: [&str; 7] = [
     "SwimletFenceDeviceFailing",
     "SwimletFenceStalled",
     "SwimletFenceActionsFailing",
     "SwimletFenceOverdue",
     "SwimletNodeFenced",
+    "SwimletRepairsBlocked",
     "SwimletNoFencerLeader",
 ];
 const PROGRAM: &str = env!("CARGO_BIN_EXE_swimlet");
@@ -64,6 +65,7 @@ fn a_failing_fence_device_fires_each_alert_of_the_fencer() {
             }
         }
 
+        two_nodes_are_unhealthy(&mesh, &prometheus).await;
         drop(fencer);
         firing(&prometheus, &["SwimletNoFencerLeader"]).await;
         prints(&mesh, &["doctor"], &["no fencer renews the Lease"]).await;
@@ -73,7 +75,7 @@ fn a_failing_fence_device_fires_each_alert_of_the_fencer() {
 }
 
 async fn fail_and_recover(mesh: &Mesh, prometheus: &Prometheus) {
-    let [device, stalled, actions, overdue, fenced, _] = ALERTS;
+    let [device, stalled, actions, overdue, fenced, ..] = ALERTS;
     let node = name(VICTIM);
     firing(prometheus, &[device]).await;
     let findings = ["node-1 is the leader", "bmc of node-6 (AgentFailed)"];
@@ -97,6 +99,39 @@ async fn fail_and_recover(mesh: &Mesh, prometheus: &Prometheus) {
     // The next check would come in five minutes.
     let unchecked = json!({ "fencing": null });
     set_status(mesh.standin(), "NodeLivenessPolicy", "db", unchecked).await;
+    firing(prometheus, &[]).await;
+}
+
+/// The two nodes have a pool of their own, without a device.
+async fn two_nodes_are_unhealthy(mesh: &Mesh, prometheus: &Prometheus) {
+    let names = [name(VICTIM - 2), name(VICTIM - 1)];
+    let hosts = json!({ "key": "kubernetes.io/hostname", "operator": "In", "values": names });
+    let unhealthy = json!({ "type": "KernelDeadlock", "status": "True", "duration": "1h" });
+    let policy = json!({
+        "nodeSelector": { "matchExpressions": [hosts] },
+        "mode": "Enforce",
+        "fencing": { "unhealthyConditions": [unhealthy] },
+    });
+    create(mesh.standin(), "NodeLivenessPolicy", "web", policy).await;
+    let nodes = Api::<Node>::all(mesh.standin().client().unwrap());
+    let report = async |status: &str| {
+        let condition = json!({ "type": "KernelDeadlock", "status": status });
+        let patch = Patch::Strategic(json!({ "status": { "conditions": [condition] } }));
+        for name in &names {
+            let params = PatchParams::default();
+            nodes.patch_status(name, &params, &patch).await.unwrap();
+        }
+    };
+    report("True").await;
+    // The fences stall later, and overdue ones fire an alert of their own.
+    let blocked = eventually(2 * SOON, "the repairs to be blocked", async || {
+        let firing = prometheus.firing().await?;
+        Ok(firing.contains("SwimletRepairsBlocked").then_some(()))
+    });
+    blocked.await.unwrap();
+    let parts = ["OthersUnhealthy", "repair of KernelDeadlock=True"];
+    prints(mesh, &["explain", &names[0]], &parts).await;
+    report("False").await;
     firing(prometheus, &[]).await;
 }
 

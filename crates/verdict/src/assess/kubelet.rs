@@ -1,4 +1,4 @@
-//! The two questions about a kubelet: is there recent proof of its life, and is it silent?
+//! Whether a kubelet has recent proof of life, and whether it counts as silent.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use crate::constants::{
 };
 use crate::state::Node;
 
-/// What else speaks for a failure. The more does, the less silence is needed.
+/// The other evidence for a failure. The stronger it is, the shorter the wait for an echo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Support {
     /// Witnesses find the host silent.
     Witnesses,
-    /// The same, but a circuit breaker distrusts them.
+    /// Witnesses find the host silent, but a circuit breaker distrusts them.
     DistrustedWitnesses,
     /// The host has sent no packet, but too few peers can check it.
     NoPacket,
@@ -40,8 +40,8 @@ impl View<'_> {
         if node.seen.agentless || !(node.had_agent(self.now) || node.requests.is_askable()) {
             return None;
         }
-        let listening = self.resumed.max(node.first_seen);
-        let (heartbeat, report) = (node.heartbeats.moved(), self.reported_alive(node));
+        let watched_since = self.resumed.max(node.first_seen);
+        let (heartbeat, report) = (node.heartbeats.last_heartbeat(), self.reported_alive(node));
         let case = node.suspicion.as_ref();
         let failures = [
             node.proof
@@ -59,29 +59,29 @@ impl View<'_> {
         });
         let absences = [agent_gone.map(|case| case.opened), self.missed_since(node)];
         let sign_after = |proof| first_after(failures.into_iter().chain(absences), proof);
-        let patience = match report.max(node.agent.heard) {
+        let valid_for = match report.max(node.agent.heard) {
             _ if node.proof.passed.is_some() => PROOF_VALID,
             Some(_) => HEARD_WITHIN + ECHO_WITHIN,
             None => ASK_UNHEARD_AFTER,
         };
-        let expires = report.unwrap_or(listening).max(listening) + patience;
+        let expires = report.unwrap_or(watched_since).max(watched_since) + valid_for;
         let report_ends = sign_after(report).map_or(expires, |sign| sign.min(expires));
         let proof_ends = heartbeat.map_or(report_ends, |at| report_ends.max(at + ASK_AGAIN_AFTER));
         let last = heartbeat.max(report);
         let since = sign_after(last).map_or(proof_ends, |sign| sign.min(proof_ends));
         (since <= self.now).then(|| Doubt {
-            since: since.max(listening),
+            since: since.max(watched_since),
             failed: first_after(failures, last),
         })
     }
 
     /// When the mesh last showed that the kubelet works. The proof check is the best source. Where
-    /// it does not run, a passing self-check has to do, unless the Lease has stalled.
+    /// it does not run, a passing self-check counts instead, unless the Lease has stalled.
     fn reported_alive(&self, node: &Node) -> Option<Moment> {
         if node.proof.passed.is_some() {
             return node.proof.passed;
         }
-        // An open port says nothing about the API server, so it counts only for want of better.
+        // An open port does not prove access to the API server, so it is only a last resort.
         let can_do_better = !self.leases_suffice && node.requests.is_askable();
         let case = node.suspicion.as_ref().filter(|_| !can_do_better);
         // Self-check reports get lost, and where Leases suffice that is not worth a request.
@@ -105,7 +105,7 @@ impl View<'_> {
             .or(lasts.then_some(case.opened))
     }
 
-    /// Whether the host has sent a packet lately, and since the doubt began.
+    /// Whether the host has sent a packet recently, and since its proof of life ended.
     pub(crate) fn host_answers(&self, node: &Node, doubt: Doubt) -> bool {
         let after = (doubt.since + ECHO_WITHIN).max(self.now.before(HEARD_WITHIN));
         node.packet > Some(after)
@@ -113,23 +113,23 @@ impl View<'_> {
 
     /// Whether a request to the node would be accepted, and requests are known to work.
     pub(crate) fn can_ask(&self, node: &Node) -> bool {
-        node.requests.works() && self.echoes.worked_lately(self.now)
+        node.requests.works() && self.echoes.worked_recently(self.now)
     }
 
     /// Whether the kubelet is silent: it has missed two heartbeat periods, or has left a request
     /// unanswered, while other kubelets answered theirs, for as long as `support` needs.
     pub(crate) fn kubelet_is_silent(&self, node: &Node, support: Support) -> bool {
-        if node.heartbeats.silent_long(self.now) {
+        if node.heartbeats.missed_two_periods(self.now) {
             return true;
         }
-        let is_missed = node.is_missed() || node.fell.is_some();
+        let is_missed = node.is_missed() || node.silence_confirmed.is_some();
         if is_missed && self.echoes.deaf_watches_are_likely(self.now) {
             return self.unanswered_without_proof(node) >= NO_ECHO_DEAF;
         }
         // After either of these, control requests would not reveal a single deaf watch.
         let lost = self.echoes.api_server_was_lost(self.now);
         let trusted = !lost && !self.echoes.is_partitioned(self.now);
-        let unanswered = |since| self.echoes.trusted_for(self.floored(since));
+        let unanswered = |since| self.echoes.trusted_for(self.after_outages(since));
         let since = node.unanswered_since();
         let soon = match support {
             Support::Witnesses => {
@@ -159,19 +159,20 @@ impl View<'_> {
         let open = node.requests.open;
         let since = open.and_then(|open| Some(open.max(self.doubt(node)?.since)));
         since.map_or(Duration::ZERO, |it| {
-            self.echoes.worked_for(self.floored(it))
+            self.echoes.worked_for(self.after_outages(it))
         })
     }
 
-    /// No silence counts from before a pause of this process or an API outage.
-    pub(crate) fn floored(&self, since: Moment) -> Moment {
-        since.max(self.resumed).max(self.api_floor)
+    /// Moves `since` past this process's last pause and API outage, because no earlier silence
+    /// counts.
+    pub(crate) fn after_outages(&self, since: Moment) -> Moment {
+        since.max(self.resumed).max(self.api_outage_ended)
     }
 
     /// Whether the kubelet may have a deaf watch, and would soon show itself by renewing its Lease.
     fn awaits_renewal(&self, node: &Node) -> bool {
         let made = node.requests.open;
-        let renewed = made.is_some() && node.heartbeats.renewed() > made;
+        let renewed = made.is_some() && node.heartbeats.last_renewal() > made;
         (renewed || (self.echoes.api_server_was_lost(self.now) && !node.control_plane))
             && node.heartbeats.renews_within(LEASE_WATCHED_CAUTIOUS)
             && node.heartbeats.silent_for(self.now) < LEASE_WATCHED_CAUTIOUS

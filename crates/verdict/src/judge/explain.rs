@@ -1,4 +1,4 @@
-//! What the judge tells of one node.
+//! Builds the [`Explanation`] of one node.
 
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
@@ -24,8 +24,8 @@ impl Judge {
             .filter(|_| node.can_become_unknown() && !node.is_marked())
             .and_then(|found| {
                 let waits = found.is_due && rules::awaits_quorum(&view, node, found);
-                let braked = waits.then_some(Rule::BrakeMinority);
-                rules::hold(&view, node, found).or(braked)
+                let quorum = waits.then_some(Rule::BrakeMinority);
+                rules::hold(&view, node, found).or(quorum)
             });
         let found = assessed.map(|found| Found {
             verdict: found.verdict,
@@ -35,15 +35,15 @@ impl Judge {
             evidence: found.evidence,
         });
         Some(Explanation {
-            standing: self.stand(node),
+            standing: self.standing_of(node),
             seen: node.seen.clone(),
             found,
             withheld,
             may_write: self.may_write(node),
             persistence: node.threshold(self.now),
             accusers: self.accusations(node),
-            words: self.words(node),
-            heartbeat: node.heartbeats.moved(),
+            words: self.verifier_results(node),
+            heartbeat: node.heartbeats.last_heartbeat(),
             own: node.checks.at.map(|at| OwnWord {
                 at,
                 kubelet_fails_since: node.checks.kubelet_fails_since,
@@ -70,19 +70,19 @@ impl Judge {
         accusers
     }
 
-    /// The latest word of each verifier in the kept rounds.
-    fn words(&self, node: &Node) -> Vec<Word> {
+    /// The latest result of each verifier in the stored rounds.
+    fn verifier_results(&self, node: &Node) -> Vec<Word> {
         let rounds = node.suspicion.iter().flat_map(|case| case.rounds().rev());
         let mut words: Vec<Word> = Vec::new();
         for (round, member, findings) in rounds.flat_map(answers) {
-            if words.iter().all(|word| word.who.member != member) {
+            if words.iter().all(|result| result.who.member != member) {
                 words.push(Word {
                     who: self.witness(member),
                     asked: round.asked,
                     agent_silent: findings.agent_silent,
                     port: findings.port,
                     has_path: findings.has_path(),
-                    sick: findings.sick,
+                    sick: findings.degraded,
                 });
             }
         }

@@ -1,4 +1,4 @@
-//! What the judge does when its process resumes after a pause.
+//! Resuming after a process pause.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ impl Judge {
         self.pauses.resume(self.now, missed, &mut self.world.nodes);
         self.leadership.restart_minority_timer();
         self.reverts.skip_pause(self.now, missed);
-        self.settle_waiting();
+        self.evaluate_pending();
         self.scheduler.tick_soon(self.now);
     }
 
@@ -25,14 +25,16 @@ impl Judge {
         let is_contradicted = |node: &Node| {
             let case = node.suspicion.as_ref();
             let began = case.and_then(|case| view.silence_began(node, case));
-            began.is_some() && node.heartbeats.moved() > began
+            began.is_some() && node.heartbeats.last_heartbeat() > began
         };
         let nodes = self.world.nodes.iter();
         let nodes = nodes.filter(|(_, node)| is_contradicted(node));
         let names: Vec<NodeName> = nodes.map(|(name, _)| name.clone()).collect();
         for name in &names {
             if let Some(node) = self.world.nodes.get_mut(name) {
-                node.cut_off.get_or_insert(CutOff { taken_back: false });
+                node.cut_off.get_or_insert(CutOff {
+                    after_revert: false,
+                });
             }
         }
     }

@@ -20,7 +20,8 @@ impl Judge {
     #[must_use]
     pub fn confirms_pod_mark(&self, node: &NodeRef) -> bool {
         self.world.nodes.get(&node.name).is_some_and(|known| {
-            known.seen.node == *node && (known.has_current_pod_mark() || known.decision_waits())
+            known.seen.node == *node
+                && (known.has_current_pod_mark() || known.has_pending_decision())
         })
     }
 
@@ -59,7 +60,7 @@ impl Judge {
         let Some(mark) = node.pod_mark else {
             return;
         };
-        let is_current = mark.is_current && self.against(node, mark.verdict, found).is_none();
+        let is_current = mark.is_current && self.rule_against(node, mark.verdict, found).is_none();
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
         };
@@ -86,7 +87,7 @@ fn shows_life(node: &Node, mark: PodMark, found: Option<&Assessment>) -> bool {
     );
     let is_acquitted =
         |it: &Assessment| it.is_due && matches!(it.verdict, Verdict::Alive | Verdict::AgentMissing);
-    node.heartbeats.moved() > Some(mark.began)
+    node.heartbeats.last_heartbeat() > Some(mark.began)
         || (was_silent && node.packet > Some(mark.at))
         || found.is_some_and(is_acquitted)
 }

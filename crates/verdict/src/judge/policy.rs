@@ -53,7 +53,7 @@ impl Judge {
             && mode_changed
         {
             writing.state = WriteState::RetryAt(self.now);
-            self.collect_again(&node.name);
+            self.restart_verification(&node.name);
         }
         if let Some(known) = self.world.nodes.get_mut(&node.name)
             && let Some(mark) = &mut known.pod_mark

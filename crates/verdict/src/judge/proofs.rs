@@ -1,4 +1,4 @@
-//! Proof of life across the cluster: requesting the agents' checks, and finding the nodes without.
+//! Requests the agents' proof checks, and finds the nodes that lack proof of life.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::self_checks::ProofCheck;
 use crate::world::is_many;
 
 impl Judge {
-    pub(super) fn leases_suffice(&mut self, suffice: bool) {
+    pub(super) fn on_leases_suffice(&mut self, suffice: bool) {
         self.api.set_leases_suffice(suffice);
         if suffice {
             // Results that are no longer requested would soon look overdue.
@@ -22,7 +22,7 @@ impl Judge {
         }
     }
 
-    pub(super) fn proof(
+    pub(super) fn on_proof(
         &mut self,
         agent: MemberKey,
         passed: Option<Duration>,
@@ -30,7 +30,7 @@ impl Judge {
     ) {
         let wanted = !self.api.leases_suffice();
         if let Some(node) = self.world.by_key_mut(agent).filter(|_| wanted) {
-            node.proof.take(self.now, passed, failing);
+            node.proof.record(self.now, passed, failing);
         }
     }
 
@@ -44,8 +44,8 @@ impl Judge {
         }
     }
 
-    /// Flags the nodes that lack proof of life, and finds out whether they share a cause.
-    pub(super) fn find_doubts(&mut self) {
+    /// Flags the nodes that lack proof of life, and checks whether they share a cause.
+    pub(super) fn update_doubts(&mut self) {
         let (now, view) = (self.now, self.view());
         let (mut with_agent, mut sharing) = (0, 0);
         let mut changed = Vec::new();
@@ -63,15 +63,15 @@ impl Judge {
                 continue;
             };
             node.in_doubt = !node.in_doubt;
-            // A change since an old read of the Lease may be older than the doubt.
+            // A change since an old Lease read may predate the loss of proof.
             let is_read = node.heartbeats.was_read_within(now, HEARTBEAT_LOOK);
             if node.in_doubt && node.suspicion.is_none() && !is_read {
-                node.heartbeats.begin();
+                node.heartbeats.reset_baseline();
             }
         }
-        // Only the leader asks, and only with a working API server, so others cannot tell.
-        let can_tell = self.leadership.is_leader() && self.api.works();
-        let sharing = (can_tell && is_many(sharing, with_agent)).then_some(sharing);
+        // Only a leader with a working API server sends the requests that would detect it.
+        let can_detect = self.leadership.is_leader() && self.api.works();
+        let sharing = (can_detect && is_many(sharing, with_agent)).then_some(sharing);
         let notice = self.breakers.set_shared_cause(now, sharing);
         self.announce(notice);
     }

@@ -19,7 +19,7 @@ use crate::suspicion::Suspicion;
 const LEAVE_REORDERING: Duration = Duration::from_secs(1);
 
 impl Judge {
-    pub(super) fn claim(
+    pub(super) fn on_claim(
         &mut self,
         accuser: MemberKey,
         subject: MemberKey,
@@ -40,7 +40,7 @@ impl Judge {
         match finding {
             Finding::Answered => {
                 if accuser != subject {
-                    self.answered(&name, at);
+                    self.record_answer(&name, at);
                 }
             }
             Finding::Missed { silent } => {
@@ -54,13 +54,13 @@ impl Judge {
                 } else if self.world.host_of(accuser).is_none() {
                     self.stats.claims_unknown += 1;
                 } else {
-                    self.missed(&name, accuser, at, silent);
+                    self.record_miss(&name, accuser, at, silent);
                 }
             }
         }
     }
 
-    fn missed(&mut self, name: &NodeName, accuser: MemberKey, at: Moment, silent: Duration) {
+    fn record_miss(&mut self, name: &NodeName, accuser: MemberKey, at: Moment, silent: Duration) {
         let now = self.now;
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
@@ -74,7 +74,7 @@ impl Judge {
             self.stats.claims_stale += 1;
             return;
         }
-        let since = at.before(silent).max(node.silence_floor());
+        let since = at.before(silent).max(node.earliest_silence_start());
         let opens = node.suspicion.is_none();
         let case = node.open_case(now);
         if case.host_answered() {
@@ -86,12 +86,12 @@ impl Judge {
             self.stats.accusers_overflow += 1;
         }
         if opens {
-            self.opened(name);
+            self.on_case_opened(name);
         }
     }
 
     /// Starts work on a new case: requests the node's observers and brings the next tick forward.
-    pub(super) fn opened(&mut self, name: &NodeName) {
+    pub(super) fn on_case_opened(&mut self, name: &NodeName) {
         let Some(node) = self.world.nodes.get(name) else {
             return;
         };
@@ -107,7 +107,7 @@ impl Judge {
         self.scheduler.tick_soon(self.now);
     }
 
-    pub(super) fn report(
+    pub(super) fn on_self_checks(
         &mut self,
         agent: MemberKey,
         age: Duration,
@@ -119,47 +119,47 @@ impl Judge {
         if let Some(node) = self.world.by_key_mut(agent)
             && at >= node.first_seen
         {
-            node.checks.take(at, kubelet_healthz, kubelet_port, api);
+            node.checks.record(at, kubelet_healthz, kubelet_port, api);
             node.proof.expire(at);
         }
-        self.heard(agent, age);
+        self.on_heard(agent, age);
     }
 
-    pub(super) fn heard(&mut self, member: MemberKey, age: Duration) {
+    pub(super) fn on_heard(&mut self, member: MemberKey, age: Duration) {
         let at = self.now.before(age);
         if let Some(aggregator) = self.world.aggregators.get_mut(&member) {
             aggregator.heard = aggregator.heard.max(Some(at));
-        } else if self.heard_as_usual(member, at) {
+        } else if self.try_record_heard(member, at) {
             // The fast path, which nearly all inputs take.
         } else if let Some(name) = self.world.name_of(member).cloned() {
-            self.answered(&name, at);
-        } else if let Some(memory) = self.remember(member) {
+            self.record_answer(&name, at);
+        } else if let Some(memory) = self.unlisted_agent(member) {
             memory.hear(at);
         }
     }
 
-    /// Records that an agent was heard, and returns true, unless that may end a case, a graceful
-    /// leave or a queued decision. [`Self::answered`] handles those.
-    fn heard_as_usual(&mut self, agent: MemberKey, at: Moment) -> bool {
+    /// The fast path for an agent that was heard. Returns false and does nothing if that could end
+    /// a case, a graceful leave or a queued decision; [`Self::record_answer`] handles those.
+    fn try_record_heard(&mut self, agent: MemberKey, at: Moment) -> bool {
         if !self.reverts.is_empty() {
             return false;
         }
         let Some(node) = self.world.by_key_mut(agent) else {
             return false;
         };
-        let usual = at >= node.first_seen
+        let is_routine = at >= node.first_seen
             && node.agent.left.is_none()
             && node.suspicion.is_none()
-            && !node.decision_waits();
-        if usual {
+            && !node.has_pending_decision();
+        if is_routine {
             node.hear(at);
             node.cut_off = None;
         }
-        usual
+        is_routine
     }
 
     /// Records that the node's agent answered a member at `at`, which ends every earlier silence.
-    pub(super) fn answered(&mut self, name: &NodeName, at: Moment) {
+    pub(super) fn record_answer(&mut self, name: &NodeName, at: Moment) {
         let now = self.now;
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
@@ -167,7 +167,7 @@ impl Judge {
         if at < node.first_seen {
             return;
         }
-        let silent = self.silent_until(name, at);
+        let silent = self.silence_length(name, at);
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
         };
@@ -180,8 +180,8 @@ impl Judge {
         node.hear(at);
         let subject = node.seen.key;
         let case = node.suspicion.as_mut();
-        let mut refuted = case.map(|case| case.acquit(at)).unwrap_or_default();
-        if node.fell.is_some() {
+        let mut refuted = case.map(|case| case.record_answer(at)).unwrap_or_default();
+        if node.silence_confirmed.is_some() {
             // Two hosts confirmed the silence, so its accusers were right.
             refuted.clear();
         }
@@ -192,10 +192,10 @@ impl Judge {
         }
         let closes = node.suspicion.take().is_some();
         if closes {
-            node.fell = None;
+            node.silence_confirmed = None;
         }
         node.cut_off = None;
-        let waits = node.decision_waits();
+        let waits = node.has_pending_decision();
         self.refutations.record(now, &refuted, subject);
         if closes {
             self.scheduler.tick_soon(self.now);
@@ -203,20 +203,20 @@ impl Judge {
                 self.silences.note(name, silent);
             }
         }
-        self.reverts.excuse(now, name);
+        self.reverts.dismiss(now, name);
         if waits {
-            self.settle(name);
+            self.evaluate(name);
         }
     }
 
-    /// For how long a node that is missed had been silent when it answered at `at`.
-    fn silent_until(&self, name: &NodeName, at: Moment) -> Option<Duration> {
+    /// How long a missed node had been silent when it answered at `at`.
+    fn silence_length(&self, name: &NodeName, at: Moment) -> Option<Duration> {
         let node = self.world.nodes.get(name).filter(|node| node.is_missed())?;
         let began = self.view().silence_began(node, node.suspicion.as_ref()?)?;
         (began < at).then(|| at.since(began))
     }
 
-    pub(super) fn member(
+    pub(super) fn on_member(
         &mut self,
         key: MemberKey,
         change: MemberChange,
@@ -225,7 +225,7 @@ impl Judge {
         heard_age: Option<Duration>,
     ) {
         if aggregator {
-            self.aggregator(key, change, host);
+            self.on_aggregator(key, change, host);
             return;
         }
         if change == MemberChange::Joined && self.census.open > 0 {
@@ -237,7 +237,7 @@ impl Judge {
         let now = self.now;
         let known = heard_age.map(|age| now.before(age));
         let Some(name) = self.world.name_of(key).cloned() else {
-            self.member_without_node(key, change, known);
+            self.on_member_without_node(key, change, known);
             return;
         };
         let Some(node) = self.world.nodes.get_mut(&name) else {
@@ -255,9 +255,9 @@ impl Judge {
                 if node.agent.left.is_none() && node.agent.known.is_some() {
                     node.agent.left = Some(now);
                     node.suspicion = None;
-                    node.fell = None;
+                    node.silence_confirmed = None;
                     node.open_case(now);
-                    self.opened(&name);
+                    self.on_case_opened(&name);
                 }
             }
             // The mesh's conclusion is no evidence. The sweep opens a case for an agent that is not
@@ -266,7 +266,12 @@ impl Judge {
         }
     }
 
-    fn member_without_node(&mut self, key: MemberKey, change: MemberChange, known: Option<Moment>) {
+    fn on_member_without_node(
+        &mut self,
+        key: MemberKey,
+        change: MemberChange,
+        known: Option<Moment>,
+    ) {
         if change == MemberChange::Gone {
             // Forget a member that was never heard, or each deleted Node would leave an entry.
             let unheard = |memory: &AgentMemory| memory.known.is_none();
@@ -276,13 +281,13 @@ impl Judge {
             return;
         }
         let now = self.now;
-        if let Some(memory) = self.remember(key) {
+        if let Some(memory) = self.unlisted_agent(key) {
             memory.known = memory.known.max(known);
             memory.left = (change == MemberChange::Left).then_some(now);
         }
     }
 
-    fn aggregator(&mut self, key: MemberKey, change: MemberChange, host: Option<NodeName>) {
+    fn on_aggregator(&mut self, key: MemberKey, change: MemberChange, host: Option<NodeName>) {
         let now = self.now;
         match change {
             MemberChange::Joined => {
@@ -295,7 +300,8 @@ impl Judge {
                 aggregator.host = host;
                 if !known {
                     aggregator.heard = Some(now);
-                    // It may have been heard while it was taken for gone.
+                    // It may have been heard, and stored as an agent, while the mesh considered it
+                    // down.
                     self.world.members.remove(&key);
                 }
             }
@@ -313,7 +319,7 @@ impl Judge {
         }
     }
 
-    pub(super) fn observers(&mut self, subject: MemberKey, mut observers: Vec<MemberKey>) {
+    pub(super) fn on_observers(&mut self, subject: MemberKey, mut observers: Vec<MemberKey>) {
         observers.truncate(OBSERVERS_MAX);
         if let Some(node) = self.world.by_key_mut(subject) {
             if let Some(case) = &mut node.suspicion {
@@ -324,14 +330,14 @@ impl Judge {
         }
     }
 
-    pub(super) fn peer_view(&mut self, aggregator: MemberKey, seen: SeenShare) {
+    pub(super) fn on_peer_view(&mut self, aggregator: MemberKey, seen: SeenShare) {
         if self.world.aggregators.contains_key(&aggregator) {
             self.leadership.record_view(self.now, aggregator, seen);
         }
     }
 
-    /// What is remembered of an agent whose Node has not been seen; `None` if full.
-    fn remember(&mut self, key: MemberKey) -> Option<&mut AgentMemory> {
+    /// The entry for an agent whose Node has not been listed; `None` if the limit is reached.
+    fn unlisted_agent(&mut self, key: MemberKey) -> Option<&mut AgentMemory> {
         let known = self.world.members.contains_key(&key);
         if !known && self.world.members.len() >= MEMBERS_MAX {
             self.stats.members_overflow += 1;
@@ -340,7 +346,7 @@ impl Judge {
         Some(self.world.members.entry(key).or_default())
     }
 
-    pub(super) fn verified(
+    pub(super) fn on_verified(
         &mut self,
         verifier: MemberKey,
         round: u32,
@@ -351,7 +357,7 @@ impl Judge {
             return;
         };
         for answer in answers.iter().take(SUBJECTS_MAX) {
-            self.verified_subject(&request, health, answer);
+            self.record_verification(&request, health, answer);
         }
         if answers.is_empty() {
             // One of hundreds of replies to a quorum check.
@@ -361,7 +367,7 @@ impl Judge {
         }
     }
 
-    fn verified_subject(&mut self, request: &Request, health: u8, answer: &AnswerSeen) {
+    fn record_verification(&mut self, request: &Request, health: u8, answer: &AnswerSeen) {
         let Some(kubelet) = self.rounds.address_of(request, answer) else {
             return;
         };
@@ -377,7 +383,7 @@ impl Judge {
         };
         if answer.agent == AgentAnswer::Answers {
             let name = node.seen.node.name.clone();
-            self.answered(&name, self.now);
+            self.record_answer(&name, self.now);
         } else {
             self.rounds.record(self.now, node, request, check);
         }

@@ -1,4 +1,4 @@
-//! The tick: count the cluster, gather evidence, decide about each node, and report.
+//! The tick: takes the census, gathers evidence, evaluates nodes and emits notices.
 
 use std::collections::BTreeMap;
 
@@ -24,13 +24,13 @@ impl Judge {
             self.sweep();
         }
         self.confirm_silences();
-        self.count();
-        self.find_doubts();
+        self.take_census();
+        self.update_doubts();
         self.verify();
         self.request_heartbeats();
-        let due = self.nodes_to_settle(sweeps);
+        let due = self.nodes_to_evaluate(sweeps);
         for name in &due {
-            self.settle(name);
+            self.evaluate(name);
         }
         self.report_changes();
         let next = if due.is_empty() {
@@ -66,7 +66,7 @@ impl Judge {
     /// its host answers.
     fn suspect_unheard(&mut self) {
         let now = self.now;
-        let listens_since = self.pauses.running_since();
+        let running_since = self.pauses.running_since();
         let is_overdue = |node: &Node| {
             node.requests
                 .open
@@ -75,12 +75,12 @@ impl Judge {
         for node in self.world.nodes.values_mut() {
             if node.suspicion.is_some() && !node.had_agent(now) && !is_overdue(node) {
                 node.suspicion = None;
-                node.fell = None;
+                node.silence_confirmed = None;
             }
         }
         let is_unheard = |node: &Node| {
-            let heard = node.agent.heard.unwrap_or(listens_since);
-            let heard = heard.max(listens_since).max(node.first_seen);
+            let heard = node.agent.heard.unwrap_or(running_since);
+            let heard = heard.max(running_since).max(node.first_seen);
             let is_late = if node.had_agent(now) {
                 now.since(heard) > HEARD_WITHIN
             } else {
@@ -94,7 +94,7 @@ impl Judge {
             if let Some(node) = self.world.nodes.get_mut(name) {
                 node.open_case(now).accuse(self.config.me, now);
             }
-            self.opened(name);
+            self.on_case_opened(name);
         }
     }
 
@@ -113,21 +113,24 @@ impl Judge {
             let answers = case
                 .tls
                 .is_some_and(|tls| now.since(tls) <= DIRECT_CHECK_INTERVAL + TICK_IDLE);
-            if node.fell.is_none() && !answers && view.silence_began(node, case).is_some() {
+            if node.silence_confirmed.is_none()
+                && !answers
+                && view.silence_began(node, case).is_some()
+            {
                 silent.push(name.clone());
             }
-            if let Some(moved) = view.moved_then_silent(node) {
-                restarted.push((name.clone(), moved));
+            if let Some(heartbeat) = view.last_heartbeat_before_silence(node) {
+                restarted.push((name.clone(), heartbeat));
             }
         }
         for name in silent {
             if let Some(node) = self.world.nodes.get_mut(&name) {
-                node.fell = Some(now);
+                node.silence_confirmed = Some(now);
             }
         }
-        for (name, moved) in restarted {
+        for (name, heartbeat) in restarted {
             if let Some(node) = self.world.nodes.get_mut(&name) {
-                node.floor = moved;
+                node.floor = heartbeat;
                 if let (Some(_), Some(case)) = (node.cut_off.take(), &mut node.suspicion) {
                     // It was verified at the slow rate while its kubelet answered.
                     case.fast_since = now;
@@ -138,24 +141,25 @@ impl Judge {
     }
 
     /// Takes a new census, and passes it to the parts that depend on it.
-    fn count(&mut self) {
+    fn take_census(&mut self) {
         let (now, before) = (self.now, self.census.seen);
-        self.census = self.world.census(now, self.census.roll());
+        self.census = self.world.census(now, self.census.population());
         self.breakers
             .update(now, before, &self.census, &self.world.nodes);
-        if self.census.falling >= SEVERAL {
+        if self.census.failed_recently >= SEVERAL {
             self.flag_joint_failures();
         }
-        if self.census.is_graded() && self.leadership.is_leader() && self.census.several_zones {
+        if self.census.is_mass_failure() && self.leadership.is_leader() && self.census.several_zones
+        {
             self.suspect_failing_zones();
         }
     }
 
     /// Flags the cases of the nodes that fail together.
     fn flag_joint_failures(&mut self) {
-        let (now, are_many) = (self.now, self.census.is_graded());
+        let (now, are_many) = (self.now, self.census.is_mass_failure());
         for node in self.world.nodes.values_mut() {
-            let failing = node.is_falling(now, GRADED_WITHIN);
+            let failing = node.failed_within(now, GRADED_WITHIN);
             if let Some(case) = &mut node.suspicion {
                 case.one_of_several |= failing;
                 case.one_of_many |= failing && are_many;
@@ -177,7 +181,7 @@ impl Judge {
             });
             zone.nodes += 1;
             if let Some(case) = &node.suspicion
-                && node.is_falling(now, GRADED_WITHIN)
+                && node.failed_within(now, GRADED_WITHIN)
                 && !node.is_marked()
             {
                 zone.failing += 1;
@@ -200,7 +204,7 @@ impl Judge {
             if let Some(node) = self.world.nodes.get_mut(name) {
                 node.open_case(now);
             }
-            self.opened(name);
+            self.on_case_opened(name);
         }
     }
 
@@ -248,14 +252,14 @@ impl Judge {
 
     /// The nodes whose verdict may change. Their order rotates, so that the limited Lease reads do
     /// not always go to the same names.
-    fn nodes_to_settle(&self, sweeps: bool) -> Vec<NodeName> {
+    fn nodes_to_evaluate(&self, sweeps: bool) -> Vec<NodeName> {
         let (now, view) = (self.now, self.view());
         let is_due = |node: &&Node| {
-            (sweeps && !node.is_at_rest(now))
-                || node.is_open()
+            (sweeps && !node.is_steady(now))
+                || node.needs_evaluation()
                 || node.in_doubt
                 // The Lease read that a decision needs is fresh for only a second.
-                || (view.watches_heartbeats() && node.heartbeats.silent_long(now))
+                || (view.watches_heartbeats() && node.heartbeats.missed_two_periods(now))
                 || !matches!(node.last.verdict, Verdict::Alive | Verdict::Unmonitored)
         };
         let nodes = self.world.nodes.values().filter(is_due);
@@ -280,7 +284,7 @@ impl Judge {
             self.outbox.notice(Notice::UnsafeLeases);
         }
         // If requests work and no suspect echoes, no larger side exists that another could lead.
-        let others_are_dead = self.echoes.worked_lately(now) && !self.echoes.is_partitioned(now);
+        let others_are_dead = self.echoes.worked_recently(now) && !self.echoes.is_partitioned(now);
         if let Some(reason) =
             self.leadership
                 .check_step_down(now, seen, warmed_up, others_are_dead, &self.world)

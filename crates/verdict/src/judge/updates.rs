@@ -21,32 +21,32 @@ enum ReadyChange {
     /// The kubelet wrote the condition, which is a heartbeat.
     Kubelet {
         /// Whether the status is True or False, which reverts a mark.
-        speaks: bool,
+        reverts_mark: bool,
     },
     /// swimlet's mark appeared.
-    OursShown,
+    MarkedBySwimlet,
     /// Another controller set the status to Unknown.
-    OthersUnknown,
+    MarkedByOther,
 }
 
 impl Judge {
-    pub(super) fn node_seen(&mut self, mut seen: NodeSeen) {
+    pub(super) fn on_node(&mut self, mut seen: NodeSeen) {
         seen.addresses.truncate(ADDRESSES_MAX);
         let name = seen.node.name.clone();
         match self.world.nodes.get(&name) {
             Some(node) if node.seen.node == seen.node && node.seen.key == seen.key => {
-                self.node_changed(&name, seen);
+                self.update_node(&name, seen);
             }
             Some(node) => {
                 let old = node.seen.node.clone();
-                self.node_gone(&old);
-                self.node_new(seen);
+                self.on_node_deleted(&old);
+                self.add_node(seen);
             }
-            None => self.node_new(seen),
+            None => self.add_node(seen),
         }
     }
 
-    fn node_new(&mut self, seen: NodeSeen) {
+    fn add_node(&mut self, seen: NodeSeen) {
         if self.world.nodes.len() >= NODES_MAX {
             self.stats.nodes_overflow += 1;
             return;
@@ -55,7 +55,7 @@ impl Judge {
         self.world.add_sockets(seen.kubelets());
         let name = seen.node.name.clone();
         let mut node = Node::new(self.now, seen, agent, self.config.profile);
-        node.writing = ours_shown(node.seen.ready.as_ref(), self.now);
+        node.writing = existing_mark(node.seen.ready.as_ref(), self.now);
         let left = agent.left.is_some() && agent.known.is_some();
         if left {
             // The agent left before its Node was listed, so the kubelet is checked directly.
@@ -63,39 +63,39 @@ impl Judge {
         }
         self.world.nodes.insert(name.clone(), node);
         if let Some(pod) = self.requester.take_unplaced(&name) {
-            self.agent_pod(name.clone(), Some(pod));
+            self.on_agent_pod(name.clone(), Some(pod));
         }
         if left {
-            self.opened(&name);
+            self.on_case_opened(&name);
         }
     }
 
-    fn node_changed(&mut self, name: &NodeName, seen: NodeSeen) {
+    fn update_node(&mut self, name: &NodeName, seen: NodeSeen) {
         let now = self.now;
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
         };
-        let news = ready_change(node.seen.ready.as_ref(), seen.ready.as_ref());
+        let change = ready_change(node.seen.ready.as_ref(), seen.ready.as_ref());
         let before = std::mem::replace(&mut node.seen, seen);
         let kubelets: Vec<_> = node.seen.kubelets().collect();
-        match news {
+        match change {
             ReadyChange::Same => {}
-            ReadyChange::OursShown => match &mut node.writing {
+            ReadyChange::MarkedBySwimlet => match &mut node.writing {
                 Some(writing) => writing.state = WriteState::Shown,
-                None => node.writing = ours_shown(node.seen.ready.as_ref(), now),
+                None => node.writing = existing_mark(node.seen.ready.as_ref(), now),
             },
-            ReadyChange::OthersUnknown => {
+            ReadyChange::MarkedByOther => {
                 self.withdraw(name, Rule::Overtaken, None);
                 if let Some(node) = self.world.nodes.get_mut(name) {
                     node.writing = None;
                 }
             }
-            ReadyChange::Kubelet { speaks } => {
-                node.heartbeats.status_written(now);
+            ReadyChange::Kubelet { reverts_mark } => {
+                node.heartbeats.record_status_report(now);
                 if node.suspicion.is_some() {
                     self.stats.voided += 1;
                 }
-                if speaks {
+                if reverts_mark {
                     self.kubelet_reported(name);
                 }
                 self.scheduler.tick_soon(self.now);
@@ -104,7 +104,7 @@ impl Judge {
         self.world.remove_sockets(before.kubelets());
         self.world.add_sockets(kubelets.into_iter());
         // A hold, a removal or a heartbeat must not wait for the next tick.
-        self.settle_if_waiting(name);
+        self.evaluate_if_pending(name);
     }
 
     /// Handles a status of True or False. It reverts a mark, and the next episode needs new
@@ -130,7 +130,7 @@ impl Judge {
                 node.writing = None;
                 node.floor = now;
             }
-            // The writer's fresh read, or its precondition, voids the one on its way.
+            // The writer's live read or its precondition rejects a write that is in flight.
             WriteState::Pending | WriteState::RetryAt(_) => {}
         }
     }
@@ -141,16 +141,16 @@ impl Judge {
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
         };
-        node.came_back = Some(self.now);
+        node.reverted_at = Some(self.now);
         let reached = node.packet.is_some_and(|packet| packet > marked);
         if !reached && verdict == Verdict::Unreachable {
-            node.cut_off = Some(CutOff { taken_back: true });
+            node.cut_off = Some(CutOff { after_revert: true });
             self.reverts.record(self.now, name.clone());
             self.stats.taken_back += 1;
         }
     }
 
-    pub(super) fn node_gone(&mut self, gone: &NodeRef) {
+    pub(super) fn on_node_deleted(&mut self, gone: &NodeRef) {
         let known = self.world.nodes.get(&gone.name);
         if known.is_none_or(|node| node.seen.node != *gone) {
             return;
@@ -162,25 +162,25 @@ impl Judge {
             self.leases.release(&node);
             self.reverts.forget(&gone.name);
             self.orphans.watch(self.now, &node);
-            self.agent_pod(gone.name.clone(), node.requests.into_pod());
+            self.on_agent_pod(gone.name.clone(), node.requests.into_pod());
         }
     }
 
-    pub(super) fn nodes_listed(&mut self) {
+    pub(super) fn on_nodes_listed(&mut self) {
         self.api.finish_list(self.now);
         self.heartbeats_interrupted(Duration::ZERO);
         self.scheduler.tick_soon(self.now);
     }
 
-    pub(super) fn watch_health(&mut self, health: WatchHealth) {
+    pub(super) fn on_watch_health(&mut self, health: WatchHealth) {
         if let Some(stale_for) = self.api.set_watch(self.now, health) {
             self.heartbeats_interrupted(stale_for);
         }
-        self.settle_waiting();
+        self.evaluate_pending();
     }
 
     /// Heartbeats that were missing during an outage are no evidence, so their silence restarts.
-    pub(super) fn api_health(&mut self, health: ApiHealth) {
+    pub(super) fn on_api_health(&mut self, health: ApiHealth) {
         if self.api.set_health(self.now, health) {
             self.heartbeats_interrupted(Duration::ZERO);
             if self.api.listed().is_some() {
@@ -190,39 +190,39 @@ impl Judge {
                 node.requests.forget_failure();
             }
         }
-        self.settle_waiting();
+        self.evaluate_pending();
     }
 
-    pub(super) fn regime_seen(&mut self, seen: RegimeSeen) {
+    pub(super) fn on_regime(&mut self, seen: RegimeSeen) {
         self.api.set_regime(seen);
-        self.settle_waiting();
+        self.evaluate_pending();
         self.scheduler.tick_soon(self.now);
     }
 
-    pub(super) fn operator_pause(&mut self, paused: bool) {
+    pub(super) fn on_operator_pause(&mut self, paused: bool) {
         if self.breakers.set_paused(paused) {
             self.announce([Notice::Pause { on: paused }]);
         }
-        self.settle_waiting();
+        self.evaluate_pending();
     }
 
-    pub(super) fn agent_pod(&mut self, name: NodeName, pod: Option<AgentPod>) {
+    pub(super) fn on_agent_pod(&mut self, name: NodeName, pod: Option<AgentPod>) {
         let Some(node) = self.world.nodes.get_mut(&name) else {
             self.requester.store_unplaced(name, pod);
             return;
         };
-        if let Some(echo) = self.requester.see_pod(self.now, node, pod) {
-            if node.is_missed() || node.fell.is_some() {
+        if let Some(echo) = self.requester.update_pod(self.now, node, pod) {
+            if node.is_missed() || node.silence_confirmed.is_some() {
                 let sees_majority = self.census.seen.is_majority();
                 self.echoes.note_live_suspect(self.now, sees_majority);
             }
             self.echoes.confirm(echo);
             self.scheduler.tick_soon(self.now);
         }
-        self.settle_if_waiting(&name);
+        self.evaluate_if_pending(&name);
     }
 
-    pub(super) fn control_plane_node(&mut self, node: &NodeRef) {
+    pub(super) fn on_control_plane_node(&mut self, node: &NodeRef) {
         if let Some(known) = self.world.nodes.get_mut(&node.name) {
             known.control_plane |= known.seen.node == *node;
         }
@@ -231,11 +231,11 @@ impl Judge {
     fn heartbeats_interrupted(&mut self, unseen: Duration) {
         let now = self.now;
         for node in self.world.nodes.values_mut() {
-            node.heartbeats.interrupted(now, unseen);
+            node.heartbeats.restart_silence(now, unseen);
         }
     }
 
-    pub(super) fn lease(&mut self, node: &NodeRef, read: LeaseRead) {
+    pub(super) fn on_lease(&mut self, node: &NodeRef, read: LeaseRead) {
         let now = self.now;
         let Some(known) = self.world.nodes.get_mut(&node.name) else {
             return;
@@ -253,7 +253,7 @@ impl Judge {
 
     /// A new leader waits one detection interval before its first write, and restarts the cases that
     /// it did not verify as a follower.
-    pub(super) fn election(&mut self, leads: bool) {
+    pub(super) fn on_leadership(&mut self, leads: bool) {
         if !self.leadership.set_leader(self.now, leads) {
             return;
         }
@@ -268,7 +268,7 @@ impl Judge {
                 if case.is_some_and(|case| case.hosts_aggregator) {
                     continue;
                 }
-                node.heartbeats.begin();
+                node.heartbeats.reset_baseline();
                 // The observers from an earlier term are stale; the next round requests them.
                 node.observers.clear();
                 if let Some(case) = &mut node.suspicion {
@@ -278,7 +278,7 @@ impl Judge {
             self.scheduler.tick_soon(self.now);
         } else {
             self.rounds.cancel();
-            self.settle_waiting();
+            self.evaluate_pending();
             for node in self.world.nodes.values_mut() {
                 let ends = |writing: &mut Writing| {
                     matches!(writing.state, WriteState::Pending | WriteState::RetryAt(_))
@@ -289,7 +289,7 @@ impl Judge {
         }
     }
 
-    pub(super) fn written(&mut self, node: &NodeRef, episode: u64, outcome: WriteOutcome) {
+    pub(super) fn on_write_outcome(&mut self, node: &NodeRef, episode: u64, outcome: WriteOutcome) {
         let now = self.now;
         let Some(known) = self.world.nodes.get_mut(&node.name) else {
             return;
@@ -299,7 +299,7 @@ impl Judge {
         }
         if outcome == WriteOutcome::Gone {
             known.writing = None;
-            self.node_gone(node);
+            self.on_node_deleted(node);
             return;
         }
         if outcome == WriteOutcome::Written {
@@ -321,7 +321,7 @@ impl Judge {
         else {
             return;
         };
-        let would = outcome == WriteOutcome::WouldWrite;
+        let only_reported = outcome == WriteOutcome::WouldWrite;
         writing.state = match outcome {
             WriteOutcome::Written => WriteState::Written,
             WriteOutcome::WouldWrite => WriteState::WouldWrite,
@@ -342,20 +342,20 @@ impl Judge {
             | WriteOutcome::Gone => WriteState::RetryAt(now + DECIDE_ANEW_AFTER),
         };
         writing.at = now;
-        let anew = matches!(writing.state, WriteState::RetryAt(_));
-        if would {
+        let retries = matches!(writing.state, WriteState::RetryAt(_));
+        if only_reported {
             known.note_episode(now);
             self.stats.episodes += 1;
         }
-        if anew {
-            self.collect_again(&node.name);
+        if retries {
+            self.restart_verification(&node.name);
         } else {
             known.pod_mark = None;
         }
     }
 
     /// Restarts verification after a decision was not written. A decision is never replayed.
-    pub(super) fn collect_again(&mut self, name: &NodeName) {
+    pub(super) fn restart_verification(&mut self, name: &NodeName) {
         let now = self.now;
         self.stats.voided += 1;
         if let Some(node) = self.world.nodes.get_mut(name)
@@ -367,7 +367,7 @@ impl Judge {
 }
 
 /// The state for a mark that an earlier leader wrote, so that a revert is noticed.
-fn ours_shown(ready: Option<&ReadyCondition>, now: Moment) -> Option<Writing> {
+fn existing_mark(ready: Option<&ReadyCondition>, now: Moment) -> Option<Writing> {
     let ready = ready.filter(|ready| ready.ours && ready.status == ReadyStatus::Unknown)?;
     let verdict = Verdict::WRITTEN
         .into_iter()
@@ -381,23 +381,25 @@ fn ours_shown(ready: Option<&ReadyCondition>, now: Moment) -> Option<Writing> {
     })
 }
 
-/// A change of status or heartbeat counts, not of the object's version.
+/// Classifies a change of the Ready condition. Only its status and heartbeat time matter.
 fn ready_change(before: Option<&ReadyCondition>, after: Option<&ReadyCondition>) -> ReadyChange {
     let Some(after) = after else {
         return ReadyChange::Same;
     };
-    let heartbeat_moved = before.is_none_or(|before| before.heartbeat != after.heartbeat);
+    let heartbeat_changed = before.is_none_or(|before| before.heartbeat != after.heartbeat);
     let status_changed = before.is_none_or(|before| before.status != after.status);
     match after.status {
-        // The kubelet alone writes True and False.
-        ReadyStatus::True | ReadyStatus::False if heartbeat_moved || status_changed => {
-            ReadyChange::Kubelet { speaks: true }
+        // Only the kubelet writes True and False.
+        ReadyStatus::True | ReadyStatus::False if heartbeat_changed || status_changed => {
+            ReadyChange::Kubelet { reverts_mark: true }
         }
         ReadyStatus::True | ReadyStatus::False => ReadyChange::Same,
-        ReadyStatus::Unknown if status_changed && after.ours => ReadyChange::OursShown,
-        ReadyStatus::Unknown if status_changed => ReadyChange::OthersUnknown,
-        // A kubelet with a stalled watch bumps its heartbeat and leaves the Unknown.
-        ReadyStatus::Unknown if heartbeat_moved => ReadyChange::Kubelet { speaks: false },
+        ReadyStatus::Unknown if status_changed && after.ours => ReadyChange::MarkedBySwimlet,
+        ReadyStatus::Unknown if status_changed => ReadyChange::MarkedByOther,
+        // A kubelet with a stalled watch updates its heartbeat time and leaves the status Unknown.
+        ReadyStatus::Unknown if heartbeat_changed => ReadyChange::Kubelet {
+            reverts_mark: false,
+        },
         ReadyStatus::Unknown => ReadyChange::Same,
     }
 }

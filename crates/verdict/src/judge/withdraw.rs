@@ -5,7 +5,7 @@
 use swimlet_protocol::{Moment, NodeName};
 
 use super::Judge;
-use super::settle::notice;
+use super::evaluate::notice;
 use crate::assess::Assessment;
 use crate::constants::DECIDE_ANEW_AFTER;
 use crate::evidence::Evidence;
@@ -16,24 +16,28 @@ use crate::verdict::{Rule, Verdict};
 
 impl Judge {
     /// Evaluates every node with a queued decision, after a change that concerns all of them.
-    pub(super) fn settle_waiting(&mut self) {
-        let waiting: Vec<NodeName> = self
+    pub(super) fn evaluate_pending(&mut self) {
+        let pending: Vec<NodeName> = self
             .world
             .nodes
             .iter()
-            .filter(|(_, node)| node.decision_waits())
+            .filter(|(_, node)| node.has_pending_decision())
             .map(|(name, _)| name.clone())
             .collect();
-        for name in &waiting {
-            self.settle(name);
+        for name in &pending {
+            self.evaluate(name);
         }
     }
 
     /// Evaluates one node if a decision about it is queued.
-    pub(super) fn settle_if_waiting(&mut self, name: &NodeName) {
-        let waits = self.world.nodes.get(name).is_some_and(Node::decision_waits);
-        if waits {
-            self.settle(name);
+    pub(super) fn evaluate_if_pending(&mut self, name: &NodeName) {
+        let is_pending = self
+            .world
+            .nodes
+            .get(name)
+            .is_some_and(Node::has_pending_decision);
+        if is_pending {
+            self.evaluate(name);
         }
     }
 
@@ -43,7 +47,7 @@ impl Judge {
         let Some(node) = self.world.nodes.get_mut(name) else {
             return;
         };
-        let Some(writing) = node.writing.filter(|_| node.decision_waits()) else {
+        let Some(writing) = node.writing.filter(|_| node.has_pending_decision()) else {
             return;
         };
         if let Some(found) = found
@@ -58,22 +62,22 @@ impl Judge {
         let Some(node) = self.world.nodes.get(name) else {
             return;
         };
-        if let Some(rule) = self.against(node, writing.verdict, found) {
+        if let Some(rule) = self.rule_against(node, writing.verdict, found) {
             let evidence = found.map(|found| found.evidence.clone());
             self.withdraw(name, rule, evidence);
         }
     }
 
     /// Returns the rule that forbids further writes on a decision with this verdict, if any.
-    pub(super) fn against(
+    pub(super) fn rule_against(
         &self,
         node: &Node,
         verdict: Verdict,
         found: Option<&Assessment>,
     ) -> Option<Rule> {
-        let stands =
+        let still_due =
             found.filter(|found| found.is_due && found.verdict.reason() == verdict.reason());
-        let Some(found) = stands else {
+        let Some(found) = still_due else {
             return Some(Rule::Overtaken);
         };
         let overtaken =
@@ -87,23 +91,23 @@ impl Judge {
         let Some(node) = self.world.nodes.get(name) else {
             return;
         };
-        let Some(writing) = node.writing.filter(|_| node.decision_waits()) else {
+        let Some(writing) = node.writing.filter(|_| node.has_pending_decision()) else {
             return;
         };
         let decision = Decision {
             node: node.seen.node.clone(),
             episode: writing.episode,
             verdict: Verdict::Withheld,
-            evidence: evidence.unwrap_or_else(|| self.view().nothing(node)),
+            evidence: evidence.unwrap_or_else(|| self.view().empty_evidence(node)),
             rule,
             node_mark_in: None,
         };
-        let told = notice(name, &decision);
+        let operator_notice = notice(name, &decision);
         if !self.outbox.push(Output::Decide(Box::new(decision))) {
             return;
         }
-        if let Some(told) = told {
-            self.outbox.notice(told);
+        if let Some(operator_notice) = operator_notice {
+            self.outbox.notice(operator_notice);
         }
         self.stats.voided += 1;
         if let Some(node) = self.world.nodes.get_mut(name) {
@@ -113,7 +117,7 @@ impl Judge {
                 case.next_round = case.next_round.min(now);
             }
         }
-        self.note(name, Verdict::Withheld, rule);
+        self.record_verdict(name, Verdict::Withheld, rule);
     }
 }
 

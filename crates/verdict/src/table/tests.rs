@@ -1,7 +1,7 @@
 use super::{Agent, Heartbeats, Persistence, Port, Row, row};
 use crate::verdict::Verdict;
 
-/// A cell and what it must say: verdict, persistence, silence needed.
+/// A table entry and its expected verdict, persistence and `needs_silence`.
 type Cell = (Port, Heartbeats, Verdict, Persistence, bool);
 
 use Heartbeats::{Moving, None as NoLease, Silent as HbSilent};
@@ -11,8 +11,8 @@ use Verdict::{
     AgentMissing, Alive, ApiCutOff, KubeletDown, Left, MeshCutOff, Unreachable, Unverifiable,
 };
 
-/// An agent that answers is a living host: only silent heartbeats can say
-/// something against its kubelet, and never before in-tree would.
+/// An agent that answers proves that the host is up. Only missing heartbeats can mark the node, and
+/// never sooner than the in-tree controller would.
 const ANSWERS: [Cell; 15] = [
     (AnswersTls, Moving, Alive, AtOnce, false),
     (AnswersTls, HbSilent, ApiCutOff, InTreeGrace, true),
@@ -31,7 +31,7 @@ const ANSWERS: [Cell; 15] = [
     (NeverReachable, NoLease, Alive, AtOnce, false),
 ];
 
-/// A silent agent alone says nothing of the node: its port and heartbeats decide.
+/// A silent agent alone proves nothing, so the kubelet port and the heartbeats decide.
 const SILENT: [Cell; 15] = [
     (AnswersTls, Moving, AgentMissing, AtOnce, false),
     (AnswersTls, HbSilent, AgentMissing, AtOnce, false),
@@ -50,7 +50,7 @@ const SILENT: [Cell; 15] = [
     (NeverReachable, NoLease, Unreachable, Profile, true),
 ];
 
-/// An agent that said goodbye is no evidence at all: the port is what is left.
+/// The silence of an agent that left gracefully is no evidence, so only the port can be checked.
 const LEFT: [Cell; 15] = [
     (AnswersTls, Moving, Left, AtOnce, false),
     (AnswersTls, HbSilent, Left, AtOnce, false),
@@ -84,17 +84,17 @@ fn check(agent: Agent, cells: &[Cell; 15]) {
 }
 
 #[test]
-fn cells_of_an_answering_agent() {
+fn rows_for_an_agent_that_answers() {
     check(Agent::Answers, &ANSWERS);
 }
 
 #[test]
-fn cells_of_a_silent_agent() {
+fn rows_for_a_silent_agent() {
     check(Agent::Silent, &SILENT);
 }
 
 #[test]
-fn cells_of_an_agent_that_left() {
+fn rows_for_an_agent_that_left() {
     check(Agent::Left, &LEFT);
 }
 
@@ -108,9 +108,8 @@ fn every_cell() -> impl Iterator<Item = (Agent, Port, Heartbeats, Row)> {
     })
 }
 
-/// The rule above all rows: a heartbeat after the evidence began forbids each of them.
 #[test]
-fn no_row_is_written_while_heartbeats_move() {
+fn no_row_marks_a_node_that_sends_heartbeats() {
     for (agent, port, heartbeats, row) in every_cell() {
         if heartbeats == Moving {
             assert_eq!(row.verdict.reason(), None, "{agent:?} × {port:?}");
@@ -118,20 +117,20 @@ fn no_row_is_written_while_heartbeats_move() {
     }
 }
 
-/// A packet of the host, a refusal among them, is never "unreachable", and where
-/// the data plane may live nothing is written before in-tree would.
+/// Any packet from the host counts as a response, even a refused connection.
 #[test]
-fn a_living_host_is_never_unreachable_and_never_early() {
+fn a_responding_host_is_never_unreachable_or_marked_before_the_grace_period() {
     for (agent, port, heartbeats, row) in every_cell() {
-        let lives = agent == Agent::Answers || matches!(port, AnswersTls | AcceptsOnly | Refuses);
+        let host_responds =
+            agent == Agent::Answers || matches!(port, AnswersTls | AcceptsOnly | Refuses);
         let cell = format!("{agent:?} × {port:?} × {heartbeats:?}");
-        if lives {
+        if host_responds {
             assert_ne!(row.verdict, Unreachable, "{cell}");
         }
-        if lives && row.verdict.reason().is_some() {
+        if host_responds && row.verdict.reason().is_some() {
             assert_eq!(row.persistence, InTreeGrace, "{cell}");
         }
-        // What is written takes time, what is not takes none.
+        // Exactly the verdicts that mark a node have a threshold.
         assert_eq!(
             row.persistence == AtOnce,
             row.verdict.reason().is_none(),

@@ -1,4 +1,4 @@
-//! Whatever comes in, in whatever order: what must hold always.
+//! A property test that sends random faults and inputs in random order.
 
 use proptest::prelude::{ProptestConfig, Strategy, any, prop, proptest};
 use swimlet_protocol::Role;
@@ -10,7 +10,7 @@ use crate::{
     WriteOutcome,
 };
 
-/// A fault, or a piece of news out of turn.
+/// A fault or an unexpected input.
 #[derive(Clone, Copy, Debug)]
 struct Event {
     kind: u8,
@@ -32,16 +32,15 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     prop::collection::vec(event, 1..60)
 }
 
-/// Carries an event out.
 fn inject(cluster: &mut FakeCluster, event: Event) {
     let name = format!("n{}", event.node);
     match event.kind % 12 {
         0..=2 => {
-            let input = of_members(&name, event);
+            let input = mesh_input(&name, event);
             cluster.feed(input);
         }
         3..=7 => {
-            let input = of_the_edge(cluster, &name, event);
+            let input = api_input(cluster, &name, event);
             cluster.feed(input);
         }
         8 => cluster.feed(Input::Report {
@@ -63,8 +62,8 @@ fn inject(cluster: &mut FakeCluster, event: Event) {
     }
 }
 
-/// What members say: accusations, answers to nothing that was asked, comings and goings.
-fn of_members(name: &str, event: Event) -> Input {
+/// An accusation, an unsolicited verifier reply or a membership change.
+fn mesh_input(name: &str, event: Event) -> Input {
     let subject = key(Role::Agent, name);
     let other = key(Role::Agent, &format!("n{}", event.other));
     match event.kind % 12 {
@@ -109,8 +108,8 @@ fn of_members(name: &str, event: Event) -> Input {
     }
 }
 
-/// What the API server and the election say.
-fn of_the_edge(cluster: &FakeCluster, name: &str, event: Event) -> Input {
+/// An input from the Kubernetes client or the leader election.
+fn api_input(cluster: &FakeCluster, name: &str, event: Event) -> Input {
     let node = cluster.node_ref(name);
     match event.kind % 12 {
         3 => Input::Written {
@@ -143,8 +142,7 @@ fn of_the_edge(cluster: &FakeCluster, name: &str, event: Event) -> Input {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
-    /// Hosts that answer on some port are never called unreachable, whatever members,
-    /// elections and the API server do meanwhile; and the judge never panics.
+    /// Also checks that no sequence of inputs makes the judge panic.
     #[test]
     fn a_host_that_answers_is_never_unreachable(events in events()) {
         let mut cluster = FakeCluster::of(8, &["a", "b"], Profile::Fast);

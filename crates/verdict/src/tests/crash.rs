@@ -1,19 +1,19 @@
-//! True deaths: they must be written, in time, with what they rest on.
+//! Crashed nodes are marked in time and with the right evidence.
 
-use super::fake_cluster::{AgentRuns, FakeCluster, key, millis, node_name, secs};
+use super::fake_cluster::{AgentState, FakeCluster, key, millis, node_name, secs};
 use crate::{Input, LeaseRead, Profile, Rule, Verdict};
 use swimlet_protocol::{Moment, Role};
 
-/// Kills one node and returns how long its Unknown took, in ms.
+/// Kills one node and returns the time until it is marked, in ms.
 fn crash(cluster: &mut FakeCluster, name: &str) -> u128 {
-    let died = cluster.now;
+    let failed_at = cluster.now;
     cluster.kill(name);
-    cluster.run_until(secs(60), |cluster| !cluster.written(name).is_empty());
-    cluster.written_after(name, died).unwrap().as_millis()
+    cluster.run_until(secs(60), |cluster| !cluster.marks(name).is_empty());
+    cluster.marked_after(name, failed_at).unwrap().as_millis()
 }
 
 #[test]
-fn one_crash_of_20_is_written_within_the_design_s_time() {
+fn any_crashed_node_of_20_is_marked_once_within_7_s() {
     for index in 0..20 {
         let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
         let name = format!("n{index}");
@@ -23,15 +23,15 @@ fn one_crash_of_20_is_written_within_the_design_s_time() {
         assert_eq!(
             cluster.writes.len(),
             1,
-            "one node, one write: {:?}",
+            "one crash causes one mark: {:?}",
             cluster.writes
         );
-        assert_eq!(cluster.written(&name), [Verdict::Unreachable]);
+        assert_eq!(cluster.marks(&name), [Verdict::Unreachable]);
     }
 }
 
 #[test]
-fn the_profiles_keep_their_times() {
+fn the_fast_and_cautious_profiles_mark_within_their_time_bounds() {
     let mut fast = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     let took = crash(&mut fast, "n5");
     assert!((1_000..=4_500).contains(&took), "fast: {took} ms");
@@ -40,12 +40,12 @@ fn the_profiles_keep_their_times() {
     assert!((15_000..=18_000).contains(&took), "cautious: {took} ms");
 }
 
-/// Guards the times of `fast`, in which nothing else hides what the judge waits for its own next look.
+/// The threshold of `fast` is too short to hide a wait for the next regular tick.
 #[test]
-fn a_case_does_not_wait_for_the_next_look() {
-    for takes in [20, 40, 60, 80] {
+fn rounds_and_decisions_do_not_wait_for_the_next_regular_tick() {
+    for latency in [20, 40, 60, 80] {
         let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
-        cluster.answer_takes = millis(takes);
+        cluster.verifier_latency = millis(latency);
         cluster.kill("n5");
         let before = cluster.judge.stats().rounds;
         let [first, second] = [1, 2].map(|round| {
@@ -53,16 +53,16 @@ fn a_case_does_not_wait_for_the_next_look() {
             cluster.now
         });
         assert_eq!(second.since(first), Profile::Fast.round_interval());
-        cluster.run_until(secs(60), |cluster| !cluster.written("n5").is_empty());
-        let (read, _) = cluster.leases_read.last().unwrap();
+        cluster.run_until(secs(60), |cluster| !cluster.marks("n5").is_empty());
+        let (read, _) = cluster.successful_lease_reads.last().unwrap();
         let (decided, _) = cluster.decisions.last().unwrap();
         assert!(decided.since(*read) <= millis(20), "{read:?}, {decided:?}");
     }
 }
 
-/// Guards a large cluster on a slow machine: looks leave time for the news between them.
+/// In a large cluster on a slow machine, ticks must leave time to handle inputs.
 #[test]
-fn a_look_that_takes_long_is_not_repeated_as_soon() {
+fn a_slow_tick_lengthens_the_gap_to_the_next() {
     for (took, gap) in [(1, 10), (10, 40), (30, 50)] {
         let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
         cluster.kill("n5");
@@ -75,7 +75,7 @@ fn a_look_that_takes_long_is_not_repeated_as_soon() {
     }
 }
 
-/// Guards the processors of followers, which would look all the time for rounds that they never ask.
+/// A follower never sends these rounds, so waking for them would waste CPU.
 #[test]
 fn a_follower_does_not_wake_for_rounds() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
@@ -88,9 +88,9 @@ fn a_follower_does_not_wake_for_rounds() {
 }
 
 #[test]
-fn a_decision_says_what_it_rests_on() {
+fn a_decision_carries_its_evidence() {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
-    let died = cluster.now;
+    let failed_at = cluster.now;
     crash(&mut cluster, "n7");
     let (_, decision) = cluster
         .decisions
@@ -100,14 +100,14 @@ fn a_decision_says_what_it_rests_on() {
     let evidence = &decision.evidence;
     assert_eq!(decision.rule, Rule::NoPacketFromHost);
     assert!(
-        evidence.began >= died,
-        "no evidence is older than the death"
+        evidence.began >= failed_at,
+        "the evidence began after the crash"
     );
     assert!(evidence.stood >= secs(4));
     assert!(evidence.rounds >= 2);
     assert!(evidence.witnesses.len() >= evidence.need && evidence.need == 3);
     assert_eq!(evidence.weakness, None);
-    assert_eq!(evidence.ready, cluster_ready(&cluster, "n7", decision));
+    assert_eq!(evidence.ready, ready_before_mark(&cluster, "n7", decision));
     let summary = evidence.summary();
     for part in [
         "No response",
@@ -120,8 +120,8 @@ fn a_decision_says_what_it_rests_on() {
     }
 }
 
-/// The condition that the decision saw is the one from before the write.
-fn cluster_ready(
+/// Returns the decision's Ready condition, after checking that it predates the mark.
+fn ready_before_mark(
     cluster: &FakeCluster,
     name: &str,
     decision: &crate::Decision,
@@ -130,35 +130,33 @@ fn cluster_ready(
     let seen = decision.evidence.ready.clone().unwrap();
     assert_eq!(
         seen.heartbeat, now.heartbeat,
-        "the heartbeat was not touched"
+        "the mark leaves the heartbeat time unchanged"
     );
     assert!(!seen.ours && now.ours);
     Some(seen)
 }
 
 #[test]
-fn one_crash_of_three_needs_the_aggregators_hosts_too() {
+fn a_crash_in_a_three_node_cluster_is_marked_within_7_s() {
     let mut cluster = FakeCluster::of(3, &["a", "b", "c"], Profile::Default);
     let took = crash(&mut cluster, "n1");
     assert!((4_000..=7_000).contains(&took), "{took} ms");
 }
 
-/// One of two is exactly half, which is no majority: the brake holds until the
-/// node's own heartbeats have been silent for two periods.
+/// One of two nodes is no majority, so the quorum breaker waits for two missed heartbeat periods.
 #[test]
-fn one_crash_of_two_is_written_once_its_heartbeats_are_silent() {
+fn a_crash_in_a_two_node_cluster_is_marked_after_heartbeats_stop() {
     let mut cluster = FakeCluster::unaskable(2, &["a"], Profile::Default);
     let took = crash(&mut cluster, "n1");
     assert!((20_000..=28_000).contains(&took), "{took} ms");
     assert!(
         cluster
-            .said("n1")
+            .verdicts("n1")
             .contains(&(Verdict::Withheld, Rule::BrakeMinority))
     );
 }
 
-/// Two members of one host are one witness: a cluster of two whose aggregators run
-/// on its two nodes has nobody to confirm a death.
+/// The only aggregator shares the surviving node, so no second host can confirm the crash.
 #[test]
 fn agent_and_aggregator_of_one_host_are_one_witness() {
     let mut cluster = FakeCluster::empty(Profile::Default);
@@ -179,14 +177,14 @@ fn agent_and_aggregator_of_one_host_are_one_witness() {
 }
 
 #[test]
-fn recovery_is_the_kubelet_s_and_a_second_death_is_a_new_episode() {
+fn a_second_crash_after_recovery_is_a_new_episode() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     crash(&mut cluster, "n3");
     cluster.run(secs(30));
     cluster.host("n3").power = true;
     cluster.run_until(secs(30), |cluster| cluster.verdict("n3") == Verdict::Alive);
     cluster.run(secs(40));
-    assert_eq!(cluster.written("n3").len(), 1);
+    assert_eq!(cluster.marks("n3").len(), 1);
     let took = crash_again(&mut cluster, "n3");
     assert!((4_000..=7_500).contains(&took), "{took} ms");
     let episodes: std::collections::BTreeSet<u64> = cluster
@@ -195,20 +193,20 @@ fn recovery_is_the_kubelet_s_and_a_second_death_is_a_new_episode() {
         .filter(|(_, decision)| decision.verdict == Verdict::Unreachable)
         .map(|(_, decision)| decision.episode)
         .collect();
-    assert_eq!(episodes.len(), 2, "two deaths, two episodes");
+    assert_eq!(episodes.len(), 2, "each crash has its own episode");
 }
 
 fn crash_again(cluster: &mut FakeCluster, name: &str) -> u128 {
-    let before = cluster.written(name).len();
-    let died = cluster.now;
+    let before = cluster.marks(name).len();
+    let failed_at = cluster.now;
     cluster.kill(name);
-    cluster.run_until(secs(200), |cluster| cluster.written(name).len() > before);
-    cluster.written_after(name, died).unwrap().as_millis()
+    cluster.run_until(secs(200), |cluster| cluster.marks(name).len() > before);
+    cluster.marked_after(name, failed_at).unwrap().as_millis()
 }
 
-/// Scenario 2: from the third episode within half an hour on, persistence doubles.
+/// Scenario 2: the threshold doubles from the third episode within 30 minutes.
 #[test]
-fn a_node_that_keeps_dying_is_damped() {
+fn repeated_crashes_double_the_failure_threshold() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let mut took = Vec::new();
     for _ in 0..4 {
@@ -221,15 +219,15 @@ fn a_node_that_keeps_dying_is_damped() {
     assert!((16_000..20_000).contains(&took[3]), "{took:?}");
 }
 
-/// Scenario 2: a node that comes back for a moment between two silences of one episode is written
-/// once, however fast the profile; and if it is dead at last, that is written too.
+/// Scenario 2: after a brief recovery the evidence is weak, even in `fast`. A node that stays down
+/// is still marked again.
 #[test]
-fn a_node_that_flickers_is_written_once() {
+fn a_flapping_node_is_not_marked_again_at_once() {
     let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Fast);
     cluster.kill("n3");
     cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
     cluster.host("n3").power = true;
-    cluster.run_until(secs(30), |cluster| cluster.shows_ready("n3"));
+    cluster.run_until(secs(30), |cluster| cluster.is_ready("n3"));
     cluster.run(secs(2));
     cluster.kill("n3");
     cluster.run(secs(10));
@@ -237,55 +235,50 @@ fn a_node_that_flickers_is_written_once() {
     cluster.run_until(secs(90), |cluster| cluster.writes.len() == 2);
 }
 
-/// Scenario 33's other half: a death after a goodbye is found by direct checks, on
-/// weak evidence.
+/// Scenario 33: only the kubelet port can be checked, so the evidence is weak.
 #[test]
-fn a_death_after_a_goodbye_is_found_by_direct_checks() {
+fn a_crash_after_a_graceful_leave_is_found_by_direct_checks() {
     let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
     cluster.leave("n2");
     cluster.run(secs(20));
     assert_eq!(cluster.verdict("n2"), Verdict::Left);
-    let died = cluster.now;
+    let failed_at = cluster.now;
     cluster.kill("n2");
-    cluster.run_until(secs(120), |cluster| !cluster.written("n2").is_empty());
-    let took = cluster.written_after("n2", died).unwrap();
+    cluster.run_until(secs(120), |cluster| !cluster.marks("n2").is_empty());
+    let took = cluster.marked_after("n2", failed_at).unwrap();
     assert!(took >= secs(14), "{took:?}");
     assert_eq!(cluster.writes.len(), 1);
 }
 
-/// The agent is missing first, then the host dies: silence counts from the last
-/// answer of the kubelet, not from the agent's.
 #[test]
-fn a_death_behind_a_missing_agent_counts_from_the_kubelet_s_last_answer() {
+fn without_an_agent_the_silence_starts_at_the_kubelets_last_answer() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.host("n2").agent = AgentRuns::Killed;
+    cluster.host("n2").agent = AgentState::Killed;
     cluster.run(secs(60));
     assert_eq!(cluster.verdict("n2"), Verdict::AgentMissing);
-    let died = cluster.now;
+    let failed_at = cluster.now;
     cluster.kill("n2");
-    cluster.run_until(secs(60), |cluster| !cluster.written("n2").is_empty());
-    let took = cluster.written_after("n2", died).unwrap();
+    cluster.run_until(secs(60), |cluster| !cluster.marks("n2").is_empty());
+    let took = cluster.marked_after("n2", failed_at).unwrap();
     assert!((secs(4)..secs(20)).contains(&took), "{took:?}");
 }
 
-/// Nobody misses it, nobody hears it: the sweep finds it all the same.
 #[test]
-fn a_death_without_any_accusation_is_found_by_the_sweep() {
+fn the_sweep_finds_a_crash_that_no_observer_reports() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    let died = cluster.now;
+    let failed_at = cluster.now;
     let host = cluster.host("n4");
     host.power = false;
-    host.agent = AgentRuns::Never; // Nobody watches it.
-    cluster.run_until(secs(120), |cluster| !cluster.written("n4").is_empty());
-    let took = cluster.written_after("n4", died).unwrap();
+    host.agent = AgentState::Absent; // No observer probes it.
+    cluster.run_until(secs(120), |cluster| !cluster.marks("n4").is_empty());
+    let took = cluster.marked_after("n4", failed_at).unwrap();
     assert!(took >= secs(25), "{took:?}");
 }
 
-/// A verifier that never answers costs nothing, one more that lies changes nothing.
 #[test]
-fn frozen_verifiers_do_not_delay_a_death_for_long() {
+fn frozen_verifiers_delay_a_mark_only_briefly() {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
-    cluster.each([1, 2, 4, 8], |host| host.frozen_verifier = true);
+    cluster.update_hosts([1, 2, 4, 8], |host| host.frozen_verifier = true);
     let took = crash(&mut cluster, "n7");
     assert!(took <= 8_000, "{took} ms");
     cluster.run(secs(30));
@@ -293,7 +286,7 @@ fn frozen_verifiers_do_not_delay_a_death_for_long() {
 }
 
 #[test]
-fn a_write_costs_few_lease_reads() {
+fn a_mark_needs_at_most_four_lease_reads() {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
     crash(&mut cluster, "n7");
     cluster.run(secs(60));
@@ -309,39 +302,45 @@ fn a_write_costs_few_lease_reads() {
     assert!(standing.since <= cluster.now.before(millis(50_000)));
 }
 
-/// An API server that takes longer for an answer than an answer may be old makes the
-/// decision late, not impossible.
+/// Each Lease read takes longer than `LEASE_FRESH`.
 #[test]
-fn a_death_is_written_through_a_slow_api_server() {
+fn a_slow_api_server_delays_a_mark_but_does_not_prevent_it() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.lease_takes = millis(2_500);
+    cluster.lease_latency = millis(2_500);
     let took = crash(&mut cluster, "n5");
     assert!((4_000..=15_000).contains(&took), "{took} ms");
 }
 
-/// A single read of the Lease shows no renewal: if the reads at the beginning of a case
-/// fail, the first one that succeeds is what the next is compared with.
+/// One read cannot show a renewal. If the first reads fail, the first successful one is the
+/// baseline.
 #[test]
-fn one_read_of_the_lease_is_not_enough() {
+fn a_mark_needs_two_successful_lease_reads() {
     for failing in 0..6 {
         let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-        cluster.leases_read.clear();
-        cluster.lease_reads_fail = failing;
+        cluster.successful_lease_reads.clear();
+        cluster.failing_lease_reads = failing;
         crash(&mut cluster, "n5");
-        let (written, ..) = cluster.writes[0];
+        let (marked_at, ..) = cluster.writes[0];
         let read = |(at, name): &(Moment, String)| (name == "n5").then_some(*at);
-        let first = cluster.leases_read.iter().find_map(read).unwrap();
-        assert!(cluster.leases_read.len() >= 2, "{failing} failed");
-        assert!(written.since(first) >= secs(2), "{failing} failed");
+        let first = cluster
+            .successful_lease_reads
+            .iter()
+            .find_map(read)
+            .unwrap();
+        assert!(
+            cluster.successful_lease_reads.len() >= 2,
+            "{failing} failed"
+        );
+        assert!(marked_at.since(first) >= secs(2), "{failing} failed");
     }
 }
 
-/// Where there is no Lease one answer says so, and the watch shows every heartbeat.
+/// Without a Lease, the Node watch shows every heartbeat.
 #[test]
 fn without_a_lease_one_read_is_enough() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.host("n5").lease = None;
-    cluster.lease_reads_fail = 3;
+    cluster.failing_lease_reads = 3;
     let took = crash(&mut cluster, "n5");
     assert!((4_000..=8_000).contains(&took), "{took} ms");
 }

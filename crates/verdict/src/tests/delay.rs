@@ -37,7 +37,7 @@ fn the_node_is_marked_when_the_delay_ends() {
     cluster.run(secs(29));
     assert!(may_mark_pods(&cluster) && cluster.writes.is_empty());
     cluster.run(secs(4));
-    assert_eq!(cluster.written("n3"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n3"), [Verdict::Unreachable]);
     let explanation = cluster.judge.explain(&node_name("n3")).unwrap();
     assert_eq!(explanation.standing.node_mark_in, None);
     assert_eq!((pod_marks(&cluster), explanation.episodes.len()), (1, 1));
@@ -86,7 +86,7 @@ fn a_second_outage_gets_a_new_mark_and_a_whole_delay() {
     cluster.run(secs(15));
     let explanation = cluster.judge.explain(&node_name("n3")).unwrap();
     assert_eq!(explanation.episodes.len(), 1, "it counts for flap damping");
-    let died = cluster.now;
+    let failed_at = cluster.now;
     cluster.kill("n3");
     cluster.run(secs(50));
     let (_, second) = cluster
@@ -95,7 +95,7 @@ fn a_second_outage_gets_a_new_mark_and_a_whole_delay() {
         .rfind(|it| it.1.node_mark_in.is_some())
         .unwrap();
     assert_eq!(second.evidence.weakness, Some(crate::Weakness::CameBack));
-    assert!(cluster.written_after("n3", died).unwrap() >= secs(40));
+    assert!(cluster.marked_after("n3", failed_at).unwrap() >= secs(40));
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_new_policy_applies_during_the_delay() {
     assert_eq!((pod_marks(&cluster), cluster.writes.len()), (2, 0));
     cluster.set_policy("n3", None);
     cluster.run(secs(3));
-    assert_eq!(cluster.written("n3"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n3"), [Verdict::Unreachable]);
 }
 
 #[test]
@@ -120,7 +120,10 @@ fn marked_pods_count_towards_a_pool_limit() {
     cluster.run(secs(10));
     cluster.kill("n4");
     cluster.run(secs(10));
-    assert_eq!(cluster.said("n4"), [(Verdict::Withheld, Rule::PoolLimit)]);
+    assert_eq!(
+        cluster.verdicts("n4"),
+        [(Verdict::Withheld, Rule::PoolLimit)]
+    );
     assert!(may_mark_pods(&cluster));
 }
 
@@ -134,5 +137,5 @@ fn a_crash_after_a_kubelet_failure_does_not_start_the_delay_again() {
     cluster.run(secs(14));
     assert_eq!((pod_marks(&cluster), cluster.writes.len()), (1, 0));
     cluster.run(secs(21));
-    assert_eq!(cluster.written("n3"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n3"), [Verdict::Unreachable]);
 }

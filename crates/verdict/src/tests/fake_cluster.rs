@@ -1,5 +1,5 @@
-//! A small cluster in virtual time around one judge: hosts with an agent and a
-//! kubelet, an API server, a writer. Nothing in it judges.
+//! A fake cluster in virtual time around one judge: hosts with an agent and a kubelet, an API
+//! server and a writer. It contains no detection logic.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -14,76 +14,75 @@ use crate::{
     ReadyCondition, ReadyStatus, Rule, Switches, Verdict, WatchHealth, WriteOutcome,
 };
 
-/// Steps of virtual time.
+/// The resolution of virtual time.
 const STEP: Duration = Duration::from_millis(20);
-/// An observer's probe times out after this.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kubelet {
     Works,
-    /// Not running: its port refuses.
+    /// Not running, so its port refuses connections.
     Killed,
-    /// Accepts and says nothing.
+    /// Accepts connections and never responds.
     Hung,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum AgentRuns {
-    Yes,
+pub(super) enum AgentState {
+    Running,
     Killed,
     Left,
-    Never,
+    Absent,
 }
 
-/// A host. All fields may be changed by a test at any time.
+/// A fake host. A test may change any field at any time.
 #[derive(Clone, Debug)]
 pub(super) struct FakeHost {
     pub(super) key: MemberKey,
     pub(super) uid: u32,
     pub(super) zone: &'static str,
     pub(super) address: IpAddr,
-    /// One that its Node lists before that, and where nothing answers any more.
+    /// An address that the Node lists first, and that never responds.
     pub(super) dead_address: Option<IpAddr>,
-    /// Without it nothing of the host sends a packet.
+    /// A host without power sends no packets.
     pub(super) power: bool,
-    pub(super) agent: AgentRuns,
+    pub(super) agent: AgentState,
     pub(super) kubelet: Kubelet,
-    /// Hosts reach each other on the same side only; aggregators are on side 0.
+    /// The host's side of a network partition. Aggregators are on side 0.
     pub(super) side: u8,
     pub(super) reaches_api: bool,
-    /// Its kubelet's heartbeats stop, and everything else goes on.
-    pub(super) mute: bool,
+    /// The kubelet sends no heartbeats, but its ports still respond.
+    pub(super) heartbeats_stopped: bool,
     pub(super) reports_status: bool,
-    /// What its agent says of it does not arrive.
+    /// The agent's self-check reports are lost.
     pub(super) reports_lost: bool,
-    /// Its observers are gone, and nobody else's turn has come to probe it.
+    /// No observer probes the agent, as if all its observers had failed.
     pub(super) unobserved: bool,
     pub(super) mesh_blocked: bool,
     pub(super) port_blocked: bool,
-    /// Verifiers had reached the port before.
+    /// Whether verifiers have reached the kubelet port before.
     pub(super) port_baseline: bool,
-    /// The same for its agent.
+    /// Whether verifiers have reached the agent before.
     pub(super) agent_baseline: bool,
-    /// Packets to it are lost; it can send.
-    pub(super) deaf: bool,
-    /// The leader's mesh takes it for gone, and names others as observers in its place.
-    pub(super) taken_for_gone: bool,
-    /// Accuses everybody, and finds everybody silent.
-    pub(super) liar: bool,
-    /// What its agent says of its kubelet and of the API server, whatever is true.
-    pub(super) says: Option<(Check, Check)>,
-    /// Its local health multiplier.
+    /// The host can send packets but receives none.
+    pub(super) drops_inbound: bool,
+    /// The leader's mesh has declared the agent down, and no longer lists it as an observer.
+    pub(super) declared_down: bool,
+    /// The agent reports every node silent, as an observer and as a verifier.
+    pub(super) accuses_all: bool,
+    /// Overrides the agent's self-checks of the kubelet and the API server.
+    pub(super) reported_checks: Option<(Check, Check)>,
+    /// The agent's local health multiplier.
     pub(super) health: u8,
-    /// It reaches every host that has power, whatever lies between.
+    /// The host reaches every running host, even across a partition.
     pub(super) reaches_all: bool,
-    /// As a verifier it says that every agent answers.
-    pub(super) vouches: bool,
-    /// When it last reached others, where that was lately.
+    /// As a verifier, the agent reports that every agent answers.
+    pub(super) reports_all_alive: bool,
+    /// When the agent last reached each other agent. A missing entry means long ago.
     pub(super) reached: BTreeMap<MemberKey, Moment>,
-    /// As a verifier it reached nobody before.
-    pub(super) pathless: bool,
-    /// Answers no request for verification.
+    /// As a verifier, the agent has never reached any node.
+    pub(super) has_no_baseline: bool,
+    /// The agent ignores verification requests.
     pub(super) frozen_verifier: bool,
     pub(super) lease: Option<u64>,
     pub(super) lease_duration: Duration,
@@ -91,9 +90,9 @@ pub(super) struct FakeHost {
     pub(super) hold: bool,
     pub(super) deleting: bool,
     pub(super) ready: Option<ReadyCondition>,
-    /// Its agent pod; `None` for a node that cannot be asked for a heartbeat.
+    /// The agent pod; `None` for a node that cannot be asked for a heartbeat.
     pub(super) pod: Option<AgentPod>,
-    /// Its kubelet does not see changes of its pods.
+    /// The kubelet's pod watch delivers nothing, so it does not echo.
     pub(super) deaf_watch: bool,
     missed_since: Option<Moment>,
     next_claim: Moment,
@@ -101,7 +100,7 @@ pub(super) struct FakeHost {
     phase: Duration,
 }
 
-/// The judge under test, and everything around it.
+/// The judge under test and its environment.
 pub(super) struct FakeCluster {
     pub(super) now: Moment,
     pub(super) judge: Judge,
@@ -114,35 +113,35 @@ pub(super) struct FakeCluster {
     pub(super) requests: Vec<HeartbeatRequest>,
     /// Whether new nodes get an agent pod.
     pub(super) has_pods: bool,
-    /// What was written to which node, and when.
+    /// Every mark that was written: its time, node, verdict and rule.
     pub(super) writes: Vec<(Moment, String, Verdict, Rule)>,
     pub(super) enforce: bool,
     pub(super) api_works: bool,
-    /// What the API server says to the next writes instead of carrying them out.
-    pub(super) api_refuses: Option<WriteOutcome>,
-    /// How long a decision waits at the writer.
-    pub(super) writer_takes: Duration,
-    /// What waits there, one decision a node.
-    waiting: BTreeMap<String, (Moment, Decision)>,
+    /// If set, writes fail with this outcome.
+    pub(super) write_error: Option<WriteOutcome>,
+    /// How long a decision is queued at the writer.
+    pub(super) writer_latency: Duration,
+    /// The queued decisions and when they are due, one per node.
+    write_queue: BTreeMap<String, (Moment, Decision)>,
     pub(super) lease_reads: u32,
-    /// How long the API server takes to answer a read.
-    pub(super) lease_takes: Duration,
-    /// So many reads of Leases fail from now on.
-    pub(super) lease_reads_fail: u32,
-    /// When each read that did not fail was answered.
-    pub(super) leases_read: Vec<(Moment, String)>,
-    /// Observers probe and tell what they miss; without it cases are opened by other means.
+    /// How long the API server takes to answer a Lease read.
+    pub(super) lease_latency: Duration,
+    /// The number of upcoming Lease reads that fail.
+    pub(super) failing_lease_reads: u32,
+    /// When each successful Lease read was answered, and for which node.
+    pub(super) successful_lease_reads: Vec<(Moment, String)>,
+    /// Whether observers send failure reports.
     pub(super) claims: bool,
-    /// Of the datagrams that a verifier gets at a time, all but the first are lost.
-    pub(super) loses_rest: bool,
+    /// A verifier receives only the first of the datagrams that are sent to it at once.
+    pub(super) drops_extra_datagrams: bool,
     asked_last: BTreeMap<MemberKey, Moment>,
-    /// Answers of verifiers that were asked about any node.
+    /// The number of verifier replies, not counting quorum checks.
     pub(super) verifications: u32,
     /// How often each verifier has answered about each node.
     pub(super) answered: BTreeMap<(MemberKey, MemberKey), u32>,
-    /// How long a verifier takes at least.
-    pub(super) answer_takes: Duration,
-    /// The judge's process does not run: whatever comes for it is lost.
+    /// The minimum time that a verifier takes to reply.
+    pub(super) verifier_latency: Duration,
+    /// Whether the judge's process is paused. Its inputs are lost meanwhile.
     stopped: bool,
     queue: BTreeMap<(Moment, u64), Input>,
     seq: u64,
@@ -167,14 +166,14 @@ pub(super) fn millis(millis: u64) -> Duration {
 }
 
 impl FakeCluster {
-    /// `count` nodes over these zones, three aggregators on hosts of their own,
-    /// everything listed, heard and quiet, and the judge leads since long.
+    /// A healthy cluster in steady state: `count` nodes spread over `zones`, and three aggregators
+    /// on separate hosts. The judge has led for 40 s.
     pub(super) fn of(count: usize, zones: &[&'static str], profile: Profile) -> Self {
         let mut cluster = Self::empty(profile);
         for index in 0..count {
             cluster.add(&format!("n{index}"), zones[index % zones.len()]);
         }
-        cluster.settle();
+        cluster.warm_up();
         cluster
     }
 
@@ -189,14 +188,17 @@ impl FakeCluster {
         self.has_pods = false;
         for name in self.hosts.keys().cloned().collect::<Vec<_>>() {
             self.host(&name).pod = None;
-            self.show_pod(&name);
+            self.send_pod(&name);
         }
     }
 
-    /// The pod watch shows a node's agent pod as it is.
-    pub(super) fn show_pod(&mut self, name: &str) {
+    /// Sends the node's agent pod to the judge, as the pod watch would.
+    pub(super) fn send_pod(&mut self, name: &str) {
         let host = &self.hosts[name];
-        let pod = host.pod.clone().filter(|_| host.agent != AgentRuns::Never);
+        let pod = host
+            .pod
+            .clone()
+            .filter(|_| host.agent != AgentState::Absent);
         let node = node_name(name);
         self.feed(Input::AgentPod { node, pod });
     }
@@ -213,14 +215,14 @@ impl FakeCluster {
                 pod.generation += 1;
                 pod.requested = pod.generation;
                 let pod = Some(pod.clone());
-                self.later(millis(10), Input::AgentPod { node, pod });
+                self.schedule(millis(10), Input::AgentPod { node, pod });
             }
-            None => self.later(millis(10), Input::RequestFailed(node)),
+            None => self.schedule(millis(10), Input::RequestFailed(node)),
         }
         self.requests.push(request);
     }
 
-    /// Like [`Self::of`] in `fast`, with parts of the judge switched off.
+    /// Like [`Self::of`] with the `fast` profile, and with some safeguards turned off.
     pub(super) fn with_switches(count: usize, zones: &[&'static str], switches: Switches) -> Self {
         let mut cluster = Self::empty(Profile::Fast);
         let config = Config {
@@ -231,7 +233,7 @@ impl FakeCluster {
         for index in 0..count {
             cluster.add(&format!("n{index}"), zones[index % zones.len()]);
         }
-        cluster.settle();
+        cluster.warm_up();
         cluster
     }
 
@@ -257,19 +259,19 @@ impl FakeCluster {
             writes: Vec::new(),
             enforce: true,
             api_works: true,
-            api_refuses: None,
-            writer_takes: Duration::ZERO,
-            waiting: BTreeMap::new(),
+            write_error: None,
+            writer_latency: Duration::ZERO,
+            write_queue: BTreeMap::new(),
             lease_reads: 0,
-            lease_takes: millis(10),
-            lease_reads_fail: 0,
-            leases_read: Vec::new(),
+            lease_latency: millis(10),
+            failing_lease_reads: 0,
+            successful_lease_reads: Vec::new(),
             claims: true,
-            loses_rest: false,
+            drops_extra_datagrams: false,
             asked_last: BTreeMap::new(),
             verifications: 0,
             answered: BTreeMap::new(),
-            answer_takes: millis(20),
+            verifier_latency: millis(20),
             stopped: false,
             queue: BTreeMap::new(),
             seq: 0,
@@ -290,11 +292,11 @@ impl FakeCluster {
                 address: IpAddr::V4(Ipv4Addr::from(0x0a00_0000 + index)),
                 dead_address: None,
                 power: true,
-                agent: AgentRuns::Yes,
+                agent: AgentState::Running,
                 kubelet: Kubelet::Works,
                 side: 0,
                 reaches_api: true,
-                mute: false,
+                heartbeats_stopped: false,
                 reports_status: true,
                 reports_lost: false,
                 unobserved: false,
@@ -302,15 +304,15 @@ impl FakeCluster {
                 port_blocked: false,
                 port_baseline: true,
                 agent_baseline: true,
-                deaf: false,
-                taken_for_gone: false,
-                liar: false,
-                says: None,
+                drops_inbound: false,
+                declared_down: false,
+                accuses_all: false,
+                reported_checks: None,
                 health: 0,
                 reaches_all: false,
-                vouches: false,
+                reports_all_alive: false,
                 reached: BTreeMap::new(),
-                pathless: false,
+                has_no_baseline: false,
                 frozen_verifier: false,
                 lease: Some(1),
                 lease_duration: secs(40),
@@ -339,8 +341,8 @@ impl FakeCluster {
         );
     }
 
-    /// Feeds the picture, and lets half a minute pass in quiet.
-    pub(super) fn settle(&mut self) {
+    /// Makes the judge the leader, runs for 40 s, and clears the recorded outputs.
+    pub(super) fn warm_up(&mut self) {
         self.start();
         self.feed(Input::Leadership(true));
         self.run(secs(40));
@@ -351,7 +353,7 @@ impl FakeCluster {
         self.lease_reads = 0;
     }
 
-    /// Feeds the picture, without leadership.
+    /// Sends the initial state of the cluster to the judge, without electing it.
     pub(super) fn start(&mut self) {
         let aggregators: Vec<(String, Option<String>)> = self
             .aggregators
@@ -369,8 +371,8 @@ impl FakeCluster {
         }
         let names: Vec<String> = self.hosts.keys().cloned().collect();
         for name in names {
-            self.show(&name);
-            self.show_pod(&name);
+            self.send_node(&name);
+            self.send_pod(&name);
             if self.hosts[&name].answers_mesh() && self.hosts[&name].side == 0 {
                 self.feed(Input::Heard {
                     node: key(Role::Agent, &name),
@@ -386,7 +388,7 @@ impl FakeCluster {
         self.hosts.get_mut(name).unwrap()
     }
 
-    pub(super) fn each(
+    pub(super) fn update_hosts(
         &mut self,
         names: impl IntoIterator<Item = usize>,
         f: impl Fn(&mut FakeHost),
@@ -403,8 +405,8 @@ impl FakeCluster {
         }
     }
 
-    /// The Node watch shows a node as it is.
-    pub(super) fn show(&mut self, name: &str) {
+    /// Sends the Node to the judge, as the Node watch would.
+    pub(super) fn send_node(&mut self, name: &str) {
         let host = &self.hosts[name];
         let seen = NodeSeen {
             node: self.node_ref(name),
@@ -425,13 +427,13 @@ impl FakeCluster {
         self.judge
             .set_policy(self.now, &self.node_ref(name), policy);
         while let Some(output) = self.judge.poll() {
-            self.carry_out(output);
+            self.perform(output);
         }
     }
 
-    /// An agent says goodbye.
+    /// Makes the node's agent leave gracefully.
     pub(super) fn leave(&mut self, name: &str) {
-        self.host(name).agent = AgentRuns::Left;
+        self.host(name).agent = AgentState::Left;
         self.membership(name, MemberChange::Left);
     }
 
@@ -449,7 +451,7 @@ impl FakeCluster {
         self.host(name).power = false;
     }
 
-    pub(super) fn shows_ready(&self, name: &str) -> bool {
+    pub(super) fn is_ready(&self, name: &str) -> bool {
         let ready = self.hosts[name].ready.as_ref();
         ready.is_some_and(|ready| ready.status == ReadyStatus::True)
     }
@@ -462,7 +464,8 @@ impl FakeCluster {
         self.judge.brakes()
     }
 
-    pub(super) fn written(&self, name: &str) -> Vec<Verdict> {
+    /// The verdict of each mark that was written for a node.
+    pub(super) fn marks(&self, name: &str) -> Vec<Verdict> {
         self.writes
             .iter()
             .filter(|(_, node, ..)| node == name)
@@ -470,15 +473,16 @@ impl FakeCluster {
             .collect()
     }
 
-    /// How long after `since` the first write about a node came.
-    pub(super) fn written_after(&self, name: &str, since: Moment) -> Option<Duration> {
+    /// The time from `since` to the node's next mark.
+    pub(super) fn marked_after(&self, name: &str, since: Moment) -> Option<Duration> {
         self.writes
             .iter()
             .find(|(at, node, ..)| node == name && *at >= since)
             .map(|(at, ..)| at.since(since))
     }
 
-    pub(super) fn said(&self, name: &str) -> Vec<(Verdict, Rule)> {
+    /// The verdict and rule of every decision about a node, whether or not it was written.
+    pub(super) fn verdicts(&self, name: &str) -> Vec<(Verdict, Rule)> {
         self.decisions
             .iter()
             .filter(|(_, decision)| decision.node.name == node_name(name))
@@ -490,29 +494,29 @@ impl FakeCluster {
         let end = self.now + duration;
         while self.now < end {
             self.now += STEP;
-            self.live();
+            self.step_hosts();
             while let Some(entry) = self.queue.first_entry() {
                 if entry.key().0 > self.now {
                     break;
                 }
                 let input = entry.remove();
-                self.note_answers(&input);
+                self.count_answers(&input);
                 self.feed(input);
             }
             if self.judge.next_wake().is_some_and(|at| at <= self.now) {
                 self.feed(Input::Wake);
             }
             let now = self.now;
-            while let Some(due) = self.waiting.values().find(|(at, _)| *at <= now) {
+            while let Some(due) = self.write_queue.values().find(|(at, _)| *at <= now) {
                 let name = due.1.node.name.as_str().to_owned();
-                if let Some((_, decision)) = self.waiting.remove(&name) {
+                if let Some((_, decision)) = self.write_queue.remove(&name) {
                     self.write(&decision);
                 }
             }
         }
     }
 
-    /// The judge's process does not run for this long, and the world goes on.
+    /// Pauses the judge's process while the rest of the cluster runs.
     pub(super) fn stop(&mut self, duration: Duration) {
         self.stopped = true;
         self.run(duration);
@@ -534,11 +538,11 @@ impl FakeCluster {
         }
         self.judge.handle(self.now, input);
         while let Some(output) = self.judge.poll() {
-            self.carry_out(output);
+            self.perform(output);
         }
     }
 
-    fn note_answers(&mut self, input: &Input) {
+    fn count_answers(&mut self, input: &Input) {
         if let Input::Verified {
             verifier, answers, ..
         } = input
@@ -553,26 +557,26 @@ impl FakeCluster {
         }
     }
 
-    pub(super) fn later(&mut self, delay: Duration, input: Input) {
+    pub(super) fn schedule(&mut self, delay: Duration, input: Input) {
         self.seq += 1;
         self.queue.insert((self.now + delay, self.seq), input);
     }
 
-    /// The mesh tells who watches a node.
-    pub(super) fn learn_observers(&mut self, subject: MemberKey) {
-        let hosts = self.hosts.values().filter(|host| !host.taken_for_gone);
+    /// Answers a request for a node's observers with the first ten other hosts by name.
+    pub(super) fn send_observers(&mut self, subject: MemberKey) {
+        let hosts = self.hosts.values().filter(|host| !host.declared_down);
         let observers = hosts
             .map(|host| host.key)
             .filter(|observer| *observer != subject)
             .take(10)
             .collect();
-        self.later(millis(1), Input::Observers { subject, observers });
+        self.schedule(millis(1), Input::Observers { subject, observers });
     }
 
-    fn carry_out(&mut self, output: Output) {
+    fn perform(&mut self, output: Output) {
         match output {
-            Output::Decide(decision) => self.decided(*decision),
-            Output::Observe { subject } => self.learn_observers(subject),
+            Output::Decide(decision) => self.enqueue(*decision),
+            Output::Observe { subject } => self.send_observers(subject),
             Output::Verify { round, asks } => {
                 for ask in asks {
                     self.verify(round, &ask);
@@ -590,11 +594,12 @@ impl FakeCluster {
 
     fn read_lease(&mut self, node: NodeRef) {
         self.lease_reads += 1;
-        let fails = !self.api_works || self.lease_reads_fail > 0;
-        self.lease_reads_fail = self.lease_reads_fail.saturating_sub(1);
+        let fails = !self.api_works || self.failing_lease_reads > 0;
+        self.failing_lease_reads = self.failing_lease_reads.saturating_sub(1);
         if !fails {
-            let answered = self.now + self.lease_takes;
-            self.leases_read.push((answered, node.name.to_string()));
+            let answered = self.now + self.lease_latency;
+            self.successful_lease_reads
+                .push((answered, node.name.to_string()));
         }
         let read = match self.hosts.get(node.name.as_str()) {
             _ if fails => LeaseRead::Failed,
@@ -608,25 +613,25 @@ impl FakeCluster {
                 },
             },
         };
-        self.later(self.lease_takes, Input::Lease { node, read });
+        self.schedule(self.lease_latency, Input::Lease { node, read });
     }
 
-    /// The writer's queue: per node the newest decision wins.
-    fn decided(&mut self, decision: Decision) {
+    /// Queues a decision at the writer, where it replaces any earlier one about the node.
+    fn enqueue(&mut self, decision: Decision) {
         self.decisions.push((self.now, decision.clone()));
         let name = decision.node.name.as_str().to_owned();
-        self.waiting.remove(&name);
+        self.write_queue.remove(&name);
         if decision.verdict.reason().is_some() {
-            if self.writer_takes.is_zero() {
+            if self.writer_latency.is_zero() {
                 self.write(&decision);
             } else {
-                let due = self.now + self.writer_takes;
-                self.waiting.insert(name, (due, decision));
+                let due = self.now + self.writer_latency;
+                self.write_queue.insert(name, (due, decision));
             }
         }
     }
 
-    /// The writer: a fresh read, then the write.
+    /// Applies a decision as the writer does: checks the live Node, then marks it.
     fn write(&mut self, decision: &Decision) {
         let Some(reason) = decision.verdict.reason() else {
             return;
@@ -641,7 +646,7 @@ impl FakeCluster {
             WriteOutcome::Failed
         } else if self.hosts[&name].ready != decision.evidence.ready {
             WriteOutcome::Superseded
-        } else if let Some(refused) = self.api_refuses {
+        } else if let Some(refused) = self.write_error {
             refused
         } else if decision.node_mark_in.is_some() && enforce {
             WriteOutcome::PodsOnly
@@ -676,9 +681,9 @@ impl FakeCluster {
                 lifecycle: Vec::new(),
                 agentless: false,
             };
-            self.later(millis(25), Input::Node(seen));
+            self.schedule(millis(25), Input::Node(seen));
         }
-        self.later(
+        self.schedule(
             millis(15),
             Input::Written {
                 node: decision.node.clone(),
@@ -688,13 +693,13 @@ impl FakeCluster {
         );
     }
 
-    /// One verifier tries what it was asked to.
+    /// Runs one verifier's checks and schedules its reply.
     fn verify(&mut self, round: u32, ask: &Ask) {
-        let Some(verifier) = self.side_of(ask.verifier) else {
+        let Some(verifier) = self.verifier_host(ask.verifier) else {
             return;
         };
         let before = self.asked_last.insert(ask.verifier, self.now);
-        if self.loses_rest && before == Some(self.now) {
+        if self.drops_extra_datagrams && before == Some(self.now) {
             return;
         }
         let mut silent = false;
@@ -708,8 +713,10 @@ impl FakeCluster {
                 answer
             })
             .collect();
-        let delay = self.answer_takes.max(millis(if silent { 550 } else { 0 }));
-        self.later(
+        let delay = self
+            .verifier_latency
+            .max(millis(if silent { 550 } else { 0 }));
+        self.schedule(
             delay,
             Input::Verified {
                 verifier: ask.verifier,
@@ -720,8 +727,8 @@ impl FakeCluster {
         );
     }
 
-    /// The verifier as a host, if it answers the judge at all.
-    fn side_of(&self, verifier: MemberKey) -> Option<FakeHost> {
+    /// The verifier's host, if the verifier can reply to the judge.
+    fn verifier_host(&self, verifier: MemberKey) -> Option<FakeHost> {
         let aggregator = self
             .aggregators
             .iter()
@@ -730,7 +737,7 @@ impl FakeCluster {
             let host = host.as_ref().and_then(|host| self.hosts.get(host));
             return match host {
                 Some(host) => host.power.then(|| host.clone()),
-                None => Some(FakeHost::bystander(self.now)),
+                None => Some(FakeHost::external(self.now)),
             };
         }
         let host = self.hosts.values().find(|host| host.key == verifier)?;
@@ -750,51 +757,53 @@ impl FakeCluster {
             .find(|host| host.key == subject)
             .unwrap();
         let same_side = verifier.side == host.side || verifier.reaches_all;
-        let reach = same_side && !verifier.liar && !verifier.deaf;
-        let agent = if verifier.vouches || (reach && host.answers_mesh()) {
+        let reach = same_side && !verifier.accuses_all && !verifier.drops_inbound;
+        let agent = if verifier.reports_all_alive || (reach && host.answers_mesh()) {
             AgentAnswer::Answers
         } else {
             AgentAnswer::Silent
         };
-        // Whoever holds the address answers the port.
+        // The running host that has the address answers on the port.
         let holder = self
             .hosts
             .values()
             .find(|holder| holder.address == to && holder.power);
         let port = match holder {
-            Some(holder) if reach && !holder.port_blocked && !holder.deaf => match holder.kubelet {
-                Kubelet::Works => PortAnswer::Tls {
-                    names_node: holder.uid == host.uid,
-                },
-                Kubelet::Killed => PortAnswer::Refuses,
-                Kubelet::Hung => PortAnswer::Accepts,
-            },
+            Some(holder) if reach && !holder.port_blocked && !holder.drops_inbound => {
+                match holder.kubelet {
+                    Kubelet::Works => PortAnswer::Tls {
+                        names_node: holder.uid == host.uid,
+                    },
+                    Kubelet::Killed => PortAnswer::Refuses,
+                    Kubelet::Hung => PortAnswer::Accepts,
+                }
+            }
             _ => PortAnswer::Silent,
         };
         AnswerSeen {
             subject,
             index: u8::try_from(index).unwrap(),
             agent,
-            agent_reached: (host.agent_baseline && !verifier.pathless).then(|| {
+            agent_reached: (host.agent_baseline && !verifier.has_no_baseline).then(|| {
                 let reached = verifier.reached.get(&subject);
                 self.now.since(reached.copied().unwrap_or(Moment::ORIGIN))
             }),
             port,
-            port_baseline: host.port_baseline && !verifier.pathless,
+            port_baseline: host.port_baseline && !verifier.has_no_baseline,
         }
     }
 
-    /// What hosts do by themselves.
-    fn live(&mut self) {
+    /// Runs every host's heartbeats, self-checks and probes for one step.
+    fn step_hosts(&mut self) {
         let names: Vec<String> = self.hosts.keys().cloned().collect();
         for name in &names {
             self.heartbeat(name);
             self.self_report(name);
-            self.probes_of(name);
+            self.probe(name);
         }
     }
 
-    fn every(&self, period: Duration, phase: Duration) -> bool {
+    fn is_due(&self, period: Duration, phase: Duration) -> bool {
         let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap();
         let at = self.now.as_micros() + micros(phase);
         at % micros(period) < micros(STEP)
@@ -803,13 +812,13 @@ impl FakeCluster {
     fn heartbeat(&mut self, name: &str) {
         let host = &self.hosts[name];
         let works = host.power && host.kubelet == Kubelet::Works && host.reaches_api;
-        if !works || host.deaf || host.mute || !self.api_works {
+        if !works || host.drops_inbound || host.heartbeats_stopped || !self.api_works {
             return;
         }
-        let renews = self.every(host.lease_duration / 4, host.phase);
-        let looks = self.every(secs(10), host.phase + secs(3));
-        let reports = host.reports_status && self.every(secs(300), host.phase * 30);
-        let bears_unknown = host.unknown_since.is_some();
+        let renews = self.is_due(host.lease_duration / 4, host.phase);
+        let syncs_status = self.is_due(secs(10), host.phase + secs(3));
+        let reports = host.reports_status && self.is_due(secs(300), host.phase * 30);
+        let is_marked = host.unknown_since.is_some();
         let host = self.host(name);
         if renews {
             host.lease = host.lease.map(|lease| lease + 1);
@@ -818,15 +827,15 @@ impl FakeCluster {
             && pod.observed.replace(pod.generation) != Some(pod.generation)
         {
             let (node, pod) = (node_name(name), Some(pod.clone()));
-            self.later(millis(40), Input::AgentPod { node, pod });
+            self.schedule(millis(40), Input::AgentPod { node, pod });
         }
-        if reports || (looks && bears_unknown) {
-            self.kubelet_writes(name, ReadyStatus::True);
+        if reports || (syncs_status && is_marked) {
+            self.report_status(name, ReadyStatus::True);
         }
     }
 
-    /// The kubelet writes its status: the whole condition.
-    pub(super) fn kubelet_writes(&mut self, name: &str, status: ReadyStatus) {
+    /// Writes the whole Ready condition, as the kubelet does.
+    pub(super) fn report_status(&mut self, name: &str, status: ReadyStatus) {
         let host = self.host(name);
         host.unknown_since = None;
         if let Some(ready) = &mut host.ready {
@@ -835,14 +844,14 @@ impl FakeCluster {
             ready.heartbeat = ready.heartbeat.map(|at| at + 1);
             ready.ours = false;
         }
-        self.show(name);
+        self.send_node(name);
     }
 
     fn self_report(&mut self, name: &str) {
         let host = &self.hosts[name];
-        let sends = host.power && host.agent == AgentRuns::Yes && host.side == 0;
+        let sends = host.power && host.agent == AgentState::Running && host.side == 0;
         let sends = sends && !host.reports_lost && !host.mesh_blocked;
-        if !sends || !self.every(secs(10), host.phase + secs(1)) {
+        if !sends || !self.is_due(secs(10), host.phase + secs(1)) {
             return;
         }
         let kubelet = if host.kubelet == Kubelet::Works {
@@ -855,8 +864,8 @@ impl FakeCluster {
         } else {
             Check::Failing
         };
-        let (kubelet, api) = host.says.unwrap_or((kubelet, api));
-        self.later(
+        let (kubelet, api) = host.reported_checks.unwrap_or((kubelet, api));
+        self.schedule(
             millis(30),
             Input::Report {
                 node: key(Role::Agent, name),
@@ -868,15 +877,17 @@ impl FakeCluster {
         );
     }
 
-    /// Observers miss a subject: the first after its probe timed out, the others
-    /// after their indirect probe did, and all of them each second after.
-    fn probes_of(&mut self, name: &str) {
+    /// Sends the observers' failure reports about a silent node. The first observer reports when
+    /// its probe times out, the others after their indirect probes, and then all of them every
+    /// second.
+    fn probe(&mut self, name: &str) {
         if !self.claims {
             return;
         }
         let host = &self.hosts[name];
         let silent = !host.answers_mesh() || host.side != 0;
-        let watched = !matches!(host.agent, AgentRuns::Left | AgentRuns::Never) && !host.unobserved;
+        let watched =
+            !matches!(host.agent, AgentState::Left | AgentState::Absent) && !host.unobserved;
         let now = self.now;
         let phase = millis(u64::from(host.uid) * 137 % 1_000);
         let host = self.host(name);
@@ -888,7 +899,7 @@ impl FakeCluster {
                     age: millis(5),
                 });
             }
-            self.lies_about(name);
+            self.send_false_accusations(name);
             return;
         }
         let missed = *host.missed_since.get_or_insert_with(|| {
@@ -924,9 +935,9 @@ impl FakeCluster {
         }
     }
 
-    /// Deaf hosts and liars accuse each node once a second.
-    fn lies_about(&mut self, name: &str) {
-        if !self.every(secs(1), Duration::ZERO) {
+    /// Hosts that receive no packets or accuse all nodes report this one every second.
+    fn send_false_accusations(&mut self, name: &str) {
+        if !self.is_due(secs(1), Duration::ZERO) {
             return;
         }
         let accusers: Vec<MemberKey> = self
@@ -935,8 +946,8 @@ impl FakeCluster {
             .filter(|(other, host)| {
                 *other != name
                     && host.power
-                    && (host.deaf || host.liar)
-                    && host.agent == AgentRuns::Yes
+                    && (host.drops_inbound || host.accuses_all)
+                    && host.agent == AgentState::Running
             })
             .map(|(_, host)| host.key)
             .collect();
@@ -946,7 +957,7 @@ impl FakeCluster {
     }
 
     pub(super) fn accuse(&mut self, accuser: MemberKey, subject: &str, silent: Duration) {
-        self.later(
+        self.schedule(
             millis(10),
             Input::Claim {
                 accuser,
@@ -960,7 +971,7 @@ impl FakeCluster {
 }
 
 impl FakeHost {
-    /// As its Node lists them.
+    /// The addresses in the order that the Node lists them.
     fn addresses(&self) -> Vec<IpAddr> {
         self.dead_address
             .into_iter()
@@ -968,13 +979,13 @@ impl FakeHost {
             .collect()
     }
 
-    /// Whether its agent answers a probe that its network lets through.
+    /// Whether the agent answers a probe that reaches its side of the network.
     pub(super) fn answers_mesh(&self) -> bool {
-        self.power && self.agent == AgentRuns::Yes && !self.deaf && !self.mesh_blocked
+        self.power && self.agent == AgentState::Running && !self.drops_inbound && !self.mesh_blocked
     }
 
-    /// A host of an aggregator that is no node of ours.
-    fn bystander(now: Moment) -> Self {
+    /// A host for an aggregator that runs on none of the fake nodes.
+    fn external(now: Moment) -> Self {
         let mut cluster = FakeCluster::empty(Profile::Default);
         cluster.now = now;
         cluster.add("bystander", "");

@@ -1,6 +1,6 @@
-//! Nodes that only their heartbeats speak of, in each regime.
+//! The heartbeat fallback for nodes that peers cannot check, in each regime.
 
-use super::fake_cluster::{AgentRuns, FakeCluster, millis, secs};
+use super::fake_cluster::{AgentState, FakeCluster, millis, secs};
 use crate::{
     ApiHealth, Input, Notice, Profile, ReadyStatus, Regime, RegimeSeen, Rule, Verdict, WatchHealth,
     WriteOutcome,
@@ -12,23 +12,22 @@ fn cluster(agentless: usize, regime: Option<Regime>) -> FakeCluster {
     for index in 0..9 {
         cluster.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
     }
-    cluster.each(0..agentless, |host| host.agent = AgentRuns::Never);
-    tell(&mut cluster, regime);
-    cluster.settle();
-    // Two renewals of each Lease are seen, so its pace is known.
+    cluster.update_hosts(0..agentless, |host| host.agent = AgentState::Absent);
+    set_regime(&mut cluster, regime);
+    cluster.warm_up();
+    // Run until two renewals of each Lease were seen, so that its period is known.
     cluster.run(secs(80));
     cluster.lease_reads = 0;
     cluster
 }
 
-fn tell(cluster: &mut FakeCluster, regime: Option<Regime>) {
+fn set_regime(cluster: &mut FakeCluster, regime: Option<Regime>) {
     cluster.feed(Input::Regime(RegimeSeen {
         regime,
         unsafe_leases: false,
     }));
 }
 
-/// What the in-tree controller does by itself, or may do, is left to it.
 #[test]
 fn a_silent_node_without_an_agent_is_left_to_the_in_tree_controller() {
     for regime in [None, Some(Regime::Standard)] {
@@ -40,24 +39,23 @@ fn a_silent_node_without_an_agent_is_left_to_the_in_tree_controller() {
             "{regime:?}: {:?}",
             cluster.writes
         );
-        assert_eq!(cluster.lease_reads, 0, "nobody asks for what nobody uses");
+        assert_eq!(cluster.lease_reads, 0, "no Lease is read in this regime");
     }
 }
 
-/// Where nobody else does it in time: not before in-tree's default grace period, once, and the
-/// kubelet's return ends it.
+/// It is marked once, and no sooner than the in-tree controller's default grace period.
 #[test]
-fn a_silent_node_without_an_agent_is_written_when_its_heartbeats_expire() {
+fn a_node_without_an_agent_is_marked_when_its_heartbeats_expire() {
     for regime in [Regime::Relaxed, Regime::External] {
         let mut cluster = cluster(1, Some(regime));
         cluster.run(secs(600));
         assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
-        let died = cluster.now;
+        let failed_at = cluster.now;
         cluster.kill("n0");
         cluster.run(secs(1800));
-        assert_eq!(cluster.written("n0"), [Verdict::HeartbeatSilent]);
+        assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
         assert_eq!(cluster.writes[0].3, Rule::HeartbeatExpired);
-        let after = cluster.written_after("n0", died).unwrap();
+        let after = cluster.marked_after("n0", failed_at).unwrap();
         // Its last renewal was up to 10 s before it died.
         assert!(
             (secs(50)..secs(98)).contains(&(after + secs(10))),
@@ -71,48 +69,47 @@ fn a_silent_node_without_an_agent_is_written_when_its_heartbeats_expire() {
     }
 }
 
-/// Scenario 30, with a Node that goes only once it is not Ready.
+/// Scenario 30, with a Node that is deleted only once it is not Ready.
 #[test]
-fn a_silent_node_without_an_agent_is_written_while_it_is_removed() {
+fn a_silent_node_without_an_agent_is_marked_during_its_removal() {
     let mut cluster = cluster(1, Some(Regime::External));
     cluster.host("n0").deleting = true;
-    cluster.show("n0");
+    cluster.send_node("n0");
     cluster.run(secs(600));
     assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
     cluster.kill("n0");
     cluster.run(secs(1_000));
-    assert_eq!(cluster.written("n0"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
 }
 
-/// Two observed periods are what counts where Leases are slow, and status reports where there
-/// are none.
+/// The timeout is two periods of a slow Lease, or of status reports if there is no Lease.
 #[test]
-fn the_time_follows_the_heartbeats_that_the_node_has() {
-    let dies = |change: fn(&mut super::fake_cluster::FakeHost)| {
+fn the_timeout_follows_the_nodes_heartbeat_period() {
+    let time_to_mark = |change: fn(&mut super::fake_cluster::FakeHost)| {
         let mut cluster = FakeCluster::empty(Profile::Default);
         for index in 0..9 {
             cluster.add(&format!("n{index}"), "a");
         }
-        cluster.host("n0").agent = AgentRuns::Never;
+        cluster.host("n0").agent = AgentState::Absent;
         change(cluster.host("n0"));
-        tell(&mut cluster, Some(Regime::External));
-        cluster.settle();
+        set_regime(&mut cluster, Some(Regime::External));
+        cluster.warm_up();
         cluster.run(secs(3000));
         assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
-        let died = cluster.now;
+        let failed_at = cluster.now;
         cluster.kill("n0");
         cluster.run(secs(3000));
-        cluster.written_after("n0", died).unwrap()
+        cluster.marked_after("n0", failed_at).unwrap()
     };
-    let slow = dies(|host| host.lease_duration = secs(480));
+    let slow = time_to_mark(|host| host.lease_duration = secs(480));
     assert!((secs(125)..secs(450)).contains(&slow), "{slow:?}");
-    let none = dies(|host| host.lease = None);
+    let none = time_to_mark(|host| host.lease = None);
     assert!((secs(600)..secs(950)).contains(&none), "{none:?}");
 }
 
-/// A silence counts only while our own calls succeed: kubelets are cut off by the same outage.
+/// The same outage may have cut off the kubelets.
 #[test]
-fn an_outage_or_a_relist_starts_the_silence_anew() {
+fn an_api_outage_a_relist_or_a_stale_watch_restarts_the_silence() {
     let outage = |cluster: &mut FakeCluster| {
         cluster.api_works = false;
         cluster.feed(Input::Api(ApiHealth::Failing));
@@ -129,93 +126,89 @@ fn an_outage_or_a_relist_starts_the_silence_anew() {
         cluster.run(secs(300));
         cluster.feed(Input::NodeWatch(WatchHealth::Fresh));
     };
-    let broken: [&dyn Fn(&mut FakeCluster); 3] = [&outage, &relist, &stale];
-    for (index, breaks) in broken.into_iter().enumerate() {
+    let interruptions: [&dyn Fn(&mut FakeCluster); 3] = [&outage, &relist, &stale];
+    for (index, interrupt) in interruptions.into_iter().enumerate() {
         let mut cluster = cluster(2, Some(Regime::Relaxed));
         cluster.kill("n0");
-        breaks(&mut cluster);
+        interrupt(&mut cluster);
         assert!(cluster.writes.is_empty(), "{index}: {:?}", cluster.writes);
-        let over = cluster.now;
+        let ended_at = cluster.now;
         cluster.run(secs(200));
-        let after = cluster.written_after("n0", over).unwrap();
+        let after = cluster.marked_after("n0", ended_at).unwrap();
         assert!(after >= secs(50), "{index}: {after:?}");
-        assert!(cluster.written("n1").is_empty(), "{index}");
+        assert!(cluster.marks("n1").is_empty(), "{index}");
     }
 }
 
-/// When the regime is no longer sure, what waits at the writer is taken back.
 #[test]
-fn a_regime_that_is_no_longer_sure_withdraws_what_waits() {
+fn an_unknown_regime_withdraws_a_queued_decision() {
     let mut cluster = cluster(1, Some(Regime::Relaxed));
-    cluster.writer_takes = secs(2);
+    cluster.writer_latency = secs(2);
     cluster.kill("n0");
     cluster.run_until(secs(120), |cluster| {
-        cluster.said("n0").last() == Some(&(Verdict::HeartbeatSilent, Rule::HeartbeatExpired))
+        cluster.verdicts("n0").last() == Some(&(Verdict::HeartbeatSilent, Rule::HeartbeatExpired))
     });
-    tell(&mut cluster, None);
+    set_regime(&mut cluster, None);
     cluster.run(secs(600));
     assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
 }
 
-/// An aggregator that sees half of the agents or fewer writes none of them either.
 #[test]
-fn who_sees_a_minority_does_not_write_silent_heartbeats() {
+fn a_leader_without_a_quorum_does_not_mark_on_expired_heartbeats() {
     let mut cluster = cluster(1, Some(Regime::Relaxed));
-    cluster.each(1..6, |host| host.side = 1);
+    cluster.update_hosts(1..6, |host| host.side = 1);
     cluster.kill("n0");
     cluster.run(secs(300));
-    assert!(cluster.written("n0").is_empty(), "{:?}", cluster.writes);
+    assert!(cluster.marks("n0").is_empty(), "{:?}", cluster.writes);
 }
 
-/// Guards a live node: the Lease is read once more right before the write.
+/// The Lease is read again just before the mark.
 #[test]
-fn a_renewal_at_the_last_moment_forbids_the_write() {
+fn a_last_moment_renewal_prevents_the_mark() {
     for seed in 0..20 {
         let mut cluster = cluster(1, Some(Regime::Relaxed));
         cluster.run(millis(500 * seed));
-        cluster.host("n0").mute = true;
-        // It is back before anybody could have written it, or was written rightly.
-        let muted = cluster.now;
+        cluster.host("n0").heartbeats_stopped = true;
+        // The kubelet either resumes in time, or was marked before it resumed.
+        let stopped_at = cluster.now;
         cluster.run(secs(40) + millis(700 * seed));
-        cluster.host("n0").mute = false;
+        cluster.host("n0").heartbeats_stopped = false;
         cluster.run(secs(200));
-        if let Some(after) = cluster.written_after("n0", muted) {
+        if let Some(after) = cluster.marked_after("n0", stopped_at) {
             assert!(after <= secs(51) + millis(700 * seed), "{seed}: {after:?}");
         }
     }
 }
 
-/// A node that the mesh cannot judge for want of verifiers.
 #[test]
-fn an_unverifiable_node_is_written_when_its_heartbeats_expire() {
+fn an_unverifiable_node_is_marked_on_expired_heartbeats_only_in_the_relaxed_regime() {
     for (regime, written) in [(Regime::Relaxed, 1), (Regime::Standard, 0)] {
         let mut cluster = cluster(0, Some(regime));
         cluster.remove_pods();
-        cluster.each(0..9, |host| host.pathless = true);
+        cluster.update_hosts(0..9, |host| host.has_no_baseline = true);
         cluster.aggregators.clear();
         cluster.kill("n3");
         cluster.run(secs(40));
         assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
         cluster.run(secs(600));
-        let found = cluster.written("n3");
+        let found = cluster.marks("n3");
         assert_eq!(found.len(), written, "{regime}: {found:?}");
         assert!(found.iter().all(|it| *it == Verdict::HeartbeatSilent));
     }
 }
 
-/// The reads' budget, and that refusals by the API server cost no more.
 #[test]
-fn reads_stay_within_their_budget() {
+fn lease_reads_stay_within_their_budget() {
     let mut cluster = FakeCluster::empty(Profile::Default);
     for index in 0..400 {
         cluster.add(&format!("n{index}"), "a");
-        cluster.host(&format!("n{index}")).agent = AgentRuns::Never;
+        cluster.host(&format!("n{index}")).agent = AgentState::Absent;
     }
     cluster.claims = false;
-    tell(&mut cluster, Some(Regime::Relaxed));
-    cluster.settle();
+    set_regime(&mut cluster, Some(Regime::Relaxed));
+    cluster.warm_up();
     cluster.run(secs(60));
-    // 10 a second, in whole turns of 40 s.
+    // The budget is 10 reads a second, so each of the 400 nodes is read every 40 s.
     assert!(
         (350..=850).contains(&cluster.lease_reads),
         "{}",
@@ -223,31 +216,30 @@ fn reads_stay_within_their_budget() {
     );
 }
 
-/// A refused write is decided anew, on a new look.
 #[test]
-fn a_refused_write_is_decided_anew() {
+fn a_rejected_write_is_decided_again() {
     let mut cluster = cluster(1, Some(Regime::Relaxed));
-    cluster.api_refuses = Some(WriteOutcome::Conflict);
+    cluster.write_error = Some(WriteOutcome::Conflict);
     cluster.kill("n0");
     cluster.run(secs(100));
     assert!(cluster.writes.is_empty());
-    cluster.api_refuses = None;
+    cluster.write_error = None;
     cluster.run(secs(20));
-    assert_eq!(cluster.written("n0"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
 }
 
-/// Guards clients that are no kubelets: one that renews more slowly than its Lease says lives.
+/// A client other than a kubelet may renew more slowly than its Lease's duration implies.
 #[test]
-fn a_lease_is_held_to_the_pace_that_it_was_seen_to_keep() {
+fn the_observed_renewal_period_overrides_the_lease_duration() {
     let mut cluster = FakeCluster::empty(Profile::Default);
     for index in 0..9 {
         cluster.add(&format!("n{index}"), "a");
     }
     let host = cluster.host("n0");
-    host.agent = AgentRuns::Never;
-    host.mute = true;
-    tell(&mut cluster, Some(Regime::External));
-    cluster.settle();
+    host.agent = AgentState::Absent;
+    host.heartbeats_stopped = true;
+    set_regime(&mut cluster, Some(Regime::External));
+    cluster.warm_up();
     for _ in 0..40 {
         cluster.run(secs(70));
         let host = cluster.host("n0");
@@ -255,31 +247,31 @@ fn a_lease_is_held_to_the_pace_that_it_was_seen_to_keep() {
     }
     assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
     cluster.run(secs(200));
-    assert_eq!(cluster.written("n0"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
 }
 
-/// Guards kubelets that are told to renew no Lease any more: only their status reports still say that they live.
+/// A kubelet that is configured to stop renewing shows life only by its status reports.
 #[test]
-fn a_lease_that_was_given_up_is_no_death() {
+fn an_abandoned_lease_does_not_mark_a_node_that_reports_status() {
     let mut cluster = cluster(1, Some(Regime::External));
-    cluster.host("n0").mute = true;
+    cluster.host("n0").heartbeats_stopped = true;
     cluster.host("n0").lease_may_have_ended = true;
     for _ in 0..3 {
-        cluster.kubelet_writes("n0", ReadyStatus::True);
+        cluster.report_status("n0", ReadyStatus::True);
         cluster.run(secs(450));
         assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
-        // By its second report the Lease is seen to be left over.
+        // By the second status report, the client recognizes the Lease as abandoned.
         cluster.host("n0").lease = None;
     }
     cluster.run(secs(1_000));
-    assert_eq!(cluster.written("n0"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n0"), [Verdict::HeartbeatSilent]);
 }
 
-/// 35 in the judge: said once, and again by who leads next.
+/// Scenario 35.
 #[test]
-fn unsafe_leases_are_said_once_by_each_leader() {
+fn each_leader_warns_once_about_unsafe_leases() {
     let mut cluster = cluster(0, None);
-    let said = |cluster: &FakeCluster| {
+    let warnings = |cluster: &FakeCluster| {
         let notices = cluster.notices.iter();
         notices
             .filter(|(_, it)| *it == Notice::UnsafeLeases)
@@ -293,15 +285,15 @@ fn unsafe_leases_are_said_once_by_each_leader() {
     };
     cluster.feed(unsafe_leases(true));
     cluster.run(secs(60));
-    assert_eq!(said(&cluster), 1);
+    assert_eq!(warnings(&cluster), 1);
     cluster.feed(Input::Leadership(false));
     cluster.run(secs(5));
     cluster.feed(Input::Leadership(true));
     cluster.run(secs(5));
-    assert_eq!(said(&cluster), 2);
+    assert_eq!(warnings(&cluster), 2);
     cluster.feed(unsafe_leases(false));
     cluster.run(secs(5));
     cluster.feed(unsafe_leases(true));
     cluster.run(secs(5));
-    assert_eq!(said(&cluster), 3);
+    assert_eq!(warnings(&cluster), 3);
 }

@@ -1,26 +1,25 @@
-//! The host lives: nothing is ever written before in-tree would, and most of it
-//! never.
+//! Agent and kubelet failures on a live host. None is marked sooner than by the in-tree controller.
 
-use super::fake_cluster::{AgentRuns, FakeCluster, Kubelet, secs};
+use super::fake_cluster::{AgentState, FakeCluster, Kubelet, secs};
 use crate::{Notice, Profile, Rule, Verdict};
 use swimlet_protocol::frame::Check;
 
-/// Scenario 13: the agent is killed, node and kubelet are fine.
+/// Scenario 13: only the agent is killed.
 #[test]
-fn a_missing_agent_is_never_written() {
+fn a_missing_agent_never_causes_a_mark() {
     for profile in [Profile::Default, Profile::Fast, Profile::Cautious] {
         let mut cluster = FakeCluster::of(12, &["a", "b", "c"], profile);
-        cluster.host("n5").agent = AgentRuns::Killed;
+        cluster.host("n5").agent = AgentState::Killed;
         cluster.run(secs(15));
         assert_eq!(
             cluster.verdict("n5"),
             Verdict::Alive,
-            "a restart is no news"
+            "a short restart is not reported"
         );
         cluster.run(secs(600));
         assert!(cluster.writes.is_empty());
         assert_eq!(
-            cluster.said("n5"),
+            cluster.verdicts("n5"),
             [(Verdict::AgentMissing, Rule::PortAnswers)]
         );
         assert_eq!(
@@ -30,9 +29,9 @@ fn a_missing_agent_is_never_written() {
                 .filter(|(_, notice)| matches!(notice, Notice::AgentMissing { .. }))
                 .count(),
             1,
-            "said once"
+            "the notice is emitted once"
         );
-        cluster.host("n5").agent = AgentRuns::Yes;
+        cluster.host("n5").agent = AgentState::Running;
         cluster.run(secs(30));
         assert_eq!(cluster.verdict("n5"), Verdict::Alive);
     }
@@ -40,7 +39,7 @@ fn a_missing_agent_is_never_written() {
 
 /// Scenario 7: UDP is blocked, TCP works.
 #[test]
-fn a_blocked_mesh_port_is_reported_and_not_written() {
+fn a_blocked_mesh_port_is_reported_and_not_marked() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     cluster.host("n5").mesh_blocked = true;
     cluster.run(secs(300));
@@ -48,16 +47,16 @@ fn a_blocked_mesh_port_is_reported_and_not_written() {
     assert_eq!(cluster.verdict("n5"), Verdict::AgentMissing);
 }
 
-/// Scenario 14: the kubelet is killed, the agent says so.
+/// Scenario 14: the agent reports the failure.
 #[test]
-fn a_killed_kubelet_is_written_with_its_own_reason_and_not_before_in_tree() {
+fn a_killed_kubelet_is_marked_kubelet_down_after_the_grace_period() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     let killed = cluster.now;
     cluster.host("n5").kubelet = Kubelet::Killed;
-    cluster.run_until(secs(120), |cluster| !cluster.written("n5").is_empty());
-    let took = cluster.written_after("n5", killed).unwrap();
+    cluster.run_until(secs(120), |cluster| !cluster.marks("n5").is_empty());
+    let took = cluster.marked_after("n5", killed).unwrap();
     assert!((secs(50)..secs(75)).contains(&took), "{took:?}");
-    assert_eq!(cluster.written("n5"), [Verdict::KubeletDown]);
+    assert_eq!(cluster.marks("n5"), [Verdict::KubeletDown]);
     assert_eq!(Verdict::KubeletDown.reason(), Some("KubeletUnresponsive"));
     cluster.run(secs(120));
     assert_eq!(cluster.writes.len(), 1);
@@ -68,7 +67,7 @@ fn a_killed_kubelet_is_written_with_its_own_reason_and_not_before_in_tree() {
 }
 
 #[test]
-fn a_kubelet_upgrade_of_40_s_is_not_written() {
+fn a_kubelet_upgrade_of_40_s_causes_no_mark() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     cluster.host("n5").kubelet = Kubelet::Killed;
     cluster.run(secs(40));
@@ -77,9 +76,8 @@ fn a_kubelet_upgrade_of_40_s_is_not_written() {
     assert!(cluster.writes.is_empty());
 }
 
-/// The agent's word against a moving Lease: the kubelet lives.
 #[test]
-fn a_heartbeat_contradicts_the_agent_s_word() {
+fn lease_renewals_override_the_agents_report_of_a_dead_kubelet() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     cluster.host("n5").kubelet = Kubelet::Killed;
     for _ in 0..30 {
@@ -90,70 +88,68 @@ fn a_heartbeat_contradicts_the_agent_s_word() {
     assert!(cluster.writes.is_empty());
 }
 
-/// Scenario 31: agent and kubelet restart together, the host lives: an RST is a packet.
+/// Scenario 31: the agent and the kubelet are both down, but a TCP reset proves that the host is
+/// up.
 #[test]
-fn a_refusing_host_is_never_unreachable() {
+fn a_host_that_refuses_connections_is_kubelet_down_and_not_unreachable() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     let host = cluster.host("n5");
-    host.agent = AgentRuns::Killed;
+    host.agent = AgentState::Killed;
     host.kubelet = Kubelet::Killed;
     cluster.run(secs(45));
-    assert!(
-        cluster.writes.is_empty(),
-        "within its time nothing is written"
-    );
-    cluster.run_until(secs(60), |cluster| !cluster.written("n5").is_empty());
-    assert_eq!(cluster.written("n5"), [Verdict::KubeletDown]);
+    assert!(cluster.writes.is_empty(), "no mark within the grace period");
+    cluster.run_until(secs(60), |cluster| !cluster.marks("n5").is_empty());
+    assert_eq!(cluster.marks("n5"), [Verdict::KubeletDown]);
     assert_eq!(cluster.writes[0].3, Rule::PortDeadAndHeartbeatsSilent);
 }
 
 #[test]
-fn both_back_within_their_time_are_not_written() {
+fn an_agent_and_kubelet_that_return_within_the_grace_period_cause_no_mark() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     let host = cluster.host("n5");
-    host.agent = AgentRuns::Killed;
+    host.agent = AgentState::Killed;
     host.kubelet = Kubelet::Killed;
     cluster.run(secs(45));
     let host = cluster.host("n5");
-    host.agent = AgentRuns::Yes;
+    host.agent = AgentState::Running;
     host.kubelet = Kubelet::Works;
     cluster.run(secs(60));
     assert!(cluster.writes.is_empty());
     assert_eq!(cluster.verdict("n5"), Verdict::Alive);
 }
 
-/// A hung userland whose kernel still accepts.
+/// All processes hang, but the kernel still accepts connections.
 #[test]
-fn a_hung_userland_is_a_kubelet_down() {
+fn a_hung_host_is_marked_kubelet_down() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     let hung = cluster.now;
     let host = cluster.host("n5");
-    host.agent = AgentRuns::Killed;
+    host.agent = AgentState::Killed;
     host.kubelet = Kubelet::Hung;
-    cluster.run_until(secs(120), |cluster| !cluster.written("n5").is_empty());
-    let took = cluster.written_after("n5", hung).unwrap();
+    cluster.run_until(secs(120), |cluster| !cluster.marks("n5").is_empty());
+    let took = cluster.marked_after("n5", hung).unwrap();
     assert!((secs(50)..secs(75)).contains(&took), "{took:?}");
-    assert_eq!(cluster.written("n5"), [Verdict::KubeletDown]);
+    assert_eq!(cluster.marks("n5"), [Verdict::KubeletDown]);
 }
 
-/// Scenario 15: one node does not reach the API server.
+/// Scenario 15.
 #[test]
-fn a_node_cut_off_from_the_api_server_is_written_with_its_own_reason() {
+fn a_node_that_loses_the_api_server_is_marked_api_cut_off() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     let cut = cluster.now;
     cluster.host("n5").reaches_api = false;
-    cluster.run_until(secs(120), |cluster| !cluster.written("n5").is_empty());
-    let took = cluster.written_after("n5", cut).unwrap();
+    cluster.run_until(secs(120), |cluster| !cluster.marks("n5").is_empty());
+    let took = cluster.marked_after("n5", cut).unwrap();
     assert!((secs(50)..secs(75)).contains(&took), "{took:?}");
-    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
+    assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
     assert_eq!(Verdict::ApiCutOff.reason(), Some("NodeCutOffFromApiServer"));
 }
 
-/// Scenario 15: many at once are no nodes but the control plane.
+/// Scenario 15: many such nodes point to a fault of the control plane.
 #[test]
-fn many_nodes_cut_off_from_the_api_server_are_not_written() {
+fn many_nodes_that_lose_the_api_server_are_not_marked() {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Fast);
-    cluster.each(0..5, |host| host.reaches_api = false);
+    cluster.update_hosts(0..5, |host| host.reaches_api = false);
     cluster.run(secs(300));
     assert!(cluster.writes.is_empty());
     assert!(
@@ -162,102 +158,98 @@ fn many_nodes_cut_off_from_the_api_server_are_not_written() {
             .iter()
             .any(|(_, notice)| matches!(notice, Notice::ApiCutOffMany { nodes } if *nodes >= 2))
     );
-    // One is left: its clock starts when the others are gone.
-    cluster.each(1..5, |host| host.reaches_api = true);
+    // The remaining node's grace period starts when the shared cause ends.
+    cluster.update_hosts(1..5, |host| host.reaches_api = true);
     let alone = cluster.now;
-    cluster.run_until(secs(120), |cluster| !cluster.written("n0").is_empty());
-    assert!(cluster.written_after("n0", alone).unwrap() >= secs(50));
+    cluster.run_until(secs(120), |cluster| !cluster.marks("n0").is_empty());
+    assert!(cluster.marked_after("n0", alone).unwrap() >= secs(50));
     assert_eq!(cluster.writes.len(), 1);
 }
 
-/// Scenario 36: one port stops while the other works.
+/// Scenario 36.
 #[test]
-fn a_path_that_stops_while_the_other_works_is_not_written() {
+fn one_blocked_port_causes_no_mark_while_the_other_responds() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
-    cluster.each(0..12, |host| host.port_blocked = true);
+    cluster.update_hosts(0..12, |host| host.port_blocked = true);
     cluster.run(secs(300));
     assert!(cluster.writes.is_empty());
-    cluster.each(0..12, |host| host.port_blocked = false);
+    cluster.update_hosts(0..12, |host| host.port_blocked = false);
     cluster.host("n5").mesh_blocked = true;
     cluster.run(secs(300));
     assert!(cluster.writes.is_empty());
 }
 
-/// Scenario 36: where only the mesh port ever had a path, its silence is weak
-/// evidence, and the heartbeats must be silent for two periods besides.
+/// Scenario 36: only the mesh port was ever reachable, so two missed heartbeat periods are needed
+/// too.
 #[test]
 fn one_path_alone_is_weak_evidence() {
     let mut cluster = FakeCluster::unaskable(12, &["a", "b", "c"], Profile::Default);
-    cluster.each(0..12, |host| {
+    cluster.update_hosts(0..12, |host| {
         host.port_blocked = true;
         host.port_baseline = false;
     });
     cluster.host("n5").mesh_blocked = true;
     cluster.run(secs(120));
-    assert!(cluster.writes.is_empty(), "its heartbeats move");
-    let died = cluster.now;
+    assert!(cluster.writes.is_empty(), "the node still sends heartbeats");
+    let failed_at = cluster.now;
     cluster.kill("n7");
-    cluster.run_until(secs(60), |cluster| !cluster.written("n7").is_empty());
-    assert!(cluster.written_after("n7", died).unwrap() >= secs(20));
+    cluster.run_until(secs(60), |cluster| !cluster.marks("n7").is_empty());
+    assert!(cluster.marked_after("n7", failed_at).unwrap() >= secs(20));
     assert_eq!(cluster.writes[0].3, Rule::NoPacketAndHeartbeatsSilent);
     assert_eq!(cluster.writes.len(), 1);
 }
 
-/// A kubelet whose checks pass and whose heartbeats stopped (an expired client
-/// certificate, a hung sync loop): found by its missing status reports, confirmed by
-/// its Lease, never before in-tree would.
+/// As with an expired client certificate or a hung sync loop. Missing status reports trigger the
+/// Lease reads that confirm the failure.
 #[test]
-fn a_kubelet_that_stops_reporting_is_found_without_the_agent_s_word() {
+fn a_kubelet_without_heartbeats_is_marked_although_its_self_checks_pass() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     cluster.run(secs(400));
     assert_eq!(cluster.lease_reads, 0);
     let stopped = cluster.now;
-    cluster.host("n5").mute = true;
-    cluster.run_until(secs(900), |cluster| !cluster.written("n5").is_empty());
-    assert!(cluster.written_after("n5", stopped).unwrap() >= secs(50));
-    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
+    cluster.host("n5").heartbeats_stopped = true;
+    cluster.run_until(secs(900), |cluster| !cluster.marks("n5").is_empty());
+    assert!(cluster.marked_after("n5", stopped).unwrap() >= secs(50));
+    assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
     assert_eq!(cluster.writes[0].3, Rule::HeartbeatsSilent);
     assert_eq!(cluster.writes.len(), 1);
 }
 
-/// A kubelet that hangs for good is written although its port is now and then found to work.
 #[test]
-fn checks_that_fail_now_and_then_put_it_off_once() {
+fn flapping_self_checks_do_not_prevent_marking_a_kubelet_without_heartbeats() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     cluster.run(secs(400));
-    cluster.host("n5").mute = true;
+    cluster.host("n5").heartbeats_stopped = true;
     for _ in 0..30 {
-        cluster.host("n5").says = Some((Check::Failing, Check::Passing));
+        cluster.host("n5").reported_checks = Some((Check::Failing, Check::Passing));
         cluster.run(secs(10));
-        cluster.host("n5").says = None;
+        cluster.host("n5").reported_checks = None;
         cluster.run(secs(30));
     }
-    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
+    assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
 }
 
-/// Slow status reports alone are no evidence: the Lease moves.
 #[test]
-fn slow_status_reports_with_a_moving_lease_are_no_evidence() {
+fn missing_status_reports_cause_no_mark_while_the_lease_is_renewed() {
     let mut cluster = FakeCluster::of(6, &["a", "b", "c"], Profile::Fast);
-    cluster.each(0..6, |host| host.reports_status = false);
+    cluster.update_hosts(0..6, |host| host.reports_status = false);
     cluster.run(secs(2_000));
     assert!(cluster.writes.is_empty());
-    assert!(cluster.lease_reads > 0, "they were looked at");
+    assert!(cluster.lease_reads > 0, "the Leases were read");
     assert!(cluster.lease_reads < 6 * 4 * 5, "{}", cluster.lease_reads);
 }
 
-/// Scenario 15 with slow Leases: that its agent does not reach the API server is no
-/// reason to write a node whose kubelet goes another way.
+/// Scenario 15 with slow Leases: the kubelet may use another path than the agent.
 #[test]
-fn an_agent_without_a_path_does_not_cut_its_kubelet_off() {
+fn a_failing_api_self_check_alone_causes_no_mark() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     let host = cluster.host("n5");
     host.lease_duration = secs(3_600);
-    host.says = Some((Check::Passing, Check::Failing));
+    host.reported_checks = Some((Check::Passing, Check::Failing));
     cluster.run(secs(3_600));
     assert!(cluster.writes.is_empty(), "{:?}", cluster.writes);
-    // Once its heartbeats are silent too, it is written.
-    cluster.host("n5").mute = true;
-    cluster.run_until(secs(3_600), |cluster| !cluster.written("n5").is_empty());
-    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
+    // The node is marked once its heartbeats stop too.
+    cluster.host("n5").heartbeats_stopped = true;
+    cluster.run_until(secs(3_600), |cluster| !cluster.marks("n5").is_empty());
+    assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
 }

@@ -1,4 +1,4 @@
-//! Leaders, API outages, pauses and holds.
+//! Leader changes, API outages, operator pauses and holds.
 
 use super::fake_cluster::{FakeCluster, key, millis, node_name, secs};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 use swimlet_protocol::Role;
 
 #[test]
-fn who_does_not_lead_asks_nothing_and_decides_nothing() {
+fn a_follower_reads_no_lease_and_makes_no_decision() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     cluster.feed(Input::Leadership(false));
     cluster.kill("n3");
@@ -19,33 +19,30 @@ fn who_does_not_lead_asks_nothing_and_decides_nothing() {
     assert!(cluster.judge.standing(&node_name("n3")).unwrap().suspected);
 }
 
-/// A new leader waits one full detection before its first write, and finds the death
-/// that happened before.
 #[test]
-fn a_new_leader_waits_one_detection_and_writes_the_earlier_death() {
+fn a_new_leader_marks_an_earlier_crash_after_one_detection_interval() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.feed(Input::Leadership(false));
     cluster.kill("n3");
     cluster.run(secs(20));
-    let leads = cluster.now;
+    let elected_at = cluster.now;
     cluster.feed(Input::Leadership(true));
-    cluster.run_until(secs(30), |cluster| !cluster.written("n3").is_empty());
-    let took = cluster.written_after("n3", leads).unwrap();
+    cluster.run_until(secs(30), |cluster| !cluster.marks("n3").is_empty());
+    let took = cluster.marked_after("n3", elected_at).unwrap();
     assert!(took >= Profile::Default.detection(), "{took:?}");
     assert!(took <= Profile::Default.detection() + secs(2), "{took:?}");
 }
 
-/// All aggregators restart while a node dies: state sync remembers that it had an
-/// agent, and the sweep accuses it.
+/// State sync shows that the node had an agent, so the sweep opens a case.
 #[test]
-fn a_death_during_a_restart_of_all_aggregators_is_written() {
+fn a_crash_during_a_restart_of_all_aggregators_is_marked() {
     let mut cluster = FakeCluster::empty(Profile::Default);
     for index in 0..9 {
         cluster.add(&format!("n{index}"), ["a", "b", "c"][index % 3]);
     }
     cluster.kill("n3");
-    cluster.host("n3").agent = super::fake_cluster::AgentRuns::Never; // Nobody misses it any more.
-    // The mesh tells its memory before the Nodes are listed.
+    cluster.host("n3").agent = super::fake_cluster::AgentState::Absent; // No observer probes it.
+    // The mesh reports the member before the Nodes are listed.
     cluster.feed(Input::Member {
         key: key(Role::Agent, "n3"),
         change: MemberChange::Joined,
@@ -55,15 +52,13 @@ fn a_death_during_a_restart_of_all_aggregators_is_written() {
     });
     cluster.start();
     cluster.feed(Input::Leadership(true));
-    cluster.run_until(secs(90), |cluster| !cluster.written("n3").is_empty());
+    cluster.run_until(secs(90), |cluster| !cluster.marks("n3").is_empty());
     cluster.run(secs(60));
     assert_eq!(cluster.writes.len(), 1);
 }
 
-/// A leader that loses the Lease with a decision on its way decides nothing more; its
-/// successor, or itself, decides anew.
 #[test]
-fn a_lost_lease_ends_everything_at_once() {
+fn losing_leadership_stops_an_open_case_until_the_next_election() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.kill("n3");
     cluster.run(secs(4));
@@ -72,12 +67,12 @@ fn a_lost_lease_ends_everything_at_once() {
     cluster.run(secs(30));
     assert!(cluster.writes.is_empty());
     cluster.feed(Input::Leadership(true));
-    cluster.run_until(secs(30), |cluster| !cluster.written("n3").is_empty());
+    cluster.run_until(secs(30), |cluster| !cluster.marks("n3").is_empty());
 }
 
-/// Scenario 23: the API server is away for ten minutes, five nodes die in it.
+/// Scenario 23: five nodes crash during a long API outage.
 #[test]
-fn deaths_in_an_api_outage_are_written_after_it_and_nothing_else() {
+fn only_the_nodes_that_crashed_in_an_api_outage_are_marked_after_it() {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
     cluster.api_works = false;
     cluster.feed(Input::Api(ApiHealth::Failing));
@@ -88,7 +83,7 @@ fn deaths_in_an_api_outage_are_written_after_it_and_nothing_else() {
         cluster.run(secs(90));
     }
     assert!(cluster.writes.is_empty());
-    let back = cluster.now;
+    let recovered_at = cluster.now;
     cluster.api_works = true;
     cluster.feed(Input::Api(ApiHealth::Working));
     cluster.feed(Input::NodeWatch(WatchHealth::Fresh));
@@ -98,13 +93,12 @@ fn deaths_in_an_api_outage_are_written_after_it_and_nothing_else() {
         cluster
             .writes
             .iter()
-            .all(|(at, ..)| at.since(back) >= Profile::Default.detection())
+            .all(|(at, ..)| at.since(recovered_at) >= Profile::Default.detection())
     );
     cluster.run(secs(120));
     assert_eq!(cluster.writes.len(), 5);
 }
 
-/// No decision on a stale watch, however sure.
 #[test]
 fn a_stale_watch_stops_decisions() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
@@ -117,13 +111,13 @@ fn a_stale_watch_stops_decisions() {
 }
 
 #[test]
-fn a_pause_withholds_loudly_and_ends() {
+fn a_pause_suppresses_marks_with_a_notice_until_it_ends() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     cluster.feed(Input::Paused(true));
     cluster.kill("n3");
     cluster.run(secs(60));
     assert!(cluster.writes.is_empty());
-    assert_eq!(cluster.said("n3"), [(Verdict::Withheld, Rule::Paused)]);
+    assert_eq!(cluster.verdicts("n3"), [(Verdict::Withheld, Rule::Paused)]);
     assert!(cluster.notices.iter().any(|(_, notice)| matches!(
         notice,
         Notice::Withheld {
@@ -136,18 +130,18 @@ fn a_pause_withholds_loudly_and_ends() {
 }
 
 #[test]
-fn a_hold_withholds_for_its_node_alone() {
+fn a_hold_suppresses_only_its_own_nodes_mark() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     cluster.host("n3").hold = true;
-    cluster.show("n3");
+    cluster.send_node("n3");
     cluster.kill("n3");
     cluster.kill("n4");
     cluster.run(secs(60));
-    assert_eq!(cluster.written("n4"), [Verdict::Unreachable]);
-    assert!(cluster.written("n3").is_empty());
+    assert_eq!(cluster.marks("n4"), [Verdict::Unreachable]);
+    assert!(cluster.marks("n3").is_empty());
     assert_eq!(cluster.verdict("n3"), Verdict::Withheld);
     cluster.host("n3").hold = false;
-    cluster.show("n3");
+    cluster.send_node("n3");
     cluster.run_until(secs(10), |cluster| cluster.writes.len() == 2);
 }
 
@@ -156,11 +150,11 @@ fn a_hold_withholds_for_its_node_alone() {
 fn a_node_being_removed_is_marked_without_a_notice() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.host("n3").deleting = true;
-    cluster.show("n3");
-    cluster.host("n3").agent = super::fake_cluster::AgentRuns::Killed;
+    cluster.send_node("n3");
+    cluster.host("n3").agent = super::fake_cluster::AgentState::Killed;
     cluster.run(secs(600));
     assert_eq!(
-        cluster.said("n3"),
+        cluster.verdicts("n3"),
         [(Verdict::AgentMissing, Rule::PortAnswers)]
     );
     assert!(cluster.writes.is_empty() && cluster.notices.is_empty());
@@ -173,10 +167,10 @@ fn a_node_being_removed_is_marked_without_a_notice() {
     );
 
     cluster.host("n4").deleting = true;
-    cluster.show("n4");
+    cluster.send_node("n4");
     cluster.kill("n4");
     cluster.run(secs(7));
-    assert_eq!(cluster.written("n4"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n4"), [Verdict::Unreachable]);
     assert!(cluster.notices.is_empty(), "{:?}", cluster.notices);
 }
 
@@ -209,8 +203,8 @@ fn a_follower_reports_the_leaders_host_and_marks_it_first() {
     assert!(cluster.writes.is_empty());
     cluster.feed(Input::Leadership(true));
     cluster.run(secs(2));
-    assert_eq!(cluster.written("n3"), [Verdict::Unreachable]);
-    assert_eq!(cluster.written("n4"), []);
+    assert_eq!(cluster.marks("n3"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n4"), []);
 }
 
 #[test]
@@ -221,28 +215,28 @@ fn a_follower_without_a_majority_reports_no_host() {
     assert!(silent_hosts(&cluster).is_empty());
 }
 
-/// A Node deleted while its kubelet lives never comes back by itself, and only the mesh knows: it is
-/// said once. One whose host goes too was only removed.
+/// Such a kubelet never registers again by itself. A host that goes down with its Node needs no
+/// notice.
 #[test]
-fn a_host_that_outlives_its_node_is_told_of() {
+fn a_host_that_outlives_its_node_is_reported_once() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     for name in ["n3", "n4"] {
         let gone = cluster.node_ref(name);
         cluster.feed(Input::NodeGone(gone));
     }
-    let (living, removed) = (
+    let (running, removed) = (
         cluster.host("n3").key,
         cluster.hosts.remove("n4").unwrap().key,
     );
     cluster.hosts.remove("n3");
     cluster.feed(heard(removed));
     for _ in 0..90 {
-        cluster.feed(heard(living));
+        cluster.feed(heard(running));
         cluster.run(secs(10));
     }
-    let told: Vec<_> = cluster.notices.iter().map(|(_, notice)| notice).collect();
+    let notices: Vec<_> = cluster.notices.iter().map(|(_, notice)| notice).collect();
     let node = node_name("n3");
-    assert_eq!(told, [&Notice::NodeDeleted { node }]);
+    assert_eq!(notices, [&Notice::NodeDeleted { node }]);
     assert!(cluster.writes.is_empty());
 }
 
@@ -253,11 +247,11 @@ fn heard(node: swimlet_protocol::MemberKey) -> Input {
     }
 }
 
-/// A leader that sees a minority and no other aggregator makes way once.
+/// The leader sees a minority of the nodes and no other aggregator.
 #[test]
-fn an_isolated_leader_makes_way_once() {
+fn an_isolated_leader_steps_down_once() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.each(0..8, |host| host.side = 1);
+    cluster.update_hosts(0..8, |host| host.side = 1);
     cluster.run(secs(120));
     let isolated = cluster
         .outputs
@@ -274,14 +268,13 @@ fn an_isolated_leader_makes_way_once() {
     assert_eq!((isolated, cluster.outputs.len()), (1, 1));
     assert!(
         cluster.judge.may_stand(),
-        "after a while it may stand again"
+        "it may run for leader again later"
     );
 }
 
-/// Scenario 16: the judge's process was suspended. Its clock stood still for the
-/// evidence too: what it hears on resuming comes before any decision.
+/// Scenario 16.
 #[test]
-fn a_suspended_judge_decides_nothing_on_what_it_missed() {
+fn accusations_from_before_a_process_pause_cause_no_mark() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     for name in ["n1", "n2", "n4"] {
         cluster.accuse(key(Role::Agent, name), "n3", millis(500));
@@ -293,39 +286,38 @@ fn a_suspended_judge_decides_nothing_on_what_it_missed() {
     assert!(cluster.writes.is_empty());
 }
 
-/// A brake that went on while nobody listened is told by the leader that takes over, so
-/// that nobody hears of its end alone.
+/// Otherwise operators would see a breaker reset without having seen it trip.
 #[test]
-fn a_new_leader_tells_which_brakes_are_on() {
+fn a_new_leader_reports_breakers_that_tripped_before_its_election() {
     let mut cluster = FakeCluster::of(30, &["a", "b", "c"], Profile::Default);
     cluster.feed(Input::Leadership(false));
-    cluster.each([0, 3, 6, 9], |host| host.power = false);
+    cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
     cluster.run(secs(10));
     assert!(cluster.notices.is_empty());
     cluster.feed(Input::Leadership(true));
     cluster.run(secs(180));
-    let graded = |notice: &Notice| {
+    let is_zone_confirmation = |notice: &Notice| {
         let brake = Brake::Graded;
         [Notice::BrakeOn { brake }, Notice::BrakeOff { brake }].contains(notice)
     };
-    let told: Vec<Notice> = cluster
+    let notices: Vec<Notice> = cluster
         .notices
         .iter()
         .map(|(_, notice)| notice.clone())
-        .filter(graded)
+        .filter(is_zone_confirmation)
         .collect();
     let brake = Brake::Graded;
     assert_eq!(
-        told,
+        notices,
         [Notice::BrakeOn { brake }, Notice::BrakeOff { brake }]
     );
 }
 
-/// Scenario 13 on weak evidence, as in a mesh that is too young to know the ways to its kubelets: a
-/// dead node that the last leader wrote is dead to the next one, too, though no Lease is read for it.
+/// Scenario 13 with weak evidence, as in a new mesh that has not reached its kubelet ports yet. A
+/// marked node's Lease is not read, so its silence cannot be measured again.
 #[test]
-fn a_new_leader_finds_dead_whom_the_last_one_wrote() {
-    // Long after the death nobody has a path to it that worked lately.
+fn a_new_leader_keeps_the_verdict_of_an_already_marked_node() {
+    // Long after a crash, no verifier has a recent baseline for the agent.
     for agent_baseline in [true, false] {
         let mut cluster = FakeCluster::of(9, &["a", "b", "c"], Profile::Default);
         cluster.host("n3").port_baseline = false;
@@ -337,7 +329,7 @@ fn a_new_leader_finds_dead_whom_the_last_one_wrote() {
             ready.reason = "NodeUnreachableFromPeers".to_owned();
             ready.ours = true;
         }
-        cluster.show("n3");
+        cluster.send_node("n3");
         cluster.run(secs(10));
         cluster.feed(Input::Leadership(true));
         cluster.run_until(secs(60), |cluster| {

@@ -23,10 +23,10 @@ fn each_node_is_judged_with_the_profile_of_its_pool() {
     let mut cluster = FakeCluster::of(30, &["a", "b", "c"], Profile::Default);
     cluster.set_policy("n10", Some(enforce(Profile::Fast)));
     cluster.set_policy("n11", Some(enforce(Profile::Cautious)));
-    let died = cluster.now;
-    cluster.each(10..13, |host| host.power = false);
+    let failed_at = cluster.now;
+    cluster.update_hosts(10..13, |host| host.power = false);
     cluster.run(secs(20));
-    let took = |name| cluster.written_after(name, died).unwrap();
+    let took = |name| cluster.marked_after(name, failed_at).unwrap();
     assert!(took("n10") < secs(4), "fast: {:?}", took("n10"));
     assert!(took("n11") >= secs(15), "cautious: {:?}", took("n11"));
     assert!((secs(4)..secs(8)).contains(&took("n12")), "default");
@@ -37,12 +37,12 @@ fn a_new_leader_waits_one_detection_of_each_nodes_profile() {
     let mut cluster = FakeCluster::of(30, &["a", "b", "c"], Profile::Fast);
     cluster.set_policy("n11", Some(enforce(Profile::Cautious)));
     cluster.feed(Input::Leadership(false));
-    cluster.each(10..12, |host| host.power = false);
+    cluster.update_hosts(10..12, |host| host.power = false);
     cluster.run(secs(20));
     let elected = cluster.now;
     cluster.feed(Input::Leadership(true));
     cluster.run(secs(30));
-    let took = |name| cluster.written_after(name, elected).unwrap();
+    let took = |name| cluster.marked_after(name, elected).unwrap();
     assert!(took("n10") < Profile::Default.detection());
     assert!(took("n11") >= Profile::Cautious.detection());
 }
@@ -57,13 +57,13 @@ fn an_open_case_continues_under_a_new_profile() {
     assert_eq!(cluster.writes, []);
     cluster.set_policy("n3", None);
     cluster.run(secs(2));
-    assert_eq!(cluster.written("n3"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n3"), [Verdict::Unreachable]);
 }
 
 #[test]
 fn only_a_changed_policy_withdraws_a_queued_decision() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.writer_takes = secs(3);
+    cluster.writer_latency = secs(3);
     cluster.set_policy("n3", Some(enforce(Profile::Default)));
     cluster.kill("n3");
     cluster.run_until(secs(10), |cluster| !cluster.decisions.is_empty());
@@ -71,7 +71,7 @@ fn only_a_changed_policy_withdraws_a_queued_decision() {
     assert_eq!(cluster.verdict("n3"), Verdict::Unreachable);
     cluster.set_policy("n3", Some(Policy::new(Mode::Observe, Profile::Default)));
     let withdrawn = (Verdict::Withheld, Rule::Overtaken);
-    assert_eq!(cluster.said("n3").last(), Some(&withdrawn));
+    assert_eq!(cluster.verdicts("n3").last(), Some(&withdrawn));
     cluster.run(secs(20));
     assert_eq!(cluster.verdict("n3"), Verdict::Unreachable);
     assert_eq!(cluster.writes, []);
@@ -86,7 +86,7 @@ fn a_node_that_was_only_reported_is_marked_once_its_pool_enforces() {
     assert_eq!(cluster.writes, []);
     cluster.set_policy("n3", Some(enforce(Profile::Default)));
     cluster.run(secs(10));
-    assert_eq!(cluster.written("n3"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n3"), [Verdict::Unreachable]);
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn a_recreated_node_does_not_inherit_the_policy() {
     cluster.set_policy("n3", Some(policy.clone()));
     assert_eq!(cluster.judge.policy(&old), Some(&policy));
     cluster.host("n3").uid += 100;
-    cluster.show("n3");
+    cluster.send_node("n3");
     cluster.judge.set_policy(cluster.now, &old, Some(policy));
     assert_eq!(cluster.judge.policy(&cluster.node_ref("n3")), None);
 }
@@ -106,9 +106,9 @@ fn a_pool_limit_suppresses_marks_until_heartbeats_stop() {
     let percent = |share| Limit::Percent(Percent::new(share).unwrap());
     for (limit, allowed) in [(Limit::Count(1), 1), (percent(10), 1), (percent(11), 2)] {
         let mut cluster = with_limit(limit);
-        cluster.each([0, 1, 2, 13], |host| host.power = false);
+        cluster.update_hosts([0, 1, 2, 13], |host| host.power = false);
         cluster.run(secs(15));
-        assert_eq!(cluster.written("n13").len(), 1, "another pool");
+        assert_eq!(cluster.marks("n13").len(), 1, "another pool");
         assert_eq!(cluster.writes.len(), allowed + 1, "{limit:?}");
         assert!(cluster.brakes().share);
         cluster.run(secs(20));
@@ -137,7 +137,7 @@ fn a_node_counts_towards_the_size_and_the_limit_of_each_of_its_pools() {
     let tenth = Limit::Percent(Percent::new(10).unwrap());
     for dead in [[0, 1, 2], [0, 1, 13], [0, 12, 13], [11, 12, 13]] {
         let mut cluster = overlapping(tenth, Mode::Enforce);
-        cluster.each(dead, |host| host.power = false);
+        cluster.update_hosts(dead, |host| host.power = false);
         cluster.run(secs(15));
         assert_eq!(cluster.writes.len(), 2, "{dead:?}");
     }
@@ -151,7 +151,7 @@ fn an_observed_node_does_not_use_up_the_limit_of_an_enforced_pool() {
     assert_eq!(cluster.verdict("n0"), Verdict::Unreachable);
     cluster.kill("n13");
     cluster.run(secs(10));
-    assert_eq!(cluster.written("n13"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n13"), [Verdict::Unreachable]);
 }
 
 #[test]
@@ -161,21 +161,27 @@ fn a_node_that_recovers_frees_its_place_in_the_limit() {
     cluster.run(secs(10));
     cluster.kill("n1");
     cluster.run(secs(10));
-    assert_eq!(cluster.said("n1"), [(Verdict::Withheld, Rule::PoolLimit)]);
+    assert_eq!(
+        cluster.verdicts("n1"),
+        [(Verdict::Withheld, Rule::PoolLimit)]
+    );
     cluster.host("n0").power = true;
-    cluster.kubelet_writes("n0", crate::ReadyStatus::True);
+    cluster.report_status("n0", crate::ReadyStatus::True);
     cluster.run(secs(3));
-    assert_eq!(cluster.written("n1"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n1"), [Verdict::Unreachable]);
 }
 
 #[test]
 fn without_leases_a_dead_node_above_the_limit_is_still_marked() {
     let mut cluster = with_limit(Limit::Count(0));
     cluster.remove_pods();
-    cluster.each(0..40, |host| host.lease = None);
+    cluster.update_hosts(0..40, |host| host.lease = None);
     cluster.kill("n1");
     cluster.run(secs(60));
-    assert_eq!(cluster.said("n1"), [(Verdict::Withheld, Rule::PoolLimit)]);
+    assert_eq!(
+        cluster.verdicts("n1"),
+        [(Verdict::Withheld, Rule::PoolLimit)]
+    );
     cluster.run_until(secs(900), |cluster| !cluster.writes.is_empty());
-    assert_eq!(cluster.written("n1"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n1"), [Verdict::Unreachable]);
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use swimlet_protocol::Role;
 use swimlet_protocol::frame::Check;
 
-use super::fake_cluster::{AgentRuns, FakeCluster, key, node_name, secs};
+use super::fake_cluster::{AgentState, FakeCluster, key, node_name, secs};
 use crate::{Input, Notice, Output, Profile, ProofStatus, Rule, Verdict};
 
 /// Twenty nodes without Leases whose proof checks pass.
 fn leases_off() -> FakeCluster {
     let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
-    cluster.each(0..20, |host| host.lease = None);
+    cluster.update_hosts(0..20, |host| host.lease = None);
     cluster.feed(Input::LeasesSuffice(false));
     run(&mut cluster, 20, &[]);
     cluster
@@ -54,13 +54,13 @@ fn agents_are_asked_for_proof_only_where_leases_do_not_suffice() {
 #[test]
 fn a_kubelet_that_alone_loses_the_api_server_is_marked_50_s_after_its_first_failed_check() {
     let mut cluster = leases_off();
-    cluster.host("n5").mute = true;
+    cluster.host("n5").heartbeats_stopped = true;
     run(&mut cluster, 30, &[]);
     assert_eq!(cluster.requests, [], "a cached denial is still proof");
     let failed = cluster.now;
     run(&mut cluster, 60, &["n5"]);
-    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
-    let took = cluster.written_after("n5", failed).unwrap();
+    assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
+    let took = cluster.marked_after("n5", failed).unwrap();
     assert!((secs(50)..secs(53)).contains(&took), "{took:?}");
 }
 
@@ -71,7 +71,7 @@ fn a_check_that_fails_on_a_live_node_marks_nothing() {
         if !askable {
             cluster.remove_pods();
         }
-        cluster.host("n6").says = Some((Check::Passing, Check::Failing));
+        cluster.host("n6").reported_checks = Some((Check::Passing, Check::Failing));
         run(&mut cluster, 300, &["n5", "n6"]);
         assert_eq!(cluster.writes, []);
         assert_eq!(cluster.requests.is_empty(), !askable);
@@ -83,7 +83,7 @@ fn an_agent_that_wrongly_finds_its_kubelet_dead_is_refuted_by_the_echo() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Fast);
     let host = cluster.host("n5");
     host.lease_duration = secs(7_200);
-    host.says = Some((Check::Failing, Check::Passing));
+    host.reported_checks = Some((Check::Failing, Check::Passing));
     cluster.run(secs(300));
     assert_eq!(cluster.writes, []);
 }
@@ -91,33 +91,36 @@ fn an_agent_that_wrongly_finds_its_kubelet_dead_is_refuted_by_the_echo() {
 #[test]
 fn a_missing_agent_does_not_hide_a_lost_api_server() {
     let mut cluster = leases_off();
-    cluster.host("n5").agent = AgentRuns::Killed;
+    cluster.host("n5").agent = AgentState::Killed;
     run(&mut cluster, 100, &[]);
     assert_eq!(cluster.writes, []);
     let failed = cluster.now;
     cluster.host("n5").reaches_api = false;
     run(&mut cluster, 85, &[]);
-    assert_eq!(cluster.written("n5"), [Verdict::ApiCutOff]);
-    assert!(cluster.written_after("n5", failed).unwrap() >= secs(50));
+    assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
+    assert!(cluster.marked_after("n5", failed).unwrap() >= secs(50));
 }
 
 #[test]
 fn a_shared_cause_is_reported_and_holds_back_all_but_a_crash() {
     let mut cluster = leases_off();
-    cluster.each(5..8, |host| host.mute = true);
+    cluster.update_hosts(5..8, |host| host.heartbeats_stopped = true);
     cluster.kill("n9");
     run(&mut cluster, 200, &["n5", "n6", "n7"]);
     assert_eq!(cluster.writes.len(), 1);
-    assert_eq!(cluster.written("n9"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n9"), [Verdict::Unreachable]);
     assert_eq!(cluster.judge.shared_cause(), Some(3));
-    assert_eq!(cluster.said("n5"), [(Verdict::Withheld, Rule::SharedCause)]);
+    assert_eq!(
+        cluster.verdicts("n5"),
+        [(Verdict::Withheld, Rule::SharedCause)]
+    );
     let notices = cluster.notices.iter();
     let reported = notices.filter(|(_, it)| *it == Notice::ApiCutOffMany { nodes: 3 });
     assert_eq!(reported.count(), 1);
 }
 
 #[test]
-fn an_agent_that_was_rolled_back_is_not_asked_for_ever() {
+fn requests_stop_after_an_agent_is_rolled_back_to_a_release_without_proof_checks() {
     let mut cluster = leases_off();
     cluster.run(secs(80));
     assert!(!cluster.requests.is_empty());
@@ -132,10 +135,10 @@ fn a_kubelet_gets_time_to_echo_after_a_pause() {
     cluster.feed(Input::LeasesSuffice(true));
     cluster.feed(Input::Paused(true));
     let host = cluster.host("n5");
-    (host.says, host.deaf_watch) = (Some((Check::Failing, Check::Passing)), true);
+    (host.reported_checks, host.deaf_watch) = (Some((Check::Failing, Check::Passing)), true);
     let host = cluster.host("n6");
     (host.side, host.port_baseline, host.deaf_watch) = (1, false, true);
-    cluster.each(0..20, |host| host.reports_status = false);
+    cluster.update_hosts(0..20, |host| host.reports_status = false);
     cluster.run(secs(120));
     cluster.feed(Input::Paused(false));
     cluster.run(secs(3));
@@ -145,10 +148,10 @@ fn a_kubelet_gets_time_to_echo_after_a_pause() {
 #[test]
 fn a_silent_node_that_was_not_ready_is_marked_without_witnesses() {
     let mut cluster = leases_off();
-    cluster.kubelet_writes("n5", crate::ReadyStatus::False);
-    cluster.each(0..20, |host| host.pathless = true);
+    cluster.report_status("n5", crate::ReadyStatus::False);
+    cluster.update_hosts(0..20, |host| host.has_no_baseline = true);
     cluster.aggregators.clear();
     cluster.kill("n5");
     run(&mut cluster, 85, &[]);
-    assert_eq!(cluster.written("n5"), [Verdict::HeartbeatSilent]);
+    assert_eq!(cluster.marks("n5"), [Verdict::HeartbeatSilent]);
 }

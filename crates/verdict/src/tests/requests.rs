@@ -18,7 +18,7 @@ fn pod(generation: u64, requested: u64, observed: u64) -> AgentPod {
 
 fn without_leases(nodes: usize, zones: &[&'static str]) -> FakeCluster {
     let mut cluster = FakeCluster::of(nodes, zones, Profile::Default);
-    cluster.each(0..nodes, |host| host.lease = None);
+    cluster.update_hosts(0..nodes, |host| host.lease = None);
     cluster
 }
 
@@ -32,11 +32,11 @@ fn asked(cluster: &FakeCluster, name: &str) -> usize {
 }
 
 #[test]
-fn an_echo_is_our_generation_on_the_same_pod() {
+fn an_echo_is_the_requested_generation_on_the_same_pod() {
     let echoes = |pods: &[Option<AgentPod>]| {
         let mut track = EchoTrack::default();
         let mut pods = [Some(pod(1, 0, 1))].into_iter().chain(pods.to_vec());
-        pods.any(|pod| track.see(Moment::ORIGIN, pod).is_some())
+        pods.any(|pod| track.update(Moment::ORIGIN, pod).is_some())
     };
     let asked = Some(pod(2, 2, 1));
     assert!(echoes(&[asked.clone(), Some(pod(2, 2, 2))]));
@@ -64,8 +64,8 @@ fn an_echo_is_our_generation_on_the_same_pod() {
 #[test]
 fn a_missing_echo_completes_weak_evidence() {
     let mut cluster = without_leases(20, &["a"]);
-    cluster.each(15..19, |host| host.port_baseline = false);
-    cluster.each(15..19, |host| host.power = false);
+    cluster.update_hosts(15..19, |host| host.port_baseline = false);
+    cluster.update_hosts(15..19, |host| host.power = false);
     cluster.run(secs(15));
     let rules: Vec<_> = cluster.writes.iter().map(|write| write.3).collect();
     assert_eq!(rules, [Rule::NoPacketAndNoEcho; 4]);
@@ -75,8 +75,8 @@ fn a_missing_echo_completes_weak_evidence() {
 fn a_missing_echo_does_not_count_while_controls_go_unanswered() {
     let mut cluster = without_leases(20, &["a"]);
     cluster.feed(Input::LeasesSuffice(false));
-    cluster.each(0..20, |host| host.deaf_watch = true);
-    cluster.each(15..19, |host| host.power = false);
+    cluster.update_hosts(0..20, |host| host.deaf_watch = true);
+    cluster.update_hosts(15..19, |host| host.power = false);
     cluster.run(secs(120));
     assert_eq!(cluster.writes, []);
     let status = status(&cluster, "n15");
@@ -95,12 +95,12 @@ fn an_old_kubelet_is_not_asked() {
     };
     let old_kubelet = cluster.host("n15");
     (old_kubelet.pod, old_kubelet.deaf_watch) = (Some(old), true);
-    cluster.show_pod("n15");
-    cluster.each(15..19, |host| host.power = false);
+    cluster.send_pod("n15");
+    cluster.update_hosts(15..19, |host| host.power = false);
     cluster.run(secs(60));
     assert_eq!(status(&cluster, "n15"), RequestStatus::Unsupported);
-    assert_eq!(cluster.written("n15"), []);
-    assert_eq!(cluster.written("n16"), [Verdict::Unreachable]);
+    assert_eq!(cluster.marks("n15"), []);
+    assert_eq!(cluster.marks("n16"), [Verdict::Unreachable]);
 }
 
 #[test]
@@ -109,12 +109,12 @@ fn a_kubelet_that_sends_other_heartbeats_gets_the_whole_grace_period() {
     cluster.host("n15").deaf_watch = true;
     cluster.host("n15").side = 1;
     cluster.run(secs(8));
-    cluster.kubelet_writes("n15", ReadyStatus::True);
+    cluster.report_status("n15", ReadyStatus::True);
     cluster.run(secs(55));
-    assert_eq!(cluster.written("n15").len(), 1);
+    assert_eq!(cluster.marks("n15").len(), 1);
     assert_eq!(cluster.verdict("n15"), Verdict::MeshCutOff);
     cluster.kill("n15");
-    cluster.run_until(secs(85), |cluster| cluster.written("n15").len() == 2);
+    cluster.run_until(secs(85), |cluster| cluster.marks("n15").len() == 2);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn no_circuit_breaker_is_lifted_for_50_s_after_an_api_server_was_lost() {
         if lost {
             cluster.feed(Input::ApiServerLost);
         }
-        cluster.each(7..20, |host| host.power = false);
+        cluster.update_hosts(7..20, |host| host.power = false);
         cluster.run(secs(after));
         cluster.writes.len()
     };
@@ -137,8 +137,8 @@ fn a_pause_and_a_hold_stop_requests() {
     let mut cluster = without_leases(20, &["a", "b", "c"]);
     cluster.feed(Input::Paused(true));
     cluster.host("n15").hold = true;
-    cluster.show("n15");
-    cluster.each(15..17, |host| host.power = false);
+    cluster.send_node("n15");
+    cluster.update_hosts(15..17, |host| host.power = false);
     cluster.run(secs(20));
     assert_eq!(cluster.requests, []);
     cluster.feed(Input::Paused(false));

@@ -1,18 +1,17 @@
-//! Each part of the judge that can be switched off is needed: without it the cluster comes
-//! to harm from which it is safe with it.
+//! Each safeguard prevents a mark that is written when it is turned off.
 
 use swimlet_protocol::Role;
 
 use super::fake_cluster::{FakeCluster, key, secs};
 use crate::{Limit, Mode, Off, Policy, Profile, Switches};
 
-/// How many writes a cluster sees, with everything on, and with something off.
-fn with_and_without(off: Switches, harm: impl Fn(Switches) -> usize) -> (usize, usize) {
-    (harm(Switches::default()), harm(off))
+/// The number of marks with all safeguards on, and with the switches `off`.
+fn with_and_without(off: Switches, count_marks: impl Fn(Switches) -> usize) -> (usize, usize) {
+    (count_marks(Switches::default()), count_marks(off))
 }
 
 #[test]
-fn without_verification_accusers_alone_kill() {
+fn without_verification_accusations_alone_mark_a_live_node() {
     let off = Switches {
         verification: false,
         ..Switches::default()
@@ -33,7 +32,7 @@ fn without_verification_accusers_alone_kill() {
 }
 
 #[test]
-fn without_the_baseline_a_path_that_never_worked_kills() {
+fn without_the_baseline_a_path_that_never_worked_marks_a_live_node() {
     let off = Switches {
         baseline: false,
         ..Switches::default()
@@ -44,7 +43,7 @@ fn without_the_baseline_a_path_that_never_worked_kills() {
         let closed = cluster.host("n3");
         (closed.agent_baseline, closed.port_baseline) = (false, false);
         (closed.mesh_blocked, closed.port_blocked) = (true, true);
-        closed.mute = true;
+        closed.heartbeats_stopped = true;
         cluster.run(secs(60));
         cluster.writes.len()
     });
@@ -52,7 +51,7 @@ fn without_the_baseline_a_path_that_never_worked_kills() {
 }
 
 #[test]
-fn without_distinct_accusers_one_host_kills() {
+fn without_distinct_accusers_one_witness_marks_a_live_node() {
     let off = Switches {
         distinct_accusers: false,
         ..Switches::default()
@@ -61,11 +60,11 @@ fn without_distinct_accusers_one_host_kills() {
         let mut cluster = FakeCluster::with_switches(12, &["a", "b", "c"], switches);
         cluster.remove_pods();
         cluster.aggregators.clear();
-        cluster.each((0..12).filter(|index| *index != 1), |host| {
+        cluster.update_hosts((0..12).filter(|index| *index != 1), |host| {
             host.frozen_verifier = true;
         });
-        let hidden = cluster.host("n3");
-        (hidden.side, hidden.mute) = (1, true);
+        let isolated = cluster.host("n3");
+        (isolated.side, isolated.heartbeats_stopped) = (1, true);
         cluster.run(secs(60));
         cluster.writes.len()
     });
@@ -73,11 +72,11 @@ fn without_distinct_accusers_one_host_kills() {
 }
 
 #[test]
-fn without_the_first_brake_a_minority_writes() {
+fn without_the_quorum_breaker_a_minority_marks_nodes() {
     let off = Switches::default().without(Off::Quorum);
     let (with, without) = with_and_without(off, |switches| {
         let mut cluster = FakeCluster::with_switches(60, &["a", "b", "c"], switches);
-        cluster.each(0..31, |host| host.power = false);
+        cluster.update_hosts(0..31, |host| host.power = false);
         cluster.run(secs(12));
         cluster.writes.len()
     });
@@ -86,14 +85,14 @@ fn without_the_first_brake_a_minority_writes() {
 }
 
 #[test]
-fn without_the_third_brake_a_zone_is_not_asked_to_confirm() {
+fn without_zone_confirmation_a_mass_failure_is_marked_unconfirmed() {
     let off = Switches::default().without(Off::ZoneConfirmation);
     let (with, without) = with_and_without(off, |switches| {
         let mut cluster = FakeCluster::with_switches(30, &["a", "b", "c"], switches);
-        cluster.each((0..30).filter(|index| index % 3 == 2), |host| {
+        cluster.update_hosts((0..30).filter(|index| index % 3 == 2), |host| {
             host.frozen_verifier = true;
         });
-        cluster.each([0, 3, 6, 9], |host| host.power = false);
+        cluster.update_hosts([0, 3, 6, 9], |host| host.power = false);
         cluster.run(secs(12));
         cluster.writes.len()
     });

@@ -1,30 +1,30 @@
-//! What forbids a write takes the decision back that waits at the writer.
+//! A queued decision is withdrawn as soon as anything forbids its write.
 
 use swimlet_protocol::Role;
 
 use super::fake_cluster::{FakeCluster, key, millis, secs};
 use crate::{ApiHealth, Input, Profile, ReadyStatus, Rule, Verdict, WatchHealth, WriteOutcome};
 
-/// A node that died, with its decision at a writer that takes a long time.
-fn waiting() -> FakeCluster {
+/// A cluster in which `n3` has crashed, and the decision to mark it is queued at a slow writer.
+fn with_queued_decision() -> FakeCluster {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
-    cluster.writer_takes = secs(8);
+    cluster.writer_latency = secs(8);
     cluster.kill("n3");
     cluster.run_until(secs(10), |cluster| !cluster.decisions.is_empty());
     assert_eq!(
-        cluster.said("n3"),
+        cluster.verdicts("n3"),
         [(Verdict::Unreachable, Rule::NoPacketFromHost)]
     );
     cluster
 }
 
-/// Whatever forbids a write, and how.
-type Forbids = (&'static str, fn(&mut FakeCluster));
+/// An event that forbids a write: its description, and a function that causes it.
+type Blocker = (&'static str, fn(&mut FakeCluster));
 
-const AT_ONCE: [Forbids; 10] = [
+const BLOCKERS: [Blocker; 10] = [
     ("a hold", |cluster| {
         cluster.host("n3").hold = true;
-        cluster.show("n3");
+        cluster.send_node("n3");
     }),
     ("a pause", |cluster| cluster.feed(Input::Paused(true))),
     ("a lost lease", |cluster| {
@@ -37,7 +37,7 @@ const AT_ONCE: [Forbids; 10] = [
         cluster.feed(Input::Api(ApiHealth::Failing));
     }),
     ("a heartbeat", |cluster| {
-        cluster.kubelet_writes("n3", ReadyStatus::True);
+        cluster.report_status("n3", ReadyStatus::True);
     }),
     ("an answer", |cluster| {
         cluster.feed(Input::Heard {
@@ -45,14 +45,14 @@ const AT_ONCE: [Forbids; 10] = [
             age: millis(1),
         });
     }),
-    ("another's Unknown", |cluster| {
+    ("another controller's Unknown", |cluster| {
         if let Some(ready) = &mut cluster.host("n3").ready {
             ready.status = ReadyStatus::Unknown;
             ready.reason = "NodeStatusUnknown".to_owned();
         }
-        cluster.show("n3");
+        cluster.send_node("n3");
     }),
-    ("a pause of our process", |cluster| {
+    ("a process pause", |cluster| {
         cluster.feed(Input::Suspended { missed: secs(2) });
     }),
     ("a Node that is gone", |cluster| {
@@ -61,13 +61,11 @@ const AT_ONCE: [Forbids; 10] = [
     }),
 ];
 
-/// Guards every write that is queued when something forbids it: the newest decision about
-/// the node writes nothing, at once.
 #[test]
-fn what_forbids_a_write_takes_back_the_one_that_waits() {
-    for (what, forbid) in AT_ONCE {
-        let mut cluster = waiting();
-        forbid(&mut cluster);
+fn anything_that_forbids_a_write_withdraws_the_queued_decision() {
+    for (what, block) in BLOCKERS {
+        let mut cluster = with_queued_decision();
+        block(&mut cluster);
         let (_, newest) = cluster.decisions.last().unwrap();
         assert_eq!(newest.verdict.reason(), None, "{what}: {newest:?}");
         cluster.run(secs(8));
@@ -75,26 +73,26 @@ fn what_forbids_a_write_takes_back_the_one_that_waits() {
     }
 }
 
-/// Scenario 9: the object that the decision spoke of is another one now.
+/// Scenario 9.
 #[test]
-fn a_new_uid_takes_back_the_decision_about_the_old_one() {
-    let mut cluster = waiting();
+fn a_new_uid_withdraws_the_decision_about_the_old_node() {
+    let mut cluster = with_queued_decision();
     let old = cluster.node_ref("n3");
     cluster.hosts.remove("n3");
     cluster.add("n3", "a");
     cluster.host("n3").power = false;
-    cluster.show("n3");
+    cluster.send_node("n3");
     let (_, newest) = cluster.decisions.last().unwrap();
     assert_eq!((newest.verdict, &newest.node), (Verdict::Withheld, &old));
 }
 
-/// Guards the brakes against a slow writer: the first of many waits when the others fall.
+/// The first node of a mass failure is still queued when the others fail.
 #[test]
-fn a_brake_takes_back_what_waits() {
-    let mut cluster = waiting();
-    cluster.each([0, 1, 2, 4, 5, 6], |host| host.power = false);
+fn a_tripped_breaker_withdraws_a_queued_decision() {
+    let mut cluster = with_queued_decision();
+    cluster.update_hosts([0, 1, 2, 4, 5, 6], |host| host.power = false);
     cluster.run(secs(5));
-    let said = cluster.said("n3");
+    let said = cluster.verdicts("n3");
     let (verdict, rule) = said.last().unwrap();
     assert_eq!(*verdict, Verdict::Withheld, "{said:?}");
     assert!(matches!(
@@ -103,44 +101,45 @@ fn a_brake_takes_back_what_waits() {
     ));
 }
 
-/// What was taken back is decided again once nothing forbids it any more.
 #[test]
-fn what_was_taken_back_is_decided_again_after_the_hold() {
-    let mut cluster = waiting();
+fn a_withdrawn_decision_is_made_again_when_the_hold_ends() {
+    let mut cluster = with_queued_decision();
     cluster.host("n3").hold = true;
-    cluster.show("n3");
+    cluster.send_node("n3");
     cluster.run(secs(30));
     assert_eq!(
-        cluster.said("n3").last(),
+        cluster.verdicts("n3").last(),
         Some(&(Verdict::Withheld, Rule::Hold))
     );
     cluster.host("n3").hold = false;
-    cluster.show("n3");
-    cluster.writer_takes = secs(0);
+    cluster.send_node("n3");
+    cluster.writer_latency = secs(0);
     cluster.run_until(secs(10), |cluster| cluster.writes.len() == 1);
 }
 
-/// The word may come too late: what was written then is known as ours, should the kubelet
-/// take it back.
+/// The withdrawal comes too late. The judge must still track the mark to notice its revert.
 #[test]
-fn a_decision_that_was_written_before_it_was_taken_back_is_remembered() {
+fn a_revert_is_counted_for_a_mark_written_before_its_withdrawal() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.kill("n3");
     cluster.run_until(secs(10), |cluster| !cluster.decisions.is_empty());
-    assert_eq!(cluster.writes.len(), 1, "its outcome is on its way");
+    assert_eq!(
+        cluster.writes.len(),
+        1,
+        "the write's outcome has not arrived yet"
+    );
     cluster.feed(Input::Paused(true));
     assert_eq!(cluster.verdict("n3"), Verdict::Withheld);
     cluster.run(secs(5));
     cluster.feed(Input::Paused(false));
-    cluster.kubelet_writes("n3", ReadyStatus::True);
+    cluster.report_status("n3", ReadyStatus::True);
     assert_eq!(cluster.judge.stats().taken_back, 1);
 }
 
-/// What becomes of a withdrawn decision is not taken for what becomes of its successor,
-/// which could not be withdrawn then.
+/// Otherwise the second decision could no longer be withdrawn.
 #[test]
 fn the_outcome_of_a_withdrawn_decision_does_not_end_the_next_one() {
-    let mut cluster = waiting();
+    let mut cluster = with_queued_decision();
     let first = cluster.decisions[0].1.clone();
     cluster.feed(Input::NodeWatch(WatchHealth::Stale));
     cluster.feed(Input::NodeWatch(WatchHealth::Fresh));

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use serde_json::json;
 
 use super::{Node, NodeSpec};
-use crate::binary::Component;
+use crate::binary::{Component, kubelet_minor_version};
 use crate::control_plane::flag;
 use crate::host::Host;
 use crate::image::BUSYBOX_IMAGE;
@@ -71,7 +71,7 @@ conf_dir = {networks}
 }
 
 pub(super) fn kubelet(host: &Host, spec: &NodeSpec, access: &Access) -> Result<Command> {
-    let config = json!({
+    let mut config = json!({
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
         "authentication": { "x509": { "clientCAFile": access.ca_file } },
@@ -82,9 +82,6 @@ pub(super) fn kubelet(host: &Host, spec: &NodeSpec, access: &Access) -> Result<C
         "resolvConf": "",
         "nodeLeaseDurationSeconds": spec.lease_duration.as_secs(),
         "nodeStatusReportFrequency": format!("{}s", spec.status_report_frequency.as_secs()),
-        // Tests kill a container again and again, and do not wait minutes for its restart.
-        "featureGates": { "KubeletCrashLoopBackOffMax": true },
-        "crashLoopBackOff": { "maxContainerRestartPeriod": "2s" },
         // The rest lets a kubelet run on whatever machine runs the tests, without changing it.
         "failCgroupV1": false,
         "failSwapOn": false,
@@ -93,6 +90,12 @@ pub(super) fn kubelet(host: &Host, spec: &NodeSpec, access: &Access) -> Result<C
         "evictionHard": { "nodefs.available": "0%", "imagefs.available": "0%" },
         "volumePluginDir": "/var/lib/kubelet/volume-plugins",
     });
+    // Tests kill a container again and again, and do not wait minutes for its restart. An older
+    // kubelet exits on the unknown gate.
+    if kubelet_minor_version()? >= 32 {
+        config["featureGates"] = json!({ "KubeletCrashLoopBackOffMax": true });
+        config["crashLoopBackOff"] = json!({ "maxContainerRestartPeriod": "2s" });
+    }
     let config = write(host, "kubelet.json", &config.to_string())?;
     let zone = spec.zone.iter();
     let zone = zone.map(|zone| format!("topology.kubernetes.io/zone={zone}"));

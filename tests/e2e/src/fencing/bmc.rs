@@ -1,5 +1,7 @@
 //! Emulated BMCs. They report a machine's power state from a file, and leave commands in another.
 
+mod vendors;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -177,10 +177,13 @@ fn controller(kind: Kind, name: &str, mut pod: Value) -> Value {
             json!({"backoffLimit": 0, "podFailurePolicy": {"rules": [rule]}, "template": pod});
         return json!({"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": spec});
     }
-    let kind = match kind {
-        Kind::Deployment => "Deployment",
-        _ => "StatefulSet",
+    let mut spec = json!({"selector": {"matchLabels": {"app": name}}, "template": pod});
+    let kind = if kind == Kind::Deployment {
+        "Deployment"
+    } else {
+        // Kubernetes 1.30 requires it.
+        spec["serviceName"] = json!(name);
+        "StatefulSet"
     };
-    let spec = json!({"selector": {"matchLabels": {"app": name}}, "template": pod});
     json!({"apiVersion": "apps/v1", "kind": kind, "metadata": metadata, "spec": spec})
 }

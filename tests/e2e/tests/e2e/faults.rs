@@ -3,21 +3,26 @@
 use std::time::Duration;
 
 use swimlet_e2e::{Ledger, World};
+use swimlet_rig::kubelet_minor_version;
 
 /// Six kubelet periods: a loop of Unknown and True would go round several times.
 const CUT_OFF: Duration = Duration::from_secs(60);
 
 /// Scenario 37: no peer reaches the node, its kubelet reaches the API server. It is not marked.
+/// A kubelet before 1.34 answers no heartbeat request: its node may be marked once, and recovers.
 pub(crate) async fn cut_off_from_peers(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
     let ledger = Ledger::open(&world);
     let others = world.nodes.iter().filter(|other| other.name() != name);
     let others: Vec<_> = others.map(|other| other.address()).collect();
+    let is_too_old = kubelet_minor_version().unwrap() < 34;
+    let allowed = [(name.as_str(), usize::from(is_too_old))];
     node.cut_from(&others).unwrap();
-    ledger.holds(&world, CUT_OFF, &[]).await;
+    ledger.holds(&world, CUT_OFF, &allowed).await;
+    assert_eq!(world.ready(&name).await.unwrap().status, "True");
     node.heal().unwrap();
     world.settled().await;
-    ledger.check(&world, &[]);
+    ledger.check(&world, &allowed);
     world
 }

@@ -503,6 +503,7 @@ pub(crate) async fn admission(world: World) -> World {
             "only the taints",
         ),
         ("delete pod db-0 --wait=false", "only pods that have ended"),
+        ("delete node node-4", "cannot delete resource"),
         ("-n swimlet-system get secret swimlet-ca", "forbidden"),
     ] {
         let error = kubectl(&world, &format!("--as={fencer} {request}"))

@@ -15,6 +15,7 @@ mod control_plane;
 mod deaths;
 mod faults;
 mod fencing;
+mod image;
 mod install;
 mod leases_off;
 mod machines;
@@ -28,8 +29,10 @@ mod policies;
 mod proof;
 mod quiet;
 mod regimes;
+mod repair;
 mod revoked;
 mod stage;
+mod without_bmc;
 
 use std::process::ExitCode;
 
@@ -51,14 +54,14 @@ macro_rules! stages {
 const STAGES: &[Stage] = stages! {
     outages::cluster() => {
         "full_scenario_23_a_node_dies_while_the_api_server_is_away": outages::api_server_away,
-        "etcd_stands_still_and_nothing_is_written": outages::etcd_frozen,
-        "a_new_controller_manager_is_neither_fought_nor_doubled": outages::controller_manager_restarted,
-        "scenario_21_the_leader_is_frozen_before_its_write": outages::leader_frozen,
-        "scenario_19_a_zone_loses_power": machines::zone_lost,
+        "full_etcd_stands_still_and_nothing_is_written": outages::etcd_frozen,
+        "full_a_new_controller_manager_is_neither_fought_nor_doubled": outages::controller_manager_restarted,
+        "full_scenario_21_the_leader_is_frozen_before_its_write": outages::leader_frozen,
+        "full_scenario_19_a_zone_loses_power": machines::zone_lost,
         "full_scenario_34_the_address_of_a_dead_node_is_reused": machines::address_reused,
-        "a_leader_without_the_api_server_makes_way": outages::leader_without_api_server,
+        "full_a_leader_without_the_api_server_makes_way": outages::leader_without_api_server,
         "full_scenario_32_machines_are_suspended": machines::suspended,
-        "scenario_30_a_node_is_scaled_down": machines::scaled_down,
+        "full_scenario_30_a_node_is_scaled_down": machines::scaled_down,
     }
     enforcing(6, 1) => {
         "nothing_is_written_in_steady_state": quiet::steady_state,
@@ -79,7 +82,23 @@ const STAGES: &[Stage] = stages! {
         "fencing_by_a_fence_agent": fencing::fence_agent,
         "full_fencing_ignores_a_wrong_device_and_an_old_shutdown_taint": fencing::false_proof,
         "fencing_is_confined_by_validation_and_admission": fencing::admission,
+        "repair_a_node_with_a_dead_kubelet_is_power_cycled": repair::dead_kubelet,
         "full_fencing_without_a_bmc_needs_an_operator": fencing::operator,
+    }
+    repair::cluster_of_three_workers() => {
+        "full_repair_cuts_nothing_if_all_workers_fail_at_once": repair::all_at_once,
+        "full_repair_cuts_one_node_of_a_bad_roll_out": repair::one_after_the_other,
+    }
+    fencing::cluster() => {
+        "full_repair_a_node_with_a_hung_runtime_is_power_cycled": repair::hung_runtime,
+        "full_repair_a_crashed_node_is_deleted_once": repair::deletion,
+    }
+    // `.ci/compat` runs these with other Kubernetes releases.
+    fencing::cluster() => {
+        "full_compat_a_crashed_node_is_marked": deaths::death,
+        "full_compat_a_node_loses_its_peers": faults::cut_off_from_peers,
+        "full_compat_a_crashed_node_is_fenced": fencing::crash,
+        "full_compat_the_fencer_is_confined": fencing::admission,
     }
     fencing::cluster_with_grace_period(600) => {
         "full_fencing_a_frozen_node_that_swimlet_marked_is_released_once_it_is_off": |world| fencing::frozen_then_off(world, "KubeletUnresponsive"),
@@ -93,8 +112,8 @@ const STAGES: &[Stage] = stages! {
     pod_network::cluster() => {
         "pod_network_that_never_worked_is_found": pod_network::never_worked,
         "pod_network_without_forwarding_sets_the_condition": pod_network::forwarding_off,
-        "pod_network_with_a_missing_route_names_the_pair": pod_network::missing_route,
-        "pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
+        "full_pod_network_with_a_missing_route_names_the_pair": pod_network::missing_route,
+        "full_pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
         "full_pod_network_has_no_finding_for_a_roll_out_or_a_dead_host": pod_network::no_finding,
     }
     pod_network::cluster() => {
@@ -104,12 +123,12 @@ const STAGES: &[Stage] = stages! {
         "full_the_relaxed_regime_in_proportion": regimes::relaxed,
     }
     World::start(Setup::new(9, 0).with_keyed_toleration(), Mode::Enforce) => {
-        "scenario_20_a_firewall_takes_most_agents_out_of_the_mesh": partitions::firewall,
+        "full_scenario_20_a_firewall_takes_most_agents_out_of_the_mesh": partitions::firewall,
         "full_scenarios_7_and_36_one_port_of_a_living_node_is_closed": partitions::one_port_each,
         "full_scenario_33_all_agents_leave": partitions::uninstalled,
-        "scenarios_17_and_18_the_small_side_of_a_split_writes_nothing": partitions::split,
-        "scenario_37_cut_off_from_peers_but_not_from_the_api_server": faults::cut_off_from_peers,
-        "an_agent_whose_node_was_deleted_is_cut_off_until_it_is_made_again": revoked::node_deleted_and_made_again,
+        "full_scenarios_17_and_18_the_small_side_of_a_split_writes_nothing": partitions::split,
+        "full_scenario_37_cut_off_from_peers_but_not_from_the_api_server": faults::cut_off_from_peers,
+        "full_an_agent_whose_node_was_deleted_is_cut_off_until_it_is_made_again": revoked::node_deleted_and_made_again,
     }
     leases_off::cluster() => {
         "leases_off_no_pod_is_patched_in_steady_state": leases_off::steady_state,
@@ -140,6 +159,9 @@ const STAGES: &[Stage] = stages! {
         "install_force_replace_keeps_the_ca": install::force_replace,
         "install_without_dns_a_crash_is_marked": install::crash,
     }
+    World::without_swimlet(Setup::new(5, 1)) => {
+        "full_image_pushed_by_the_script_is_pulled_and_marks_a_crash": image::pushed_and_pulled,
+    }
     World::without_swimlet(Setup::new(1, 1)) => {
         "full_helm_waits_for_a_cluster_of_one_node": install::small_cluster,
     }
@@ -147,23 +169,23 @@ const STAGES: &[Stage] = stages! {
         "full_helm_waits_for_a_cluster_of_two_nodes": install::small_cluster,
     }
     enforcing(5, 1) => {
-        "addresses_a_node_whose_firewall_rejects_everything_is_not_marked": addresses::rejecting_firewall,
-        "addresses_a_node_with_only_an_external_ip_is_marked": addresses::external_ip_only,
-        "addresses_a_dead_node_whose_address_floats_to_another_host_is_marked": addresses::floating_address,
+        "full_addresses_a_node_whose_firewall_rejects_everything_is_not_marked": addresses::rejecting_firewall,
+        "full_addresses_a_node_with_only_an_external_ip_is_marked": addresses::external_ip_only,
+        "full_addresses_a_dead_node_whose_address_floats_to_another_host_is_marked": addresses::floating_address,
     }
     mark_delay::cluster() => {
         "mark_delay_a_brief_outage_takes_the_traffic_away_and_changes_no_node": mark_delay::cable_out,
-        "mark_delay_a_new_leader_marks_a_crashed_node_on_time": mark_delay::crash_and_new_leader,
+        "full_mark_delay_a_new_leader_marks_a_crashed_node_on_time": mark_delay::crash_and_new_leader,
     }
     mark_delay::cluster() => {
         "full_mark_delay_pods_leave_within_6_5_s_and_return_within_12_s": mark_delay::timed_outages,
     }
     enforcing(4, 1) => {
-        "a_node_that_is_added_later_is_marked_when_its_cable_is_pulled": machines::added_and_unplugged,
-        "a_node_that_shuts_down_is_marked_and_returns_after_its_boot": machines::shut_down,
+        "full_a_node_that_is_added_later_is_marked_when_its_cable_is_pulled": machines::added_and_unplugged,
+        "full_a_node_that_shuts_down_is_marked_and_returns_after_its_boot": machines::shut_down,
     }
     enforcing(6, 1) => {
-        "pending_pods_are_finished_by_the_operator_or_after_the_pause": pending::paused,
+        "full_pending_pods_are_finished_by_the_operator_or_after_the_pause": pending::paused,
     }
     World::start(Setup::new(4, 1), Mode::Observe) => {
         "observe_changes_nothing_and_says_what_it_would_do": observe::death,
@@ -172,12 +194,16 @@ const STAGES: &[Stage] = stages! {
         "policies_set_the_mode_of_a_pool_and_overlaps_are_cautious": policies::pools,
     }
     regimes::with_unsafe_leases() => {
-        "scenario_35_slow_leases_under_a_short_grace_period": regimes::unsafe_leases,
+        "full_scenario_35_slow_leases_under_a_short_grace_period": regimes::unsafe_leases,
+    }
+    without_bmc::cluster() => {
+        "full_fencing_without_a_bmc_has_valid_recipes": without_bmc::validation,
+        "full_fencing_without_a_bmc_moves_a_pod_within_10_s_by_proxmox_or_a_plug": without_bmc::crashes,
     }
     // Last, so that no other cluster starts while it measures.
     control_plane::of_three_nodes() => {
         "pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
-        "a_control_plane_node_fails_behind_a_load_balancer_that_keeps_its_connections": control_plane::node_fails,
+        "full_a_control_plane_node_fails_behind_a_load_balancer_that_keeps_its_connections": control_plane::node_fails,
     }
 };
 

@@ -10,3 +10,4 @@ mod lab;
 mod machine;
 mod proofs;
 mod releases;
+mod repairs;

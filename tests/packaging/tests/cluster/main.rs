@@ -15,12 +15,13 @@ use serde_json::{Value, json};
 use swimlet_packaging::{helm, kustomize, repository};
 use swimlet_rig::{ControlPlane, Options, User};
 
-const OVERLAYS: [&str; 8] = [
+const OVERLAYS: [&str; 9] = [
     "control-plane",
     "enforce",
     "fencer",
     "small",
     "large",
+    "node-deletion",
     "pod-certificates",
     "pod-network",
     "spiffe",

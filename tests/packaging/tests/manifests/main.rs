@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use swimlet_packaging::{RELEASES, Schemas, kustomize, render, repository, template};
 
 /// Each installation, the chart's values for the same, and the oldest release that takes it.
-const INSTALLATIONS: [(&str, &str, &str); 9] = [
+const INSTALLATIONS: [(&str, &str, &str); 10] = [
     ("daemonset", "{}", "1.33"),
     (
         "daemonset/overlays/enforce",
@@ -27,6 +27,11 @@ const INSTALLATIONS: [(&str, &str, &str); 9] = [
     (
         "daemonset/overlays/fencer",
         r#"{"fencer": {"enabled": true}}"#,
+        "1.33",
+    ),
+    (
+        "daemonset/overlays/node-deletion",
+        r#"{"fencer": {"enabled": true, "deleteNodes": true}}"#,
         "1.33",
     ),
     (

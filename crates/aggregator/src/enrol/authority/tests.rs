@@ -1,4 +1,4 @@
-//! The CA survives the loss of its objects for as long as an aggregator runs.
+//! The CA survives the deletion of its Secret and ConfigMap as long as an aggregator runs.
 
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use kube::Client;
@@ -14,15 +14,15 @@ use super::*;
 
 const NAMESPACE: &str = "swimlet-system";
 const CA: &str = "swimlet-ca";
-/// Shorter than the periodic read, so that only the watches can meet it.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Shorter than the periodic read, so that a test passes only if the watches work.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Installed {
     _standin: Standin,
     client: Client,
     secrets: Api<Secret>,
     bundles: Api<ConfigMap>,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 fn object<K: DeserializeOwned>(value: Value) -> K {
@@ -46,7 +46,7 @@ impl Installed {
             secrets: Api::namespaced(client.clone(), NAMESPACE),
             bundles: Api::namespaced(client.clone(), NAMESPACE),
             client,
-            folder: std::env::temp_dir().join(format!("swimlet-{test}-{}", std::process::id())),
+            dir: std::env::temp_dir().join(format!("swimlet-{test}-{}", std::process::id())),
         };
         let params = PostParams::default();
         this.secrets.create(&params, &empty()).await.unwrap();
@@ -55,11 +55,11 @@ impl Installed {
     }
 
     fn aggregator(&self, name: &str, lifetimes: Lifetimes) -> CaManager {
-        let folder = self.folder.join(name);
-        std::fs::create_dir_all(&folder).unwrap();
-        let who = format!("spiffe://test/aggregator/{name}").parse().unwrap();
+        let dir = self.dir.join(name);
+        std::fs::create_dir_all(&dir).unwrap();
+        let identity = format!("spiffe://test/aggregator/{name}").parse().unwrap();
         let store = TrustStore::new(self.client.clone(), NAMESPACE, CA);
-        CaManager::new(who, store, &folder, lifetimes)
+        CaManager::new(identity, store, &dir, lifetimes)
     }
 
     async fn add_ready_pod(&self) {
@@ -76,7 +76,7 @@ impl Installed {
         pods.patch_status("old", &params, &ready).await.unwrap();
     }
 
-    /// Does what `helm upgrade --force-replace` does.
+    /// Empties both objects, as `helm upgrade --force-replace` does.
     async fn replace(&self) {
         let params = PostParams::default();
         self.secrets.replace(CA, &params, &empty()).await.unwrap();
@@ -103,13 +103,13 @@ impl Installed {
                 }
             }
         };
-        timeout(PATIENCE, wait).await.unwrap()
+        timeout(TIMEOUT, wait).await.unwrap()
     }
 }
 
 impl Drop for Installed {
     fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.folder);
+        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -155,7 +155,8 @@ async fn a_new_aggregator_waits_for_a_running_one_to_restore_the_ca() {
     assert_eq!(cluster.stored().await, before);
 }
 
-/// The documented replacement stops all aggregators first. A pod that only looks Ready delays it.
+/// The documented way to replace the CA stops all aggregators first. A pod with a stale Ready
+/// condition only delays the replacement.
 #[tokio::test]
 async fn an_empty_secret_that_no_aggregator_restores_gets_a_new_ca() {
     let cluster = Installed::new("replace").await;
@@ -169,11 +170,11 @@ async fn an_empty_secret_that_no_aggregator_restores_gets_a_new_ca() {
 
     cluster.replace().await;
     cluster.add_ready_pod().await;
-    let impatient = Lifetimes {
+    let no_wait = Lifetimes {
         secret_read_interval: Duration::ZERO,
         ..Lifetimes::SHIPPED
     };
-    let mut aggregator = cluster.aggregator("c", impatient);
+    let mut aggregator = cluster.aggregator("c", no_wait);
     aggregator.refresh().await.unwrap_err();
     aggregator.refresh().await.unwrap();
     assert_ne!(cluster.stored().await, second);

@@ -1,6 +1,6 @@
-// What is known of the cluster, brought up to date by each answer of the aggregator.
+// The page's copy of the cluster state, updated from each response of the aggregator.
 
-/** Kinds of nodes, the worst first: what a colour and a mark stand for. */
+/** The display categories of nodes with their legend text, the worst first. */
 export const KINDS = new Map([
   ["down", "down"],
   ["held", "down, marking suppressed"],
@@ -18,13 +18,13 @@ const KIND_OF = new Map([
   ["Withheld", "held"],
 ]);
 
-/** Zones shown one by one; a label may be anything, and each node could have its own. */
+/** The maximum number of zones shown. The label is free text, so each node could have its own zone. */
 const ZONES_MAX = 24;
 
 /** Verdicts that say nothing about a node's health, so its Ready condition decides, as in `down.rs`. */
 const UNCHECKED = ["Unmonitored", "Unverifiable"];
 
-/** The kind of a verdict, one of a later version included. */
+/** Returns a node's display category. An unknown verdict from a newer aggregator counts as unchecked. */
 export function kindOf(verdict, suspected, ready) {
   if (ready === "Unknown" && UNCHECKED.includes(verdict)) return "down";
   const kind = KIND_OF.get(verdict) ?? "unseen";
@@ -32,16 +32,16 @@ export function kindOf(verdict, suspected, ready) {
 }
 
 export class Cluster {
-  /** What concerns all nodes; null before the first answer. */
+  /** The aggregator's own state; null before the first response. */
   head = null;
   nodes = new Map();
   /** `{ name, nodes, counts }`, with the nodes in the order of their names. */
   zones = [];
   counts = count([]);
-  /** Moments in here are the browser's, in ms. */
+  /** Their times are `performance.now()` values. */
   episodes = [];
 
-  /** Takes an answer. Returns the nodes that changed, or null if some came or went. */
+  /** Applies a `/v1/live` response. Returns the changed nodes, or null if the layout changed. */
   apply(live) {
     const now = performance.now();
     this.head = live.head;
@@ -70,14 +70,14 @@ export class Cluster {
       node.kind = kindOf(node.verdict, suspected, node.ready);
       changed.push(node);
     }
-    if (moved) this.#settle();
+    if (moved) this.#groupByZone();
     for (const zone of this.zones) zone.counts = count(zone.nodes);
     this.counts = sum(this.zones.map((zone) => zone.counts));
     return moved ? null : changed;
   }
 
-  /** Puts each node into its zone. */
-  #settle() {
+  /** Rebuilds `zones`, and merges the smallest ones beyond the limit. */
+  #groupByZone() {
     const zones = new Map();
     for (const node of this.nodes.values()) {
       const nodes = zones.get(node.zone);
@@ -97,7 +97,7 @@ export class Cluster {
   }
 }
 
-/** How many there are of each kind, in all, and alive without being Ready. */
+/** Counts the nodes by category, in total, and those that are alive but not Ready. */
 function count(nodes) {
   const counts = Object.fromEntries([...KINDS.keys()].map((kind) => [kind, 0]));
   counts.unready = 0;

@@ -1,6 +1,6 @@
 // The open fences. They come from the API server, so they stay current while no aggregator responds.
 
-import { count, element, number, plain, span } from "./say.js";
+import { count, element, number, plain, span } from "./text.js";
 
 const EVERY_MS = 3_000;
 /** Longer than the command waits for the API server. */

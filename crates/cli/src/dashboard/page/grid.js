@@ -1,25 +1,25 @@
-// The nodes as a grid by zone, painted: thousands of elements would cost a frame at each change.
-// Each zone is a list to the keyboard and to screen readers, of which one entry exists at a time.
+// The grid of nodes by zone, drawn on a canvas because updating thousands of elements would drop
+// frames. For the keyboard and screen readers, each zone is a listbox with one option at a time.
 
 import { KINDS } from "./cluster.js";
-import { age, element, number, plain } from "./say.js";
+import { age, element, number, plain } from "./text.js";
 
-/** A cell's size in CSS pixels, and the height that all cells together shall take. */
+/** A cell's size in CSS pixels, and the target height of the whole grid. */
 const CELL_MIN = 6;
 const CELL_MAX = 26;
 const HEIGHT = 460;
-/** From this size on a mark inside a cell can be seen. */
+/** The smallest cell in which a symbol is legible. */
 const MARKED_FROM = 7;
 
 const colours = {};
 
-/** Reads the colours anew, after a change between dark and light. */
+/** Reads the colours of the current dark or light theme. */
 function readColours() {
   const style = getComputedStyle(document.documentElement);
   for (const kind of [...KINDS.keys(), "paper"]) colours[kind] = style.getPropertyValue(`--${kind}`);
 }
 
-/** Paints a cell of `kind`; the marks tell the kinds apart without their colours. */
+/** Paints a cell of `kind`; its symbol identifies the category without relying on colour. */
 function paint(context, kind, x, y, size) {
   context.clearRect(x, y, size, size);
   context.fillStyle = colours[kind];
@@ -44,11 +44,11 @@ function paint(context, kind, x, y, size) {
   }
 }
 
-function sharpen(canvas, width, height) {
+function sizeCanvas(canvas, width, height) {
   const ratio = devicePixelRatio;
   canvas.width = Math.round(width * ratio);
   canvas.height = Math.round(height * ratio);
-  // The policy of this page forbids style attributes, not this.
+  // The Content Security Policy forbids style attributes, but allows setting these properties.
   canvas.style.width = `${width}px`;
   canvas.style.height = `${height}px`;
   const context = canvas.getContext("2d");
@@ -56,7 +56,7 @@ function sharpen(canvas, width, height) {
   return context;
 }
 
-/** One zone: its title, its cells, and where the keyboard is. */
+/** One zone: its title, its cells and its keyboard cursor. */
 class Zone {
   at = 0;
 
@@ -64,13 +64,13 @@ class Zone {
     this.index = index;
     this.open = open;
     this.name = element("h3");
-    this.told = element("span", { className: "quiet" });
+    this.caption = element("span", { className: "quiet" });
     this.canvas = element("canvas");
     this.canvas.setAttribute("aria-hidden", "true");
     this.cursor = element("div", { className: "cursor", hidden: true });
     this.cells = element("div", { className: "cells", tabIndex: 0 }, this.canvas, this.cursor);
     this.cells.setAttribute("role", "listbox");
-    const title = element("div", { className: "title" }, this.name, this.told);
+    const title = element("div", { className: "title" }, this.name, this.caption);
     this.root = element("div", { className: "zone" }, title, this.cells);
     this.canvas.addEventListener("pointermove", (event) => this.point(this.under(event)));
     this.canvas.addEventListener("pointerleave", () => this.point(document.activeElement === this.cells ? this.at : null));
@@ -80,20 +80,20 @@ class Zone {
     this.cells.addEventListener("blur", () => this.point(null));
   }
 
-  /** Shows these nodes, laid out anew. */
+  /** Lays out and draws the zone's nodes. */
   lay(zone, cell, width) {
     this.nodes = zone.nodes;
     this.cell = cell;
     this.columns = Math.max(1, Math.floor(width / cell));
     this.at = Math.min(this.at, zone.nodes.length - 1);
     const rows = Math.ceil(zone.nodes.length / this.columns);
-    this.context = sharpen(this.canvas, this.columns * cell, rows * cell);
+    this.context = sizeCanvas(this.canvas, this.columns * cell, rows * cell);
     zone.nodes.forEach((node, place) => {
       node.view = this;
       node.place = place;
       this.paint(node);
     });
-    this.tell(zone);
+    this.showSummary(zone);
   }
 
   paint(node) {
@@ -104,14 +104,14 @@ class Zone {
     paint(this.context, kind, x, y, this.cell - gap);
   }
 
-  tell(zone) {
+  showSummary(zone) {
     this.zone = zone;
     const { all, alive } = zone.counts;
-    const told = alive === all ? `${number(all)} alive` : `${number(alive)} of ${number(all)} alive`;
+    const summary = alive === all ? `${number(all)} alive` : `${number(alive)} of ${number(all)} alive`;
     this.name.textContent = plain(zone.name);
-    this.cells.setAttribute("aria-label", `${plain(zone.name)}: ${told}. Arrow keys move, Enter shows a node's details`);
-    this.summary = told;
-    if (this.shown == null) this.told.textContent = told;
+    this.cells.setAttribute("aria-label", `${plain(zone.name)}: ${summary}. Arrow keys move, Enter shows a node's details`);
+    this.summary = summary;
+    if (this.shown == null) this.caption.textContent = summary;
   }
 
   under(event) {
@@ -120,12 +120,12 @@ class Zone {
     return column < this.columns && place < this.nodes.length ? place : null;
   }
 
-  /** Shows which node is at `place`; none if it is null. */
+  /** Highlights and describes the node at index `place`; null clears the highlight. */
   point(place) {
     this.shown = place;
     this.cursor.hidden = place == null;
     const node = this.nodes[place];
-    this.told.textContent = node ? plain(`${node.name}: ${describe(node)}`) : this.summary;
+    this.caption.textContent = node ? plain(`${node.name}: ${describe(node)}`) : this.summary;
     if (!node) return;
     const style = this.cursor.style;
     style.left = `${(place % this.columns) * this.cell - 2}px`;
@@ -133,13 +133,13 @@ class Zone {
     style.width = style.height = `${this.cell + 3}px`;
   }
 
-  /** Moves the keyboard's place, and has it read out. */
+  /** Moves the keyboard cursor, and announces its node to screen readers. */
   move(place) {
     this.at = Math.max(0, Math.min(place, this.nodes.length - 1));
     const node = this.nodes[this.at];
     this.point(this.at);
     this.option?.remove();
-    // A new entry each time: a changed one is not read out.
+    // Screen readers announce a new option, but not a changed one.
     const id = `zone-${this.index}-${this.at}`;
     this.option = element("div", { id, className: "heard", textContent: `${node.name}, ${describe(node)}` });
     const attributes = { role: "option", "aria-selected": "true", "aria-posinset": this.at + 1, "aria-setsize": this.nodes.length };
@@ -179,10 +179,10 @@ export class Grid {
     this.open = open;
     this.kinds = new Map([...KINDS.keys()].map((kind) => [kind, entryOf(legend)]));
     readColours();
-    this.#explain();
+    this.#paintLegend();
     matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => {
       readColours();
-      this.#explain();
+      this.#paintLegend();
       if (this.cluster) this.show(this.cluster, null);
     });
     new ResizeObserver(() => {
@@ -213,14 +213,14 @@ export class Grid {
   }
 
   #repaint(cluster, changed) {
-    this.#zones.forEach((view, index) => view.tell(cluster.zones[index]));
+    this.#zones.forEach((view, index) => view.showSummary(cluster.zones[index]));
     for (const node of changed) {
       node.view.paint(node);
       if (node.view.shown === node.place) node.view.point(node.place);
     }
   }
 
-  /** Says how many there are of each kind. */
+  /** Updates the counts in the legend. */
   #count(counts) {
     for (const [kind, entry] of this.kinds) {
       const text = `${number(counts[kind])} ${KINDS.get(kind)}`;
@@ -229,9 +229,9 @@ export class Grid {
     }
   }
 
-  /** Paints the marks of the legend. */
-  #explain() {
-    for (const [kind, { mark }] of this.kinds) paint(sharpen(mark, 14, 14), kind, 0, 0, 14);
+  /** Draws the legend's symbols. */
+  #paintLegend() {
+    for (const [kind, { mark }] of this.kinds) paint(sizeCanvas(mark, 14, 14), kind, 0, 0, 14);
   }
 }
 

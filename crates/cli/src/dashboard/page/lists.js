@@ -1,14 +1,14 @@
-// What is not simply alive, any node by its name, and what was decided of late.
+// The list of nodes that need attention, the search by name, and the recent decisions.
 
 import { KINDS, kindOf } from "./cluster.js";
-import { ageOf, count, element, number, span } from "./say.js";
+import { ageOf, count, element, number, span } from "./text.js";
 
-/** Rows shown at first: few enough to be laid out anew within a frame while a zone dies. */
+/** The initial number of rows, small enough to render within one frame during a zone failure. */
 const ROWS = 20;
-/** Rows that whoever wants more gets at a time. */
+/** The rows added by each click on the button for more. */
 const MORE_ROWS = 200;
 
-/** Shows `children` under `parent`, and leaves the keyboard where it was. */
+/** Replaces the children of `parent`, and keeps the keyboard focus on the same node. */
 function replace(parent, children) {
   const focused = parent.contains(document.activeElement) ? document.activeElement.dataset.node : undefined;
   parent.replaceChildren(...children);
@@ -26,7 +26,7 @@ function link(name, open) {
 
 const WEIGHT = new Map([...KINDS.keys()].map((kind, place) => [kind, place]));
 
-/** Nodes that are not simply alive and Ready, the worst and latest first; or that have `wanted` in their name. */
+/** Returns the nodes whose name contains `wanted`, or without it the unhealthy ones, worst and latest first. */
 function pick(cluster, wanted, most) {
   const found = [];
   for (const node of cluster.nodes.values()) {
@@ -57,7 +57,7 @@ export class NodeList {
     const note = `${what}${more}`;
     if (this.note.textContent !== note) this.note.textContent = note;
     this.more.hidden = all <= rows.length;
-    // Nothing is built anew that looks the same: somebody may be reading or copying it.
+    // Unchanged rows are not rebuilt, because that would clear the user's selection.
     const shown = JSON.stringify(rows.map((node) => [node.name, node.zone, node.verdict, node.rule, node.kind, node.ready]));
     if (shown === this.shown) return;
     this.shown = shown;
@@ -74,7 +74,7 @@ export class NodeList {
   }
 }
 
-/** What was decided, the latest first. */
+/** The recent decisions, newest first. */
 export class Episodes {
   constructor(list, note, open) {
     Object.assign(this, { list, note, open });

@@ -1,6 +1,6 @@
 // The network view: pod-network findings, and loss and round-trip time of both networks.
 
-import { count, element, number, plain, span } from "./say.js";
+import { count, element, number, plain, span } from "./text.js";
 
 /** The tables cover minutes, and each request reaches every aggregator. */
 const EVERY_MS = 5_000;

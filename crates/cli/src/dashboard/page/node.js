@@ -1,11 +1,11 @@
-// Everything that the aggregator holds about one node.
+// The panel with one node's verdict, evidence and earlier decisions.
 
 import { kindOf } from "./cluster.js";
-import { count, element, plain, span } from "./say.js";
+import { count, element, plain, span } from "./text.js";
 
-/** How often an open node is asked for anew. */
+/** The refresh interval of an open panel. */
 const EVERY_MS = 2_000;
-/** Witnesses listed; a count tells of the rest. */
+/** The maximum number of items in a list. A count covers the rest. */
 const LISTED_MAX = 12;
 
 export class NodePanel {
@@ -15,7 +15,7 @@ export class NodePanel {
     root.addEventListener("keydown", (event) => event.key === "Escape" && this.close());
   }
 
-  /** Opens a node; the keyboard goes there, and back to `from` in the end. */
+  /** Opens and focuses the panel. Closing it returns the focus to `from`. */
   open(name, from) {
     this.name = name;
     this.from = from;
@@ -41,26 +41,20 @@ export class NodePanel {
     const isCopying = !selection.isCollapsed && this.root.contains(selection.anchorNode);
     if (document.hidden || isCopying || this.loading) return;
     this.loading = true;
-    let told;
+    let content;
     try {
       const answer = await fetch(`nodes/${encodeURIComponent(name)}`);
-      told = answer.ok ? tell(await answer.json(), name) : [`Request failed: ${answer.headers.get("content-type")?.includes("json") ? (await answer.json()).why : await answer.text()}`];
+      content = answer.ok ? render(await answer.json(), name) : [`Request failed: ${answer.headers.get("content-type")?.includes("json") ? (await answer.json()).why : await answer.text()}`];
     } catch {
-      told = ["Request failed: the dashboard command has exited."];
+      content = ["Request failed: the dashboard command has exited."];
     }
     this.loading = false;
-    if (this.name === name) this.body.replaceChildren(...told);
+    if (this.name === name) this.body.replaceChildren(...content);
     else if (this.name) this.#load();
   }
 }
 
-/** Why there is none: the command says it in JSON, and in a text if the name is none. */
-async function reason(answer) {
-  const text = await answer.text();
-  return answer.headers.get("content-type") === "application/json" ? JSON.parse(text).why : text;
-}
-
-function tell(report, name) {
+function render(report, name) {
   const { standing, found, ready } = report;
   const parts = [];
   if (!standing) {

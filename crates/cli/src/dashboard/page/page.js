@@ -1,4 +1,4 @@
-// The status page: asks for what has changed, and shows it.
+// The status page's entry point: long-polls for changes and renders them.
 
 import { Cluster } from "./cluster.js";
 import { Fences } from "./fences.js";
@@ -6,14 +6,14 @@ import { Grid } from "./grid.js";
 import { Episodes, NodeList } from "./lists.js";
 import { watchNetwork } from "./network.js";
 import { NodePanel } from "./node.js";
-import { age, count, element, number, plain, state, tick } from "./say.js";
+import { age, count, element, number, plain, state, tick } from "./text.js";
 
 /** Longer than the command waits for an aggregator. */
 const ANSWER_WITHIN_MS = 15_000;
-const AFTER_SILENCE_MS = 1_000;
-/** Nobody looks at a hidden page but for its title. */
+const RETRY_DELAY_MS = 1_000;
+/** A hidden tab polls rarely, because only its title is visible. */
 const HIDDEN_EVERY_MS = 10_000;
-/** What is older than this is shown as old. */
+/** Data older than this is shown as stale. */
 const OLD_AFTER_MS = 7_000;
 
 const $ = (id) => document.getElementById(id);
@@ -25,15 +25,15 @@ const grid = new Grid($("zones"), $("legend"), open);
 const list = new NodeList({ body: $("list"), note: $("list-note"), more: $("list-more"), search: $("search") }, open);
 const episodes = new Episodes($("episodes"), $("episodes-note"), open);
 
-/** When the last answer came, by the page's clock. */
-let heard = null;
+/** The `performance.now()` of the last response. */
+let updatedAt = null;
 
-function showState(silence) {
-  const { tone, word, headline, details } = state(cluster, silence);
-  // A screen reader reads out what is replaced, so only what is new is.
-  const told = JSON.stringify([tone, word, headline, details]);
-  if (told === showState.told) return;
-  showState.told = told;
+function showState(error) {
+  const { tone, word, headline, details } = state(cluster, error);
+  // Screen readers announce replaced content, so replace it only when it has changed.
+  const rendered = JSON.stringify([tone, word, headline, details]);
+  if (rendered === showState.rendered) return;
+  showState.rendered = rendered;
   $("state").dataset.tone = tone;
   $("word").textContent = word;
   $("headline").textContent = plain(headline);
@@ -54,9 +54,9 @@ function showFacts({ head }) {
     ["Seen alive", `${number(head.seen_alive)} of ${number(head.seen_of)} with an agent`],
     ["Marked since startup", writes.failed > 0 ? `${written}; ${number(writes.failed)} failed` : written, writes.failed > 0],
   ];
-  const told = JSON.stringify(facts);
-  if (told === showFacts.told) return;
-  showFacts.told = told;
+  const rendered = JSON.stringify(facts);
+  if (rendered === showFacts.rendered) return;
+  showFacts.rendered = rendered;
   $("cluster").textContent = plain(`${head.version} in ${head.cluster}`);
   $("facts").replaceChildren(
     ...facts.map(([label, value, isBad]) =>
@@ -66,9 +66,9 @@ function showFacts({ head }) {
 }
 
 function showPulse() {
-  const isOld = heard !== null && performance.now() - heard > OLD_AFTER_MS;
+  const isOld = updatedAt !== null && performance.now() - updatedAt > OLD_AFTER_MS;
   document.body.classList.toggle("old", isOld);
-  const text = heard === null ? "connecting…" : isOld ? `stale: no update for ${age(heard)}` : "live";
+  const text = updatedAt === null ? "connecting…" : isOld ? `stale: no update for ${age(updatedAt)}` : "live";
   if ($("pulse").textContent !== text) $("pulse").textContent = text;
 }
 
@@ -85,18 +85,18 @@ function show(live) {
   performance.measure("swimlet update", "update");
 }
 
-/** Waits for news. Returns why there are none, if so. */
-async function ask(revision) {
+/** Long-polls for the changes since `revision`. Returns them, or the error. */
+async function poll(revision) {
   const signal = AbortSignal.timeout(ANSWER_WITHIN_MS);
   const answer = await fetch(revision ? `live?after=${encodeURIComponent(revision)}` : "live", { signal });
-  if (!answer.ok) return { silence: await answer.json() };
+  if (!answer.ok) return { error: await answer.json() };
   return { live: await answer.json() };
 }
 
 const pause = (ms) => new Promise((done) => setTimeout(done, ms));
 
-/** Waits until somebody looks at the page, or for a while. */
-function seen() {
+/** While the tab is hidden, waits until it is visible or the next poll is due. */
+function untilVisible() {
   const shown = new Promise((done) => document.addEventListener("visibilitychange", done, { once: true }));
   return document.hidden ? Promise.race([shown, pause(HIDDEN_EVERY_MS)]) : null;
 }
@@ -104,18 +104,18 @@ function seen() {
 async function watch() {
   let revision = null;
   for (;;) {
-    const { live, silence } = await ask(revision).catch(() => ({ silence: { ended: true } }));
+    const { live, error } = await poll(revision).catch(() => ({ error: { ended: true } }));
     if (live) {
-      heard = performance.now();
+      updatedAt = performance.now();
       $("columns").hidden = false;
       revision = live.revision;
       show(live);
     } else {
-      showState(silence);
-      await pause(AFTER_SILENCE_MS);
+      showState(error);
+      await pause(RETRY_DELAY_MS);
     }
     showPulse();
-    await seen();
+    await untilVisible();
   }
 }
 

@@ -4,8 +4,8 @@ use swimlet_cluster::Fault;
 
 use super::super::Check;
 use super::super::admission::{Admission, DryRun, Webhook};
+use super::super::enforcement::all_are_enforced;
 use super::super::facts::Facts;
-use super::policies::all_are_enforced;
 
 const WEBHOOKS: &str = "webhooks";
 const DRY_RUN: &str = "heartbeat dry run";
@@ -66,7 +66,9 @@ fn dry_run(facts: &Facts, Admission { pod, dry_run, .. }: &Admission) -> Option<
     Some(match dry_run {
         DryRun::Admitted => Check::fine(DRY_RUN, format!("a request to {pod} is admitted")),
         // The leader sends real requests, and the check `heartbeat requests` reports their failure.
-        DryRun::NotAllowed(_) if facts.sight.best().is_some_and(all_are_enforced) => return None,
+        DryRun::NotAllowed(_) if facts.discovery.best().is_some_and(all_are_enforced) => {
+            return None;
+        }
         DryRun::NotAllowed(why) => Check::unknown(DRY_RUN, format!("cannot check: {why}")),
         DryRun::Failed(fault @ (Fault::Transport(_) | Fault::NotFound)) => {
             Check::unknown(DRY_RUN, format!("cannot check {pod}: {fault}"))

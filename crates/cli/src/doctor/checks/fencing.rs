@@ -8,9 +8,9 @@ use swimlet_fence::names::{TAINT_EFFECT, TAINT_KEY, TAINT_VALUE};
 use swimlet_policy::{MethodType, NodeLivenessPolicy};
 
 use super::super::facts::Facts;
-use super::{Check, some};
+use super::{Check, name_list};
 use crate::fencing::{self, Fence, Unreadable};
-use crate::status::GRANT;
+use crate::status::GRANT_HINT;
 use crate::text::{age, as_u64, count};
 
 /// Fencers that the manifests deploy. One of them may run on the node that fails.
@@ -23,13 +23,16 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     let tainted: Vec<_> = tainted.map(|node| node.name.as_str()).collect();
     let (policies, fences) = match (&facts.fencing.policies, &facts.fencing.fences) {
         (Ok(policies), Ok(fences)) => (policies, fencing::open(fences, facts.now)),
-        _ if tainted.is_empty() && !fencing::may_have_policies(&facts.sight) => return Vec::new(),
+        _ if tainted.is_empty() && !fencing::may_have_policies(&facts.discovery) => {
+            return Vec::new();
+        }
         (Err(why), _) | (_, Err(why)) => return vec![unreadable("fencing", why)],
     };
     let fencing = policies.iter().filter(|it| it.spec.fencing.is_some());
     let is_needed = fencing.clone().next().is_some() || !fences.is_empty();
     let mut checks = Vec::from_iter(is_needed.then(|| fencer(facts)));
     checks.extend(fencing.clone().filter_map(|policy| devices(facts, policy)));
+    checks.extend(fencing.clone().filter_map(forbidden_deletion));
     checks.extend(fencing.flat_map(method_limits));
     checks.extend(open_fences(&fences));
     checks.extend(stray_taints(tainted, &fences));
@@ -38,7 +41,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
 
 fn unreadable(name: &'static str, why: &Unreadable) -> Check {
     match why {
-        Unreadable::Forbidden(_) => Check::unknown(name, format!("{why}. {GRANT}")),
+        Unreadable::Forbidden(_) => Check::unknown(name, format!("{why}. {GRANT_HINT}")),
         Unreadable::Failed(..) => Check::unknown(name, why.to_string()),
     }
 }
@@ -93,7 +96,7 @@ fn devices(facts: &Facts, policy: &NodeLivenessPolicy) -> Option<Check> {
         let reason = format!(
             "{name}: {} failed the check: {}. On {}: {}",
             count(as_u64(check.problems.len()), "device"),
-            some(&problems.collect::<Vec<_>>()),
+            name_list(&problems.collect::<Vec<_>>()),
             first.node,
             first.message
         );
@@ -111,6 +114,13 @@ fn devices(facts: &Facts, policy: &NodeLivenessPolicy) -> Option<Check> {
     let healthy = count(check.healthy_devices.unsigned_abs().into(), "device");
     let reason = format!("{name}: {healthy} passed the check");
     Some(Check::fine(NAME, reason))
+}
+
+fn forbidden_deletion(policy: &NodeLivenessPolicy) -> Option<Check> {
+    let check = policy.status.as_ref()?.fencing.as_ref()?;
+    let reason = format!("{}: {}", policy.name_any(), Reason::CannotDelete.message());
+    let fix = "set the Helm value fencer.deleteNodes, or add daemonset/components/node-deletion";
+    (check.node_deletion_forbidden).then(|| Check::odd("fencer permissions", reason).next(fix))
 }
 
 /// A limit is no fault, and an operator may have to live with it, so it does not fail the check.
@@ -137,7 +147,7 @@ fn open_fences(fences: &[Fence]) -> Option<Check> {
     let list = |fences: &[&Fence]| {
         let name = |it: &&Fence| format!("{} ({:?}, {})", it.node, it.phase, it.reason);
         let names: Vec<_> = fences.iter().map(name).collect();
-        (count(as_u64(names.len()), "fence"), some(&names))
+        (count(as_u64(names.len()), "fence"), name_list(&names))
     };
     let Some(first) = stuck.first() else {
         let next = format!("swimlet explain {}", fences.first()?.node);
@@ -164,7 +174,7 @@ fn stray_taints(mut tainted: Vec<&str>, fences: &[Fence]) -> Option<Check> {
         "swimlet's out-of-service taint is on {} without a fence: {}. No new pods start there, and \
          Kubernetes may force-detach volumes. A working fencer removes the taint within seconds",
         count(as_u64(tainted.len()), "node"),
-        some(&tainted)
+        name_list(&tainted)
     );
     Some(Check::odd("fence taints", reason).next(remove))
 }

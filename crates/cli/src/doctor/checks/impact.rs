@@ -1,18 +1,11 @@
 //! The check of what marking a Node would hurt, and the advice to delay it.
 
-use jiff::SignedDuration;
-use swimlet_api::v1;
-
 use super::super::Check;
 use super::super::facts::Facts;
-use super::super::impact::{Sample, TOLERATION_MIN_S};
-use super::policies::all_are_enforced;
-use crate::aggregators::Sight;
+use super::super::impact::{DELAY_S, Sample, TOLERATION_MIN_S};
 use crate::text::{as_u64, count};
 
 const NAME: &str = "brief outages";
-/// The recommended delay. Kubernetes alone never marks a Node sooner.
-const DELAY_S: i64 = 40;
 
 /// Returns no check if the pods were not read, as in enforce mode.
 pub(super) fn check(facts: &Facts) -> Option<Check> {
@@ -51,22 +44,6 @@ pub(super) fn check(facts: &Facts) -> Option<Check> {
         "helm upgrade swimlet swimlet/daemonset -n {} --reuse-values --set nodeMarkDelay={DELAY_S}s",
         facts.namespace
     )))
-}
-
-/// Whether reading all pods is worth its cost: before the installation, and while nodes are still
-/// observed without the delay. Aggregators that do not respond are more urgent.
-pub(in super::super) fn needs_impact(sight: &Sight) -> bool {
-    match sight.best() {
-        Some(status) => !all_are_enforced(status) && !is_delayed(status),
-        None => sight.aggregators.is_empty(),
-    }
-}
-
-/// Whether the aggregator's setting has the recommended delay, or a longer one.
-fn is_delayed(status: &v1::Status) -> bool {
-    let delay = status.settings["node-mark-delay"]["value"].as_str();
-    let delay = delay.and_then(|text| text.parse::<SignedDuration>().ok());
-    delay.is_some_and(|delay| delay.as_secs() >= DELAY_S)
 }
 
 fn names(sample: &Sample) -> String {

@@ -2,9 +2,9 @@
 
 use super::super::super::requests::{coverage, with_agent};
 use super::super::super::text::count;
+use super::super::enforcement::{all_are_enforced, all_are_observed};
 use super::super::{Check, Health};
-use super::policies::{all_are_enforced, all_are_observed};
-use super::some;
+use super::name_list;
 use swimlet_api::v1;
 
 /// The shortest grace period under which status reports alone keep a node Ready: they are up to
@@ -33,7 +33,7 @@ pub(super) fn heartbeat_requests(status: &v1::Status) -> Check {
         Some("external") => RESTORE_EXTERNAL,
         _ => return check,
     };
-    if is_ready(status) || check.health == Health::Unknown {
+    if can_replace_leases(status) || check.health == Health::Unknown {
         return check;
     }
     // While requests work for some nodes, only the others are at risk.
@@ -85,7 +85,10 @@ fn examine(status: &v1::Status) -> Check {
         findings.push(format!("{nodes} without a usable agent pod"));
     }
     if !requests.unaskable_names.is_empty() {
-        findings.push(format!("affected: {}", some(&requests.unaskable_names)));
+        findings.push(format!(
+            "affected: {}",
+            name_list(&requests.unaskable_names)
+        ));
     }
     if requests.failing {
         let failed = requests.failed;
@@ -95,7 +98,7 @@ fn examine(status: &v1::Status) -> Check {
         let nodes = count(requests.unanswered, "reachable node");
         findings.push(format!("{nodes} did not answer"));
     }
-    if work(requests) {
+    if requests_work(requests) {
         Check::fine(NAME, findings.join("; "))
     } else {
         Check::odd(NAME, findings.join("; ")).next(RUNBOOK)
@@ -103,21 +106,25 @@ fn examine(status: &v1::Status) -> Check {
 }
 
 /// Whether requests work for every node with an agent, and there is such a node.
-fn work(requests: &v1::HeartbeatRequests) -> bool {
+fn requests_work(requests: &v1::HeartbeatRequests) -> bool {
     let all = requests.askable > 0 && requests.askable == with_agent(requests);
     requests.enabled && all && !requests.failing && requests.unanswered <= UNANSWERED_MAX
 }
 
 /// Whether swimlet can take the place of node Leases.
-fn is_ready(status: &v1::Status) -> bool {
-    all_are_enforced(status) && status.heartbeat_requests.as_ref().is_some_and(work)
+fn can_replace_leases(status: &v1::Status) -> bool {
+    all_are_enforced(status)
+        && status
+            .heartbeat_requests
+            .as_ref()
+            .is_some_and(requests_work)
 }
 
 /// Returns the next step towards turning Leases off, or the advice not to take it.
 pub(super) fn next_step(status: &v1::Status) -> Option<String> {
-    let seen = &status.regime;
-    let slow = seen.regime.as_deref() == Some("relaxed") && seen.renewing_kubelets > 0;
-    let step = match (seen.next.as_str(), seen.grace_s) {
+    let regime = &status.regime;
+    let slow = regime.regime.as_deref() == Some("relaxed") && regime.renewing_kubelets > 0;
+    let step = match (regime.next.as_str(), regime.grace_s) {
         ("lengthen-leases", _) => TURN_OFF,
         ("done", Some(grace)) if slow && grace >= GRACE_FOR_LEASES_OFF_S => TURN_OFF,
         ("raise-grace", _) => RAISE_GRACE,
@@ -129,5 +136,12 @@ pub(super) fn next_step(status: &v1::Status) -> Option<String> {
         }
         _ => return None,
     };
-    Some(if is_ready(status) { step } else { KEEP }.to_owned())
+    Some(
+        if can_replace_leases(status) {
+            step
+        } else {
+            KEEP
+        }
+        .to_owned(),
+    )
 }

@@ -5,7 +5,7 @@ use swimlet_roles::baseline::WINDOW;
 use super::super::super::text::count;
 use super::super::Check;
 use super::super::facts::Facts;
-use super::some;
+use super::name_list;
 use swimlet_api::v1;
 
 /// The share of the kubelets, in percent, that an aggregator should have reached.
@@ -29,10 +29,10 @@ pub(super) fn kubelet_ports(status: &v1::Status) -> Check {
         let reason = format!(
             "{} without an InternalIP or ExternalIP, which peers cannot check: {}",
             count(kubelets.without_address, "Node"),
-            some(&kubelets.without_address_names)
+            name_list(&kubelets.without_address_names)
         );
-        let look = format!("kubectl get node {first} -o jsonpath='{{.status.addresses}}'");
-        return Check::odd(name, reason).next(look);
+        let inspect = format!("kubectl get node {first} -o jsonpath='{{.status.addresses}}'");
+        return Check::odd(name, reason).next(inspect);
     }
     let (reached, nodes) = (kubelets.reached, kubelets.nodes);
     if nodes == 0 {
@@ -44,7 +44,10 @@ pub(super) fn kubelet_ports(status: &v1::Status) -> Check {
         WINDOW.as_secs() / 60
     );
     if !kubelets.unreached_names.is_empty() {
-        text = format!("{text}; not reached: {}", some(&kubelets.unreached_names));
+        text = format!(
+            "{text}; not reached: {}",
+            name_list(&kubelets.unreached_names)
+        );
     }
     if reached * 100 >= nodes * REACHED_MIN_PERCENT {
         return Check::fine(name, text);
@@ -60,9 +63,9 @@ pub(super) fn kubelet_ports(status: &v1::Status) -> Check {
 /// Checks the smallest buffer. Returns `None` if the aggregators are too old to report theirs.
 pub(super) fn receive_buffers(facts: &Facts, status: &v1::Status) -> Option<Check> {
     let name = "receive buffers";
-    let aggregators = facts.sight.aggregators.iter();
+    let aggregators = facts.discovery.aggregators.iter();
     let buffers: Vec<_> = aggregators
-        .filter_map(|seen| Some((seen.status.as_ref()?.mesh.receive_buffer_bytes?, &seen.node)))
+        .filter_map(|pod| Some((pod.status.as_ref()?.mesh.receive_buffer_bytes?, &pod.node)))
         .collect();
     let (smallest, _) = buffers.iter().min()?;
     let nodes = status.nodes.monitored;
@@ -82,7 +85,7 @@ pub(super) fn receive_buffers(facts: &Facts, status: &v1::Status) -> Option<Chec
     let reason = format!(
         "{text}. In a mass failure the kernel drops packets, which delays detection. Affected \
          hosts: {}",
-        some(&hosts)
+        name_list(&hosts)
     );
     Some(Check::odd(name, reason).next(format!(
         "sysctl -w net.core.rmem_max={BUFFER_BYTES_MAX}   # on these hosts; then restart the aggregators"

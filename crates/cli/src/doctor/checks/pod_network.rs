@@ -4,7 +4,7 @@ use swimlet_api::v1::network::PodNetwork;
 
 use super::super::facts::Facts;
 use super::super::{Check, Health};
-use super::some;
+use super::name_list;
 use crate::text::{as_u64, count};
 
 /// Returns no checks if pod-network monitoring is off.
@@ -46,12 +46,12 @@ fn probe_pods(pods: &PodNetwork, namespace: &str) -> Check {
     let all = count(pods.pods, "pod");
     let mut reason = format!("{} of {all} report", pods.reporting);
     if !pods.silent.is_empty() {
-        reason = format!("{reason}; no report from {}", some(&pods.silent));
+        reason = format!("{reason}; no report from {}", name_list(&pods.silent));
     }
     if !pods.relayed.is_empty() {
         reason = format!(
             "{reason}; on {} the pod cannot reach the leader directly, and reports through the agent",
-            some(&pods.relayed)
+            name_list(&pods.relayed)
         );
     }
     if !(pods.silent.is_empty() && pods.relayed.is_empty()) {

@@ -3,7 +3,7 @@
 use super::super::super::text::{as_u64, count};
 use super::super::Check;
 use super::super::facts::Facts;
-use super::some;
+use super::name_list;
 
 pub(super) fn pending(facts: &Facts) -> Check {
     let name = "pods";
@@ -16,7 +16,7 @@ pub(super) fn pending(facts: &Facts) -> Check {
             let reason = format!(
                 "{} marked, pods pending; they are still Ready and in their Services: {}",
                 count(as_u64(nodes.len()), "node"),
-                some(nodes)
+                name_list(nodes)
             );
             Check::odd(name, reason).next(format!("swimlet mark-pods -n {}", facts.namespace))
         }

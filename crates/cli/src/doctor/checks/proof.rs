@@ -6,7 +6,7 @@ use super::super::super::requests::{needing_proof, shared_cause};
 use super::super::super::text::{as_u64, count};
 use super::super::Check;
 use super::super::facts::Facts;
-use super::some;
+use super::name_list;
 use swimlet_api::v1;
 
 const NAME: &str = "proof of life";
@@ -48,7 +48,7 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
             "{findings}. {} must keep the default Lease, because the check does not work there or \
              the kubelet cannot be asked for a heartbeat: {}",
             count(lacking, "node"),
-            some(&others)
+            name_list(&others)
         );
         if let Some(Err(fault)) = &facts.default_leases {
             reason = format!("{reason}; cannot check their Leases: {fault}");
@@ -60,7 +60,7 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
         findings = format!("{findings}. The default Lease is needed and in use on {nodes}");
         // Before the first kubelet changes, the operator must learn which ones to leave out.
         if status.regime.regime.as_deref() == Some("standard") {
-            findings = format!("{findings}: {}", some(&leased));
+            findings = format!("{findings}: {}", name_list(&leased));
         }
     }
     if proof.failing > 0 {

@@ -1,17 +1,17 @@
-//! The checks of what swimlet writes, or would: what holds it back, and which next step is safe.
+//! The checks of marking: pauses, circuit breakers, holds, profile, Lease settings and mode.
 
 use swimlet_cluster::Hold;
 
 use super::super::super::status::{AGENTS_LEFT, agents_left, breakers, saved};
 use super::super::super::text::{age, as_u64, count};
 use super::super::Check;
+use super::super::enforcement::{all_are_enforced, all_are_observed};
 use super::super::facts::Facts;
-use super::{leases, policies, some};
+use super::{leases, name_list};
 use swimlet_api::v1;
 
-/// Silences say something about a cluster once they were counted this long: a working day and a
-/// night of backups.
-const SILENCES_WATCHED_MS: u64 = 24 * 3_600 * 1_000;
+/// The observation time before a profile is recommended: a working day and a night of backups.
+const OBSERVATION_MIN_MS: u64 = 24 * 3_600 * 1_000;
 
 pub(super) fn brakes(facts: &Facts, status: &v1::Status) -> Check {
     let name = "writes";
@@ -20,7 +20,7 @@ pub(super) fn brakes(facts: &Facts, status: &v1::Status) -> Check {
         facts.namespace, facts.lease_name
     );
     let paused = facts
-        .sight
+        .discovery
         .lease
         .as_ref()
         .and_then(|lease| lease.paused.as_ref());
@@ -56,43 +56,44 @@ pub(super) fn holds(facts: &Facts) -> Check {
     if nodes.is_empty() {
         return Check::unknown(name, "the cluster has no Nodes");
     }
-    let stands = |hold: &&Hold| hold.stands(facts.now);
+    let is_active = |hold: &&Hold| hold.stands(facts.now);
     let held = nodes
         .iter()
-        .filter_map(|node| Some((&node.name, node.hold.as_ref().filter(stands)?)));
-    let (ending, open): (Vec<_>, Vec<_>) = held.partition(|(_, hold)| hold.until.is_some());
-    let all = as_u64(ending.len() + open.len());
+        .filter_map(|node| Some((&node.name, node.hold.as_ref().filter(is_active)?)));
+    let (expiring, indefinite): (Vec<_>, Vec<_>) = held.partition(|(_, hold)| hold.until.is_some());
+    let all = as_u64(expiring.len() + indefinite.len());
     if all == 0 {
         return Check::fine(name, "no Node is on hold");
     }
     let what = format!("swimlet will not mark {} on hold", count(all, "Node"));
-    let Some((first, _)) = open.first() else {
-        let last = ending.iter().filter_map(|(_, hold)| hold.until).max();
+    let Some((first, _)) = indefinite.first() else {
+        let last = expiring.iter().filter_map(|(_, hold)| hold.until).max();
         let until = last.map(|until| format!(", until {until} at the latest"));
-        let names: Vec<_> = ending.iter().map(|(name, _)| name).collect();
+        let names: Vec<_> = expiring.iter().map(|(name, _)| name).collect();
         let until = until.unwrap_or_default();
-        return Check::fine(name, format!("{what}{until}: {}", some(&names)));
+        return Check::fine(name, format!("{what}{until}: {}", name_list(&names)));
     };
-    let names: Vec<_> = open.iter().map(|(name, _)| name).collect();
-    let reason = format!("{what}; no expiry is set on: {}", some(&names));
+    let names: Vec<_> = indefinite.iter().map(|(name, _)| name).collect();
+    let reason = format!("{what}; no expiry is set on: {}", name_list(&names));
     Check::odd(name, reason).next(format!("kubectl annotate node {first} swimlet.dev/hold-"))
 }
 
-/// The fastest profile that would have sat out every silence that ended by itself.
+/// Compares the profile with the observed transient outages, and finds the fastest profile that
+/// would have marked none of them.
 pub(super) fn profile(facts: &Facts) -> Check {
     let name = "profile";
     let statuses = facts
-        .sight
+        .discovery
         .aggregators
         .iter()
-        .filter_map(|seen| seen.status.as_ref());
-    // Who has watched longest has seen most; a restarted aggregator begins anew.
+        .filter_map(|pod| pod.status.as_ref());
+    // The counts start at 0 in each process, so use the aggregator that has run longest.
     let Some(status) = statuses.max_by_key(|status| status.silences.watched_ms) else {
         return Check::unknown(name, "no aggregator responds");
     };
     let silences = &status.silences;
     let watched = age(silences.watched_ms);
-    if silences.watched_ms < SILENCES_WATCHED_MS {
+    if silences.watched_ms < OBSERVATION_MIN_MS {
         let reason = format!(
             "{}; {watched} of data is too little to recommend a profile, check again after a day",
             status.profile
@@ -100,14 +101,16 @@ pub(super) fn profile(facts: &Facts) -> Check {
         return Check::fine(name, reason);
     }
     let order = ["fast", "default", "cautious"];
-    let would_err = |profile: &str| {
+    let false_positives = |profile: &str| {
         silences
             .as_long_as
             .get(profile)
             .copied()
             .unwrap_or_default()
     };
-    let allowed = order.into_iter().find(|profile| would_err(profile) == 0);
+    let allowed = order
+        .into_iter()
+        .find(|profile| false_positives(profile) == 0);
     let longest = if silences.healed == 0 {
         "there was no transient outage".to_owned()
     } else {
@@ -117,7 +120,7 @@ pub(super) fn profile(facts: &Facts) -> Check {
             silences.longest_of
         )
     };
-    let current = would_err(&status.profile);
+    let current = false_positives(&status.profile);
     match allowed {
         _ if current > 0 => {
             let advice = allowed.unwrap_or("cautious");
@@ -147,23 +150,24 @@ fn set_profile(facts: &Facts, profile: &str) -> String {
     )
 }
 
-/// Whether Leases and the in-tree controller's patience go together, and the next safe step.
+/// Checks that the kubelets' Lease period fits kube-controller-manager's grace period, and suggests
+/// the next safe step.
 pub(super) fn regime(status: &v1::Status) -> Check {
     let name = "regime";
-    let seen = &status.regime;
-    if let Some(flaps) = seen.unsafe_flaps {
+    let report = &status.regime;
+    if let Some(flaps) = report.unsafe_flaps {
         let reason = format!(
             "kubelets renew their Leases less often than kube-controller-manager expects, so \
              healthy nodes flap or will flap ({} recently). Fix it in this order: {}",
             count(flaps, "flap"),
-            seen.mend.join("; then: ")
+            report.mend.join("; then: ")
         );
         return Check::broken(name, reason).next("see docs/operate/alerts.md#swimletunsafeleases");
     }
-    if seen.eager_kubelets > 0 {
+    if report.eager_kubelets > 0 {
         let reason = format!(
             "{} status every minute or more often, which costs more than Leases do",
-            match seen.eager_kubelets {
+            match report.eager_kubelets {
                 1 => "1 kubelet reports its".to_owned(),
                 several => format!("{several} kubelets report their"),
             }
@@ -171,22 +175,22 @@ pub(super) fn regime(status: &v1::Status) -> Check {
         return Check::odd(name, reason)
             .next("remove nodeStatusUpdateFrequency from /var/lib/kubelet/config.yaml");
     }
-    let Some(regime) = &seen.regime else {
-        return Check::fine(name, format!("not known yet: {}", seen.because));
+    let Some(regime) = &report.regime else {
+        return Check::fine(name, format!("not known yet: {}", report.because));
     };
-    if seen.holds == Some(false) {
+    if report.holds == Some(false) {
         let reason = format!(
             "{regime}: a healthy kubelet can go {:.0} s between heartbeats, and \
              kube-controller-manager waits {:.0} s",
-            seen.pause_s.unwrap_or_default(),
-            seen.grace_s.unwrap_or_default()
+            report.pause_s.unwrap_or_default(),
+            report.grace_s.unwrap_or_default()
         );
         return Check::odd(name, reason).next("see docs/operate/relaxed.md");
     }
     let reason = format!(
         "{regime}: {} Longer Leases currently save {:.1} writes per second",
-        seen.because,
-        saved(seen)
+        report.because,
+        saved(report)
     );
     Check {
         next: leases::next_step(status),
@@ -194,23 +198,23 @@ pub(super) fn regime(status: &v1::Status) -> Check {
     }
 }
 
-/// `calm` says that nothing else was found.
-pub(super) fn mode(status: &v1::Status, calm: bool) -> Check {
+/// Suggests enforce mode if `may_enforce`, which means that no other finding speaks against it.
+pub(super) fn mode(status: &v1::Status, may_enforce: bool) -> Check {
     let name = "mode";
     let marked = count(status.writes.written, "node");
     let since = "since the aggregator started";
     if status.mode != "observe" {
         return Check::fine(name, format!("{}: {marked} marked {since}", status.mode));
     }
-    if policies::all_are_enforced(status) {
+    if all_are_enforced(status) {
         return Check::fine(name, format!("enforce by policy: {marked} marked {since}"));
     }
     let would = count(status.writes.would_write, "node");
     let mut reason = format!("observe: {would} would have been marked {since}");
-    if !policies::all_are_observed(status) {
+    if !all_are_observed(status) {
         reason = format!("enforce by policy: {marked} marked; otherwise {reason}");
     }
-    if calm {
+    if may_enforce {
         let reason =
             format!("{reason}. If all of those were real failures, you can switch to enforce");
         Check::fine(name, reason).next("see docs/operate/rollout.md, step 2")

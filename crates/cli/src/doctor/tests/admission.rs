@@ -18,7 +18,8 @@ fn keyless(seconds: i64) -> Value {
 fn agent(tolerations: &[Value]) -> Value {
     json!({
         "metadata": { "name": "agent", "generation": 7, "labels": { "app": "swimlet" } },
-        "spec": { "containers": [], "tolerations": tolerations },
+        "spec": { "nodeName": "n1", "containers": [], "tolerations": tolerations },
+        "status": { "phase": "Running" },
     })
 }
 
@@ -99,9 +100,9 @@ async fn a_request_that_admission_denies_or_reverts_is_a_warning() {
     }
 }
 
-/// Guards users of the role `swimlet-cli`, and `--as`, whose limits must hold for every request.
+/// Covers users with the role `swimlet-cli`, and `--as`, whose limits must apply to every request.
 #[tokio::test]
-async fn a_user_who_cannot_act_as_the_aggregator_is_told_so_before_enforce_mode() {
+async fn a_dry_run_that_cannot_impersonate_is_reported_only_in_observe_mode() {
     let denied = |_| server::refusal(403, r#"User "jo" cannot impersonate resource"#);
     let mut cluster = cluster(agent(&[keyed(0)]), json!([]), denied);
     for words in ["cannot check: your account", "without --as"] {

@@ -50,6 +50,15 @@ fn nothing_is_printed_without_fencing() {
 }
 
 #[test]
+fn a_missing_permission_to_delete_nodes_is_named() {
+    let is_named = |forbidden| {
+        let reasons = reasons(|it| device_check(it).node_deletion_forbidden = forbidden);
+        reasons.iter().any(|it| it.contains("may not delete Nodes"))
+    };
+    assert!(is_named(true) && !is_named(false));
+}
+
+#[test]
 fn working_fencing_has_no_finding() {
     let released = |facts: &mut Facts| {
         enable(facts).fences = Ok(vec![

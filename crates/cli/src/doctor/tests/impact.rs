@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
+use super::super::impact::needs_impact;
 use super::*;
 
 const KEY: &str = "node.kubernetes.io/unreachable";
@@ -88,7 +89,7 @@ async fn longhorn_is_found_whatever_its_tolerations() {
     );
 }
 
-/// Guards the largest cluster that Kubernetes supports. The last pod is the only one of its workload.
+/// The largest cluster that Kubernetes supports. The last pod is the only one of its workload.
 #[tokio::test]
 async fn reading_150_000_pods_takes_300_requests_and_keeps_one_name_per_workload() {
     let (cluster, sizes) = counted(150_000, |index| {
@@ -137,7 +138,7 @@ async fn pods_that_were_not_read_do_not_pass() {
     assert!(check.reason.contains("the first 500 pods"), "{check:?}");
 }
 
-/// Guards incidents, in which nobody wants to wait for a list of all pods.
+/// During an incident, an operator should not wait for a list of all pods.
 #[test]
 fn pods_are_read_only_before_enforce_mode_and_without_the_delay() {
     let reads = |mode: &str, delay: Value| {
@@ -145,14 +146,14 @@ fn pods_are_read_only_before_enforce_mode_and_without_the_delay() {
         let leader = status(&mut facts, 0);
         leader.mode = mode.to_owned();
         leader.settings = json!({ "node-mark-delay": { "value": delay } });
-        checks::needs_impact(&facts.sight)
+        needs_impact(&facts.discovery)
     };
     assert!(reads("observe", Value::Null) && reads("observe", json!("39s")));
     assert!(!reads("observe", json!("40s")) && !reads("observe", json!("1m")));
     assert!(!reads("enforce", Value::Null));
-    let mut sight = healthy().sight;
-    sight.aggregators = vec![Seen::default()];
-    assert!(!checks::needs_impact(&sight), "no aggregator responds");
-    sight.aggregators.clear();
-    assert!(checks::needs_impact(&sight), "before the installation");
+    let mut discovery = healthy().discovery;
+    discovery.aggregators = vec![AggregatorPod::default()];
+    assert!(!needs_impact(&discovery), "no aggregator responds");
+    discovery.aggregators.clear();
+    assert!(needs_impact(&discovery), "before the installation");
 }

@@ -26,7 +26,7 @@ fn no_check_passes_on_an_empty_set() {
         status(facts, 0).mesh.ports = 0;
     });
     let found = findings(|facts| {
-        facts.sight.aggregators.clear();
+        facts.discovery.aggregators.clear();
         facts.agents = Some((0, 0));
     });
     assert!(found.iter().any(|it| it.0 == "agents"), "{found:#?}");

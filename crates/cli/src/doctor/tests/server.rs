@@ -1,4 +1,5 @@
-//! An API server that is one function. The fake API server has no pages, webhooks or dry runs.
+//! A mock API server made from one function. The fake API server has no pagination, webhooks or dry
+//! runs.
 
 use std::convert::Infallible;
 use std::io::Write as _;

@@ -1,4 +1,5 @@
-//! Elections in virtual time: a model of the API server, candidates with clocks of their own.
+//! Elections in virtual time, with a model of the API server and a separate clock for each
+//! candidate.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +11,17 @@ const MS: Duration = Duration::from_millis(1);
 #[derive(Clone, Debug, Default)]
 struct Store {
     record: Option<(u64, Record)>,
-    /// Changed by others, as an annotation is: the version moves, the record does not.
+    /// The resourceVersion. An annotation changes it without changing the record.
     version: u64,
     writes: u64,
 }
 
-/// A call under way.
+/// A call in flight.
 #[derive(Clone, Debug)]
 struct Call {
     action: Action,
     sent: Moment,
-    /// What is in the record's renewTime, by the candidate's own wall clock.
+    /// The `renewTime` to write, from the candidate's wall clock.
     wall: i64,
     base: u64,
     arrives: Moment,
@@ -30,15 +31,15 @@ struct Call {
 struct Process {
     election: Election,
     me: String,
-    /// How far its monotonic clock is ahead of the simulation's: clocks share no origin.
+    /// The offset of its monotonic clock from the simulation's.
     ahead: Duration,
-    /// How far its wall clock is off.
+    /// The error of its wall clock, in µs.
     skew: i64,
     version: u64,
     call: Option<Call>,
     frozen_until: Moment,
     dead: bool,
-    /// Whether it reaches the server.
+    /// Whether its calls fail to reach the server.
     cut_off: bool,
 }
 
@@ -47,7 +48,7 @@ struct Simulation {
     store: Store,
     processes: Vec<Process>,
     latency: Duration,
-    /// Who believed to lead at each step, as (from, to, who).
+    /// For each candidate, the intervals in which it considered itself the leader.
     leaders: BTreeMap<String, Vec<(Moment, Moment)>>,
 }
 
@@ -88,7 +89,7 @@ impl Simulation {
             for index in 0..self.processes.len() {
                 self.step(index);
             }
-            self.note_leaders();
+            self.record_leaders();
             self.now += 10 * MS;
         }
     }
@@ -96,7 +97,7 @@ impl Simulation {
     fn step(&mut self, index: usize) {
         let (now, latency) = (self.now, self.latency);
         let process = &mut self.processes[index];
-        // What was sent arrives also when the sender is frozen or dead by then.
+        // A request arrives even if its sender has since been frozen or killed.
         if let Some(call) = &mut process.call
             && call.answer.is_none()
             && call.arrives <= now
@@ -149,7 +150,7 @@ impl Simulation {
         }
     }
 
-    fn note_leaders(&mut self) {
+    fn record_leaders(&mut self) {
         let now = self.now;
         let leading: Vec<String> = self
             .processes
@@ -158,8 +159,8 @@ impl Simulation {
             .filter(|process| process.election.leads_until(now + process.ahead).is_some())
             .map(|process| process.me.clone())
             .collect();
-        // The heart of it: whoever could act, is alone in it.
-        assert!(leading.len() <= 1, "{leading:?} lead together at {now}");
+        // The safety invariant: at most one running process leads.
+        assert!(leading.len() <= 1, "several leaders at {now}: {leading:?}");
         for me in leading {
             let spans = self.leaders.entry(me).or_default();
             match spans.last_mut() {
@@ -178,11 +179,11 @@ impl Simulation {
         })
     }
 
-    /// Runs until somebody leads, for `most` at most; how long it took.
-    fn until_led(&mut self, most: Duration) -> Duration {
+    /// Runs until there is a leader, and returns how long that took. Panics after `most`.
+    fn run_until_leader(&mut self, most: Duration) -> Duration {
         let start = self.now;
         while self.leader().is_none() {
-            assert!(self.now.since(start) < most, "nobody leads after {most:?}");
+            assert!(self.now.since(start) < most, "no leader after {most:?}");
             self.run(10 * MS);
         }
         self.now.since(start)
@@ -239,12 +240,11 @@ impl Store {
     }
 }
 
-/// Guards that one of three leads, that it stays, and what that costs the API server.
 #[test]
-fn one_of_three_leads_and_stays() {
+fn one_of_three_candidates_leads_and_keeps_renewing() {
     for seed in 0..20 {
         let mut simulation = Simulation::new(3, seed);
-        simulation.until_led(Duration::from_secs(1));
+        simulation.run_until_leader(Duration::from_secs(1));
         let leader = simulation.leader();
         let writes = simulation.store.writes;
         simulation.run(Duration::from_secs(600));
@@ -255,28 +255,27 @@ fn one_of_three_leads_and_stays() {
     }
 }
 
-/// Guards the takeover time after a SIGKILL, under clocks that are days apart.
+/// The candidates' wall clocks are days apart.
 #[test]
-fn a_killed_leader_is_followed_within_14_s_and_not_before_its_lease_ran_out() {
+fn a_killed_leader_is_replaced_after_its_lease_expires_and_within_14_s() {
     for seed in 0..50 {
         let mut simulation = Simulation::new(3, seed);
         simulation.run(Duration::from_secs(20) + Duration::from_millis(137 * seed));
         let leader = simulation.leader().unwrap();
         simulation.processes[leader].dead = true;
-        let took = simulation.until_led(Duration::from_secs(14));
+        let took = simulation.run_until_leader(Duration::from_secs(14));
         assert!(took >= Duration::from_secs(7), "{took:?}");
         assert_ne!(simulation.leader(), Some(leader));
         assert_eq!(simulation.store.record.as_ref().unwrap().1.transitions, 1);
     }
 }
 
-/// Scenario 21: a leader that is frozen and resumes never believes it leads past its deadline,
-/// and its successor is alone.
+/// Scenario 21.
 #[test]
-fn a_frozen_leader_has_stopped_when_it_resumes() {
+fn a_frozen_leader_no_longer_leads_when_it_resumes() {
     for seed in 0..50 {
         let mut simulation = Simulation::new(3, seed);
-        // Slow calls, so that it is frozen at any phase of one: before, while and after it.
+        // Slow calls let the seeds freeze the leader before, during and after a call.
         simulation.latency = 400 * MS;
         simulation.run(Duration::from_secs(20) + Duration::from_millis(seed * 41));
         let leader = simulation.leader().unwrap();
@@ -293,9 +292,8 @@ fn a_frozen_leader_has_stopped_when_it_resumes() {
     }
 }
 
-/// Guards that a leader cut off from the API server stops by itself in time.
 #[test]
-fn a_leader_that_cannot_renew_stops_before_another_may_follow() {
+fn a_leader_that_cannot_renew_stops_before_another_takes_over() {
     for seed in 0..50 {
         let mut simulation = Simulation::new(3, seed);
         simulation.run(Duration::from_secs(20) + Duration::from_millis(seed * 97));
@@ -311,9 +309,8 @@ fn a_leader_that_cannot_renew_stops_before_another_may_follow() {
     }
 }
 
-/// Guards that a clean stop is followed at once.
 #[test]
-fn a_stopped_leader_releases_and_is_followed_within_seconds() {
+fn a_stopped_leader_releases_the_lease_and_is_replaced_within_seconds() {
     for seed in 0..20 {
         let mut simulation = Simulation::new(3, seed);
         simulation.run(Duration::from_secs(20));
@@ -321,7 +318,7 @@ fn a_stopped_leader_releases_and_is_followed_within_seconds() {
         let local = simulation.now + simulation.processes[leader].ahead;
         simulation.processes[leader].election.stop(local);
         assert_eq!(simulation.leader(), None, "it stops before it releases");
-        simulation.until_led(Duration::from_secs(4));
+        simulation.run_until_leader(Duration::from_secs(4));
         simulation.run(Duration::from_secs(1));
         let process = &mut simulation.processes[leader];
         assert_eq!(
@@ -332,34 +329,33 @@ fn a_stopped_leader_releases_and_is_followed_within_seconds() {
 }
 
 #[test]
-fn a_leader_that_steps_down_leaves_the_lease_to_others_for_a_while() {
+fn a_leader_that_steps_down_is_replaced_by_another_candidate() {
     let mut simulation = Simulation::new(3, 1);
     simulation.run(Duration::from_secs(20));
     let leader = simulation.leader().unwrap();
     let local = simulation.now + simulation.processes[leader].ahead;
     simulation.processes[leader].election.step_down(local);
-    simulation.until_led(Duration::from_secs(4));
+    simulation.run_until_leader(Duration::from_secs(4));
     assert_ne!(simulation.leader(), Some(leader));
 }
 
-/// Guards a cluster of one aggregator: nobody else comes, so it comes back.
 #[test]
-fn a_lone_candidate_that_stepped_down_comes_back() {
+fn a_single_candidate_leads_again_after_stepping_down() {
     let mut simulation = Simulation::new(1, 1);
     simulation.run(Duration::from_secs(20));
     let local = simulation.now + simulation.processes[0].ahead;
     simulation.processes[0].election.step_down(local);
     simulation.run(Duration::from_secs(19));
     assert_eq!(simulation.leader(), None);
-    simulation.until_led(Duration::from_secs(5));
+    simulation.run_until_leader(Duration::from_secs(5));
 }
 
 #[test]
-fn who_does_not_stand_never_leads_and_does_not_ask_in_a_busy_loop() {
+fn a_non_candidate_never_leads_and_reads_at_the_retry_period() {
     let mut simulation = Simulation::new(2, 1);
     let local = simulation.now;
     simulation.processes[0].election.stand(local, false);
-    simulation.until_led(Duration::from_secs(1));
+    simulation.run_until_leader(Duration::from_secs(1));
     assert_eq!(simulation.leader(), Some(1));
     simulation.processes[1].dead = true;
     let mut reads = 0;
@@ -368,13 +364,13 @@ fn who_does_not_stand_never_leads_and_does_not_ask_in_a_busy_loop() {
         simulation.run(10 * MS);
         reads += u32::from(idle && simulation.processes[0].call.is_some());
     }
-    assert!(reads <= 31, "{reads} looks within 60 s");
+    assert!(reads <= 31, "{reads} reads within 60 s");
     assert_eq!(simulation.leader(), None);
 }
 
-/// Guards the pause: an annotation on the Lease moves its version, and costs no leadership.
+/// Setting the pause annotation changes the resourceVersion, so the next renewal conflicts.
 #[test]
-fn a_leader_survives_changes_of_the_lease_that_are_none_of_the_record() {
+fn annotating_the_lease_does_not_end_leadership() {
     let mut simulation = Simulation::new(3, 1);
     simulation.run(Duration::from_secs(20));
     let leader = simulation.leader();
@@ -386,7 +382,6 @@ fn a_leader_survives_changes_of_the_lease_that_are_none_of_the_record() {
     assert_eq!(simulation.leaders.len(), 1);
 }
 
-/// Guards the same for a candidate: the version is no sign of life.
 #[test]
 fn annotating_a_dead_leaders_lease_does_not_keep_it_alive() {
     let mut simulation = Simulation::new(2, 1);
@@ -403,7 +398,7 @@ fn annotating_a_dead_leaders_lease_does_not_keep_it_alive() {
 }
 
 #[test]
-fn a_deleted_lease_is_made_anew() {
+fn a_deleted_lease_is_recreated() {
     let mut simulation = Simulation::new(3, 1);
     simulation.run(Duration::from_secs(20));
     simulation.store.record = None;
@@ -412,8 +407,8 @@ fn a_deleted_lease_is_made_anew() {
     assert!(simulation.store.record.is_some());
 }
 
-/// The record of a candidate named `me`, once it has written it.
-fn mine() -> Record {
+/// Returns a record whose holder is `me`.
+fn own_record() -> Record {
     Record {
         holder: "me".to_owned(),
         duration: Timing::DEFAULT.lease,
@@ -423,9 +418,8 @@ fn mine() -> Record {
     }
 }
 
-/// Guards against leadership from an answer that came too late to be worth anything.
 #[test]
-fn an_answer_that_was_long_under_way_makes_no_leader() {
+fn a_response_after_the_renew_deadline_gives_no_leadership() {
     let start = Moment::ORIGIN + Duration::from_secs(100);
     let mut election = Election::new(start, "me".to_owned(), Timing::DEFAULT, 1);
     assert_eq!(election.poll(start), Action::Read);
@@ -435,16 +429,16 @@ fn an_answer_that_was_long_under_way_makes_no_leader() {
     let mine = Record {
         renewed: Some(1),
         acquired: Some(1),
-        ..mine()
+        ..own_record()
     };
     election.handle(start, late, Action::Create, Seen::Record(mine));
     assert_eq!(election.leads_until(late), None);
     assert_eq!(election.poll(late), Action::Read);
 }
 
-/// Guards against a write of unknown outcome that leaves a record nobody renews.
+/// If the write was applied, the others would otherwise wait for the Lease to expire.
 #[test]
-fn a_candidate_that_is_stopped_with_a_write_in_doubt_looks_and_releases() {
+fn a_candidate_stopped_during_a_failed_write_reads_and_releases_the_lease() {
     let now = Moment::ORIGIN + Duration::from_secs(100);
     let mut election = Election::new(now, "me".to_owned(), Timing::DEFAULT, 1);
     election.handle(now, now, Action::Read, Seen::Absent);
@@ -453,22 +447,22 @@ fn a_candidate_that_is_stopped_with_a_write_in_doubt_looks_and_releases() {
     election.handle(now, now, Action::Create, Seen::Failed { after: None });
     let later = now + Duration::from_secs(5);
     assert_eq!(election.poll(later), Action::Read);
-    election.handle(later, later, Action::Read, Seen::Record(mine()));
+    election.handle(later, later, Action::Read, Seen::Record(own_record()));
     assert_eq!(election.poll(later), Action::Release);
     election.handle(later, later, Action::Release, Seen::Conflict);
     assert_eq!(election.poll(later), Action::Read);
 }
 
-/// Guards a sick API server, which answers reads and fails writes, against a leader that is to let go.
+/// The API server serves reads but fails writes.
 #[test]
-fn a_release_that_fails_is_tried_three_times_and_not_at_once() {
+fn a_failing_release_is_tried_three_times_and_honours_retry_after() {
     let start = Moment::ORIGIN + Duration::from_secs(100);
     let mut election = Election::new(start, "me".to_owned(), Timing::DEFAULT, 1);
     let busy = Some(Duration::from_secs(4));
     let (mut now, mut calls, mut releases) = (start, 0, Vec::new());
-    election.handle(now, now, Action::Read, Seen::Record(mine()));
+    election.handle(now, now, Action::Read, Seen::Record(own_record()));
     while now.since(start) < Duration::from_secs(60) {
-        // Whoever drives it says so each time.
+        // The real caller also repeats this before every poll.
         election.stand(now, false);
         let action = election.poll(now);
         let seen = match action {
@@ -480,7 +474,7 @@ fn a_release_that_fails_is_tried_three_times_and_not_at_once() {
                 releases.push(now);
                 Seen::Failed { after: busy }
             }
-            _ => Seen::Record(mine()),
+            _ => Seen::Record(own_record()),
         };
         election.handle(now, now, action, seen);
         calls += 1;
@@ -492,8 +486,9 @@ fn a_release_that_fails_is_tried_three_times_and_not_at_once() {
     assert!(calls < 40, "{calls}");
 }
 
-/// When a candidate first tries to take a record that is renewed every `renewal`, within a minute.
-fn taken_after(suspects: &[&str], renewal: Duration) -> Option<Duration> {
+/// Returns when a candidate first tries to acquire a record that is renewed every `renewal`; `None`
+/// if it does not within a minute.
+fn takeover_time(suspects: &[&str], renewal: Duration) -> Option<Duration> {
     let start = Moment::ORIGIN;
     let mut election = Election::new(start, "me_1".to_owned(), Timing::DEFAULT, 1);
     election.suspect(start, suspects.iter().map(ToString::to_string).collect());
@@ -504,7 +499,7 @@ fn taken_after(suspects: &[&str], renewal: Duration) -> Option<Duration> {
             renewed: (now.since(start).as_micros() / renewal.as_micros())
                 .try_into()
                 .ok(),
-            ..mine()
+            ..own_record()
         };
         match election.poll(now) {
             Action::Sleep(until) => now = until,
@@ -518,7 +513,13 @@ fn taken_after(suspects: &[&str], renewal: Duration) -> Option<Duration> {
 #[test]
 fn a_takeover_is_early_only_if_the_holder_is_a_suspect_and_misses_a_renewal() {
     let (never, timing) = (Duration::from_secs(3_600), Timing::DEFAULT);
-    assert_eq!(taken_after(&["other"], never), Some(Duration::from_secs(3)));
-    assert_eq!(taken_after(&["other"], timing.retry), None);
-    assert_eq!(taken_after(&["oth", "another"], never), Some(timing.lease));
+    assert_eq!(
+        takeover_time(&["other"], never),
+        Some(Duration::from_secs(3))
+    );
+    assert_eq!(takeover_time(&["other"], timing.retry), None);
+    assert_eq!(
+        takeover_time(&["oth", "another"], never),
+        Some(timing.lease)
+    );
 }

@@ -34,9 +34,9 @@ fn every_notice() -> Vec<Notice> {
     on.into_iter().chain(off).chain(others).collect()
 }
 
-/// Guards the API server's own limits (`validation/events.go`): an Event that breaks one is lost.
+/// The API server rejects an Event that exceeds a limit in `validation/events.go`.
 #[test]
-fn every_notice_fits_an_event() {
+fn every_notice_is_within_the_limits_of_an_event() {
     for notice in every_notice() {
         let (_, note) = event_of(&notice);
         assert!(
@@ -49,12 +49,11 @@ fn every_notice_fits_an_event() {
     }
 }
 
-/// Guards against both noise and silence: figures alone make no news, another brake does.
 #[test]
-fn notices_are_told_apart_by_what_they_are_about() {
+fn notices_are_deduplicated_by_subject_and_not_by_their_numbers() {
     let key = |notice: &Notice| {
         let (_, note) = event_of(notice);
-        (note.reason, note.same)
+        (note.reason, note.dedup_key)
     };
     let unverifiable = |witnesses| Notice::Unverifiable {
         node: node(),
@@ -68,11 +67,11 @@ fn notices_are_told_apart_by_what_they_are_about() {
     assert_eq!(keys.len(), every_notice().len());
 }
 
-/// Guards the two facts an operator needs from this Event: which limit applies, and that nodes are
+/// An operator needs two facts from this Event: which limit applies, and that nodes are
 /// still marked beyond it.
 #[test]
 fn the_share_event_names_the_pools_limit_and_its_exception() {
-    let tripped = brake_on(Brake::Share).note;
+    let tripped = breaker_tripped(Brake::Share).note;
     for words in ["maxMarked", "heartbeats have also stopped"] {
         assert!(tripped.contains(words), "{tripped}");
     }

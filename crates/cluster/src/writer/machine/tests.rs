@@ -61,7 +61,6 @@ fn outcome(step: Step<u8>) -> Result<WriteOutcome, Fault> {
     }
 }
 
-/// Guards the patch's precondition and content.
 #[test]
 fn the_patch_carries_the_version_that_was_read_and_the_summary_of_the_decision() {
     let (_, mut begun) = begin();
@@ -77,7 +76,6 @@ fn the_patch_carries_the_version_that_was_read_and_the_summary_of_the_decision()
     assert!(matches!(without_lease, Step::Patch(_)));
 }
 
-/// Guards the API server against calls for a decision that cannot be written.
 #[test]
 fn no_call_is_made_without_leadership_or_for_a_live_node() {
     let mut decision = decision();
@@ -87,7 +85,7 @@ fn no_call_is_made_without_leadership_or_for_a_live_node() {
     assert_eq!(start(&decision, true), Ok(WriteOutcome::Superseded));
 }
 
-/// Guards KEP-6371: a newer condition is never overwritten, and no patch is unconditional.
+/// KEP-6371: a newer condition is never overwritten, and no patch is unconditional.
 #[test]
 fn a_changed_missing_or_unversioned_node_is_not_patched() {
     let (_, begun) = begin();
@@ -100,7 +98,7 @@ fn a_changed_missing_or_unversioned_node_is_not_patched() {
     assert!(matches!(end(Ok((fresh(), None))), Err(Fault::Unusable(_))));
 }
 
-/// Guards a node that recovered while the decision was queued.
+/// The node may have recovered while the decision was queued.
 #[test]
 fn a_renewed_or_unreadable_lease_stops_the_patch_and_a_deleted_one_does_not() {
     let (_, begun) = begin();
@@ -112,7 +110,7 @@ fn a_renewed_or_unreadable_lease_stops_the_patch_and_a_deleted_one_does_not() {
     assert!(matches!(next(Ok(LeaseRead::None)), Step::Patch(_)));
 }
 
-/// Guards the checks between the reads and the patch, which observe mode makes too.
+/// Observe mode makes the same checks.
 #[test]
 fn slow_reads_lost_leadership_and_a_withdrawal_stop_the_patch() {
     for mode in [Mode::Enforce, Mode::Observe] {
@@ -133,7 +131,6 @@ fn slow_reads_lost_leadership_and_a_withdrawal_stop_the_patch() {
     }
 }
 
-/// Guards against blind retries.
 #[test]
 fn a_rejected_patch_ends_the_attempt() {
     let (_, begun) = begin();
@@ -145,7 +142,7 @@ fn a_rejected_patch_ends_the_attempt() {
     assert_eq!(end(forbidden.clone()), Err(forbidden));
 }
 
-/// Guards the pods: they are marked after a lost response only if the condition is ours.
+/// This decides whether the pods are marked after a lost response.
 #[test]
 fn a_patch_without_a_response_counts_only_if_exactly_its_condition_is_stored() {
     let (_, begun) = begin();
@@ -173,7 +170,7 @@ fn a_patch_without_a_response_counts_only_if_exactly_its_condition_is_stored() {
     }
 }
 
-/// Guards machines against early remediation caused by a slow clock.
+/// A backdated transition would make remediation controllers act early.
 #[test]
 fn the_transition_is_now_and_never_before_the_last_heartbeat() {
     let mut seen = fresh();

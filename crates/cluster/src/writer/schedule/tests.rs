@@ -44,7 +44,7 @@ fn end(schedule: &mut Schedule, now: Moment, name: &str, result: Result<WriteOut
     let _ = schedule.ended(now, decision(name, Verdict::Unreachable), result);
 }
 
-/// The writer looks at it every half second until then.
+/// Polls every 500 ms until `until`, and asserts that nothing is due.
 fn idle(schedule: &mut Schedule, from: Moment, until: Moment) {
     let mut now = from;
     while now < until {
@@ -69,10 +69,8 @@ fn refused() -> Fault {
     }
 }
 
-/// Guards against starvation: whoever was decided first is written first, whatever its name, and
-/// a Node that is being written waits for the end of that.
 #[test]
-fn the_oldest_is_begun_first_and_never_twice_at_a_time() {
+fn the_oldest_decision_starts_first_and_a_node_has_one_attempt_at_a_time() {
     let mut schedule = schedule();
     for name in ["z", "a", "m"] {
         put(&mut schedule, START, name);
@@ -85,10 +83,8 @@ fn the_oldest_is_begun_first_and_never_twice_at_a_time() {
     assert_eq!(begun(&schedule.due(START, true)), ["z"]);
 }
 
-/// Guards the API server: no more are under way than it gains from, and the rest goes on as they
-/// end.
 #[test]
-fn so_many_are_written_at_a_time() {
+fn concurrent_attempts_are_limited() {
     let mut schedule = schedule();
     for index in 0..=WRITES_AT_ONCE {
         put(&mut schedule, START, &format!("n{index}"));
@@ -99,10 +95,9 @@ fn so_many_are_written_at_a_time() {
     assert_eq!(begun(&schedule.due(START, true)), [last]);
 }
 
-/// Guards against writing what was decided long ago: only what is too old comes out, and a newer
-/// decision about the same Node is as young as it is.
+/// A newer decision about the same Node resets the age.
 #[test]
-fn a_decision_that_waited_too_long_comes_out_unwritten() {
+fn a_decision_that_is_queued_too_long_is_returned_unwritten() {
     let mut schedule = schedule();
     for index in 0..WRITES_AT_ONCE {
         put(&mut schedule, START, &format!("slow{index}"));
@@ -110,7 +105,7 @@ fn a_decision_that_waited_too_long_comes_out_unwritten() {
     let _ = schedule.due(START, true);
     put(&mut schedule, START, "old");
     put(&mut schedule, START, "renewed");
-    let later = START + DECISION_AGE_MAX;
+    let later = START + Deadlines::DEFAULT.queued;
     idle(&mut schedule, START, later);
     put(&mut schedule, later, "young");
     put(&mut schedule, later, "renewed");
@@ -120,10 +115,8 @@ fn a_decision_that_waited_too_long_comes_out_unwritten() {
     assert_eq!(schedule.len(), WRITES_AT_ONCE + 2);
 }
 
-/// Guards that a word which forbids a write is never late and never lost: it takes out what
-/// waits, stops what is under way, and finds room when everything is full.
 #[test]
-fn a_withdrawal_takes_effect_at_once_and_always_finds_room() {
+fn a_withdrawal_takes_effect_at_once_even_if_the_queue_is_full() {
     let mut schedule = schedule();
     put(&mut schedule, START, "busy");
     let due = schedule.due(START, true);
@@ -142,20 +135,21 @@ fn a_withdrawal_takes_effect_at_once_and_always_finds_room() {
     put(&mut schedule, START, "fits-again");
 }
 
-/// Guards a node that answered while the reads before its patch took their time.
+/// The node may have recovered during the reads.
 #[test]
-fn an_attempt_whose_reads_took_long_is_void() {
+fn slow_reads_invalidate_an_attempt() {
     let mut schedule = schedule();
     put(&mut schedule, START, "a");
     let due = schedule.due(START, true);
-    assert!(!due.begin[0].is_void(START + READ_AGE_MAX));
-    assert!(due.begin[0].is_void(START + READ_AGE_MAX + Duration::from_millis(1)));
+    assert!(!due.begin[0].is_void(START + Deadlines::DEFAULT.before_patch));
+    assert!(
+        due.begin[0].is_void(START + Deadlines::DEFAULT.before_patch + Duration::from_millis(1))
+    );
 }
 
-/// Guards the newest word: what failed does not come back over it. And guards the judge, which
-/// is asked to decide anew when it makes sense, and not before.
+/// The failed decision about `a` must not replace the newer one.
 #[test]
-fn what_waits_while_the_writer_rests_is_decided_anew_after_it() {
+fn decisions_queued_during_a_back_off_are_returned_when_it_ends() {
     let mut schedule = schedule();
     put(&mut schedule, START, "a");
     put(&mut schedule, START, "b");
@@ -168,10 +162,10 @@ fn what_waits_while_the_writer_rests_is_decided_anew_after_it() {
     let mut until = START;
     for begun in due.begin {
         let ended = schedule.ended(START, begun.decision, Err(&busy(None)));
-        let Ended::Rests(rests) = ended else {
+        let Ended::Rests(backoff) = ended else {
             panic!("{ended:?}")
         };
-        until = rests;
+        until = backoff;
     }
     assert!(until > START);
     idle(&mut schedule, START, until);
@@ -182,23 +176,22 @@ fn what_waits_while_the_writer_rests_is_decided_anew_after_it() {
     assert!(schedule.is_empty());
 }
 
-/// Guards the server: reads that are answered while every patch is throttled must not keep the
-/// pauses short.
+/// Reads may succeed while every patch is throttled.
 #[test]
-fn only_a_patch_that_got_through_ends_the_back_off() {
-    let rests = |outcome| {
+fn only_a_successful_write_resets_the_back_off() {
+    let backoff = |outcome| {
         let mut schedule = schedule();
         for _ in 0..8 {
             end(&mut schedule, START, "a", Err(&busy(None)));
         }
-        schedule.closed_until = None;
+        schedule.backoff_until = None;
         end(&mut schedule, START, "b", Ok(outcome));
         end(&mut schedule, START, "c", Err(&busy(None)));
         schedule.rests_until().unwrap().since(START)
     };
     let short = Duration::from_secs(1);
     for outcome in [WriteOutcome::Written, WriteOutcome::WouldWrite] {
-        assert!(rests(outcome) < short, "{outcome:?}");
+        assert!(backoff(outcome) < short, "{outcome:?}");
     }
     for outcome in [
         WriteOutcome::Superseded,
@@ -206,30 +199,33 @@ fn only_a_patch_that_got_through_ends_the_back_off() {
         WriteOutcome::Gone,
         WriteOutcome::Failed,
     ] {
-        assert!(rests(outcome) > short, "{outcome:?}");
+        assert!(backoff(outcome) > short, "{outcome:?}");
     }
 }
 
-/// Guards the writer: no answer closes it for an hour, and a modest wish is granted in full.
 #[test]
-fn what_the_server_asks_for_is_heeded_and_capped() {
-    let rests = |seconds| {
+fn retry_after_is_honoured_up_to_a_limit() {
+    let backoff = |seconds| {
         let mut schedule = schedule();
         let fault = busy(Some(Duration::from_secs(seconds)));
         end(&mut schedule, START, "a", Err(&fault));
         schedule.rests_until().unwrap().since(START)
     };
-    assert!(rests(7) >= Duration::from_secs(7));
-    assert!(rests(3_600) <= RETRY_AFTER_MAX.mul_f64(1.5));
+    assert!(backoff(7) >= Duration::from_secs(7));
+    assert!(backoff(3_600) <= RETRY_AFTER_MAX.mul_f64(1.5));
 }
 
-/// Guards all others from the one Node that an admission rule protects.
+/// An admission rule may protect a single Node.
 #[test]
-fn one_node_that_is_refused_is_its_own_affair_and_two_in_a_row_are_ours() {
+fn the_writer_backs_off_only_after_two_different_nodes_are_rejected() {
     let mut schedule = schedule();
     end(&mut schedule, START, "a", Err(&refused()));
     end(&mut schedule, START, "a", Err(&refused()));
-    assert_eq!(schedule.rests_until(), None, "the judge decided anew");
+    assert_eq!(
+        schedule.rests_until(),
+        None,
+        "the same Node was rejected twice"
+    );
     end(&mut schedule, START, "b", Ok(WriteOutcome::Written));
     end(&mut schedule, START, "c", Err(&refused()));
     assert_eq!(schedule.rests_until(), None);
@@ -237,11 +233,11 @@ fn one_node_that_is_refused_is_its_own_affair_and_two_in_a_row_are_ours() {
     assert!(schedule.rests_until().is_some());
 }
 
-/// Guards the nodes that came back while this process was stopped, or another one led: nothing
-/// of before is written, waiting or under way.
+/// Nodes may have recovered while this process was frozen or another one led.
 #[test]
-fn a_pause_and_a_lost_leadership_void_everything() {
-    let stopped = |schedule: &mut Schedule| schedule.due(START + PAUSED * 2, true);
+fn a_frozen_process_or_lost_leadership_invalidates_every_decision() {
+    let stopped =
+        |schedule: &mut Schedule| schedule.due(START + Deadlines::DEFAULT.poll_gap * 2, true);
     let deposed = |schedule: &mut Schedule| schedule.due(START, false);
     type Case = (fn(&mut Schedule) -> Due, WriteOutcome);
     let cases: [Case; 2] = [
@@ -261,9 +257,9 @@ fn a_pause_and_a_lost_leadership_void_everything() {
     }
 }
 
-/// Guards the processor: a rest that is over wakes nobody, also while we may not write.
+/// An expired back-off would otherwise wake the writer in a busy loop.
 #[test]
-fn a_rest_ends_without_leadership_too() {
+fn a_back_off_ends_without_leadership_too() {
     let mut schedule = schedule();
     end(&mut schedule, START, "a", Err(&busy(None)));
     let until = schedule.rests_until().unwrap();

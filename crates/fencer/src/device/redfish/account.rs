@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::client::{Client, cannot_switch, link};
+use super::client::{Client, link};
 use super::{Links, SERVICE_ROOT};
 use crate::device::Problem;
 use crate::lock;
@@ -38,7 +38,7 @@ pub(super) async fn check(
     let allowed = reset["ResetType@Redfish.AllowableValues"].as_array();
     if link(&reset["target"]).is_err() || allowed.is_some_and(|it| !it.contains(&"ForceOff".into()))
     {
-        return Err(cannot_switch("the system does not offer ForceOff"));
+        return Err(Problem::cannot_switch("the system does not offer ForceOff"));
     }
     let passed = lock(links).account.passed;
     if passed.is_some_and(|time| time.elapsed() < RECHECK_AFTER) {
@@ -48,7 +48,7 @@ pub(super) async fn check(
         return Ok(());
     };
     if privileges.is_some_and(|it| !it.contains(&PRIVILEGE.into())) {
-        return Err(cannot_switch(&format!(
+        return Err(Problem::cannot_switch(&format!(
             "the account's role lacks {PRIVILEGE}; change the role, or set readOnly"
         )));
     }

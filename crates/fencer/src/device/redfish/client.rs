@@ -1,49 +1,38 @@
-//! Authenticated requests to one BMC. They reach no other host, whatever the BMC answers.
+//! Authenticated requests to one BMC, which follow its links and redirects on the same host.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
-use http::uri::Authority;
-use http::{Method, Request, Response, Uri};
-use http_body_util::Full;
-use rustls::pki_types::ServerName;
+use http::header::LOCATION;
+use http::{HeaderValue, Method, Response};
 use serde_json::Value;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
-use crate::device::{Credentials, Problem, UNAUTHORIZED, tls};
+use crate::device::endpoint::{self, Endpoint, Peer, Url};
+use crate::device::{Credentials, Problem};
 
-pub(super) const BAD_ANSWER: &str = "BadAnswer";
+const BMC: Peer = Peer("the BMC");
 /// iLO 4 redirects once, to add a trailing slash.
 const REDIRECTS_MAX: usize = 3;
 
 pub(super) struct Client {
-    authority: Authority,
+    endpoint: Endpoint,
     pub(super) username: String,
-    authorization: String,
-    tls: TlsConnector,
+    authorization: HeaderValue,
 }
 
 impl Client {
     /// Returns a client for the URL's host, and the URL's path.
     pub(super) fn new(url: &str, credentials: &Credentials) -> Result<(Self, String), Problem> {
-        let (authority, path) = split(url)
-            .ok_or_else(|| Problem::misconfigured("the url must be https://HOST[:PORT][/PATH]"))?;
-        let username = credentials.require("username")?.to_owned();
-        let login = format!("{username}:{}", credentials.require("password")?);
+        let url = Url::https(url)?;
+        let path = url.path.clone();
         let client = Self {
-            authority,
-            username,
-            authorization: format!("Basic {}", STANDARD.encode(login)),
-            tls: tls::connector(credentials.require("ca.crt")?)
-                .ok_or_else(|| Problem::misconfigured("ca.crt has no valid PEM certificate"))?,
+            username: credentials.require("username")?.to_owned(),
+            authorization: endpoint::basic(credentials)?,
+            endpoint: Endpoint::new(url, BMC, credentials)?,
         };
         Ok((client, path))
     }
 
     pub(super) fn address(&self) -> &str {
-        self.authority.as_str()
+        self.endpoint.url.address()
     }
 
     pub(super) async fn get(&self, path: &str) -> Result<Value, Problem> {
@@ -53,8 +42,7 @@ impl Client {
     /// Returns a resource, and its path after redirects.
     pub(super) async fn get_with_path(&self, path: &str) -> Result<(Value, String), Problem> {
         let (body, path) = self.send(Method::GET, path, Bytes::new()).await?;
-        let resource = serde_json::from_slice(&body).map_err(|_| bad_answer("invalid JSON"))?;
-        Ok((resource, path))
+        Ok((BMC.json(&body)?, path))
     }
 
     pub(super) async fn post(&self, path: &str, body: &Value) -> Result<(), Problem> {
@@ -68,20 +56,13 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<(Bytes, String), Problem> {
-        let mut path = path.to_owned();
+        let (mut path, login) = (path.to_owned(), Some(&self.authorization));
         for _ in 0..=REDIRECTS_MAX {
-            let response = self.exchange(method.clone(), &path, body.clone()).await?;
+            let sent = self.endpoint.send(&method, &path, login, body.clone());
+            let response = sent.await?;
             match response.status().as_u16() {
-                200..=299 => return Ok((response.into_body(), path)),
                 301 | 302 | 307 | 308 => path = self.redirect(&response)?,
-                403 if method == Method::POST => {
-                    return Err(cannot_switch("the BMC forbids it to this account"));
-                }
-                401 | 403 => {
-                    let message = "the BMC rejected the credentials";
-                    return Err(Problem::new(UNAUTHORIZED, message));
-                }
-                code => return Err(bad_answer(&format!("HTTP {code}"))),
+                _ => return Ok((BMC.body(&method, response)?, path)),
             }
         }
         Err(bad_answer("too many redirects"))
@@ -91,55 +72,12 @@ impl Client {
     fn redirect(&self, response: &Response<Bytes>) -> Result<String, Problem> {
         let location = response.headers().get(LOCATION);
         let location = location.and_then(|it| it.to_str().ok()).unwrap_or_default();
-        match split(location) {
-            Some((authority, path)) if endpoint(&authority) == endpoint(&self.authority) => {
-                Ok(path)
-            }
+        match Url::parse(location) {
+            Some(url) if url.has_origin_of(&self.endpoint.url) => Ok(url.path),
             None if is_path(location) => Ok(location.to_owned()),
             _ => Err(bad_answer("a redirect to another host, or to none")),
         }
     }
-
-    async fn exchange(
-        &self,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<Response<Bytes>, Problem> {
-        let request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header(HOST, self.authority.as_str())
-            .header(AUTHORIZATION, &self.authorization)
-            .header(ACCEPT, "application/json")
-            .header(CONTENT_TYPE, "application/json")
-            .body(Full::new(body))
-            .map_err(|_| bad_answer("an invalid link"))?;
-        let (host, port) = endpoint(&self.authority);
-        let name = ServerName::try_from(host.clone());
-        let name = name.map_err(|_| Problem::misconfigured("the url has an invalid host"))?;
-        let stream = TcpStream::connect((host, port)).await;
-        let stream = stream.map_err(|error| no_answer(&error))?;
-        let stream = self.tls.connect(name, stream).await;
-        let stream = stream.map_err(|error| tls::problem(&error))?;
-        let response = crate::http::exchange(stream, request).await;
-        response.map_err(|error| no_answer(&*error))
-    }
-}
-
-/// Returns the authority and the path of an https URL without a user.
-fn split(url: &str) -> Option<(Authority, String)> {
-    let url = url.parse::<Uri>().ok()?;
-    let authority = url.authority().filter(|it| !it.as_str().contains('@'))?;
-    (url.scheme_str() == Some("https")).then(|| (authority.clone(), url.path().to_owned()))
-}
-
-fn endpoint(authority: &Authority) -> (String, u16) {
-    let host = authority.host().trim_matches(['[', ']']);
-    (
-        host.to_ascii_lowercase(),
-        authority.port_u16().unwrap_or(443),
-    )
 }
 
 fn is_path(text: &str) -> bool {
@@ -153,13 +91,5 @@ pub(super) fn link(value: &Value) -> Result<&str, Problem> {
 }
 
 pub(super) fn bad_answer(what: &str) -> Problem {
-    Problem::new(BAD_ANSWER, format!("the BMC answered with {what}"))
-}
-
-pub(super) fn cannot_switch(why: &str) -> Problem {
-    Problem::new("CannotSwitch", format!("cannot switch the power: {why}"))
-}
-
-fn no_answer(error: &dyn std::error::Error) -> Problem {
-    Problem::new("NoAnswer", format!("cannot reach the BMC: {error}"))
+    BMC.bad_answer(what)
 }

@@ -1,0 +1,14 @@
+name: advisories
+on:
+  schedule: [{ cron: "43 5 * * *" }]
+  pull_request: { paths: [Cargo.lock, deny.toml] }
+  workflow_dispatch:
+permissions: { contents: read }
+jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with: { persist-credentials: false }
+      - run: .ci/runner .ci/licences advisories

@@ -1,0 +1,361 @@
+//! The task that drives the judge. It passes in evidence from the mesh and the API server, executes
+//! the judge's requests and decisions, and serves queries from `/v1`.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use swimlet_cluster::EdgeHandle;
+use swimlet_protocol::Moment;
+use swimlet_roles::Aggregator;
+use swimlet_roles::aggregator::{Config, Input, Output};
+use swimlet_roles::member::{self, Event};
+use swimlet_telemetry::{Clock, catalogue, clock};
+use swimlet_verdict::{Decision, Input as JudgeInput, NodeRef, WriteOutcome};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::history::History;
+use super::query::JudgeQuery;
+use super::sample::Sample;
+use super::view;
+use super::{explain, log, unreachable};
+use swimlet_member::activity::{Activity, Subscriber};
+use swimlet_member::handle::Handle;
+
+/// The time that the member's driver needs after a stall to read the packets in the kernel's queue.
+const CATCH_UP: Duration = Duration::from_millis(100);
+
+/// How often the pod marker is sent the failed nodes whose Node swimlet has not marked.
+const CONFIRM_EVERY: Duration = Duration::from_secs(1);
+
+/// How often the gauges are refreshed. A refresh reads the state of every Node.
+const GAUGES_EVERY: Duration = Duration::from_secs(5);
+
+/// Four verification rounds of 16,384 inputs, the limit of the aggregator role's own queue. The
+/// judge repeats a dropped request in its next round.
+const MEMBER_QUEUE_MAX: usize = 65_536;
+
+/// The arguments of [`JudgeTask::new`].
+pub(crate) struct Parts {
+    pub(crate) config: Config,
+    pub(crate) member: Handle,
+    pub(crate) member_events: mpsc::Receiver<Event>,
+    pub(crate) edge: EdgeHandle,
+    pub(crate) edge_events: mpsc::Receiver<JudgeInput>,
+    pub(crate) queries: mpsc::Receiver<JudgeQuery>,
+    pub(crate) subscriber: Subscriber,
+}
+
+pub(crate) struct JudgeTask {
+    aggregator: Aggregator,
+    member: Handle,
+    member_events: mpsc::Receiver<Event>,
+    edge: EdgeHandle,
+    edge_events: mpsc::Receiver<JudgeInput>,
+    queries: mpsc::Receiver<JudgeQuery>,
+    subscriber: Subscriber,
+    clock: Clock,
+    member_queue: MemberQueue,
+    history: History,
+    next_confirmation: Moment,
+    next_gauges: Moment,
+}
+
+/// Inputs for the member that its driver has not accepted yet. This task must never wait for the
+/// driver: the judge takes a late wake-up for a stall of the process, and discards its evidence.
+#[derive(Default)]
+struct MemberQueue {
+    waiting: VecDeque<member::Input>,
+    dropped: u64,
+}
+
+/// The event that ended a wait.
+enum Next {
+    Stop,
+    /// Nothing to handle: inputs were sent to the member, or the gauges are due.
+    Continue,
+    Input(Input),
+    Query(JudgeQuery),
+}
+
+impl JudgeTask {
+    pub(crate) fn new(parts: Parts) -> Self {
+        let clock = parts.member.clock();
+        Self {
+            aggregator: Aggregator::new(clock.now(), parts.config),
+            member: parts.member,
+            member_events: parts.member_events,
+            edge: parts.edge,
+            edge_events: parts.edge_events,
+            queries: parts.queries,
+            subscriber: parts.subscriber,
+            clock,
+            member_queue: MemberQueue::default(),
+            history: History::default(),
+            next_confirmation: clock.now(),
+            next_gauges: clock.now(),
+        }
+    }
+
+    pub(crate) async fn run(mut self, stop: CancellationToken) {
+        // Nothing is awaited between an event and the end of the work that it causes, so the
+        // difference is this task's own CPU time.
+        let mut busy_before = clock::busy();
+        loop {
+            for node in self.edge.take_policy_changes() {
+                self.copy_policy(&node);
+            }
+            self.drain_outputs();
+            self.confirm_unreachable();
+            self.refresh_gauges();
+            self.aggregator
+                .worked(clock::busy().saturating_sub(busy_before));
+            let next = self.next(self.aggregator.next_wake(), &stop).await;
+            self.catch_up().await;
+            busy_before = clock::busy();
+            match next {
+                Next::Stop => return,
+                Next::Continue => {}
+                Next::Input(input) => {
+                    self.record(&input);
+                    self.feed(input);
+                }
+                Next::Query(query) => self.answer(query),
+            }
+        }
+    }
+
+    async fn next(&mut self, wake: Moment, stop: &CancellationToken) -> Next {
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => Next::Stop,
+            () = self.member.feed_first(&mut self.member_queue.waiting), if !self.member_queue.is_empty() => {
+                Next::Continue
+            }
+            next = receive(
+                &mut self.edge_events,
+                &mut self.member_events,
+                &mut self.queries,
+            ) => next,
+            () = sleep_until(self.clock.instant(wake)) => Next::Input(Input::Wake),
+            () = sleep_until(self.clock.instant(self.next_gauges)) => Next::Continue,
+        }
+    }
+
+    /// After a stall, wakes the judge before any other input. Silence while this process did not
+    /// run is no evidence, and responses may be waiting in the socket.
+    async fn catch_up(&mut self) {
+        if self.aggregator.is_late(self.clock.now()) {
+            warn!(
+                "the aggregator was stalled (CPU starvation or suspend); collecting evidence again"
+            );
+            self.feed(Input::Wake);
+            sleep(CATCH_UP).await;
+        }
+    }
+
+    fn confirm_unreachable(&mut self) {
+        let now = self.clock.now();
+        if now >= self.next_confirmation {
+            self.next_confirmation = now + CONFIRM_EVERY;
+            let judge = self.aggregator.judge();
+            self.edge
+                .confirm_unreachable(|node| unreachable::is_confirmed(judge, node));
+            self.edge
+                .confirm_pod_marks(|node| judge.confirms_pod_mark(node));
+        }
+    }
+
+    fn refresh_gauges(&mut self) {
+        let now = self.clock.now();
+        if now >= self.next_gauges {
+            self.next_gauges = now + GAUGES_EVERY;
+            view::export_verdicts(self.aggregator.judge());
+            view::export_unreported_and_transient(self.aggregator.judge());
+            view::export_client_stats(self.edge.stats());
+            view::export_pods_pending(&self.edge);
+            view::export_regime(&self.edge.regime().borrow());
+            view::export_drops(&self.aggregator, self.member_queue.dropped);
+        }
+    }
+
+    fn feed(&mut self, input: Input) {
+        let node = match &input {
+            Input::Edge(JudgeInput::Node(seen)) => Some(seen.node.clone()),
+            _ => None,
+        };
+        self.aggregator.handle(self.clock.now(), input);
+        if let Some(node) = node {
+            self.copy_policy(&node);
+        }
+    }
+
+    /// Gives the judge the policy that the Node store has resolved for a node.
+    fn copy_policy(&mut self, node: &NodeRef) {
+        let policy = self.edge.policy(node);
+        if self.aggregator.judge().policy(node) != policy.as_ref() {
+            // Decisions that are still queued were made under the old policy.
+            self.drain_outputs();
+            self.aggregator.set_policy(self.clock.now(), node, policy);
+        }
+    }
+
+    /// Replies to a query. The HTTP client may have disconnected meanwhile.
+    fn answer(&self, query: JudgeQuery) {
+        let now = self.clock.now();
+        match query {
+            JudgeQuery::Verdicts(reply) => {
+                let _ = reply.send(view::verdicts(self.aggregator.judge(), &self.edge, now));
+            }
+            JudgeQuery::Summary(reply) => {
+                let _ = reply.send(view::summary(&self.aggregator, now));
+            }
+            JudgeQuery::Live(changes, reply) => {
+                let _ = reply.send(Sample::take(&self.aggregator, &self.history, changes));
+            }
+            JudgeQuery::Node(name, reply) => {
+                let judge = self.aggregator.judge();
+                let _ = reply.send(explain::report(judge, &self.history, &name, now));
+            }
+            JudgeQuery::Zones(reply) => {
+                let nodes = self.aggregator.nodes();
+                let zones = nodes.map(|it| (it.node.name.clone(), it.zone.clone()));
+                let _ = reply.send(zones.collect());
+            }
+        }
+    }
+
+    /// Logs and counts an input, and passes it to the subscriber.
+    fn record(&mut self, input: &Input) {
+        match input {
+            Input::Member(Event::Mesh(event)) => {
+                self.notify(|| Activity::Mesh(event.clone()));
+            }
+            Input::Edge(JudgeInput::Leadership(leads)) => {
+                info!(leader = leads, "leadership changed");
+                self.notify(|| Activity::Leads(*leads));
+                metrics::gauge!(catalogue::LEADER).set(f64::from(u8::from(*leads)));
+            }
+            Input::Edge(JudgeInput::Written {
+                node,
+                episode,
+                outcome,
+            }) => {
+                let decided_at = self.history.record_outcome(node, *episode, *outcome);
+                if let (Some(at), WriteOutcome::Written) = (decided_at, outcome) {
+                    let took = self.clock.now().since(at);
+                    metrics::histogram!(catalogue::WRITE_TIME).record(took.as_secs_f64());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Executes all pending outputs without blocking, so that a late wake-up can only mean that the
+    /// process was stalled.
+    fn drain_outputs(&mut self) {
+        while let Some(output) = self.aggregator.poll() {
+            match output {
+                Output::Member(input) => self.member_queue.push(input),
+                Output::Decide(decision) => self.decide(*decision),
+                Output::ReadLease(node) => {
+                    if let Err(failed) = self.edge.read_lease(node) {
+                        self.feed(Input::Edge(*failed));
+                    }
+                }
+                Output::RequestHeartbeat(request) => {
+                    if let Err(failed) = self.edge.request_heartbeat(request) {
+                        self.feed(Input::Edge(*failed));
+                    }
+                }
+                Output::StepDown(reason) => {
+                    log::step_down(reason);
+                    self.edge.step_down();
+                }
+                Output::Stand(is_candidate) => self.edge.stand(is_candidate),
+                Output::Suspects(aggregators) => self.edge.suspect(aggregators),
+                Output::Round {
+                    subjects,
+                    verifiers,
+                } => self.notify(|| Activity::Round {
+                    subjects,
+                    verifiers,
+                }),
+                Output::Notice(notice) => {
+                    log::notice(&notice);
+                    view::count(&notice);
+                    self.edge.notice(&notice);
+                }
+            }
+        }
+    }
+
+    fn decide(&mut self, decision: Decision) {
+        let Decision {
+            node,
+            verdict,
+            rule,
+            evidence,
+            ..
+        } = &decision;
+        // An alert expects each counted decision to mark a node to end in a write to its Node.
+        if decision.node_mark_in.is_none() {
+            metrics::counter!(catalogue::DECISIONS, "verdict" => verdict.as_str()).increment(1);
+        }
+        if verdict.reason().is_some() {
+            // A failure is detected once, although its pods and its Node need a decision each.
+            let standing = self.aggregator.judge().standing(&node.name);
+            if standing.is_none_or(|it| it.node_mark_in.is_none()) {
+                metrics::histogram!(catalogue::DETECTION, "verdict" => verdict.as_str())
+                    .record(evidence.stood.as_secs_f64());
+            }
+            info!(node = %node.name, %verdict, %rule, evidence = decision.summary(), "node failure detected");
+        } else {
+            debug!(node = %node.name, %verdict, %rule, "verdict changed");
+        }
+        self.history.record_decision(self.clock.now(), &decision);
+        self.notify(|| Activity::Decided(Box::new(decision.clone())));
+        let policy = self.aggregator.judge().policy(node).cloned();
+        if let Err(failed) = self.edge.decide_with_policy(decision, policy) {
+            self.feed(Input::Edge(*failed));
+        }
+    }
+
+    fn notify(&self, what: impl FnOnce() -> Activity) {
+        self.subscriber.notify(self.member.key(), what);
+    }
+}
+
+impl MemberQueue {
+    fn push(&mut self, input: member::Input) {
+        if self.waiting.len() < MEMBER_QUEUE_MAX {
+            self.waiting.push_back(input);
+        } else {
+            self.dropped += 1;
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+}
+
+/// Receives from the three channels fairly, so that neither a list of all Nodes nor a burst of mesh
+/// events starves the others. Never returns once all are closed.
+async fn receive(
+    edge: &mut mpsc::Receiver<JudgeInput>,
+    member: &mut mpsc::Receiver<Event>,
+    queries: &mut mpsc::Receiver<JudgeQuery>,
+) -> Next {
+    tokio::select! {
+        Some(input) = edge.recv() => Next::Input(Input::Edge(input)),
+        Some(event) = member.recv() => Next::Input(Input::Member(event)),
+        Some(query) = queries.recv() => Next::Query(query),
+        else => std::future::pending().await,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,125 @@
+// Formatting, and the page's status message. Untrusted strings only ever become text, never HTML.
+
+/** Control, zero-width and bidirectional characters, with which one name could imitate another. */
+const HIDDEN = /[\p{Cc}\u200b-\u200f\u2028-\u202e\u2060-\u206f\ufeff]/gu;
+
+/** Escapes those characters in untrusted text. */
+export const plain = (text) => String(text).replace(HIDDEN, (hidden) => `\\u{${hidden.codePointAt(0).toString(16)}}`);
+
+/** Creates an element. String children become escaped text nodes. */
+export function element(tag, properties = {}, ...children) {
+  const made = document.createElement(tag);
+  for (const [name, value] of Object.entries(properties)) made[name] = name === "textContent" ? plain(value) : value;
+  made.append(...children.map((child) => (child instanceof Node ? child : plain(child))));
+  return made;
+}
+
+const format = new Intl.NumberFormat("en");
+/** Uses the browser's time zone. Created once, because that takes as long as rendering a small list. */
+const timeOfDay = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "medium" });
+
+export const number = (value) => format.format(value);
+
+export const count = (value, what) => `${number(value)} ${what}${value === 1 ? "" : "s"}`;
+
+/** Formats a duration in one unit that fits its size. */
+export function span(ms) {
+  const seconds = Math.max(0, Math.round(ms / 1000));
+  if (seconds < 120) return `${seconds} s`;
+  if (seconds < 7_200) return `${Math.floor(seconds / 60)} min`;
+  if (seconds < 172_800) return `${Math.floor(seconds / 3_600)} h`;
+  return `${Math.floor(seconds / 86_400)} days`;
+}
+
+/** Formats the time since a `performance.now()` value. */
+export const age = (moment) => span(performance.now() - moment);
+
+/** Creates a `<time>` element whose age `tick` updates. Its tooltip is the time of day. */
+export function ageOf(moment) {
+  const at = new Date(Date.now() - (performance.now() - moment));
+  const made = element("time", { dateTime: at.toISOString(), title: timeOfDay.format(at), textContent: age(moment) });
+  made.moment = moment;
+  return made;
+}
+
+/** Updates every `<time>` element. */
+export function tick() {
+  for (const time of document.querySelectorAll("time")) {
+    const text = age(time.moment);
+    if (time.textContent !== text) time.textContent = text;
+  }
+}
+
+const BRAKES = new Map([
+  ["minority", "the leader sees half of the nodes or fewer and may itself be partitioned, so it marks only nodes whose heartbeats have also stopped"],
+  ["share", "a pool has reached its maxMarked, so swimlet marks more of its nodes only once their kubelets are silent too"],
+  ["graded", "many nodes became unreachable within a minute, so every other reachable zone must confirm each failure"],
+]);
+
+const DOCTOR = "Run kubectl swimlet doctor to diagnose the problem.";
+const IN_TREE = "Kubernetes' own, slower detection still applies.";
+
+const sentence = (clause) => `${clause.charAt(0).toUpperCase()}${clause.slice(1)}.`;
+
+const message = (tone, word, headline, ...details) => ({ tone, word, headline, details: details.filter(Boolean) });
+
+/** Returns the status message: whether swimlet can mark nodes, and how many are down. */
+export function state(cluster, error) {
+  const { head, counts } = cluster;
+  if (error?.ended) {
+    return message("bad", "Disconnected", "The dashboard command has exited", "Run kubectl swimlet dashboard again. The data below is stale.");
+  }
+  if (error) {
+    const details = [`Cause: ${error.why}.`, ...error.troubles.map(sentence), ...error.missing_rights.map((right) => `Your account is not allowed to ${right}.`)];
+    return message("bad", "Unavailable", "No aggregator responds", `Leader: ${error.leader}.`, ...details, IN_TREE, DOCTOR);
+  }
+  if (!head) return message("plain", "Loading", "Querying the aggregators…");
+  if (!head.leads) {
+    const holder = head.holder ? `${head.holder} holds the Lease but does not respond.` : "The Lease was released; another aggregator takes over within seconds.";
+    return message("bad", "Unavailable", "There is no leader, so swimlet marks no nodes", holder, `This is the view of the standby ${head.name}; its verdicts may lag.`, IN_TREE, DOCTOR);
+  }
+  if (!head.edge.api_answers || !head.edge.nodes_fresh) {
+    return message("bad", "Degraded", "The leader has no current data from the API server, so swimlet marks no nodes", nodes(counts), DOCTOR);
+  }
+  return leaderState(cluster);
+}
+
+/** Returns the status message while a leader has current data. */
+function leaderState({ head, counts, nodes: all }) {
+  if (head.paused !== null) {
+    return message("odd", "Paused", "An operator has paused all writes", `Reason: ${head.paused || "none given"}`, nodes(counts));
+  }
+  if (head.shared_cause) {
+    return message("bad", "Restricted", `${count(head.shared_cause, "node")} lack proof of life at once`, "swimlet assumes a shared cause, and does not mark them for that.", nodes(counts), DOCTOR);
+  }
+  // `graded` stays on for a minute after a mass failure, even if all its nodes were marked.
+  const brakes = head.brakes.filter((brake) => brake !== "paused" && brake !== "covered-by-none" && (brake !== "graded" || counts.held > 0));
+  if (brakes.length > 0) {
+    const reasons = brakes.map((brake) => `Circuit breaker ${brake}: ${BRAKES.get(brake) ?? "see the runbook"}.`);
+    return message("bad", "Restricted", `A circuit breaker has tripped: ${nodes(counts)}`, ...reasons);
+  }
+  if (head.brakes.includes("covered-by-none")) {
+    return message("bad", "Warning", "Most agents shut down within a few minutes", "Failures of their nodes take longer to detect.", nodes(counts), DOCTOR);
+  }
+  const doubted = [...all.values()].filter((node) => node.rule === "TakenBack");
+  if (doubted.length > 0) {
+    const names = doubted.slice(0, 5).map((node) => node.name).join(", ");
+    return message("bad", "Warning", `Possible false positive on ${count(doubted.length, "node")}`, `The kubelet reverted a mark, but peers still cannot reach: ${names}.`, nodes(counts));
+  }
+  const flaps = head.unsafe_leases && `Healthy nodes flap or will flap, because kubelets renew their Leases too rarely. ${DOCTOR}`;
+  const unseen = counts.unseen > 0 && `${count(counts.unseen, "node")} cannot be checked by peers; see the list below.`;
+  const unready = counts.unready > 0 && `Reachable but not Ready, or not yet evaluated by this leader: ${count(counts.unready, "node")}.`;
+  if (counts.down + counts.held > 0) {
+    const done = head.mode === "enforce" ? "swimlet marks failed nodes Ready=Unknown, and their pods leave their Services." : "Observe mode: swimlet only reports what it would do, except where a policy enforces.";
+    const delayed = head.pods_only > 0 && `The Node mark is delayed for ${count(head.pods_only, "node")}; pods do not wait for it.`;
+    return message("odd", "Working", nodes(counts), done, delayed, unseen, unready, flaps);
+  }
+  const suspected = counts.suspected > 0 && `${count(counts.suspected, "node")} suspected by peers; verification is in progress.`;
+  return message(flaps || unready ? "odd" : "good", "Working", nodes(counts), suspected, unseen, unready, flaps);
+}
+
+function nodes(counts) {
+  const down = counts.down + counts.held;
+  if (down > 0) return `${number(down)} of ${count(counts.all, "node")} ${down === 1 ? "is" : "are"} down`;
+  return counts.all === 0 ? "The API server has no Nodes" : `No node is down (${number(counts.all)} in total)`;
+}

@@ -1,0 +1,185 @@
+//! Failures between swimlet and the API server: HTML from a proxy, expired tokens and dead
+//! connections.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::ServiceAccount;
+use kube::api::{Api, PostParams};
+use kube::config::AuthInfo;
+use serde_json::json;
+use swimlet_cluster::Mode;
+use swimlet_standin::{Answer, Matcher, RequestRecord, StatusCode, Verb};
+use swimlet_verdict::{Input, WatchHealth, WriteOutcome};
+
+use crate::raw_api::object;
+use crate::server::Server;
+use crate::support::{
+    USER_AGENT, assert_read_back, dead_node, objects, our_requests, reached, ready_status,
+    request_to, short_lease, value,
+};
+use swimlet_fixtures::edge::{Running, config, decision, until};
+
+/// A proxy may return an HTML page with any status code.
+pub(crate) async fn html_responses_end_leadership_and_writes_until_the_server_recovers(
+    server: Server,
+) {
+    dead_node(&server, "a", &[]).await;
+    let mut edge = Running::start(server.config(), short_lease());
+    let seen = edge.node("a").await;
+    for code in [StatusCode::OK, StatusCode::BAD_GATEWAY] {
+        edge.leads().await;
+        server.answer_all(Matcher::any().user_agent(USER_AGENT), Answer::html(code));
+        let handle = edge.handle.clone();
+        until("leadership has expired", async || {
+            !handle.leadership().leads()
+        })
+        .await;
+        edge.handle.decide(decision(&seen)).unwrap();
+        assert_eq!(edge.outcome().await, WriteOutcome::Failed, "{code}");
+        assert_eq!(
+            handle.readiness().to_string(),
+            "the API server is not responding"
+        );
+        server.clear_answers();
+    }
+    edge.leads().await;
+    edge.write(&decision(&seen)).await;
+}
+
+/// The patch may have been applied, and only the Node can show that.
+pub(crate) async fn the_node_is_read_back_after_an_html_response_to_its_patch(server: Server) {
+    dead_node(&server, "a", &[]).await;
+    let mut edge = Running::start(server.config(), config("agg-0", Mode::Enforce));
+    let seen = edge.node("a").await;
+    edge.leads().await;
+    let html = Answer::html(StatusCode::OK);
+    assert_read_back(&server, &mut edge, &seen, Some(html)).await;
+    edge.write(&decision(&seen)).await;
+}
+
+pub(crate) async fn without_a_valid_token_nothing_is_written(server: Server) {
+    dead_node(&server, "a", &[]).await;
+    let mut edge = Running::start(server.config(), short_lease());
+    let seen = edge.node("a").await;
+    edge.leads().await;
+    server.answer_all(
+        Matcher::any().user_agent(USER_AGENT),
+        Answer::unauthorized(),
+    );
+    let handle = edge.handle.clone();
+    until("leadership has expired", async || {
+        !handle.leadership().leads()
+    })
+    .await;
+    edge.handle.decide(decision(&seen)).unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    server.clear_answers();
+    edge.leads().await;
+    edge.write(&decision(&seen)).await;
+}
+
+/// The token in the pod's volume has expired, and the kubelet replaces it late.
+pub(crate) async fn a_rotated_token_file_is_reloaded(server: Server) {
+    dead_node(&server, "a", &[]).await;
+    let file = std::env::temp_dir().join(format!("swimlet-token-{}", std::process::id()));
+    std::fs::write(&file, "run out").unwrap();
+    let mut kube = server.config();
+    kube.auth_info = AuthInfo {
+        token_file: Some(file.display().to_string()),
+        ..AuthInfo::default()
+    };
+    let mut edge = Running::start(kube, config("agg-0", Mode::Enforce));
+    let refused =
+        |request: &RequestRecord| request.user_agent.starts_with(USER_AGENT) && request.code == 401;
+    until("the expired token is rejected", async || {
+        server.requests().iter().any(refused)
+    })
+    .await;
+
+    let accounts = Api::<ServiceAccount>::namespaced(
+        server.client_named("kubelet").unwrap(),
+        "swimlet-system",
+    );
+    let request = object(json!({"metadata": {}, "spec": {"audiences": []}}));
+    let answer = accounts
+        .create_token_request("swimlet-aggregator", &PostParams::default(), &request)
+        .await
+        .unwrap();
+    std::fs::write(&file, answer.status.unwrap().token).unwrap();
+    edge.leads().await;
+    let seen = edge.node("a").await;
+    edge.write(&decision(&seen)).await;
+    std::fs::remove_file(file).unwrap();
+}
+
+/// A route drops every packet, so no connection reports an error.
+pub(crate) async fn a_black_holed_connection_ends_leadership_and_makes_the_cache_stale(
+    server: Server,
+) {
+    dead_node(&server, "a", &[]).await;
+    let mut edge = Running::start(server.config(), short_lease());
+    let seen = edge.node("a").await;
+    edge.leads().await;
+    server.swallow().await;
+    let handle = edge.handle.clone();
+    until("leadership has expired", async || {
+        !handle.leadership().leads()
+    })
+    .await;
+    edge.handle.decide(decision(&seen)).unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    edge.next("a stale Node cache", |input| {
+        (input == Input::NodeWatch(WatchHealth::Stale)).then_some(())
+    })
+    .await;
+    server.away().await.unwrap();
+    server.back().await.unwrap();
+    edge.next("a fresh Node cache", |input| {
+        (input == Input::NodeWatch(WatchHealth::Fresh)).then_some(())
+    })
+    .await;
+    edge.leads().await;
+    edge.write(&decision(&seen)).await;
+    assert_eq!(
+        ready_status(&server.client().unwrap(), "Node", "a").await,
+        "Unknown"
+    );
+}
+
+pub(crate) async fn an_expired_list_is_restarted(server: Server) {
+    dead_node(&server, "a", &[]).await;
+    server.answer_next(1, request_to(Verb::List, "nodes"), Answer::gone());
+    let mut edge = Running::start(server.config(), config("agg-0", Mode::Observe));
+    edge.next("the end of the list", |input| {
+        (input == Input::NodesListed).then_some(())
+    })
+    .await;
+    assert_eq!(edge.last_seen("a").await.node.name.as_str(), "a");
+    assert_eq!(our_requests(&server, "nodes", "", Verb::List).len(), 2);
+}
+
+pub(crate) async fn a_broken_watch_resumes_without_a_new_list(server: Server) {
+    dead_node(&server, "a", &[]).await;
+    let client = server.client().unwrap();
+    let mut edge = Running::start(server.config(), config("agg-0", Mode::Observe));
+    edge.next("a fresh Node cache", |input| {
+        (input == Input::NodeWatch(WatchHealth::Fresh)).then_some(())
+    })
+    .await;
+    until("the watch is open", async || {
+        !our_requests(&server, "nodes", "", Verb::Watch).is_empty()
+    })
+    .await;
+    let mut next = server.hold(request_to(Verb::Watch, "nodes"));
+    server.away().await.unwrap();
+    tokio::time::sleep(Duration::from_millis(100)).await;
+    server.back().await.unwrap();
+    reached(&mut next).await;
+    let nodes = objects(&client, "Node", "nodes", false);
+    let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "b"}});
+    let node = serde_json::from_value(node).unwrap();
+    nodes.create(&PostParams::default(), &node).await.unwrap();
+    next.release();
+    edge.node("b").await;
+    assert_eq!(value(&edge.handle.stats().watch.lists), 1);
+}

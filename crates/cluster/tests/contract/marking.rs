@@ -1,0 +1,342 @@
+//! Marking one Node: what is written, and what prevents it.
+
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use kube::Client;
+use kube::api::{Api, DynamicObject, Patch, PatchParams};
+use kube::core::{ApiResource, GroupVersionKind};
+use serde_json::{Value, json};
+use swimlet_cluster::election::Timing;
+use swimlet_cluster::{Deadlines, Mode};
+use swimlet_standin::{Matcher, Verb};
+use swimlet_verdict::{Input, WriteOutcome};
+
+use crate::server::Server;
+use crate::support::{
+    Setup, USER_AGENT, annotate, assert_read_back, dead_node, decide_and_hold, events, kubelet,
+    our_requests, read, request_to, set_ready, start, start_with, status_patch,
+};
+use swimlet_fixtures::edge::{RELAXED, condition, config, decision, unreachable, until};
+
+/// `lastHeartbeatTime` is unchanged, the Node and its pods get Events, and nothing else is patched.
+pub(crate) async fn a_decision_marks_the_node_and_then_its_pods(server: Server) {
+    let client = server.client().unwrap();
+    let dead_node = kubelet(&server, "a", &["web", "db"]).await;
+    let _alive = kubelet(&server, "b", &["other"]).await;
+    dead_node.kill().await.unwrap();
+    let mut edge = start(&server, Mode::Enforce);
+    let seen = edge.node("a").await;
+    edge.leads().await;
+    let before = read(&client, "Node", "a").await;
+
+    edge.write(&decision(&seen)).await;
+
+    let after = read(&client, "Node", "a").await;
+    let ready = condition(&after, "Ready");
+    assert_eq!(ready["status"], "Unknown");
+    assert_eq!(ready["reason"], "NodeUnreachableFromPeers");
+    assert!(
+        ready["message"].as_str().unwrap().contains("(b, c)"),
+        "{ready}"
+    );
+    let heartbeat = &condition(&before, "Ready")["lastHeartbeatTime"];
+    assert_eq!(&ready["lastHeartbeatTime"], heartbeat);
+    for pod in ["web", "db"] {
+        until("the pod is marked", async || {
+            condition(&read(&client, "Pod", pod).await, "Ready")["status"] == "False"
+        })
+        .await;
+    }
+    until("the Events exist", async || {
+        events(&client).await.len() == 3
+    })
+    .await;
+    let on = |kind: &str| {
+        let kind = kind.to_owned();
+        move |event: &&Value| event["involvedObject"]["kind"] == kind.as_str()
+    };
+    let events = events(&client).await;
+    let node: Vec<&Value> = events.iter().filter(on("Node")).collect();
+    assert_eq!(node[0]["reason"], "NodeUnreachableFromPeers");
+    assert_eq!(node[0]["type"], "Warning");
+    assert_eq!(events.iter().filter(on("Pod")).count(), 2);
+    assert_eq!(
+        condition(&read(&client, "Pod", "other").await, "Ready")["status"],
+        "True"
+    );
+    assert_eq!(
+        our_requests(&server, "nodes", "status", Verb::Patch).len(),
+        1
+    );
+    assert_eq!(
+        our_requests(&server, "pods", "status", Verb::Patch).len(),
+        2
+    );
+    edge.stopped().await.unwrap();
+}
+
+/// Scenario 22.
+pub(crate) async fn a_status_report_between_read_and_patch_is_not_overwritten(server: Server) {
+    let Setup {
+        server,
+        client,
+        mut edge,
+        seen,
+    } = Setup::of(server, Mode::Enforce, &[]).await;
+    let patch = decide_and_hold(&server, &mut edge, &seen, status_patch()).await;
+    set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
+    patch.release();
+    assert_eq!(edge.outcome().await, WriteOutcome::Conflict);
+    let ready = read(&client, "Node", "a").await;
+    assert_eq!(condition(&ready, "Ready")["status"], "True");
+    // The patch is not retried; the judge decides again.
+    assert_eq!(
+        our_requests(&server, "nodes", "status", Verb::Patch).len(),
+        1
+    );
+}
+
+pub(crate) async fn a_ready_condition_newer_than_the_evidence_prevents_the_mark(server: Server) {
+    let Setup {
+        server,
+        client,
+        mut edge,
+        seen,
+    } = Setup::of(server, Mode::Enforce, &[]).await;
+    for (status, reason, heartbeat) in [
+        ("True", "KubeletReady", "2030-01-01T00:00:00Z"),
+        ("False", "KubeletNotReady", "2030-01-01T00:00:10Z"),
+        // The in-tree controller marked the Node first.
+        ("Unknown", "NodeStatusUnknown", "2030-01-01T00:00:10Z"),
+    ] {
+        set_ready(&client, "a", status, reason, heartbeat).await;
+        edge.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
+            .await;
+    }
+    let mut unready = decision(&seen);
+    unready.evidence.ready = None;
+    edge.assert_outcome(&unready, WriteOutcome::Superseded)
+        .await;
+    assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
+}
+
+/// Scenario 9.
+pub(crate) async fn a_recreated_or_deleted_node_is_not_marked(server: Server) {
+    let Setup {
+        server,
+        mut edge,
+        seen,
+        ..
+    } = Setup::of(server, Mode::Enforce, &[]).await;
+    let mut recreated = seen.node.clone();
+    recreated.uid = "an-older-one".into();
+    edge.assert_outcome(
+        &unreachable(recreated, seen.ready.clone()),
+        WriteOutcome::Gone,
+    )
+    .await;
+    let mut missing = seen.node.clone();
+    missing.name = "nobody".parse().unwrap();
+    edge.assert_outcome(&unreachable(missing, seen.ready), WriteOutcome::Gone)
+        .await;
+    assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
+}
+
+/// The patch may or may not have been applied.
+pub(crate) async fn the_node_is_read_back_after_its_patch_times_out(server: Server) {
+    let deadlines = Deadlines {
+        patch_call: Deadlines::DEFAULT.patch_call,
+        ..RELAXED
+    };
+    let Setup {
+        server,
+        mut edge,
+        seen,
+        ..
+    } = Setup::with_deadlines(server, Mode::Enforce, &[], deadlines).await;
+    assert_read_back(&server, &mut edge, &seen, None).await;
+}
+
+pub(crate) async fn observe_mode_only_records_an_event(server: Server) {
+    let Setup {
+        server,
+        client,
+        mut edge,
+        seen,
+    } = Setup::of(server, Mode::Observe, &["web"]).await;
+    let before = (
+        read(&client, "Node", "a").await,
+        read(&client, "Pod", "web").await,
+    );
+    edge.assert_outcome(&decision(&seen), WriteOutcome::WouldWrite)
+        .await;
+    until("the Event exists", async || {
+        !events(&client).await.is_empty()
+    })
+    .await;
+    let event = &events(&client).await[0];
+    assert_eq!(event["reason"], "WouldSetReadyUnknown");
+    assert!(
+        event["message"]
+            .as_str()
+            .unwrap()
+            .contains("NodeUnreachableFromPeers")
+    );
+    let after = (
+        read(&client, "Node", "a").await,
+        read(&client, "Pod", "web").await,
+    );
+    assert_eq!(before, after);
+    for resource in ["nodes", "pods"] {
+        assert!(our_requests(&server, resource, "status", Verb::Patch).is_empty());
+    }
+}
+
+pub(crate) async fn nothing_is_written_without_leadership_or_in_a_pause(server: Server) {
+    let Setup {
+        server,
+        client,
+        mut edge,
+        seen,
+    } = Setup::of(server, Mode::Enforce, &[]).await;
+
+    pause(&client, json!("maintenance")).await;
+    edge.next("the pause", |input| {
+        (input == Input::Paused(true)).then_some(())
+    })
+    .await;
+    assert_eq!(edge.handle.pause().as_deref(), Some("maintenance"));
+    edge.handle.decide(decision(&seen)).unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+
+    pause(&client, Value::Null).await;
+    edge.next("the end of the pause", |input| {
+        (input == Input::Paused(false)).then_some(())
+    })
+    .await;
+    edge.handle.stand(false);
+    edge.next("the end of leadership", |input| {
+        (input == Input::Leadership(false)).then_some(())
+    })
+    .await;
+    edge.handle.decide(decision(&seen)).unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
+
+    edge.handle.stand(true);
+    edge.leads().await;
+    edge.write(&decision(&seen)).await;
+}
+
+async fn pause(client: &Client, value: Value) {
+    let kind = GroupVersionKind::gvk("coordination.k8s.io", "v1", "Lease");
+    let resource = ApiResource::from_gvk(&kind);
+    let leases: Api<DynamicObject> =
+        Api::namespaced_with(client.clone(), "swimlet-system", &resource);
+    let patch = json!({"metadata": {"annotations": {"swimlet.dev/pause": value}}});
+    let params = PatchParams::default();
+    leases
+        .patch("swimlet-aggregator", &params, &Patch::Merge(patch))
+        .await
+        .unwrap();
+}
+
+/// The live read finds the hold even if the watch has not delivered it yet.
+pub(crate) async fn a_hold_set_after_the_decision_prevents_the_mark(server: Server) {
+    let Setup {
+        server,
+        client,
+        mut edge,
+        seen,
+    } = Setup::of(server, Mode::Enforce, &[]).await;
+    let read = decide_and_hold(&server, &mut edge, &seen, request_to(Verb::Get, "nodes")).await;
+    annotate(&client, "a", json!({"swimlet.dev/hold": "disk swap"})).await;
+    read.release();
+    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
+
+    annotate(&client, "a", json!({"swimlet.dev/hold": Value::Null})).await;
+    edge.write(&decision(&seen)).await;
+}
+
+/// The Node does not change at the expiry, so no watch event announces it.
+pub(crate) async fn an_expired_hold_is_reported_and_the_node_can_be_marked(server: Server) {
+    let Setup {
+        server: _running,
+        client,
+        mut edge,
+        seen,
+    } = Setup::of(server, Mode::Enforce, &[]).await;
+    let hold_for = async |duration| {
+        let end = Timestamp::now() + duration;
+        let hold = format!("until {end}: disk swap");
+        annotate(&client, "a", json!({"swimlet.dev/hold": hold})).await;
+        end
+    };
+    let hold_is = |wanted| {
+        move |input| match input {
+            Input::Node(seen) if seen.hold == wanted => Some(()),
+            _ => None,
+        }
+    };
+    // This hold outlasts any slow request.
+    hold_for(SignedDuration::from_hours(1)).await;
+    edge.next("the hold", hold_is(true)).await;
+    edge.assert_outcome(&decision(&seen), WriteOutcome::Superseded)
+        .await;
+    let end = hold_for(SignedDuration::from_secs(3)).await;
+    edge.next("the hold's expiry", hold_is(false)).await;
+    assert!(Timestamp::now() >= end);
+    edge.write(&decision(&seen)).await;
+}
+
+/// Every response takes a second and many decisions are queued. The pause must still arrive with
+/// the next renewal and cancel them.
+pub(crate) async fn a_pause_takes_effect_while_the_api_server_is_slow(server: Server) {
+    const NODES: usize = 60;
+    for index in 0..NODES {
+        dead_node(&server, &format!("n{index}"), &[]).await;
+    }
+    let client = server.client().unwrap();
+    let mut config = config("agg-0", Mode::Enforce);
+    config.election.timing = Timing::DEFAULT;
+    let deadlines = Deadlines {
+        queued: Deadlines::DEFAULT.queued,
+        ..RELAXED
+    };
+    let mut edge = start_with(&server, config, deadlines);
+    let listed = |input| (input == Input::NodesListed).then_some(());
+    edge.next("the end of the list", listed).await;
+    edge.leads().await;
+    server.delay_all(
+        Matcher::any().user_agent(USER_AGENT),
+        Duration::from_secs(1),
+    );
+    for index in 0..NODES {
+        let seen = edge.last_seen(&format!("n{index}")).await;
+        edge.handle.decide(decision(&seen)).unwrap();
+    }
+    pause(&client, json!("everything is slow")).await;
+    let (mut paused, mut outcomes) = (false, 0);
+    edge.next("the pause and every outcome", |input| {
+        paused |= input == Input::Paused(true);
+        outcomes += usize::from(matches!(input, Input::Written { .. }));
+        (paused && outcomes == NODES).then_some(())
+    })
+    .await;
+    let sent = our_requests(&server, "nodes", "status", Verb::Patch).len();
+    assert!(sent < NODES, "{sent}");
+    let last = edge.last_seen(&format!("n{}", NODES - 1)).await;
+    edge.handle.decide(decision(&last)).unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(
+        our_requests(&server, "nodes", "status", Verb::Patch).len(),
+        sent
+    );
+    assert!(
+        edge.handle.leadership().leads(),
+        "a pause must not end leadership"
+    );
+}

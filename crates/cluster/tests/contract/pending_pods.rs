@@ -1,0 +1,212 @@
+//! Pods under another writer's Unknown, and pods that the aggregator may not mark.
+
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::Client;
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::json;
+use swimlet_cluster::pods::manual::{Outcome, unknown_nodes};
+use swimlet_cluster::{HOLD_ANNOTATION, Mode, PAUSE_ANNOTATION};
+use swimlet_standin::{Matcher, Verb};
+use swimlet_verdict::{Decision, Verdict};
+
+use crate::server::Server;
+use crate::support::{
+    annotate, dead_node, objects, our_requests, reached, ready_status, request_to, set_ready,
+    set_unknown, start, value,
+};
+use swimlet_fixtures::edge::{Running, decision, until};
+
+const OURS: &str = "NodeUnreachableFromPeers";
+const IN_TREE: &str = "NodeStatusUnknown";
+
+pub(crate) async fn pods_under_another_writers_unknown_are_marked_only_if_it_is_unreachable(
+    server: Server,
+) {
+    let client = server.client().unwrap();
+    for (node, reason) in [("a", IN_TREE), ("b", IN_TREE), ("c", "SetByAnotherTool")] {
+        dead_node(&server, node, &[&format!("web-{node}")]).await;
+        set_unknown(&client, node, reason).await;
+    }
+    let edge = start(&server, Mode::Enforce);
+    until("two Nodes are finished", async || {
+        let handle = &edge.handle;
+        handle.confirm_unreachable(|node| node.name.as_str() != "a");
+        value(&handle.stats().pods.nodes) >= 2
+    })
+    .await;
+    for (pod, status) in [("web-a", "True"), ("web-b", "False"), ("web-c", "False")] {
+        assert_eq!(ready_status(&client, "Pod", pod).await, status, "{pod}");
+    }
+    assert_eq!(lists(&server, "a"), 0);
+    assert_eq!(edge.handle.pods_pending(), Some(Vec::new()));
+    assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
+}
+
+/// The node responds again while its pods are being listed.
+pub(crate) async fn an_answer_stops_the_marking_under_another_writers_unknown(server: Server) {
+    let client = server.client().unwrap();
+    dead_node(&server, "a", &["web"]).await;
+    set_unknown(&client, "a", IN_TREE).await;
+    let mut edge = start(&server, Mode::Enforce);
+    let answers = Decision {
+        verdict: Verdict::AgentMissing,
+        ..decision(&edge.node("a").await)
+    };
+    edge.leads().await;
+    // Regime detection lists pods too, and must not be the request that is held below.
+    until("the controller manager's pods were listed", async || {
+        let lists = our_requests(&server, "pods", "", Verb::List);
+        lists.iter().any(|list| list.namespace.is_some())
+    })
+    .await;
+    let handle = &edge.handle;
+    let ways: [&dyn Fn(); 2] = [&|| handle.decide(answers.clone()).unwrap(), &|| {
+        handle.confirm_unreachable(|_| false);
+    }];
+    for (refute, given_up) in ways.into_iter().zip(1..) {
+        let mut list = server.hold(request_to(Verb::List, "pods"));
+        handle.confirm_unreachable(|_| true);
+        reached(&mut list).await;
+        refute();
+        list.release();
+        let overtaken = &handle.stats().pods.overtaken;
+        until("the pass is interrupted", async || {
+            value(overtaken) >= given_up
+        })
+        .await;
+    }
+    assert!(our_requests(&server, "pods", "status", Verb::Patch).is_empty());
+}
+
+pub(crate) async fn a_pause_leaves_pods_pending_until_an_operator_or_its_end_marks_them(
+    server: Server,
+) {
+    let client = server.client().unwrap();
+    let edge = start(&server, Mode::Enforce);
+    edge.leads().await;
+    pause(&client, Some("a drill")).await;
+    until("it is paused", async || edge.handle.pause().is_some()).await;
+    two_nodes_stay_pending(&server, &edge, None).await;
+    an_operator_finishes(&client, &edge, "a", &["b"]).await;
+    pause(&client, None).await;
+    until_pending(&edge, &[]).await;
+    assert_eq!(ready_status(&client, "Pod", "web-b").await, "False");
+}
+
+pub(crate) async fn a_hold_leaves_pods_pending_until_an_operator_or_its_end_marks_them(
+    server: Server,
+) {
+    let client = server.client().unwrap();
+    let edge = start(&server, Mode::Enforce);
+    two_nodes_stay_pending(&server, &edge, Some("disk swap")).await;
+    an_operator_finishes(&client, &edge, "b", &["a"]).await;
+    annotate(&client, "a", json!({HOLD_ANNOTATION: null})).await;
+    until_pending(&edge, &[]).await;
+    assert_eq!(ready_status(&client, "Pod", "web-a").await, "False");
+}
+
+pub(crate) async fn observe_leaves_pods_pending_until_an_operator_marks_them(server: Server) {
+    let client = server.client().unwrap();
+    let edge = start(&server, Mode::Observe);
+    two_nodes_stay_pending(&server, &edge, None).await;
+    an_operator_finishes(&client, &edge, "a", &["b"]).await;
+    an_operator_finishes(&client, &edge, "b", &[]).await;
+    assert!(our_requests(&server, "pods", "status", Verb::Patch).is_empty());
+}
+
+/// An operator's patches have the same preconditions as the aggregator's.
+pub(crate) async fn an_operator_marks_nothing_on_an_outdated_read(server: Server) {
+    let client = server.client().unwrap();
+    dead_node(&server, "a", &["web"]).await;
+    set_unknown(&client, "a", OURS).await;
+    let listed = unknown_nodes(&client).await.unwrap().remove(0);
+    let nothing = Outcome {
+        marked: 0,
+        complete: Ok(false),
+    };
+    // The node recovers, and then fails again.
+    for (status, reason) in [("True", "KubeletReady"), ("Unknown", OURS)] {
+        set_ready(&client, "a", status, reason, "2031-01-01T00:00:00Z").await;
+        assert_eq!(listed.mark_pods(&client).await, nothing, "{status}");
+    }
+
+    // The pod changes while its patch is in flight.
+    let listed = unknown_nodes(&client).await.unwrap().remove(0);
+    let operator = server.client_named("operator").unwrap();
+    let patches = Matcher::any().verb(Verb::Patch).user_agent("operator");
+    let mut patch = server.hold(patches.clone());
+    let change = async {
+        reached(&mut patch).await;
+        let pods = objects(&client, "Pod", "pods", true);
+        let label = Patch::Merge(json!({"metadata": {"labels": {"touched": "yes"}}}));
+        let params = PatchParams::default();
+        pods.patch("web", &params, &label).await.unwrap();
+        patch.release();
+    };
+    let (mut outcome, ()) = tokio::join!(listed.mark_pods(&operator), change);
+    // On a busy machine the read of the Node expires, and the operator runs the command again.
+    if matches!(outcome.complete, Err(swimlet_cluster::Fault::Timeout(_))) {
+        outcome = listed.mark_pods(&operator).await;
+    }
+    assert_eq!((outcome.marked, outcome.complete), (1, Ok(true)));
+    let requests = server.requests().into_iter();
+    let codes = requests.filter(|it| patches.matches(it)).map(|it| it.code);
+    assert_eq!(codes.collect::<Vec<_>>(), [409, 200]);
+}
+
+/// Node `a` gets swimlet's Unknown and `b` that of Kubernetes. The aggregator only lists their pods.
+async fn two_nodes_stay_pending(server: &Server, edge: &Running, hold: Option<&str>) {
+    let client = server.client().unwrap();
+    for (node, reason) in [("a", OURS), ("b", IN_TREE)] {
+        dead_node(server, node, &[&format!("web-{node}")]).await;
+        annotate(&client, node, json!({HOLD_ANNOTATION: hold})).await;
+        set_unknown(&client, node, reason).await;
+    }
+    until_pending(edge, &["a", "b"]).await;
+    until("a pass over each has ended", async || {
+        lists(server, "a") >= 2 && lists(server, "b") >= 2
+    })
+    .await;
+    assert!(our_requests(server, "pods", "status", Verb::Patch).is_empty());
+}
+
+async fn an_operator_finishes(client: &Client, edge: &Running, name: &str, left: &[&str]) {
+    let nodes = unknown_nodes(client).await.unwrap();
+    let node = nodes.iter().find(|it| it.node().name.as_str() == name);
+    let node = node.unwrap();
+    assert_eq!(node.is_ours(), name == "a");
+    assert_eq!(node.ready_pods(client).await, Ok(1));
+    let outcome = node.mark_pods(client).await;
+    assert_eq!((outcome.marked, outcome.complete), (1, Ok(true)));
+    let pod = format!("web-{name}");
+    assert_eq!(ready_status(client, "Pod", &pod).await, "False");
+    until_pending(edge, left).await;
+}
+
+/// Waits until exactly these Nodes are pending, with a judge that finds every node unreachable.
+async fn until_pending(edge: &Running, names: &[&str]) {
+    until(&format!("{names:?} are pending"), async || {
+        edge.handle.confirm_unreachable(|_| true);
+        edge.handle.pods_pending().is_some_and(|nodes| {
+            let mut pending: Vec<_> = nodes.iter().map(|node| node.name.as_str()).collect();
+            pending.sort_unstable();
+            pending == names
+        })
+    })
+    .await;
+}
+
+/// Counts the aggregator's lists of this Node's pods.
+fn lists(server: &Server, node: &str) -> usize {
+    let selector = format!("spec.nodeName%3D{node}%2C");
+    let lists = our_requests(server, "pods", "", Verb::List).into_iter();
+    lists.filter(|list| list.query.contains(&selector)).count()
+}
+
+async fn pause(client: &Client, reason: Option<&str>) {
+    let leases: Api<Lease> = Api::namespaced(client.clone(), "swimlet-system");
+    let patch = Patch::Merge(json!({"metadata": {"annotations": {PAUSE_ANNOTATION: reason}}}));
+    let params = PatchParams::default();
+    let patched = leases.patch("swimlet-aggregator", &params, &patch);
+    patched.await.unwrap();
+}

@@ -1,0 +1,337 @@
+//! The write queue: back-off, withdrawals, deadlines and loss of leadership.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use kube::api::PostParams;
+use serde_json::json;
+use swimlet_cluster::writer::schedule::WRITES_AT_ONCE;
+use swimlet_cluster::{Deadlines, EdgeConfig, Mode};
+use swimlet_standin::{Answer, StatusCode, Verb};
+use swimlet_verdict::{Input, NodeSeen, WriteOutcome};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::server::Server;
+use crate::support::{
+    Setup, dead_node, decide_and_hold, events, objects, our_requests, reached, request_to,
+    short_lease, start, start_with, status_patch, value,
+};
+use swimlet_fixtures::edge::{PATIENCE, RELAXED, Running, config, decision, until};
+
+/// Scenario 24. Retry-After is honoured on a 429 and on an HTML 503, and no request is replayed.
+pub(crate) async fn the_writer_honours_retry_after_and_returns_queued_decisions(server: Server) {
+    for name in ["a", "b", "c", "d"] {
+        dead_node(&server, name, &[]).await;
+    }
+    let mut edge = start(&server, Mode::Enforce);
+    let seen = every_node(&mut edge, 4).await;
+    edge.leads().await;
+    for (refused, waits, answer) in [
+        ("a", "b", Answer::too_many_requests(1)),
+        (
+            "c",
+            "d",
+            Answer::html(StatusCode::SERVICE_UNAVAILABLE).retry_after(1),
+        ),
+    ] {
+        let patches = |name| {
+            let of_node = status_patch().name(name);
+            our_requests(&server, "nodes", "status", Verb::Patch)
+                .into_iter()
+                .filter(|request| of_node.matches(request))
+                .count()
+        };
+        let sent = refuse(&server, &mut edge, &seen[refused], answer).await;
+        // This decision is queued during the back-off, so both are returned to the judge.
+        edge.handle.decide(decision(&seen[waits])).unwrap();
+        for _ in [refused, waits] {
+            assert_ne!(edge.outcome().await, WriteOutcome::Written);
+        }
+        edge.write(&decision(&seen[waits])).await;
+        assert!(sent.elapsed() >= Duration::from_secs(1));
+        assert_eq!((patches(refused), patches(waits)), (1, 1));
+    }
+}
+
+/// Gives the Node's patch `answer`, and waits until the writer has it. Returns when it was given.
+async fn refuse(server: &Server, edge: &mut Running, seen: &NodeSeen, answer: Answer) -> Instant {
+    let patch = decide_and_hold(server, edge, seen, status_patch()).await;
+    let failed = &edge.handle.stats().writer.failed;
+    let (before, sent) = (value(failed), Instant::now());
+    patch.answer(answer);
+    until("the writer has the answer", async || value(failed) > before).await;
+    sent
+}
+
+pub(crate) async fn an_alive_verdict_withdraws_a_queued_decision(server: Server) {
+    for name in ["a", "b"] {
+        dead_node(&server, name, &[]).await;
+    }
+    let mut edge = start(&server, Mode::Enforce);
+    let (a, b) = (edge.node("a").await, edge.node("b").await);
+    edge.leads().await;
+    refuse(&server, &mut edge, &a, Answer::too_many_requests(1)).await;
+    edge.handle.decide(decision(&b)).unwrap();
+    let mut alive = decision(&b);
+    alive.verdict = swimlet_verdict::Verdict::Alive;
+    edge.handle.decide(alive).unwrap();
+    // Only the rejected decision has an outcome; the other was withdrawn.
+    let first = edge
+        .next("an outcome", |input| match input {
+            Input::Written { node, .. } => Some(node),
+            _ => None,
+        })
+        .await;
+    assert_eq!(first, a.node);
+    edge.write(&decision(&a)).await;
+    let b = status_patch().name("b");
+    let patches = our_requests(&server, "nodes", "status", Verb::Patch);
+    assert!(!patches.iter().any(|request| b.matches(request)));
+}
+
+pub(crate) async fn a_withdrawal_during_the_read_prevents_the_patch(server: Server) {
+    withdraw_while_the_node_is_read(server, Mode::Enforce).await;
+}
+
+pub(crate) async fn a_withdrawal_during_the_read_prevents_the_event_in_observe_mode(
+    server: Server,
+) {
+    withdraw_while_the_node_is_read(server, Mode::Observe).await;
+}
+
+async fn withdraw_while_the_node_is_read(server: Server, mode: Mode) {
+    let Setup {
+        server,
+        client,
+        mut edge,
+        seen,
+    } = Setup::of(server, mode, &[]).await;
+    let mut alive = decision(&seen);
+    alive.verdict = swimlet_verdict::Verdict::Alive;
+    let read = decide_and_hold(&server, &mut edge, &seen, request_to(Verb::Get, "nodes")).await;
+    edge.handle.decide(alive).unwrap();
+    read.release();
+    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
+    assert!(events(&client).await.is_empty(), "an Event was recorded");
+}
+
+/// The node may have recovered during the read, and its Ready condition would not show that.
+pub(crate) async fn a_read_that_misses_the_deadline_prevents_the_patch(server: Server) {
+    let before_patch = Duration::from_millis(100);
+    let deadlines = Deadlines {
+        before_patch,
+        ..RELAXED
+    };
+    let Setup {
+        server,
+        mut edge,
+        seen,
+        ..
+    } = Setup::with_deadlines(server, Mode::Enforce, &[], deadlines).await;
+    let read = decide_and_hold(&server, &mut edge, &seen, request_to(Verb::Get, "nodes")).await;
+    tokio::time::sleep(before_patch * 2).await;
+    read.release();
+    assert_eq!(edge.outcome().await, WriteOutcome::Superseded);
+    assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
+}
+
+pub(crate) async fn a_rejected_node_does_not_block_the_others(server: Server) {
+    for name in ["a", "b"] {
+        dead_node(&server, name, &[]).await;
+    }
+    let mut edge = start(&server, Mode::Enforce);
+    let (a, b) = (edge.node("a").await, edge.node("b").await);
+    edge.leads().await;
+    let invalid = Answer::status(StatusCode::UNPROCESSABLE_ENTITY, "Invalid", "denied for a");
+    let patch = decide_and_hold(&server, &mut edge, &a, status_patch()).await;
+    let stats = edge.handle.stats().writer.clone();
+    let before = value(&stats.asked_anew);
+    patch.answer(invalid);
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    assert_eq!(value(&stats.asked_anew), before, "the writer backed off");
+    edge.write(&decision(&b)).await;
+}
+
+/// A new leader waits before its first write, so neither queued decisions nor attempts in flight
+/// may carry over.
+pub(crate) async fn decisions_are_dropped_when_leadership_is_lost_and_regained(server: Server) {
+    let names: Vec<String> = (0..=WRITES_AT_ONCE)
+        .map(|index| format!("n{index}"))
+        .collect();
+    for name in &names {
+        dead_node(&server, name, &[]).await;
+    }
+    let mut edge = start(&server, Mode::Enforce);
+    let seen = every_node(&mut edge, names.len()).await;
+    edge.leads().await;
+    let mut holds = [(); WRITES_AT_ONCE].map(|()| server.hold(request_to(Verb::Get, "nodes")));
+    for node in seen.values() {
+        edge.handle.decide(decision(node)).unwrap();
+    }
+    join_all(holds.iter_mut().map(reached)).await;
+    edge.handle.stand(false);
+    // The queued decision is returned as soon as the writer notices the loss.
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    edge.handle.stand(true);
+    edge.leads().await;
+    drop(holds);
+    for _ in 0..WRITES_AT_ONCE {
+        let outcome = edge.outcome().await;
+        assert!(
+            matches!(outcome, WriteOutcome::Failed | WriteOutcome::Superseded),
+            "{outcome:?}"
+        );
+    }
+    assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
+}
+
+/// Scenario 21: a leader is frozen between its read and its patch, and resumes after another has
+/// taken over. The Node is unchanged, so only the old leader's clock can stop the patch.
+pub(crate) async fn a_leader_frozen_before_its_patch_writes_nothing_when_it_resumes(
+    server: Server,
+) {
+    dead_node(&server, "a", &[]).await;
+    let mut config = short_lease();
+    let mut hold = server.hold(request_to(Verb::Get, "nodes"));
+    let first = Freezable::start(server.config(), config.clone());
+    reached(&mut hold).await;
+    let (resume, outcome) = first.freeze().await;
+
+    config.election.identity = "agg-1".to_owned();
+    let mut second = Running::start(server.config(), config);
+    let seen = second.node("a").await;
+    second.leads().await;
+    hold.release();
+    resume.send(()).unwrap();
+    let outcome = tokio::time::timeout(PATIENCE, outcome)
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(
+        matches!(outcome, WriteOutcome::Failed | WriteOutcome::Superseded),
+        "{outcome:?}"
+    );
+    assert!(our_requests(&server, "nodes", "status", Verb::Patch).is_empty());
+
+    second.leads().await;
+    second.write(&decision(&seen)).await;
+}
+
+/// A client on its own thread, which decides to mark Node "a" once it leads. It can be frozen like
+/// a process under SIGSTOP.
+struct Freezable {
+    stop: oneshot::Sender<FreezeRequest>,
+    outcome: oneshot::Receiver<WriteOutcome>,
+}
+
+/// A request to freeze, with channels to confirm it and to resume.
+struct FreezeRequest {
+    frozen: oneshot::Sender<()>,
+    resumed: std::sync::mpsc::Receiver<()>,
+}
+
+impl Freezable {
+    fn start(kube: kube::Config, config: EdgeConfig) -> Self {
+        let (stop, freeze_request) = oneshot::channel();
+        let (report, outcome) = oneshot::channel();
+        std::thread::spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap();
+            runtime.block_on(async {
+                let mut edge = Running::start(kube, config);
+                let seen = edge.node("a").await;
+                edge.leads().await;
+                edge.handle.decide(decision(&seen)).unwrap();
+                let FreezeRequest { frozen, resumed } = freeze_request.await.unwrap();
+                frozen.send(()).unwrap();
+                // Blocks the runtime's only thread, and so every task of the client.
+                resumed.recv().unwrap();
+                report.send(edge.outcome().await).unwrap();
+            });
+        });
+        Self { stop, outcome }
+    }
+
+    /// Freezes the client. Returns a channel that resumes it, and one for its decision's outcome.
+    async fn freeze(self) -> (std::sync::mpsc::Sender<()>, oneshot::Receiver<WriteOutcome>) {
+        let (frozen, stopped) = oneshot::channel();
+        let (resume, resumed) = std::sync::mpsc::channel();
+        let freeze_request = FreezeRequest { frozen, resumed };
+        assert!(self.stop.send(freeze_request).is_ok(), "it runs");
+        stopped.await.unwrap();
+        (resume, self.outcome)
+    }
+}
+
+/// Decisions that are queued too long return to the judge, yet every Node is marked exactly once.
+pub(crate) async fn a_mass_failure_is_fully_marked_through_a_slow_server(server: Server) {
+    const NODES: usize = 2_000;
+    let client = server.client().unwrap();
+    let nodes = objects(&client, "Node", "nodes", false);
+    for index in 0..NODES {
+        let node = json!({
+            "apiVersion": "v1", "kind": "Node",
+            "metadata": {"name": format!("n{index}")},
+            "status": {"conditions": [{
+                "type": "Ready", "status": "True", "reason": "KubeletReady",
+                "lastHeartbeatTime": "2026-01-01T00:00:00Z",
+                "lastTransitionTime": "2026-01-01T00:00:00Z",
+            }]},
+        });
+        let node = serde_json::from_value(node).unwrap();
+        nodes.create(&PostParams::default(), &node).await.unwrap();
+    }
+    let deadlines = Deadlines {
+        queued: Deadlines::DEFAULT.queued,
+        ..RELAXED
+    };
+    let mut edge = start_with(&server, config("agg-0", Mode::Enforce), deadlines);
+    let seen = every_node(&mut edge, NODES).await;
+    edge.leads().await;
+    server.delay_all(status_patch(), Duration::from_millis(50));
+    for node in seen.values() {
+        edge.handle.decide(decision(node)).unwrap();
+    }
+    let mut written = 0;
+    while written < NODES {
+        let (name, outcome) = outcome_of_one(&mut edge).await;
+        match outcome {
+            WriteOutcome::Written => written += 1,
+            // Decide again, as the judge would after a second.
+            _ => edge.handle.decide(decision(&seen[name.as_str()])).unwrap(),
+        }
+    }
+    let stats = &edge.handle.stats().writer;
+    assert!(value(&stats.aged) > 0, "no decision was queued too long");
+    let patches = our_requests(&server, "nodes", "status", Verb::Patch);
+    let done = patches.iter().filter(|patch| patch.code == 200).count();
+    assert_eq!(done, NODES, "each Node once");
+    edge.stopped().await.unwrap();
+}
+
+async fn every_node(edge: &mut Running, count: usize) -> BTreeMap<String, NodeSeen> {
+    let mut seen = BTreeMap::new();
+    while seen.len() < count {
+        let node = edge
+            .next("a Node", |input| match input {
+                Input::Node(node) => Some(node),
+                _ => None,
+            })
+            .await;
+        seen.insert(node.node.name.to_string(), node);
+    }
+    seen
+}
+
+async fn outcome_of_one(edge: &mut Running) -> (String, WriteOutcome) {
+    edge.next("an outcome", |input| match input {
+        Input::Written { node, outcome, .. } => Some((node.name.to_string(), outcome)),
+        _ => None,
+    })
+    .await
+}

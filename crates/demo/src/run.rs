@@ -1,0 +1,49 @@
+//! The entry point: starts the cluster, runs the chosen scenario and stops the cluster.
+
+use anyhow::{anyhow, bail};
+use swimlet_member::activity::Subscriber;
+use swimlet_process::supervisor::Shutdown;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::Options;
+use super::cluster::DemoCluster;
+use super::printer::Printer;
+use super::runner::Runner;
+use super::scenario::Scenario;
+
+/// The capacity of the queue of member notifications. Forming a mesh of 100 nodes produces a few
+/// thousand. An overflow only omits lines from the output.
+const NOTIFICATIONS_MAX: usize = 65_536;
+
+/// Runs the demo. Fails unless exactly the crashed nodes were marked, or if a scenario's checks
+/// fail.
+pub async fn run(options: Options) -> anyhow::Result<()> {
+    let mut shutdown = Shutdown::listen()?;
+    let (sender, notifications) = mpsc::channel(NOTIFICATIONS_MAX);
+    let printer = Printer::new(options.json);
+    let started = Instant::now();
+    let fencing = options.scenario == Some(Scenario::Failover);
+    let starting = DemoCluster::start(options.nodes, fencing, Subscriber::new(sender));
+    let cluster = tokio::select! {
+        cluster = starting => cluster?,
+        signal = shutdown.signalled() => bail!("interrupted by {signal}"),
+    };
+    let mut runner = Runner::new(options, printer, started, &cluster, notifications)?;
+    let demo = async {
+        runner.start(&cluster).await?;
+        match options.scenario {
+            Some(scenario) => scenario.run(&mut runner, &cluster).await,
+            None => runner.crash_and_recover(&cluster).await,
+        }
+    };
+    let result = tokio::select! {
+        result = demo => result,
+        signal = shutdown.signalled() => {
+            printer.clear_progress();
+            Err(anyhow!("interrupted by {signal}"))
+        }
+    };
+    cluster.stop().await;
+    result
+}

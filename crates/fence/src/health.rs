@@ -1,0 +1,101 @@
+//! The facts about a node whose host answers, and how long they have lasted.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::decide::repair::{is_exempt, is_pool_unhealthy};
+use crate::{Facts, Fence, Ready};
+
+/// A node that was not read for this long may have recovered in between.
+const GAP_MAX: Duration = Duration::from_secs(30);
+
+/// What a repair depends on. The default is a healthy node in a healthy pool.
+#[derive(Clone, Debug, Default)]
+pub struct Health {
+    /// The policy's unhealthy conditions that the node matches now.
+    pub symptoms: Vec<Symptom>,
+    /// Whether the Node shows that it has never been Ready, is shutting down or is being removed.
+    pub joining_or_leaving: bool,
+    /// Whether the fencer that decides runs on the node.
+    pub runs_this_fencer: bool,
+    /// The other nodes of the pool. Those without a symptom or a fence may be left out.
+    pub peers: Vec<Peer>,
+    /// The longest time by which a symptom has outlasted its duration; `None` if none has.
+    pub overdue: Option<Duration>,
+    /// How long the rest of the pool has been healthy.
+    pub alone_for: Duration,
+}
+
+/// An unhealthy condition that a node matches.
+#[derive(Clone, Debug)]
+pub struct Symptom {
+    /// The condition, as `TYPE=STATUS`.
+    pub condition: String,
+    /// A value that changes whenever the condition begins again. The node writes it, so it is never
+    /// read as a time.
+    pub onset: String,
+    /// How long the condition must last.
+    pub duration: Duration,
+}
+
+/// Another node of the pool.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    /// Whether it matches an unhealthy condition now.
+    pub matches: bool,
+    /// Whether it is `Ready=True`.
+    pub ready: bool,
+    /// Its latest fence.
+    pub fence: Option<Fence>,
+}
+
+/// What the leading aggregator knows about a host that is not silent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Host {
+    /// Its kubelet runs and reaches the API server.
+    KubeletRuns,
+    /// Its kubelet is dead or hung.
+    KubeletDown,
+    /// It does not reach the API server.
+    CutOffFromApi,
+    /// Its agent has left gracefully, as in a shutdown.
+    Leaving,
+    /// Many nodes lack proof of life together, so their Ready conditions may not show it.
+    SharedCause,
+    /// None of these is known.
+    Unknown,
+}
+
+/// Times a node's symptoms on the fencer's own monotonic clock.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Timers {
+    last_read: Duration,
+    /// When each symptom was first read, by its condition, its onset and the last heartbeat of a
+    /// node that is Unknown.
+    since: BTreeMap<[String; 3], Duration>,
+    alone_since: Option<Duration>,
+}
+
+impl Timers {
+    /// Fills in [`Health::overdue`] and [`Health::alone_for`].
+    pub(crate) fn update(&mut self, now: Duration, facts: &mut Facts) {
+        let mut before = std::mem::take(self);
+        if now.saturating_sub(before.last_read) > GAP_MAX || is_exempt(facts) {
+            before = Self::default();
+        }
+        self.last_read = now;
+        self.alone_since = (!is_pool_unhealthy(facts)).then(|| before.alone_since.unwrap_or(now));
+        let heartbeat = match facts.node.ready {
+            Ready::True | Ready::False => "",
+            Ready::Marked | Ready::Unknown => &facts.node.heartbeat,
+        };
+        let overdue = facts.health.symptoms.iter().filter_map(|symptom| {
+            let key = [&symptom.condition, &symptom.onset, heartbeat].map(str::to_owned);
+            let since = before.since.get(&key).copied().unwrap_or(now);
+            self.since.insert(key, since);
+            now.saturating_sub(since).checked_sub(symptom.duration)
+        });
+        facts.health.overdue = overdue.max();
+        facts.health.alone_for = now.saturating_sub(self.alone_since.unwrap_or(now));
+    }
+}

@@ -1,0 +1,93 @@
+//! The facts and the writes of a Node's deletion.
+
+use jiff::Timestamp;
+use k8s_openapi::api::authorization::v1::{
+    ResourceAttributes, SelfSubjectAccessReview, SelfSubjectAccessReviewSpec,
+};
+use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::{Api, ResourceExt};
+use serde_json::json;
+use swimlet_cluster::Fault;
+use swimlet_cluster::fault::timed;
+use swimlet_fence::{Deletion, Reservation};
+use swimlet_policy::{NodeFence, NodeLivenessPolicy, Phase};
+
+use crate::observe::Observed;
+use crate::{CALL_TIMEOUT, Context};
+
+pub(crate) fn facts(
+    node: &Node,
+    object: Option<&NodeFence>,
+    policy: Option<&NodeLivenessPolicy>,
+    permitted: bool,
+) -> Deletion {
+    let fencing = policy.and_then(|it| it.spec.fencing.as_ref());
+    let status = object.and_then(|it| it.status.as_ref());
+    let released = status.filter(|it| it.phase == Phase::Released);
+    let released = released.and_then(|it| it.phase_time.as_ref());
+    let pool = policy.and_then(|it| it.status.as_ref()?.fencing.as_ref());
+    let last = pool.and_then(|it| it.last_node_deletion.as_ref());
+    Deletion {
+        after_s: fencing.and_then(|it| it.delete_node_after_seconds.map(i64::from)),
+        interval_s: fencing.map_or(0, |it| it.delete_node_interval_seconds.into()),
+        released_for_s: released.map_or(0, |it| Timestamp::now().duration_since(it.0).as_secs()),
+        permitted,
+        has_begun: node.metadata.deletion_timestamp.is_some(),
+        last: last.map(|it| Reservation {
+            time: it.time.0.as_second(),
+            of_this_node: Some(&it.node_uid) == node.metadata.uid.as_ref(),
+        }),
+    }
+}
+
+/// Returns whether a policy deletes Nodes, and the API server says that the fencer may not. If it
+/// does not answer, the deletion itself reports the error.
+pub(crate) async fn is_forbidden(context: &Context, policies: &[NodeLivenessPolicy]) -> bool {
+    let mut settings = policies.iter().filter_map(|it| it.spec.fencing.as_ref());
+    if settings.all(|it| it.delete_node_after_seconds.is_none()) {
+        return false;
+    }
+    let review = SelfSubjectAccessReview {
+        spec: SelfSubjectAccessReviewSpec {
+            resource_attributes: Some(ResourceAttributes {
+                verb: Some("delete".to_owned()),
+                resource: Some("nodes".to_owned()),
+                ..ResourceAttributes::default()
+            }),
+            non_resource_attributes: None,
+        },
+        ..SelfSubjectAccessReview::default()
+    };
+    let (api, params) = (Api::all(context.client.clone()), PostParams::default());
+    let answer = timed(CALL_TIMEOUT, api.create(&params, &review)).await;
+    answer.is_ok_and(|it| it.status.is_some_and(|status| !status.allowed))
+}
+
+/// Records the deletion in the policy. Fails with a conflict if the policy has changed.
+pub(crate) async fn reserve(context: &Context, seen: &Observed) -> Result<(), Fault> {
+    let (node, policy) = (&seen.node, seen.policy.as_ref().ok_or(Fault::NotFound)?);
+    let time = Time(Timestamp::now());
+    let deletion = json!({"node": node.name_any(), "nodeUID": node.uid(), "time": time});
+    let patch = Patch::Merge(json!({
+        "metadata": {"uid": policy.uid(), "resourceVersion": policy.resource_version()},
+        "status": {"fencing": {"lastNodeDeletion": deletion}},
+    }));
+    let api = Api::<NodeLivenessPolicy>::all(context.client.clone());
+    let (name, params) = (policy.name_any(), PatchParams::default());
+    let patched = timed(CALL_TIMEOUT, api.patch_status(&name, &params, &patch));
+    patched.await.map(drop)
+}
+
+/// Deletes this very Node object. Fails with a conflict if it has changed.
+pub(crate) async fn delete(context: &Context, node: &Node) -> Result<(), Fault> {
+    let params = DeleteParams::default().preconditions(Preconditions {
+        uid: node.uid(),
+        resource_version: node.resource_version(),
+    });
+    let nodes = Api::<Node>::all(context.client.clone());
+    timed(CALL_TIMEOUT, nodes.delete(&node.name_any(), &params))
+        .await
+        .map(drop)
+}

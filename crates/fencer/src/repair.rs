@@ -1,0 +1,170 @@
+//! Reads the facts that a repair depends on.
+
+use std::sync::Arc;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use kube::ResourceExt;
+use swimlet_fence::{Health, Peer, Ready, Symptom};
+use swimlet_policy::{LabelSelector, NodeFence, NodeLivenessPolicy, UnhealthyCondition};
+
+use crate::cache::CachedNode;
+use crate::observe::{conditions, ready};
+use crate::{Context, lock, release, status};
+
+/// The taints of a node that is joining, stopped or about to be removed.
+const TRANSITION_TAINTS: [&str; 5] = [
+    "node.cloudprovider.kubernetes.io/uninitialized",
+    release::SHUTDOWN_TAINT,
+    "ToBeDeletedByClusterAutoscaler",
+    "karpenter.sh/disrupted",
+    "karpenter.sh/unregistered",
+];
+/// What a kubelet writes into its Ready condition during a graceful node shutdown.
+const SHUTTING_DOWN: &str = "node is shutting down";
+/// A Ready condition that last changed this soon after the Node's creation is still its first.
+const REGISTRATION: SignedDuration = SignedDuration::from_secs(30);
+/// Provisioning may reboot a new node, which changes its Ready condition before it was ever True.
+const PROVISIONING: SignedDuration = SignedDuration::from_mins(15);
+
+/// The pools that have unhealthy conditions. It only decides which Nodes are read live.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Watched(Vec<(LabelSelector, Vec<UnhealthyCondition>)>);
+
+impl Watched {
+    pub(crate) fn of(policies: &[NodeLivenessPolicy]) -> Self {
+        let repairing = policies.iter().filter(|it| !listed(it).is_empty());
+        let pool = |it: &NodeLivenessPolicy| (it.spec.node_selector.clone(), listed(it).to_vec());
+        Self(repairing.map(pool).collect())
+    }
+
+    pub(crate) fn matches(&self, node: &Node) -> bool {
+        self.0.iter().any(|(selector, listed)| {
+            selector.matches(node.labels()) && symptoms(listed, node).next().is_some()
+        })
+    }
+}
+
+fn listed(policy: &NodeLivenessPolicy) -> &[UnhealthyCondition] {
+    let fencing = policy.spec.fencing.as_ref();
+    fencing.map_or(&[], |it| &it.unhealthy_conditions)
+}
+
+fn symptoms(listed: &[UnhealthyCondition], node: &Node) -> impl Iterator<Item = Symptom> {
+    listed.iter().filter_map(move |entry| {
+        let found = conditions(node).find(|it| it.type_ == entry.type_);
+        let found = found.filter(|it| it.status == format!("{:?}", entry.status))?;
+        let onset = found.last_transition_time.as_ref().map(|it| it.0);
+        Some(Symptom {
+            condition: entry.to_string(),
+            onset: format!("{entry}/{}", onset.unwrap_or_default()),
+            duration: entry.valid_duration()?,
+        })
+    })
+}
+
+fn is_joining_or_leaving(node: &Node) -> bool {
+    let Some(ready) = conditions(node).find(|it| it.type_ == "Ready") else {
+        return true;
+    };
+    let message = ready.message.as_deref().unwrap_or_default();
+    node.metadata.deletion_timestamp.is_some()
+        || release::taints(node).any(|it| TRANSITION_TAINTS.contains(&&*it.key))
+        || message.contains(SHUTTING_DOWN)
+        || has_never_been_ready(node, ready)
+}
+
+fn has_never_been_ready(node: &Node, ready: &NodeCondition) -> bool {
+    let times = (ready.last_transition_time.as_ref()).zip(node.creation_timestamp());
+    let is_first = times.is_none_or(|(at, created)| at.0.duration_since(created.0) < REGISTRATION);
+    ready.status != "True"
+        && (is_first || ready.reason.as_deref() == Some("NodeStatusNeverUpdated"))
+}
+
+fn is_new(node: &Node, now: Timestamp) -> bool {
+    let created = node.creation_timestamp();
+    created.is_none_or(|it| now.duration_since(it.0) < PROVISIONING)
+}
+
+/// Returns the facts about a node that was read live, and about its pool from the cache.
+pub(crate) fn health(
+    context: &Context,
+    node: &Node,
+    policy: Option<&NodeLivenessPolicy>,
+    fences: &[NodeFence],
+    all: &[Arc<CachedNode>],
+) -> Health {
+    let Some(policy) = policy.filter(|it| !listed(it).is_empty()) else {
+        return Health::default();
+    };
+    let listed = listed(policy);
+    let peer = |other: &Arc<CachedNode>| {
+        let object = (fences.iter()).find(|it| it.metadata.name == other.metadata.name);
+        let fence = object.and_then(status::fence);
+        // As in the budget, a new label does not hide a fence.
+        let same_pool = policy.spec.node_selector.matches(other.labels())
+            || (fence.as_ref()).is_some_and(|it| it.policy == policy.metadata.name);
+        let matches = symptoms(listed, other).next().is_some();
+        (same_pool && (matches || fence.is_some())).then(|| Peer {
+            matches,
+            ready: ready(other) == Ready::True,
+            fence,
+        })
+    };
+    let others = (all.iter()).filter(|it| it.metadata.name != node.metadata.name);
+    let was_ready = node
+        .uid()
+        .is_some_and(|uid| lock(&context.seen_ready).contains(&uid));
+    Health {
+        symptoms: symptoms(listed, node).collect(),
+        joining_or_leaving: is_joining_or_leaving(node)
+            || (!was_ready && is_new(node, Timestamp::now())),
+        runs_this_fencer: context.config.node_name == node.name_any(),
+        peers: others.filter_map(peer).collect(),
+        ..Health::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_node_is_new_for_15_minutes() {
+        let node = json!({"metadata": {"creationTimestamp": "2026-01-01T00:00:00Z"}});
+        let is_new_at =
+            |time: &str| is_new(&from_value(node.clone()).unwrap(), time.parse().unwrap());
+        assert!(is_new_at("2026-01-01T00:14:59Z"));
+        assert!(!is_new_at("2026-01-01T00:15:00Z"));
+    }
+
+    #[test]
+    fn the_node_shows_whether_it_is_joining_or_leaving() {
+        let is_exempt = |pointer: &str, value: Value| {
+            let mut node = json!({
+                "metadata": {"creationTimestamp": "2026-01-01T00:00:00Z", "deletionTimestamp": null},
+                "spec": {"taints": [{"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}]},
+                "status": {"conditions": [{
+                    "type": "Ready", "status": "False", "reason": "KubeletNotReady",
+                    "message": "container runtime is down",
+                    "lastTransitionTime": "2026-01-01T00:05:00Z",
+                }]},
+            });
+            *node.pointer_mut(pointer).unwrap() = value;
+            is_joining_or_leaving(&from_value(node).unwrap())
+        };
+        assert!(!is_exempt("/status/conditions/0/status", json!("Unknown")));
+        for (pointer, value) in [
+            ("/metadata/creationTimestamp", "2026-01-01T00:04:59Z"),
+            ("/metadata/deletionTimestamp", "2026-01-01T00:06:00Z"),
+            ("/spec/taints/0/key", "karpenter.sh/disrupted"),
+            ("/status/conditions/0/type", "DiskPressure"),
+            ("/status/conditions/0/reason", "NodeStatusNeverUpdated"),
+            ("/status/conditions/0/message", "[node is shutting down, x]"),
+        ] {
+            assert!(is_exempt(pointer, json!(value)), "{pointer}");
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Invariants about the marks on Nodes and their pods.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swimlet_protocol::Moment;
+
+use super::{
+    Checker, Facts, HOLD_SEEN_WITHIN, INNOCENT_FOR, Name, PAUSE_SEEN_WITHIN, Reporter,
+    is_node_healthy,
+};
+use crate::fault::Fault;
+use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
+use crate::truth::last_held;
+
+pub(super) struct Fresh;
+
+impl Checker for Fresh {
+    fn record(&mut self, _: &dyn Facts, record: &Record, reporter: &mut Reporter<'_>) {
+        if let What::Written {
+            node,
+            evidence_began,
+            kubelet_wrote: Some(kubelet_wrote),
+            ..
+        }
+        | What::PodsMarked {
+            node,
+            evidence_began,
+            kubelet_wrote: Some(kubelet_wrote),
+            ..
+        } = record.what
+            && evidence_began <= kubelet_wrote
+        {
+            let text = format!(
+                "node {} was marked on evidence that began {:?} before its last status update",
+                node.0,
+                kubelet_wrote.since(evidence_began)
+            );
+            reporter.add(Name::Fresh, text);
+        }
+    }
+}
+
+/// With packet loss, the last probes before a failure may go unanswered too.
+const LOST_PROBES: Duration = Duration::from_secs(3);
+
+pub(super) struct Delayed;
+
+impl Checker for Delayed {
+    fn record(&mut self, facts: &dyn Facts, record: &Record, reporter: &mut Reporter<'_>) {
+        let What::Written { node, .. } = record.what else {
+            return;
+        };
+        let is_healthy = |it: &Truth| {
+            is_node_healthy(it) && it.agent && it.mesh.min(it.kubelet_port) == Reach::All
+        };
+        let healthy = last_held(facts.history(node), record.at, INNOCENT_FOR, is_healthy);
+        let delay = facts.topology().node_mark_delay;
+        if let Some(failed_for) = healthy.map(|until| record.at.since(until))
+            && failed_for + LOST_PROBES < delay.duration()
+        {
+            let text = format!(
+                "node {} was marked {failed_for:?} after it failed, with a delay of {delay}",
+                node.0
+            );
+            reporter.add(Name::Delayed, text);
+        }
+    }
+}
+
+/// Checks [`Name::Once`]. For each node it tracks which aggregator set the current mark, and when
+/// the evidence of the last mark began.
+#[derive(Default)]
+pub(super) struct Once {
+    marked_by: BTreeMap<NodeId, MemberId>,
+    evidence: BTreeMap<NodeId, Moment>,
+}
+
+impl Checker for Once {
+    fn record(&mut self, _: &dyn Facts, record: &Record, reporter: &mut Reporter<'_>) {
+        match record.what {
+            What::Written {
+                by,
+                node,
+                evidence_began,
+                ..
+            } => {
+                if let Some(before) = self.marked_by.insert(node, by) {
+                    let text = format!(
+                        "node {} was marked by member {} while still marked by member {}",
+                        node.0, by.0, before.0
+                    );
+                    reporter.add(Name::Once, text);
+                }
+                if self.evidence.insert(node, evidence_began) == Some(evidence_began) {
+                    let text = format!("node {} was marked twice on the same evidence", node.0);
+                    reporter.add(Name::Once, text);
+                }
+            }
+            What::TakenBack { node, .. } | What::Removed { node } | What::Added { node } => {
+                self.marked_by.remove(&node);
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Checks [`Name::Obedient`]. It tracks the start of each active pause and hold.
+#[derive(Default)]
+pub(super) struct Obedient {
+    pauses: BTreeMap<FaultId, Moment>,
+    holds: BTreeMap<FaultId, (Moment, BTreeSet<NodeId>)>,
+}
+
+impl Checker for Obedient {
+    fn record(&mut self, _: &dyn Facts, record: &Record, reporter: &mut Reporter<'_>) {
+        match &record.what {
+            What::FaultBegan { id, fault, nodes } => match fault {
+                Fault::Pause => {
+                    self.pauses.insert(*id, record.at);
+                }
+                Fault::Hold { .. } => {
+                    let nodes = nodes.iter().copied().collect();
+                    self.holds.insert(*id, (record.at, nodes));
+                }
+                _ => {}
+            },
+            What::FaultEnded { id } => {
+                self.pauses.remove(id);
+                self.holds.remove(id);
+            }
+            // A recreated Node does not have the annotation.
+            What::Removed { node } => {
+                for (_, nodes) in self.holds.values_mut() {
+                    nodes.remove(node);
+                }
+            }
+            What::Written { node, .. } | What::PodsMarked { node, .. } => {
+                let is_paused = |since: &Moment| record.at.since(*since) > PAUSE_SEEN_WITHIN;
+                if self.pauses.values().any(is_paused) {
+                    let text = format!("node {} was marked during a pause", node.0);
+                    reporter.add(Name::Obedient, text);
+                }
+                let is_on_hold = |(since, nodes): &(Moment, BTreeSet<NodeId>)| {
+                    record.at.since(*since) > HOLD_SEEN_WITHIN && nodes.contains(node)
+                };
+                if self.holds.values().any(is_on_hold) {
+                    let text = format!("node {} was marked while it was on hold", node.0);
+                    reporter.add(Name::Obedient, text);
+                }
+            }
+            _ => {}
+        }
+    }
+}

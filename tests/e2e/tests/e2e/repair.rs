@@ -1,0 +1,245 @@
+//! Repairs of nodes whose hosts answer, and the deletion of a released Node.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use swimlet_e2e::fencing::{self, Bmcs, Workload, is_tainted, kubectl, wait_fence};
+use swimlet_e2e::{Mode, NAMESPACE, Release, SOON, Setup, World};
+use swimlet_policy::Phase;
+use swimlet_rig::{Node, User, eventually, holds, metric};
+use tokio::time::{Instant, sleep_until};
+
+/// The conditions' duration and the power-off delay of [`policy`].
+const WAIT: Duration = Duration::from_secs(60 + 5);
+/// Long enough for a power command that the end of [`WAIT`] would bring.
+const MARGIN: Duration = Duration::from_secs(15);
+const PROBLEM: &str = "KernelDeadlock";
+
+pub(crate) async fn cluster_of_three_workers() -> World {
+    let world = World::start(Setup::new(6, 1), Mode::Enforce).await;
+    world.install_fencer().await;
+    world
+}
+
+/// Its budget has room for every worker, so that only the rules of repairs stop one.
+fn policy(world: &World, bmcs: &Bmcs) -> Value {
+    let workers = Vec::from_iter(world.workers().iter().map(|it| it.name()));
+    let mut policy = fencing::policy(&workers, bmcs.redfish_method(0), "Enforce", "AfterPowerOff");
+    let listed = [("Ready", "False"), ("Ready", "Unknown"), (PROBLEM, "True")];
+    let entry = |(type_, status)| json!({"type": type_, "status": status, "duration": "60s"});
+    policy["spec"]["fencing"]["unhealthyConditions"] = json!(listed.map(entry));
+    policy["spec"]["fencing"]["maxFenced"] = json!("100%");
+    policy
+}
+
+async fn database_node(world: &World) -> Node {
+    let (_, name) = Workload::named(world, "db").wait_ready(None).await;
+    let node = world.nodes.iter().find(|node| node.name() == name);
+    node.unwrap().clone()
+}
+
+async fn boot_id(world: &World, node: &Node) -> String {
+    let status = world.node(node.name()).await.unwrap().status.unwrap();
+    status.node_info.unwrap().boot_id
+}
+
+/// Does what node-problem-detector does.
+async fn report_problem(world: &World, node: &Node, status: &str) {
+    let patch = json!({"status": {"conditions": [{"type": PROBLEM, "status": status}]}});
+    let command = format!("patch node {} --subresource=status -p {patch}", node.name());
+    kubectl(&world.control_plane, &command).await.unwrap();
+}
+
+pub(crate) async fn dead_kubelet(world: World) -> World {
+    let kill = |node: &Node| node.kubelet().kill().unwrap();
+    power_cycle(world, "bmc-kubelet", kill, "Unknown").await
+}
+
+pub(crate) async fn hung_runtime(world: World) -> World {
+    let freeze = |node: &Node| node.containerd().freeze().unwrap();
+    power_cycle(world, "bmc-runtime", freeze, "False").await
+}
+
+async fn power_cycle(world: World, host: &str, fault: fn(&Node), ready: &str) -> World {
+    let bmcs = world.start_bmcs(host).await;
+    bmcs.serve(world.workers(), async {
+        world.set_policy(&policy(&world, &bmcs)).await;
+        let (db, node) = (Workload::named(&world, "db"), database_node(&world).await);
+        let (boot, began) = (boot_id(&world, &node).await, Instant::now());
+        fault(&node);
+        // A kubelet waits two minutes for each call to its runtime.
+        let matches = async || Ok((world.ready(node.name()).await?.status == ready).then_some(()));
+        let matched = eventually(6 * SOON, "the node to match", matches).await;
+        let matched = matched.map(|()| Instant::now()).unwrap();
+        let stays_on = async || Ok(bmcs.is_on(node.name()));
+        let kept = holds(WAIT - Duration::from_secs(5), "the power to stay", stays_on);
+        kept.await.unwrap();
+
+        db.wait_ready(Some(&node)).await;
+        eprintln!(
+            "Ready={ready} after {:.1} s; the pod is Ready elsewhere {:.1} s after the duration and the delay",
+            (matched - began).as_secs_f64(),
+            matched.elapsed().as_secs_f64() - WAIT.as_secs_f64(),
+        );
+        let status = world.wait_returned(&node).await;
+        assert_eq!(status.repair.unwrap().condition, format!("Ready={ready}"));
+        assert_ne!(boot_id(&world, &node).await, boot);
+        world.settled().await;
+        let gap = db.handover().unwrap().as_secs_f64();
+        eprintln!("no pod wrote for {gap:.1} s");
+    })
+    .await;
+    world
+}
+
+/// Waits for the series of `SwimletRepairsBlocked`.
+async fn blocked_repairs(world: &World, count: usize) {
+    let blocked = eventually(SOON, "the blocked repairs to be counted", async || {
+        let mut most = 0.0_f64;
+        let list = format!("-n {NAMESPACE} get pods -l app.kubernetes.io/component=fencer -o name");
+        for pod in kubectl(&world.control_plane, &list).await?.lines() {
+            let pod = pod.trim_start_matches("pod/");
+            let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{pod}:10274/proxy/metrics");
+            let page = kubectl(&world.control_plane, &format!("get --raw {path}")).await;
+            let seen = page.and_then(|page| metric(&page, "swimlet_fence_repairs_blocked"));
+            most = most.max(seen.unwrap_or(0.0));
+        }
+        ensure!(most == count as f64, "they are {most}");
+        Ok(Some(()))
+    });
+    blocked.await.unwrap();
+}
+
+async fn stay_on(bmcs: &Bmcs, nodes: &[Node], time: Duration) {
+    let are_on = async || Ok(nodes.iter().all(|node| bmcs.is_on(node.name())));
+    holds(time, "the power to stay", are_on).await.unwrap();
+}
+
+pub(crate) async fn all_at_once(world: World) -> World {
+    let (bmcs, workers) = (world.start_bmcs("bmc-all").await, world.workers());
+    bmcs.serve(workers, async {
+        world.set_policy(&policy(&world, &bmcs)).await;
+        let began = Instant::now();
+        for node in workers {
+            node.kubelet().kill().unwrap();
+        }
+        for node in workers {
+            wait_fence(
+                &world.client,
+                node.name(),
+                Phase::Pending,
+                "OthersUnhealthy",
+            )
+            .await;
+        }
+        eprintln!("all repairs are blocked after {:.1?}", began.elapsed());
+        stay_on(&bmcs, workers, WAIT + MARGIN).await;
+        blocked_repairs(&world, workers.len()).await;
+        for node in workers {
+            node.restart_kubelet().unwrap();
+        }
+        for node in workers {
+            let status = wait_fence(&world.client, node.name(), Phase::Aborted, "").await;
+            assert_eq!(status.start_times, []);
+        }
+        world.settled().await;
+    })
+    .await;
+    world
+}
+
+/// The first node looks healthy after its reboot, until the second one is overdue.
+pub(crate) async fn one_after_the_other(world: World) -> World {
+    const STEP: Duration = Duration::from_secs(120);
+    let (bmcs, workers) = (world.start_bmcs("bmc-roll-out").await, world.workers());
+    bmcs.serve(workers, async {
+        world.set_policy(&policy(&world, &bmcs)).await;
+        let began = Instant::now();
+        report_problem(&world, &workers[0], "True").await;
+        let is_off = async || Ok((!bmcs.is_on(workers[0].name())).then_some(()));
+        eventually(2 * SOON, "the first cut", is_off).await.unwrap();
+        eprintln!("the first node is off after {:.1?}", began.elapsed());
+        // Until it is silent, the fencer would take this for a recovery.
+        world.wait_unreachable(workers[0].name()).await;
+        report_problem(&world, &workers[0], "False").await;
+
+        sleep_until(began + STEP).await;
+        report_problem(&world, &workers[1], "True").await;
+        let returned = world.wait_returned(&workers[0]);
+        tokio::join!(returned, stay_on(&bmcs, &workers[1..], STEP));
+        report_problem(&world, &workers[0], "True").await;
+        report_problem(&world, &workers[2], "True").await;
+        stay_on(&bmcs, workers, WAIT + MARGIN).await;
+        blocked_repairs(&world, workers.len()).await;
+        for (node, cuts) in workers.iter().zip([1, 0, 0]) {
+            let status = wait_fence(
+                &world.client,
+                node.name(),
+                Phase::Pending,
+                "OthersUnhealthy",
+            );
+            assert_eq!(status.await.start_times.len(), cuts, "{}", node.name());
+        }
+    })
+    .await;
+    world
+}
+
+/// A finalizer stands in for Karpenter, which removes it once the instance is gone.
+pub(crate) async fn deletion(world: World) -> World {
+    let bmcs = world.start_bmcs("bmc-deletion").await;
+    bmcs.serve(world.workers(), async {
+        let upgrade = ["upgrade", "swimlet", "daemonset", "-n", NAMESPACE];
+        let values = ["--reuse-values", "--set=fencer.deleteNodes=true"];
+        world
+            .helm(Release::current(), &[&upgrade[..], &values].concat())
+            .await;
+        let mut policy = policy(&world, &bmcs);
+        policy["spec"]["fencing"]["deleteNodeAfterSeconds"] = json!(5);
+        assert!(!world.set_policy(&policy).await.node_deletion_forbidden);
+        let node = database_node(&world).await;
+        let set_finalizers = async |finalizers: Value| {
+            let patch = json!({"metadata": {"finalizers": finalizers}});
+            let command = format!("patch node {} --type=merge -p {patch}", node.name());
+            kubectl(&world.control_plane, &command).await.unwrap();
+        };
+        set_finalizers(json!(["example.test/termination"])).await;
+        let old = world.node(node.name()).await.unwrap().metadata.uid;
+
+        let began = Instant::now();
+        bmcs.switch(&node, false);
+        let deleted = async || Ok(world.node(node.name()).await?.metadata.deletion_timestamp);
+        eventually(SOON, "the deletion", deleted).await.unwrap();
+        eprintln!("crash to the Node's deletion: {:.1?}", began.elapsed());
+        let db = Workload::named(&world, "db");
+        db.wait_ready(Some(&node)).await;
+        db.handover().unwrap();
+        let fencer = User::service_account(NAMESPACE, "swimlet-fencer").username();
+        let deletions = || {
+            let found = world.control_plane.audit_where(|it| {
+                it.user == fencer
+                    && (&*it.verb, &*it.resource) == ("delete", "nodes")
+                    && it.code < 300
+            });
+            found.unwrap().len()
+        };
+        let once = async || Ok(deletions() == 1);
+        holds(MARGIN, "one deletion", once).await.unwrap();
+
+        set_finalizers(Value::Null).await;
+        bmcs.switch(&node, true);
+        world.wait_ready(node.name(), "True", None).await;
+        let new = world.node(node.name()).await.unwrap().metadata.uid;
+        assert_ne!(new, old);
+        let untouched = async || {
+            let now = world.node(node.name()).await?;
+            Ok(now.metadata.uid == new && !is_tainted(&now) && deletions() == 1)
+        };
+        holds(MARGIN, "the new Node to stay", untouched)
+            .await
+            .unwrap();
+    })
+    .await;
+    world
+}
