@@ -9,6 +9,8 @@ use std::time::Duration;
 use crate::swarm::{Plan, Server, Swarm, Tempo};
 use anyhow::Context;
 use clap::Args;
+use futures::FutureExt as _;
+use futures::future::try_join_all;
 use swimlet_rig::{http_get, metric};
 
 use super::swarm::{Span, whole};
@@ -36,6 +38,14 @@ pub(crate) struct Options {
     /// For how long it is watched in each, in seconds; 300, or 10 in a quick run.
     #[arg(long)]
     rest: Option<u64>,
+    /// Measure this `swimlet` binary instead of the built-in agent. Repeat it to compare several in one mesh.
+    #[arg(long = "binary", value_name = "FILE", value_parser = existing_file)]
+    binaries: Vec<PathBuf>,
+}
+
+fn existing_file(path: &str) -> Result<PathBuf, String> {
+    let absolute = std::fs::canonicalize(path).ok();
+    (absolute.filter(|path| path.is_file())).ok_or_else(|| "there is no such file".to_owned())
 }
 
 /// The agent's process, ended with this value.
@@ -59,11 +69,12 @@ pub(crate) fn run(
     let measuring = |nodes| {
         let (members, beside) = (runtime(MEMBERS)?, runtime(BESIDE)?);
         let tempo = Tempo::new(1.0);
-        let measuring = measure(nodes, rest, beside.handle().clone(), tempo, progress);
-        let phase = members.block_on(within(LIMITS, governed(tempo, 1.0, measuring)));
+        let handle = beside.handle().clone();
+        let measuring = measure(nodes, rest, &options.binaries, handle, tempo, progress);
+        let measured = members.block_on(within(LIMITS, governed(tempo, 1.0, measuring)));
         members.shutdown_background();
         beside.shutdown_background();
-        phases.push(phase?);
+        phases.extend(measured?);
         anyhow::Ok(())
     };
     let outcome = sizes.into_iter().try_for_each(measuring);
@@ -78,11 +89,18 @@ pub(crate) fn run(
 async fn measure(
     nodes: usize,
     rest: Duration,
+    binaries: &[PathBuf],
     beside: tokio::runtime::Handle,
     tempo: &'static Tempo,
     progress: &mut Progress,
-) -> anyhow::Result<Phase> {
+) -> anyhow::Result<Vec<Phase>> {
     let what = format!("one agent among {nodes} nodes");
+    let mut programs: Vec<_> = (binaries.iter())
+        .map(|binary| (format!("{what}: {}", binary.display()), binary.clone()))
+        .collect();
+    if programs.is_empty() {
+        programs.push((what.clone(), std::env::current_exe()?));
+    }
     progress.begin(&format!("{what}: the mesh forms"), nodes as u64);
     let folder = Folder::create()?;
     let others = beside.clone();
@@ -95,27 +113,38 @@ async fn measure(
         tempo,
     })
     .await?;
-    let outside = swarm.add_process(&folder.0).await?;
-    let agent = Agent::start(&folder.0, &outside.arguments)?;
+    let mut agents = Vec::new();
+    for (index, (_, program)) in programs.iter().enumerate() {
+        let state = folder.0.join(index.to_string());
+        std::fs::create_dir(&state).with_context(|| shown(&state))?;
+        let outside = swarm.add_process(&state).await?;
+        let agent = Agent::spawn(program, &state, &outside.arguments)?;
+        agents.push((agent, outside.admin));
+    }
     swarm
-        .add_nodes(nodes - 1, |begun| progress.reached(begun))
+        .add_nodes(nodes.saturating_sub(agents.len()), |begun| {
+            progress.reached(begun)
+        })
         .await?;
     whole(&swarm, progress).await?;
     let bare = Alone::start(&others)?;
     progress.wait("the mesh settles", SETTLED.min(rest)).await;
     let span = Span::begin(tempo);
-    let rest = progress.wait("the mesh rests", rest);
-    let figures = rested(agent.0.id(), outside.admin, nodes, rest, &span).await?;
+    let rest = progress.wait("the mesh rests", rest).shared();
+    let watches = (agents.iter())
+        .map(|(agent, admin)| rested(agent.0.id(), *admin, nodes, rest.clone(), &span));
+    let figures = try_join_all(watches).await?;
     let load = span.watch.load();
     bare.end()?;
-    drop(agent);
+    drop(agents);
     swarm.stop().await;
-    Ok(Phase {
-        name: what,
+    let phases = (programs.into_iter().zip(figures)).map(|((name, _), figures)| Phase {
+        name,
         figures,
         series: Vec::new(),
         load,
-    })
+    });
+    Ok(phases.collect())
 }
 
 /// What its process takes while nothing happens.
@@ -160,10 +189,15 @@ async fn rested(
 }
 
 impl Agent {
-    /// Starts it so that the kernel ends it with this process, whatever ends that.
+    /// Starts the built-in product.
     pub(super) fn start(folder: &Path, arguments: &[String]) -> anyhow::Result<Self> {
+        Self::spawn(&std::env::current_exe()?, folder, arguments)
+    }
+
+    /// Starts `program` so that the kernel ends it with this process, whatever ends that.
+    fn spawn(program: &Path, folder: &Path, arguments: &[String]) -> anyhow::Result<Self> {
         let product = folder.join(PRODUCT);
-        symlink(std::env::current_exe()?, &product)?;
+        symlink(program, &product)?;
         let child = Command::new("setpriv")
             .args(["--pdeathsig", "KILL", "--"])
             .arg(product)
