@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 use swimlet_fixtures::browser::Browser;
 use swimlet_fixtures::leader::{Dashboard, Leader};
 use swimlet_fixtures::mesh::Mesh;
-use swimlet_fixtures::synthetic::{change, cluster, head};
+use swimlet_fixtures::synthetic::{change, cluster, head, name};
 
 /// The size that the figures are for.
 const NODES: usize = 5_000;
@@ -175,7 +175,13 @@ fn summary(mut figures: Vec<f64>) -> Value {
 async fn pictures() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/reports");
     std::fs::create_dir_all(&folder).unwrap();
-    let zone_lost = cluster(NODES, |index| index % 3 == 1);
+    let mut zone_lost = cluster(NODES, |index| index % 3 == 1);
+    let lost: Vec<String> = (1..NODES).step_by(3).map(name).collect();
+    zone_lost["episodes"] = json!([{
+        "verdict": "Unreachable", "rule": "NoPacketFromHost", "outcome": "written",
+        "first_ms_ago": 7_000, "last_ms_ago": 4_000, "nodes": lost.len(), "names": lost[..8],
+        "ended": 0, "ended_ms_ago": null,
+    }]);
     let mut held = cluster(300, |index| index % 3 == 1);
     held["words"][6] = json!("Withheld");
     held["words"][7] = json!("BrakeGraded");
