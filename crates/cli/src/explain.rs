@@ -463,7 +463,7 @@ mod tests {
 
     use super::*;
 
-    fn words(standing: &Value) -> String {
+    fn page_text(standing: &Value) -> String {
         let report = serde_json::from_value(json!({"standing": standing})).unwrap();
         let page = page_of(report).plain();
         page.split_whitespace().collect::<Vec<_>>().join(" ")
@@ -481,7 +481,7 @@ mod tests {
 
     #[test]
     fn a_delayed_node_mark_is_shown() {
-        let text = words(&json!({"verdict": "Unreachable", "node_mark_in_ms": 3_000}));
+        let text = page_text(&json!({"verdict": "Unreachable", "node_mark_in_ms": 3_000}));
         assert!(
             text.contains("Mark pods only; the Node follows in 3.0 s"),
             "{text}"
@@ -492,13 +492,13 @@ mod tests {
     #[test]
     fn a_node_with_an_open_case_is_suspect_and_shows_its_request() {
         let mut standing = json!({"verdict": "Alive", "suspected": true});
-        let old = words(&standing);
+        let old = page_text(&standing);
         assert!(old.contains("Verdict Suspect"), "{old}");
         assert!(!old.contains("Alive") && !old.contains("request"), "{old}");
         standing["heartbeat_request"] = json!({
             "asked_ms_ago": 3_000, "answered_in_ms": 50, "summary": "the kubelet answered",
         });
-        let new = words(&standing);
+        let new = page_text(&standing);
         let request = "heartbeat request: sent 3.0 s ago; the kubelet answered in 50 ms";
         assert!(new.contains(request), "{new}");
     }

@@ -17,7 +17,7 @@ use super::text::{Page, Tone, age, count};
 use crate::config::Output;
 use overview::Overview;
 
-/// Rows or names in one list; `-o json` has more.
+/// The maximum number of rows or names printed in one list. It does not apply to `-o json`.
 const LISTED_MAX: usize = 20;
 
 /// The JSON output.
@@ -54,7 +54,7 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
     }
 }
 
-/// Whether pod-network monitoring is on, according to the leader or the best standby.
+/// Whether pod-network monitoring is on, according to the leader, or to a standby if no leader answered.
 fn is_enabled(discovery: &Discovery) -> bool {
     let settings = discovery.best().map(|status| &status.settings);
     settings.is_some_and(|settings| settings["pod-network"]["value"] == "true")
@@ -73,7 +73,7 @@ pub(super) async fn pod_network(
     Some(overview.and_then(|it| it.pod_network.ok_or(it.pod_network_note)))
 }
 
-/// The page for this response of one aggregator, for the fuzz targets.
+/// Renders one aggregator's response, for the fuzz targets.
 #[cfg(feature = "test-hooks")]
 pub(super) fn page_of(response: swimlet_api::v1::network::Network) -> Page {
     page(&Report {

@@ -165,7 +165,7 @@ impl Failover<'_, '_> {
                 started.elapsed() < TIMEOUT,
                 "timed out after {TIMEOUT:?} waiting until {awaited}; the fence's reason: {fence}"
             );
-            self.incident.pause(awaited).await;
+            self.incident.wait_for_next_poll(awaited).await;
             self.incident.poll().await?;
             // The machine changes only after these, so they happened in its current state.
             for watched in self.changes.take() {

@@ -42,7 +42,8 @@ pub(super) struct Incident<'a> {
     fault_at: Instant,
     /// The members that the fault affects. Cleared once the first missed probe is printed.
     affected: BTreeSet<MemberKey>,
-    was_verified: bool,
+    /// Whether the first verification round since the fault was printed.
+    printed_round: bool,
     /// The names of the Events already handled.
     events: BTreeSet<String>,
 }
@@ -59,7 +60,7 @@ impl<'a> Incident<'a> {
             runner,
             fault_at: Instant::now(),
             affected: BTreeSet::new(),
-            was_verified: false,
+            printed_round: false,
             events: BTreeSet::new(),
         };
         incident.observed.snapshot = Snapshot::read(&incident.runner.client).await?;
@@ -75,7 +76,7 @@ impl<'a> Incident<'a> {
         let is_affected = |(_, name): &(&MemberKey, &String)| nodes.contains(name);
         let affected = self.runner.names.iter().filter(is_affected);
         self.affected = affected.map(|(key, _)| *key).collect();
-        self.was_verified = false;
+        self.printed_round = false;
         self.fault_at = Instant::now();
         self.runner
             .print(Tone::Bad, "struck", text, json!({ "nodes": nodes }));
@@ -99,7 +100,7 @@ impl<'a> Incident<'a> {
     }
 
     /// Shows what the demo waits for, and sleeps until the next poll.
-    pub(super) async fn pause(&self, what: &str) {
+    pub(super) async fn wait_for_next_poll(&self, what: &str) {
         self.runner.progress(&format!("waiting: {what}"));
         sleep(POLL_INTERVAL).await;
     }
@@ -120,7 +121,7 @@ impl<'a> Incident<'a> {
             if started.elapsed() > limit {
                 bail!("timed out after {limit:?} waiting until {what}");
             }
-            self.pause(what).await;
+            self.wait_for_next_poll(what).await;
         }
     }
 
@@ -216,8 +217,8 @@ impl<'a> Incident<'a> {
                 Activity::Round {
                     subjects,
                     verifiers,
-                } if !self.was_verified && self.affected.is_empty() => {
-                    self.was_verified = true;
+                } if !self.printed_round && self.affected.is_empty() => {
+                    self.printed_round = true;
                     let text = format!(
                         "first verification round: {verifiers} members probe the agent and the \
                          kubelet of {}",

@@ -188,7 +188,7 @@ mod tests {
 
     /// An IPv6 address often appears some time after the host has booted.
     #[tokio::test(start_paused = true)]
-    async fn an_address_that_appears_later_restarts_a_member_that_stays_ready() {
+    async fn an_address_that_appears_later_causes_a_restart_without_failing_readiness() {
         let ready = watched(&[A], &[[A, V6].as_slice(); 7]).await;
         assert_eq!(ready[1..], [true; 6]);
     }

@@ -161,7 +161,7 @@ impl Gossip {
         } else {
             self.rate_limit.available_at(1)
         };
-        timers.set_by(Timer::Gossip, next.max(now + GOSSIP_INTERVAL));
+        timers.set_at_latest(Timer::Gossip, next.max(now + GOSSIP_INTERVAL));
     }
 
     /// Returns the next [`GOSSIP_FANOUT`] neighbors, round robin.

@@ -54,7 +54,7 @@ impl Home {
         if self.current == Some(peer) {
             self.avoided_until.insert(peer, now + HOME_SHUNNED);
             self.current = None;
-            timers.set_by(Timer::Repair, now + REPAIR_DELAY);
+            timers.set_at_latest(Timer::Repair, now + REPAIR_DELAY);
         }
     }
 

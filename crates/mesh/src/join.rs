@@ -75,7 +75,7 @@ impl Joins {
     }
 
     /// Returns whether this peer's response to a join is outstanding.
-    pub(crate) fn is_answering(&self, peer: MemberKey) -> bool {
+    pub(crate) fn awaits_response(&self, peer: MemberKey) -> bool {
         self.attempts
             .values()
             .any(|attempt| attempt.peer == Some(peer))
@@ -183,7 +183,7 @@ impl Joins {
     pub(crate) fn on_failed(&mut self, now: Moment, address: SocketAddr, timers: &mut Timers) {
         self.abandon(address);
         if !self.joined {
-            timers.set_by(Timer::Join, now + JOIN_RETRY_MIN);
+            timers.set_at_latest(Timer::Join, now + JOIN_RETRY_MIN);
         }
     }
 
@@ -217,7 +217,7 @@ impl Joins {
     pub(crate) fn restart(&mut self, now: Moment, timers: &mut Timers) {
         self.joined = false;
         self.rounds = 0;
-        timers.set_by(Timer::Join, now);
+        timers.set_at_latest(Timer::Join, now);
     }
 
     /// Expires attempts, and goes back to the seeds if no aggregator is alive or no link is left.
@@ -229,7 +229,7 @@ impl Joins {
         let without = !table.has_live_aggregator();
         if !std::mem::replace(&mut self.without_aggregator, without) && without {
             let delay = aggregator_search_delay(table, rt);
-            rt.timers.set_by(Timer::Reseed, now + delay);
+            rt.timers.set_at_latest(Timer::Reseed, now + delay);
         }
         if links.len() > 0 {
             self.unlinked_since = None;

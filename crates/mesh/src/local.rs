@@ -108,7 +108,7 @@ impl Local {
         let next = self.refuted_at.map_or(now, |at| at + REFUTE_INTERVAL);
         if next > now {
             self.deferred = self.deferred.max(Some(accused_at));
-            rt.timers.set_by(Timer::Refute, next);
+            rt.timers.set_at_latest(Timer::Refute, next);
             return false;
         }
         let limit = self.incarnation().0.saturating_add(INCARNATION_STEP_MAX);

@@ -203,7 +203,7 @@ impl Prober {
             let target = self.target_or_insert(now, key, links, table);
             let is_new = !std::mem::replace(&mut target.is_subject, true);
             if is_new && target.open.is_none() && links.is_up(key) {
-                timers.set_by(Timer::Probe(key), now + REPAIR_DELAY);
+                timers.set_at_latest(Timer::Probe(key), now + REPAIR_DELAY);
             }
         }
     }
@@ -225,7 +225,7 @@ impl Prober {
             let target = self.target_or_insert(now, key, links, table);
             let is_new = !std::mem::replace(&mut target.keepalive, true);
             if is_new && target.open.is_none() && links.is_up(key) {
-                timers.set_by(Timer::Probe(key), now + REPAIR_DELAY);
+                timers.set_at_latest(Timer::Probe(key), now + REPAIR_DELAY);
             }
         }
     }
@@ -394,7 +394,7 @@ impl Prober {
     /// Schedules a probe over a new link. Returns whether an open probe is to be sent now.
     pub(crate) fn on_link_up(&self, now: Moment, peer: MemberKey, timers: &mut Timers) -> bool {
         if self.has(peer, |target| target.open.is_none()) {
-            timers.set_by(Timer::Probe(peer), now);
+            timers.set_at_latest(Timer::Probe(peer), now);
         }
         self.has(peer, |target| target.open.is_some())
     }
@@ -415,7 +415,7 @@ impl Prober {
             return;
         };
         let Some(open) = &mut target.open else {
-            rt.timers.set_by(Timer::Probe(peer), now);
+            rt.timers.set_at_latest(Timer::Probe(peer), now);
             return;
         };
         if !links.is_dialing(peer) && links.dial(now, peer, table, rt) {
@@ -435,7 +435,8 @@ impl Prober {
             target.reset();
             (target.has_answered, target.reported, target.since) = (false, false, now);
             rt.timers.cancel(Timer::Timeout(peer));
-            rt.timers.set_by(Timer::Probe(peer), now + REPAIR_DELAY);
+            rt.timers
+                .set_at_latest(Timer::Probe(peer), now + REPAIR_DELAY);
             target.reply_all(peer, ProbeOutcome::NoStatement, rt);
         }
     }

@@ -59,7 +59,7 @@ impl Reports {
         timers: &mut Timers,
     ) {
         self.outbox.claim(now, claim);
-        timers.set_by(Timer::Reports, now + delay);
+        timers.set_at_latest(Timer::Reports, now + delay);
     }
 
     /// Queues this member's self-report. The caller then [sends](Self::send) it.
@@ -70,7 +70,7 @@ impl Reports {
     /// Queues an agent's claim for the other aggregators.
     pub(crate) fn relay_claim(&mut self, now: Moment, claim: Claim, timers: &mut Timers) {
         self.outbox.relay(now, claim);
-        timers.set_by(Timer::Reports, now + CLAIM_BATCH);
+        timers.set_at_latest(Timer::Reports, now + CLAIM_BATCH);
     }
 
     /// Queues an agent's self-report for the other aggregators.
@@ -81,13 +81,13 @@ impl Reports {
         timers: &mut Timers,
     ) {
         self.outbox.relay_report(now, report);
-        timers.set_by(Timer::Reports, now + REPORT_BATCH);
+        timers.set_at_latest(Timer::Reports, now + REPORT_BATCH);
     }
 
     /// Schedules the reports that were waiting for a link to an aggregator.
     pub(crate) fn on_aggregator_linked(&self, now: Moment, timers: &mut Timers) {
         if !self.outbox.is_empty() {
-            timers.set_by(Timer::Reports, now + CLAIM_BATCH);
+            timers.set_at_latest(Timer::Reports, now + CLAIM_BATCH);
         }
     }
 
@@ -105,7 +105,7 @@ impl Reports {
         self.outbox.expire(now);
         self.outbox.repeat(now);
         if let Some(next) = self.outbox.next_repeat() {
-            rt.timers.set_by(Timer::Reports, next);
+            rt.timers.set_at_latest(Timer::Reports, next);
         }
         if self.outbox.is_empty() {
             return;
@@ -113,7 +113,7 @@ impl Reports {
         let targets = links.aggregators(table);
         let home = home.filter(|home| targets.contains(home));
         let Some(first) = home.or_else(|| targets.first().copied()) else {
-            rt.timers.set_by(Timer::Reports, now + CLAIM_RETRY);
+            rt.timers.set_at_latest(Timer::Reports, now + CLAIM_RETRY);
             return;
         };
         let (claims, count) = self.outbox.take_claims(now);

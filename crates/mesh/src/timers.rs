@@ -80,7 +80,7 @@ impl Timers {
     }
 
     /// Sets the timer unless it is due earlier already.
-    pub(crate) fn set_by(&mut self, timer: Timer, at: Moment) {
+    pub(crate) fn set_at_latest(&mut self, timer: Timer, at: Moment) {
         let due = self.find(timer).map(|index| self.set[index].0);
         if due.is_none_or(|due| at < due) {
             self.set(timer, at);
@@ -111,7 +111,7 @@ impl Timers {
 
     /// Schedules a sweep at that time or earlier.
     pub(crate) fn sweep_by(&mut self, at: Moment) {
-        self.set_by(Timer::Sweep, at);
+        self.set_at_latest(Timer::Sweep, at);
     }
 
     /// Schedules a sweep within [`SWEEP_INTERVAL`].
@@ -162,7 +162,7 @@ mod tests {
         timers.set(Timer::Sweep, at(10));
         timers.set(Timer::Gossip, at(20));
         timers.set(Timer::Sweep, at(30));
-        timers.set_by(Timer::Gossip, at(25));
+        timers.set_at_latest(Timer::Gossip, at(25));
         assert_eq!(timers.next_wake(), Some(at(20)));
         assert_eq!(timers.pop(at(15)), None);
         assert_eq!(timers.pop(at(40)), Some(Timer::Gossip));

@@ -299,7 +299,7 @@ pub enum PortAnswer {
         /// Whether the served certificate names the node.
         names_node: bool,
     },
-    /// The connection was accepted but no TLS handshake completed, so the host's kernel is running.
+    /// TCP connected, so the host's kernel is running, but TLS or HTTP failed or timed out.
     Accepts,
     /// The connection was refused: a packet of the host (or of a firewall) came back.
     Refuses,

@@ -1,7 +1,7 @@
 //! Every rule that marks a node or holds back a mark. docs/concepts/rules.md lists them with the
 //! scenario that fails without each.
 //!
-//! [`judge`] says whether a node is to be marked, and [`hold`] whether that must wait. What peers
+//! [`judge`] says whether a node is to be marked, and [`suppressed_by`] whether that must wait. What peers
 //! see comes from [`View::assess`], and what the kubelet does from [`View::doubt`] and
 //! [`View::kubelet_is_silent`].
 
@@ -254,7 +254,7 @@ pub(crate) const fn is_unchecked(verdict: Verdict) -> bool {
 // ---- rules that hold back a mark -----------------------------------------------
 
 /// Returns the rule that holds back the node's mark, if any.
-pub(crate) fn hold(view: &View<'_>, node: &Node, found: &Assessment) -> Option<Rule> {
+pub(crate) fn suppressed_by(view: &View<'_>, node: &Node, found: &Assessment) -> Option<Rule> {
     if let Some(rule) = operator(view, node) {
         Some(rule)
     } else if shared_cause(view, found) {

@@ -47,8 +47,8 @@ pub enum Rule {
     AgentSaysApiFails,
     /// The host answers, but there is no proof of life, and the kubelet is silent.
     HeartbeatsSilent,
-    /// No heartbeat came for the in-tree default grace period and two observed periods, and the
-    /// regime leaves detection to swimlet.
+    /// No heartbeat came for the in-tree default grace period and two observed heartbeat periods, and
+    /// the cluster's heartbeat configuration (regime) leaves detection to swimlet.
     HeartbeatExpired,
     /// A heartbeat was seen after the evidence began.
     HeartbeatAfterEvidence,
@@ -58,9 +58,9 @@ pub enum Rule {
     PortAnswers,
     /// The agent left gracefully.
     SaidGoodbye,
-    /// Fewer hosts with a working path than needed.
+    /// Too few verifiers have a working path to the node.
     TooFewVerifiers,
-    /// No agent was ever heard, or the Node's labels say that it runs none.
+    /// No packet ever came from an agent on the node, or the Node's labels say that it runs none.
     NoAgentEver,
     /// The quorum breaker: half or fewer of the nodes are seen alive.
     BrakeMinority,
@@ -87,7 +87,7 @@ pub enum Rule {
     NoEcho,
     /// No packet came from the host for the grace period, and heartbeat requests did not work.
     NoPacketAndNoRequest,
-    /// Many nodes lack proof of life together.
+    /// Many nodes lack proof of life at once, so the fault is probably not in the nodes.
     SharedCause,
     /// The node's pool has reached its limit of marked nodes.
     PoolLimit,
@@ -97,7 +97,7 @@ impl Verdict {
     /// Returns the Ready condition's reason for this verdict; `None` if the verdict does not mark
     /// the node.
     ///
-    /// KEP-6371 forbids external detectors one reason only, `NodeStatusUnknown`.
+    /// KEP-6371 lets external detectors use any reason except `NodeStatusUnknown`.
     #[must_use]
     pub const fn reason(self) -> Option<&'static str> {
         match self {

@@ -1,4 +1,5 @@
-//! What admission does to heartbeat requests: the webhooks that match agent pods, and a dry run.
+//! Checks whether admission control can block heartbeat requests: lists the webhooks that match agent
+//! pods, and sends one request as a dry run.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +44,7 @@ pub(super) struct Webhook {
 #[derive(Debug)]
 pub(super) enum DryRun {
     Admitted,
-    /// The pod has no toleration that can carry a request.
+    /// The pod has no toleration whose `tolerationSeconds` a heartbeat request can change.
     NoToleration,
     /// The API server accepted the patch, but admission reverted the change.
     Reverted,
@@ -67,8 +68,8 @@ impl Admission {
         let running = ListParams::default().labels(AGENTS);
         let running = running.fields("status.phase=Running").limit(10);
         let pods = cluster.call(pods.list(&running)).await?.items;
-        let is_staying = |pod: &&Pod| pod.metadata.deletion_timestamp.is_none();
-        let Some(pod) = pods.iter().find(is_staying) else {
+        let not_terminating = |pod: &&Pod| pod.metadata.deletion_timestamp.is_none();
+        let Some(pod) = pods.iter().find(not_terminating) else {
             return Ok(None);
         };
         let (webhooks, dry_run) = tokio::join!(webhooks(cluster, pod), dry_run(cluster, pod));
@@ -80,8 +81,8 @@ impl Admission {
     }
 }
 
-/// Returns the write of the leader's next heartbeat request, and the `tolerationSeconds` that it
-/// sets. The preconditions are left out, so that a concurrent real request cannot fail the dry run.
+/// Returns the JSON patch of the leader's next heartbeat request, and the `tolerationSeconds` that it
+/// sets. Its `test` operations are left out, so that a concurrent real request cannot fail the dry run.
 fn next_request(pod: &Pod) -> Option<(Value, i64)> {
     let patch = request_patch(pod)?;
     let write = patch.as_array()?.iter().find(|it| it["op"] != "test")?;

@@ -64,9 +64,9 @@ impl Overview {
             }
         }
         if let Some(pods) = &mut overview.pod_network {
-            pods.paths = merged(vec![std::mem::take(&mut pods.paths)]);
+            pods.paths = merge_tables(vec![std::mem::take(&mut pods.paths)]);
         }
-        overview.host_network = merged(tables);
+        overview.host_network = merge_tables(tables);
         overview.pod_network_note = overview.describe_pods(enabled).to_owned();
         overview.host_network_note = overview.describe_hosts();
         overview
@@ -103,9 +103,9 @@ impl Overview {
     }
 }
 
-/// Adds up the rows of zones. A node or pair in several tables keeps its worst row, because the
-/// tables in which it is not among the worst are missing from any sum.
-fn merged(tables: Vec<PathTable>) -> PathTable {
+/// Sums the zone rows. For a node or pair, keeps its worst row instead: each table lists only its own
+/// worst nodes and pairs, so a sum would be incomplete.
+fn merge_tables(tables: Vec<PathTable>) -> PathTable {
     let mut all = PathTable::default();
     let mut zones = BTreeMap::<_, Vec<_>>::new();
     for table in tables {
@@ -128,6 +128,7 @@ fn merged(tables: Vec<PathTable>) -> PathTable {
     all
 }
 
+/// Keeps the worst row of each key, and of those the [`WORST`] worst.
 fn keep_worst<T, K: Ord>(rows: &mut Vec<T>, parts: impl Fn(&T) -> (K, Quality)) {
     rows.sort_by(|a, b| worst_first(&parts(a).1, &parts(b).1));
     let mut seen = BTreeSet::new();

@@ -1,4 +1,4 @@
-//! The leader's writes of each policy's status.
+//! Updates the status of each `NodeLivenessPolicy`. Only the leader writes.
 
 use std::time::Duration;
 
@@ -17,26 +17,27 @@ use crate::pools::PoolSummary;
 
 /// The timeout for one patch.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The pause after a pass, which bounds the writes to one per policy in this time.
+/// The pause after a pass over all policies. Each policy is patched at most once in this time.
 const PASS_SPACING: Duration = Duration::from_secs(1);
 /// The pause after a failed patch.
 const FAILURE_PAUSE: Duration = Duration::from_secs(30);
 /// How many other policies the condition's message names.
 const NAMED_MAX: usize = 10;
 
-/// Writes each status that differs from its counts, while this aggregator leads and is not paused.
+/// Patches each status that is out of date, while this aggregator leads and is not paused.
 pub(super) async fn write_forever(
     context: &Context,
     mut updates: watch::Receiver<Vec<(NodeLivenessPolicy, PoolSummary)>>,
 ) {
-    // A patch may wait for a webhook, and only this client's timeouts do not reset all connections.
+    // Uses the heartbeat client, because a webhook may stall a patch, and a timeout on another client
+    // resets all connections.
     let api: Api<NodeLivenessPolicy> = Api::all(context.clients.heartbeats.clone());
     while updates.changed().await.is_ok() {
         let pools = updates.borrow_and_update().clone();
         let mut pause = PASS_SPACING;
         for (policy, pool) in pools {
             let status = status_of(&policy, &pool, Timestamp::now());
-            // Marking nodes comes first.
+            // Pending node marks take priority over status updates.
             let may_write = context.authority.may_act() && *context.backlog.borrow() == 0;
             if !may_write || policy.status.as_ref() == Some(&status) {
                 continue;

@@ -420,7 +420,7 @@ fn longer_leases_are_advised_only_if_the_grace_period_is_known_to_allow_them() {
 
 /// A node that has just joined has no Lease yet, and a virtual kubelet may never have one.
 #[test]
-fn a_missing_lease_is_not_reported_as_unsafe() {
+fn a_node_without_a_lease_does_not_trigger_the_unsafe_leases_warning() {
     let mut sim = ClusterSim::of([Some(40), Some(40), Some(40), Some(40), None], 100_000);
     let grace = Some(secs(50));
     sim.observer.controller(Controller {

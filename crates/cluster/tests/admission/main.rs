@@ -299,7 +299,7 @@ fn attempts_on_a_pod() -> Vec<(&'static str, Value)> {
     ]
 }
 
-async fn make(admin: &Client, node: Value, pod: Value) {
+async fn make_node_and_pod(admin: &Client, node: Value, pod: Value) {
     let nodes: Api<Node> = Api::all(admin.clone());
     let node = serde_json::from_value(node).unwrap();
     nodes.create(&PostParams::default(), &node).await.unwrap();
@@ -332,7 +332,7 @@ fn refusal<T>(what: &str, answer: Result<T, kube::Error>) -> Status {
 async fn an_aggregator_cannot_change_any_other_field_of_a_node_or_pod() {
     let cluster = control_plane().await;
     let admin = cluster.client(&User::Admin).await.unwrap();
-    make(&admin, node(), pod()).await;
+    make_node_and_pod(&admin, node(), pod()).await;
     let ours = cluster.client(&aggregator()).await.unwrap();
     let (nodes, pods): (Api<Node>, Api<Pod>) = (
         Api::all(ours.clone()),
@@ -428,7 +428,7 @@ async fn assert_others_are_unrestricted(cluster: &ControlPlane) {
 async fn very_large_nodes_and_pods_can_still_be_marked() {
     let cluster = control_plane().await;
     let admin = cluster.client(&User::Admin).await.unwrap();
-    make(&admin, large_node(), large_pod()).await;
+    make_node_and_pod(&admin, large_node(), large_pod()).await;
     // A terminating pod, which stays on a dead node because no kubelet confirms its deletion.
     let mut leaving = pod();
     leaving["metadata"]["name"] = json!("leaving");

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use swimlet_fixtures::control_plane::{aggregator, control_plane};
 use swimlet_rig::User;
 
-use super::{make, node, pod, refusal, unknown, with_others};
+use super::{make_node_and_pod, node, pod, refusal, unknown, with_others};
 
 fn condition(status: &str, reason: &str) -> Value {
     json!({"type": "PodNetworkUnhealthy", "status": status, "reason": reason})
@@ -19,7 +19,7 @@ fn patch(conditions: &[Value]) -> Patch<Value> {
 #[tokio::test]
 async fn the_pod_network_condition_is_allowed_only_on_its_own() {
     let cluster = control_plane().await;
-    make(&cluster.client(&User::Admin).await.unwrap(), node(), pod()).await;
+    make_node_and_pod(&cluster.client(&User::Admin).await.unwrap(), node(), pod()).await;
     let nodes: Api<Node> = Api::all(cluster.client(&aggregator()).await.unwrap());
     let write = async |patch| {
         nodes

@@ -47,7 +47,7 @@ impl Broadcasts {
         } else {
             self.dropped += 1;
         }
-        timers.set_by(Timer::Broadcast, next_batch(now, self.sent_at));
+        timers.set_at_latest(Timer::Broadcast, next_batch(now, self.sent_at));
     }
 
     /// Queues a join. The caller then [schedules](Self::schedule_joins) the batch.
@@ -56,7 +56,7 @@ impl Broadcasts {
     }
 
     pub(crate) fn schedule_joins(&self, now: Moment, timers: &mut Timers) {
-        timers.set_by(Timer::BroadcastJoins, next_batch(now, self.joins_sent_at));
+        timers.set_at_latest(Timer::BroadcastJoins, next_batch(now, self.joins_sent_at));
     }
 
     /// Handles [`Timer::Broadcast`].
@@ -73,7 +73,7 @@ impl Broadcasts {
             send_to(&links.peers().collect::<Vec<_>>(), updates, rt);
         }
         if let Some(due) = self.repeat_at() {
-            rt.timers.set_by(Timer::Broadcast, due);
+            rt.timers.set_at_latest(Timer::Broadcast, due);
         }
     }
 

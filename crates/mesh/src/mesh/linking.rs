@@ -1,4 +1,4 @@
-//! Handles link events, and keeps the links and probes in line with the rings.
+//! Handles link events, and reconciles links and probe targets with this member's ring neighbours.
 
 use std::net::SocketAddr;
 
@@ -20,7 +20,8 @@ impl Mesh {
         let record = self.table.record(peer);
         let collides = record.is_some_and(|record| !record.belongs_to(identity));
         if identity.cluster != *self.local.cluster() || peer == self.key() || collides {
-            // The peer is in another cluster, is this member behind a seed, or has another's key.
+            // The peer is in another cluster, is this member itself (dialed through a seed address), or
+            // has a key that collides with another member's.
             self.rt.stats.dropped_stranger += u64::from(peer != self.key());
             self.joins.abandon(seen_at);
             self.rt.output(Output::Close { peer });
@@ -29,8 +30,12 @@ impl Mesh {
         self.prober.on_packet(now);
         self.joins.on_link_up(peer, seen_at);
         let position = self.gossip.on_link_up(now, &mut self.rt.timers);
-        self.links
-            .on_up(peer, identity.role, self.joins.is_answering(peer), position);
+        self.links.on_up(
+            peer,
+            identity.role,
+            self.joins.awaits_response(peer),
+            position,
+        );
         self.table.update(peer, |member| {
             member.seen_at = Some(seen_at);
             member.heard = now;
@@ -53,7 +58,9 @@ impl Mesh {
             }
             self.reports.on_aggregator_linked(now, &mut self.rt.timers);
         }
-        self.rt.timers.set_by(Timer::Repair, now + REPAIR_DELAY);
+        self.rt
+            .timers
+            .set_at_latest(Timer::Repair, now + REPAIR_DELAY);
     }
 
     pub(super) fn on_link_down(&mut self, now: Moment, peer: MemberKey) {
@@ -63,7 +70,9 @@ impl Mesh {
         self.prober
             .on_link_down(now, peer, &mut self.links, &self.table, &mut self.rt);
         self.rt.timers.sweep_soon(now);
-        self.rt.timers.set_by(Timer::Repair, now + REPAIR_DELAY);
+        self.rt
+            .timers
+            .set_at_latest(Timer::Repair, now + REPAIR_DELAY);
     }
 
     pub(super) fn on_dial_failed(&mut self, now: Moment, peer: MemberKey) {
@@ -81,7 +90,7 @@ impl Mesh {
             self.on_probe_timeout(now, peer);
         }
         let retry = self.links.may_dial_at(now, peer);
-        self.rt.timers.set_by(Timer::Repair, retry);
+        self.rt.timers.set_at_latest(Timer::Repair, retry);
     }
 
     /// Recomputes the probe targets, dials missing links and closes unused ones.
@@ -114,11 +123,13 @@ impl Mesh {
     pub(super) fn schedule_repair(&mut self, now: Moment, key: MemberKey) {
         if self.neighbors.is_near(key) || self.is_aggregator(key) {
             self.neighbors.invalidate();
-            self.rt.timers.set_by(Timer::Repair, now + REPAIR_DELAY);
+            self.rt
+                .timers
+                .set_at_latest(Timer::Repair, now + REPAIR_DELAY);
         } else {
             self.rt
                 .timers
-                .set_by(Timer::FarRepair, now + FAR_REPAIR_DELAY);
+                .set_at_latest(Timer::FarRepair, now + FAR_REPAIR_DELAY);
         }
     }
 
@@ -193,7 +204,7 @@ impl Mesh {
                 at = at.max(since + DIAL_YIELD);
             }
             if at > now {
-                self.rt.timers.set_by(Timer::Repair, at);
+                self.rt.timers.set_at_latest(Timer::Repair, at);
             } else if answered_before || self.links.take_dial(now, self.prober.health()) {
                 self.links.dial(now, peer, &self.table, &mut self.rt);
             }
@@ -206,7 +217,7 @@ impl Mesh {
         let is_used = |peer| {
             self.prober.needs_link(peer)
                 || self.neighbors.observers().contains(&peer)
-                || self.joins.is_answering(peer)
+                || self.joins.awaits_response(peer)
                 || helpers.contains(&peer)
                 || self.recruiter.is_probed_by(peer)
                 || self.anti_entropy.peer() == Some(peer)

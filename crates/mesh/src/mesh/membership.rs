@@ -352,7 +352,9 @@ impl Mesh {
         if is_new == Some(true) {
             self.links.reset_backoff(key);
             self.try_hint(now, key);
-            self.rt.timers.set_by(Timer::Repair, now + REPAIR_DELAY);
+            self.rt
+                .timers
+                .set_at_latest(Timer::Repair, now + REPAIR_DELAY);
         }
     }
 

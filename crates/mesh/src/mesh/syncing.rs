@@ -77,7 +77,7 @@ impl Mesh {
     }
 
     pub(super) fn on_sync_part(&mut self, now: Moment, from: MemberKey, part: SyncPart) {
-        let is_join = self.joins.is_answering(from);
+        let is_join = self.joins.awaits_response(from);
         if !is_join && self.anti_entropy.peer() != Some(from) {
             self.rt.stats.dropped_unasked += 1;
             return;

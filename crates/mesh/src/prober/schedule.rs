@@ -32,7 +32,7 @@ impl Prober {
         {
             if retry && target.our_turn && target.open.is_none() && !target.is_missing() {
                 // The peer may have lost the answer, and may be receiving no packets at all.
-                timers.set_by(Timer::Probe(from), now + SLOT_MIN);
+                timers.set_at_latest(Timer::Probe(from), now + SLOT_MIN);
             }
             return due;
         }
@@ -66,7 +66,7 @@ impl Prober {
             (target.crossed, target.due) = (true, Some(at));
         } else if target.our_turn {
             // The peer probed out of turn, so it may be receiving no packets.
-            timers.set_by(Timer::Probe(from), now + SLOT_MIN);
+            timers.set_at_latest(Timer::Probe(from), now + SLOT_MIN);
         } else {
             (target.our_turn, target.crossed, target.due) = (true, false, Some(at));
             timers.set(Timer::Probe(from), at);

@@ -27,8 +27,8 @@ pub struct Member {
     pub seen_at: Option<SocketAddr>,
     /// A newer generation that a third party reported, which the member has yet to confirm.
     pub(crate) hint: Option<Arc<MemberRecord>>,
-    /// A higher generation that turned out to be an older run, and when. Third parties repeat it
-    /// for a while.
+    /// A generation that was replaced by a lower one, and when. It belongs to an earlier process, so
+    /// third-party reports of it are ignored for a while.
     pub(crate) overruled: Option<(Generation, Moment)>,
     /// The number of the link over which the member confirmed its own generation, or 0 for none.
     pub(crate) confirmed_by: u32,

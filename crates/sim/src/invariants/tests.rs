@@ -44,6 +44,7 @@ struct FakeRun {
     answered: Option<Moment>,
     state: Option<MemberState>,
     versions_by_member: BTreeMap<MemberId, (u64, u16)>,
+    /// The number of other members in each member's table.
     knows: usize,
     led: bool,
     verdict: (Verdict, Rule),

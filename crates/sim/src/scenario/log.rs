@@ -16,16 +16,22 @@ use crate::world::World;
 /// Everything about a run that expectations are checked against.
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    /// For each fault of the file, when it began and which nodes it hit, per occurrence.
+    /// The start time and affected nodes of each occurrence of a fault, by its index in the scenario.
     pub(super) hits: BTreeMap<usize, Vec<(Moment, Vec<NodeId>)>>,
+    /// Each `Ready=Unknown` mark by swimlet, with the aggregator that wrote it.
     pub(super) marks: Vec<(Moment, NodeId, Verdict, MemberId)>,
     pub(super) pod_marks: Vec<(Moment, NodeId)>,
+    /// Each `Ready=Unknown` mark by the in-tree controller.
     pub(super) in_tree: Vec<(Moment, NodeId)>,
     pub(super) notices: Vec<(Moment, Notice)>,
     pub(super) decisions: Vec<(Moment, NodeId, Verdict)>,
+    /// The hosts of members that detected a process pause.
     pub(super) suspended: Vec<NodeId>,
+    /// How many of swimlet's marks a kubelet reverted.
     pub(super) reverted: u32,
+    /// How often an aggregator became the leader after the start.
     pub(super) leaders: u32,
+    /// How often a healthy member declared another healthy member Down.
     pub(super) false_downs: u64,
     /// The failures of expectations that are checked at a fixed time, by their index.
     pub(super) snapshot_failures: BTreeMap<usize, Vec<String>>,

@@ -114,7 +114,7 @@ fn node_names_are_read_from_the_common_name_and_sans() {
 
 /// Neither TLS without HTTP nor HTTP without TLS counts as a kubelet.
 #[tokio::test]
-async fn a_server_without_https_is_reported_as_accepting() {
+async fn a_server_without_https_counts_only_as_an_open_tcp_port() {
     assert_eq!(
         check_server(
             "system:node:node-1",

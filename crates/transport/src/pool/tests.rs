@@ -134,7 +134,7 @@ fn a_new_connection_replaces_a_closed_one() {
 /// A peer has at most two connections, however often it dials. A full pool rejects new peers, but
 /// lets existing ones reconnect.
 #[test]
-fn connections_are_bounded() {
+fn the_pool_limits_peers_and_connections_per_peer() {
     let (small, large) = ordered();
     let mut pool = Pool::new(small.key(), 1);
     expect_up(pool.insert(&large, fake(1), false));

@@ -49,6 +49,7 @@ impl Judge {
         self.reconsider(name, found.as_ref());
         self.review_pod_mark(name, found.as_ref());
         let Some(found) = found else {
+            // `Duration::MAX` reads the Lease only if no read is stored.
             self.read_lease(name, Duration::MAX);
             return;
         };
@@ -60,8 +61,8 @@ impl Judge {
             return;
         };
         if found.verdict == Verdict::Unverifiable && node.is_marked() {
-            // A marked node is verified slowly, so too few witnesses after a pause or a failover
-            // mean nothing. A new leader reports the verdict that its predecessor wrote.
+            // A marked node is verified less often, so it normally lacks witnesses after a pause or
+            // a failover. A new leader reports the verdict that its predecessor wrote.
             if let Some(writing) = node.writing
                 && node.last.verdict.reason().is_none()
             {
@@ -115,8 +116,9 @@ impl Judge {
             self.read_lease(name, HEARTBEAT_LOOK);
         }
         if needed && !measures_silence {
-            // One renewal weakens the evidence against all nodes that failed together. With more
-            // nodes, the reads before their writes are enough to find one.
+            // One Lease renewal weakens the evidence against all nodes that failed together, so their
+            // Leases are polled. Above `LEASE_READS_MAX` nodes, the read before each mark is enough to
+            // find a renewal.
             let interval = if (2..=LEASE_READS_MAX).contains(&self.census.failed_recently) {
                 lease_watched
             } else {
@@ -153,12 +155,13 @@ impl Judge {
                 self.stats.outcomes_lost += 1;
                 self.restart_verification(name);
             }
-            // The watch never showed the mark, so the condition that it shows counts.
+            // The Node watch never delivered the mark, so trust the cached Ready condition.
             WriteState::Written => node.writing = None,
             WriteState::Shown | WriteState::WouldWrite | WriteState::RetryAt(_) => {}
         }
     }
 
+    /// Returns the first unmet precondition for marking the node, or `Gate::Ready`.
     fn gate(&self, node: &Node, found: &Assessment) -> Gate {
         if !node.can_become_unknown() {
             return Gate::Unchanged;
@@ -171,7 +174,7 @@ impl Judge {
         if !self.may_write(node) {
             return Gate::Wait;
         }
-        if let Some(rule) = rules::hold(&self.view(), node, found) {
+        if let Some(rule) = rules::suppressed_by(&self.view(), node, found) {
             return Gate::Suppress(rule);
         }
         if node.has_current_pod_mark() && self.node_mark_in(node, found).is_some() {
@@ -191,13 +194,14 @@ impl Judge {
         }
     }
 
-    /// Whether the kubelet of a node that peers cannot reach may still answer a request.
+    /// Whether the kubelet of a node that peers cannot reach may still answer a heartbeat request.
     pub(super) fn awaits_echo(&self, node: &Node, found: &Assessment) -> bool {
         found.verdict == Verdict::Unreachable && self.view().awaits_echo(node, found.evidence.began)
     }
 
-    /// Whether this process may mark the node now. A majority that comes and goes under packet
-    /// loss must not postpone the mark for ever.
+    /// Whether this process may mark the node now. The leader waits one detection interval after a
+    /// process pause, an election, an API outage or a loss of quorum. A silent kubelet skips the last
+    /// of these waits, so that a quorum that flaps under packet loss cannot postpone the mark for ever.
     pub(super) fn may_write(&self, node: &Node) -> bool {
         let waited = |from: Option<Moment>| {
             from.is_none_or(|from| self.now >= from + node.profile.detection())
@@ -266,7 +270,7 @@ impl Judge {
     /// Records and publishes a verdict that does not mark the node.
     fn conclude(&mut self, name: &NodeName, found: Assessment) {
         if let Some(node) = self.world.nodes.get_mut(name) {
-            // In observe mode nothing but the end of the evidence ends an episode.
+            // In observe mode no mark is written, so an episode ends only when its evidence does.
             let ends = |writing: &mut Writing| {
                 matches!(
                     writing.state,
@@ -293,7 +297,7 @@ impl Judge {
         if same {
             return;
         }
-        // Every node starts as unmonitored, so its first answer is not reported.
+        // Every node starts as Unmonitored, so its change to Alive is not reported.
         let is_first_answer = last.verdict == Verdict::Unmonitored && verdict == Verdict::Alive;
         if self.leadership.is_leader() && !is_first_answer {
             let decision = Decision {
@@ -351,7 +355,7 @@ impl Judge {
                 .leases
                 .request_for_fallback(self.now, node, &mut self.outbox)
         {
-            // The nodes that were over the budget come first in the next tick.
+            // Rotate the order, so that nodes that got no read from this budget come first in the next tick.
             self.rounds.advance_turn();
         }
     }

@@ -25,7 +25,7 @@ impl Judge {
             .and_then(|found| {
                 let waits = found.is_due && rules::awaits_quorum(&view, node, found);
                 let quorum = waits.then_some(Rule::BrakeMinority);
-                rules::hold(&view, node, found).or(quorum)
+                rules::suppressed_by(&view, node, found).or(quorum)
             });
         let found = assessed.map(|found| Found {
             verdict: found.verdict,

@@ -82,7 +82,8 @@ impl Judge {
         };
         let overtaken =
             !node.can_become_unknown() || !self.may_write(node) || self.awaits_echo(node, found);
-        rules::hold(&self.view(), node, found).or_else(|| overtaken.then_some(Rule::Overtaken))
+        rules::suppressed_by(&self.view(), node, found)
+            .or_else(|| overtaken.then_some(Rule::Overtaken))
     }
 
     /// Withdraws the node's queued decision. If the outbox is full, the next tick tries again.

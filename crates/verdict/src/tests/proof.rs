@@ -129,8 +129,9 @@ fn requests_stop_after_an_agent_is_rolled_back_to_a_release_without_proof_checks
     assert_eq!((cluster.requests.len(), cluster.writes.len()), (0, 0));
 }
 
+/// After `swimlet.dev/pause` is removed, kubelets get time to answer a heartbeat request.
 #[test]
-fn a_kubelet_gets_time_to_echo_after_a_pause() {
+fn silent_nodes_are_not_marked_right_after_the_pause_annotation_is_removed() {
     let mut cluster = leases_off();
     cluster.feed(Input::LeasesSuffice(true));
     cluster.feed(Input::Paused(true));

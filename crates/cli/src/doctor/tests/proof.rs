@@ -1,4 +1,4 @@
-//! Proof of life, a shared cause, and the labels of circuit breakers that have a new meaning.
+//! The checks for proof of life, a shared cause, and the breaker labels `share` and `covered-by-none`.
 
 use serde_json::json;
 
@@ -100,10 +100,14 @@ fn a_shared_cause_is_reported_under_any_lease_setting() {
 }
 
 #[test]
-fn a_pools_limit_reports_itself_and_departed_agents_restrict_nothing() {
+fn a_pool_at_its_limit_causes_a_warning_that_names_max_marked() {
     finds("writes", Health::Odd, &["maxMarked"], |facts| {
         status(facts, 0).brakes = vec!["share".to_owned()];
     });
+}
+
+#[test]
+fn the_shutdown_of_most_agents_is_reported_as_a_warning_and_not_as_a_restriction() {
     finds("writes", Health::Odd, &["not restricted"], |facts| {
         status(facts, 0).brakes = vec!["covered-by-none".to_owned()];
     });

@@ -22,34 +22,34 @@ fn changes_that_are_no_heartbeat_leave_the_decision_valid() {
 /// condition.
 #[test]
 fn a_changed_missing_or_unknown_ready_condition_supersedes_the_decision() {
-    let overtaken = Some(WriteOutcome::Superseded);
-    assert_eq!(with_ready(|ready| ready.heartbeat = Some(2)), overtaken);
-    assert_eq!(with_ready(|ready| ready.heartbeat = Some(0)), overtaken);
+    let superseded = Some(WriteOutcome::Superseded);
+    assert_eq!(with_ready(|ready| ready.heartbeat = Some(2)), superseded);
+    assert_eq!(with_ready(|ready| ready.heartbeat = Some(0)), superseded);
     // The node was briefly not Ready, within the heartbeat's resolution of one second.
-    assert_eq!(with_ready(|ready| ready.transition = Some(2)), overtaken);
+    assert_eq!(with_ready(|ready| ready.transition = Some(2)), superseded);
     for status in [ReadyStatus::False, ReadyStatus::Unknown] {
-        assert_eq!(with_ready(|ready| ready.status = status), overtaken);
+        assert_eq!(with_ready(|ready| ready.status = status), superseded);
     }
-    assert_eq!(after(|seen| seen.ready = None), overtaken, "startup grace");
+    assert_eq!(after(|seen| seen.ready = None), superseded, "startup grace");
     let mut unready = decision();
     unready.evidence.ready = None;
-    assert_eq!(super::overtaken(&fresh(), &unready), overtaken);
+    assert_eq!(overtaken(&fresh(), &unready), superseded);
     let mut unknown = decision();
     unknown.evidence.ready = Some(ready(ReadyStatus::Unknown));
     let mut seen = fresh();
     seen.ready = Some(ready(ReadyStatus::Unknown));
     assert_eq!(
-        super::overtaken(&seen, &unknown),
-        overtaken,
+        overtaken(&seen, &unknown),
+        superseded,
         "another writer marked it first"
     );
 }
 
 #[test]
 fn a_hold_or_an_agentless_label_supersedes_the_decision() {
-    let overtaken = Some(WriteOutcome::Superseded);
-    assert_eq!(after(|seen| seen.hold = true), overtaken);
-    assert_eq!(after(|seen| seen.agentless = true), overtaken);
+    let superseded = Some(WriteOutcome::Superseded);
+    assert_eq!(after(|seen| seen.hold = true), superseded);
+    assert_eq!(after(|seen| seen.agentless = true), superseded);
 }
 
 /// Scenario 30: its pods may still be in Services.
