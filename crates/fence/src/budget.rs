@@ -36,7 +36,10 @@ pub(crate) fn check_cooldown(
     let admitted = |other: &Other| other.phase == Phase::Admitted && counts(other);
     let pool = || facts.others.iter().filter(|other| other.same_pool);
     let starts = pool().filter_map(|other| other.last_start);
-    let last_start = starts.chain(fence.start_times.last().copied()).max();
+    // A deleted Node takes its fence along, which started before the wait for the deletion.
+    let deleted = (facts.deletion.last).map(|it| it.time - facts.deletion.after_s.unwrap_or(0));
+    let own = fence.start_times.last().copied();
+    let last_start = starts.chain(own).chain(deleted).max();
     let recent = last_start.is_some_and(|start| facts.now - start < policy.cooldown_s);
     if policy.cooldown_s > 0 && (recent || pool().any(admitted)) {
         return Err(Reason::CoolingDown);

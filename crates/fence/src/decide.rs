@@ -69,12 +69,11 @@ pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
     let step = Step { fence, facts };
     let released = matches!(fence.phase, Phase::Released | Phase::Returning);
     if facts.unfence == Some(fence.episode) {
-        let phase = if released {
+        return step.unfence(if released {
             Phase::Completed
         } else {
             Phase::Aborted
-        };
-        return step.enter(phase, Reason::Unfenced);
+        });
     }
     if released {
         return step.await_return();
@@ -185,6 +184,19 @@ impl<'a> Step<'a> {
             }
             (next.phase, next.reason) = (phase, reason);
         })
+    }
+
+    /// Ends the fence for an operator. A node that has answered since may have another symptom by
+    /// now, which must not begin a repair either.
+    fn unfence(&self, phase: Phase) -> Action {
+        let mut action = self.enter(phase, Reason::Unfenced);
+        if let Action::Save(next) = &mut action
+            && let Some(symptom) = self.facts.health.symptoms.first()
+            && next.heartbeat != self.facts.node.heartbeat
+        {
+            next.heartbeat.clone_from(&symptom.onset);
+        }
+        action
     }
 
     /// Records why the fence cannot continue. If it has not acted yet, it gives up its place.
@@ -459,7 +471,7 @@ impl<'a> Step<'a> {
             return self.enter(Phase::Completed, Reason::Returned);
         }
         if !node.taint.ours {
-            return self.enter(Phase::Completed, Reason::Unfenced);
+            return self.unfence(Phase::Completed);
         }
         if !rebooted && node.ready == Ready::True {
             return self.wait(Reason::NotRebooted);
@@ -469,11 +481,8 @@ impl<'a> Step<'a> {
             Ok(PowerOn::AfterPowerOff) => fence.power_off_time.is_some(),
             Ok(PowerOn::Never) | Err(_) => false,
         };
-        if fence.phase == Phase::Returning && fence.repair.is_some() {
-            return self.wait(Reason::AwaitingReady);
-        }
         if fence.phase == Phase::Returning || self.is_running() {
-            return self.wait(Reason::AwaitingReturn);
+            return self.wait(self.awaiting_boot());
         }
         let next = if wanted {
             self.power_on()
@@ -481,6 +490,15 @@ impl<'a> Step<'a> {
             self.delete_node()
         };
         next.unwrap_or_else(|reason| self.wait(reason))
+    }
+
+    /// The reason while the machine boots. A repair that waits for long is stalled, because the
+    /// fencer took the machine down and the pool's other repairs wait for it.
+    fn awaiting_boot(&self) -> Reason {
+        match self.fence.repair {
+            Some(_) => Reason::AwaitingReady,
+            None => Reason::AwaitingReturn,
+        }
     }
 
     fn power_on(&self) -> Result<Action, Reason> {
@@ -496,12 +514,12 @@ impl<'a> Step<'a> {
             .iter()
             .find(|it| it.can_switch && it.power == Power::Off);
         if device.is_none() && matches!(self.proof(), Proof::On(_)) {
-            return Ok(self.enter(Phase::Returning, Reason::AwaitingReturn));
+            return Ok(self.enter(Phase::Returning, self.awaiting_boot()));
         }
         let device = device.ok_or(Reason::CannotPowerOn)?;
         // Only this reason shows the error of a failed command.
-        if self.fence.reason != Reason::AwaitingReturn {
-            return Err(Reason::AwaitingReturn);
+        if self.fence.reason != self.awaiting_boot() {
+            return Err(self.awaiting_boot());
         }
         Ok(self.command(Action::PowerOn(device.method.clone())))
     }

@@ -81,7 +81,7 @@ reasons! {
     AwaitingSilence, SHORTLY, "a method reports Off, but the node is not yet Unknown and unreachable";
     Recovered, NEVER, "the node has rebooted, or no longer matches an unhealthy condition";
     Exempt, NEVER, "the node is joining, is shutting down or has lost the API server, so it is not repaired";
-    AwaitingReady, EVENTUALLY, "the machine is on again after its repair; waiting for the node to be Ready";
+    AwaitingReady, EVENTUALLY, "the pods are released; waiting for the repaired node to boot and be Ready";
     NotDeleted, AT_ONCE, "the deletion of the Node has failed, or a finalizer blocks it";
     CannotDelete, AT_ONCE, "the policy sets deleteNodeAfterSeconds, but the fencer may not delete Nodes";
     DeletionRateLimited, NEVER, "the pods are released; the deletion of the Node waits for deleteNodeIntervalSeconds";

@@ -389,6 +389,7 @@ impl Progress {
             }
             Reason::ProvenOff
             | Reason::AwaitingReturn
+            | Reason::AwaitingReady
             | Reason::DeletingNode
             | Reason::NotDeleted => self.action_error.iter().collect(),
             _ => Vec::new(),

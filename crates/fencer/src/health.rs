@@ -32,6 +32,8 @@ use crate::{CALL_TIMEOUT, Context, deletion, leader, lock, repair, status};
 pub(crate) const READY: &str = "api";
 const TICK: Duration = Duration::from_secs(10);
 const CHECK_EVERY_S: i64 = 300;
+/// How long after a power cut the leader may still take a node to be running, in seconds.
+const SILENT_WITHIN_S: i64 = 30;
 const CHECKS_AT_ONCE: usize = 4;
 /// How long a node must outlive a reading of `Off` before the device is blamed. A node that has
 /// just crashed is Ready for some seconds.
@@ -94,6 +96,9 @@ async fn count(context: &Context) -> Result<(), Fault> {
         .filter_map(|it| it.uid())
         .collect();
     lock(&context.seen_ready).retain(|uid| uids.contains(uid));
+    let with_uid = |it: &NodeFence| Some((it.spec.node_uid.clone(), status::fence(it)?));
+    let now = Timestamp::now().as_second();
+    lock(&context.recent_repairs).update(now, fences.iter().filter_map(with_uid));
     let stalled = fences.iter().filter(|fence| status::is_stalled(fence));
     metrics::gauge!(STALLED).set(stalled.count() as f64);
     let fences: Vec<_> = fences.iter().filter_map(status::fence).collect();
@@ -119,17 +124,22 @@ async fn check_due(context: &Context) -> Result<(), Fault> {
         return Ok(());
     }
     let api = Api::<NodeLivenessPolicy>::all(context.client.clone());
-    for policy in list::<NodeLivenessPolicy>(context).await? {
+    let (fences, policies) = tokio::try_join!(
+        list::<NodeFence>(context),
+        list::<NodeLivenessPolicy>(context)
+    )?;
+    for policy in policies {
+        let now = Timestamp::now().as_second();
+        let doubted = answering_while_off(&fences, &policy.name_any(), now);
         let is_current = |last: &FencingStatus| {
             Some(last.observed_generation) == policy.metadata.generation
-                && (Timestamp::now().as_second() - last.last_check_time.0.as_second()).abs()
-                    < CHECK_EVERY_S
+                && !is_due(last, &doubted, now)
         };
         let status = match (&policy.spec.fencing, last_check(&policy)) {
             (None, None) => continue,
             (Some(_), Some(last)) if is_current(last) => continue,
             (None, Some(_)) => None,
-            (Some(fencing), _) => Some(check(context, &policy, &fencing.methods).await),
+            (Some(fencing), _) => Some(check(context, &policy, &fencing.methods, &doubted).await),
         };
         if context.leads() {
             let patch = Patch::Merge(
@@ -158,18 +168,29 @@ async fn still_runs(context: &Context, before: &Node) -> bool {
             .is_ok_and(|(leader, _)| leader.is_some_and(|it| it.verdict == Verdict::Running))
 }
 
-/// Returns the unhealthy nodes that answer although a device reports `Off`. That device must not be
-/// proof when such a node is later cut off.
-async fn awaiting_silence(context: &Context) -> Vec<String> {
-    let fences = list::<NodeFence>(context).await.unwrap_or_default();
-    let awaits = |it: &&NodeFence| {
-        status::fence(it).is_some_and(|fence| fence.reason == Reason::AwaitingSilence)
+/// Returns the policy's unhealthy nodes that keep answering although a device reports `Off`. That
+/// device must not be proof when such a node is later cut off.
+fn answering_while_off(fences: &[NodeFence], policy: &str, now: i64) -> Vec<String> {
+    let answers = |object: &&NodeFence| {
+        let began = object.status.as_ref().and_then(|it| it.phase_time.as_ref());
+        began.is_some_and(|it| now - it.0.as_second() >= SILENT_WITHIN_S)
+            && status::fence(object).is_some_and(|fence| {
+                fence.reason == Reason::AwaitingSilence && fence.policy.as_deref() == Some(policy)
+            })
     };
-    fences
-        .iter()
-        .filter(awaits)
-        .map(ResourceExt::name_any)
-        .collect()
+    (fences.iter().filter(answers).map(ResourceExt::name_any)).collect()
+}
+
+/// Returns whether the devices are checked again. A doubted node that has no problem yet does not
+/// wait for the periodic check.
+fn is_due(last: &FencingStatus, doubted: &[String], now: i64) -> bool {
+    let is_reported = |node: &String| last.problems.iter().any(|it| it.node == *node);
+    let interval = if doubted.iter().all(is_reported) {
+        CHECK_EVERY_S
+    } else {
+        SILENT_WITHIN_S
+    };
+    (now - last.last_check_time.0.as_second()).abs() >= interval
 }
 
 /// The devices to check. A node that no method covers is listed with the first method, and fails.
@@ -191,12 +212,12 @@ async fn check(
     context: &Context,
     policy: &NodeLivenessPolicy,
     methods: &[Method],
+    doubted: &[String],
 ) -> FencingStatus {
     let mut nodes = context.nodes.state();
     nodes.retain(|node| policy.spec.node_selector.matches(node.labels()));
     nodes.sort_by_key(|node| node.name_any());
     let devices = devices(methods, &nodes);
-    let doubted = awaiting_silence(context).await;
     let mut reads = Vec::new();
     for (index, &(method, node)) in devices.iter().enumerate() {
         if observe::ready(node) == Ready::True || doubted.contains(&node.name_any()) {
@@ -252,6 +273,18 @@ mod tests {
     use serde_json::from_value;
 
     use super::*;
+
+    #[test]
+    fn a_node_that_answers_while_off_brings_the_device_check_forward() {
+        let mut last = FencingStatus::new(1, Time(Timestamp::UNIX_EPOCH));
+        let doubted = ["a".to_owned()];
+        assert!(!is_due(&last, &[], 299) && is_due(&last, &[], 300));
+        assert!(!is_due(&last, &doubted, 29) && is_due(&last, &doubted, 30));
+        let mut problem = DeviceProblem::default();
+        problem.node = "a".to_owned();
+        last.problems.push(problem);
+        assert!(!is_due(&last, &doubted, 299));
+    }
 
     #[test]
     fn a_missing_target_is_a_problem_only_if_no_method_covers_the_node() {

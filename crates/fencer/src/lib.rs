@@ -65,6 +65,8 @@ struct Context {
     watched: watch::Sender<repair::Watched>,
     /// The UIDs of the cached Nodes that this process has seen Ready.
     seen_ready: Mutex<HashSet<String>>,
+    /// The recent repairs, as of at most ten seconds ago.
+    recent_repairs: Mutex<repair::Recent>,
     events: Recorder,
     logins: device::Logins,
 }
@@ -118,6 +120,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
         leadership: watch::Sender::default(),
         watched: watch::Sender::default(),
         seen_ready: Mutex::default(),
+        recent_repairs: Mutex::default(),
         events: Recorder::new(clients.main.clone(), reporter),
         logins: device::Logins::default(),
         client: clients.main,

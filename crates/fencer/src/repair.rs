@@ -1,11 +1,12 @@
 //! Reads the facts that a repair depends on.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use kube::ResourceExt;
-use swimlet_fence::{Health, Peer, Ready, Symptom};
+use swimlet_fence::{Fence, Health, Peer, RECOVERY_S, Ready, Symptom};
 use swimlet_policy::{LabelSelector, NodeFence, NodeLivenessPolicy, UnhealthyCondition};
 
 use crate::cache::CachedNode;
@@ -42,6 +43,29 @@ impl Watched {
         self.0.iter().any(|(selector, listed)| {
             selector.matches(node.labels()) && symptoms(listed, node).next().is_some()
         })
+    }
+}
+
+/// The nodes that block their pool's repairs because of their own. Another controller may delete such
+/// a Node, and its fence with it. There is at most one entry per repair in [`RECOVERY_S`].
+#[derive(Debug, Default)]
+pub(crate) struct Recent(HashMap<String, (Option<String>, i64)>);
+
+impl Recent {
+    /// Records the fences, each with the UID of its Node. `now` is in Unix seconds.
+    pub(crate) fn update(&mut self, now: i64, fences: impl Iterator<Item = (String, Fence)>) {
+        for (uid, fence) in fences {
+            let is_acting = fence.repair.is_some() && fence.phase.is_acting();
+            if let Some(time) = is_acting.then_some(now).or(fence.last_repair_time) {
+                self.0.insert(uid, (fence.policy, time));
+            }
+        }
+        self.0.retain(|_, (_, time)| now - *time < RECOVERY_S);
+    }
+
+    /// Returns whether one of the policy's recently repaired Nodes no longer exists.
+    fn has_deleted(&self, policy: &str, exists: impl Fn(&str) -> bool) -> bool {
+        (self.0.iter()).any(|(uid, (pool, _))| pool.as_deref() == Some(policy) && !exists(uid))
     }
 }
 
@@ -115,12 +139,19 @@ pub(crate) fn health(
     let was_ready = node
         .uid()
         .is_some_and(|uid| lock(&context.seen_ready).contains(&uid));
+    let exists = |uid: &str| all.iter().any(|it| it.metadata.uid.as_deref() == Some(uid));
+    let has_deleted = lock(&context.recent_repairs).has_deleted(&policy.name_any(), exists);
+    let deleted = has_deleted.then_some(Peer {
+        matches: true,
+        ready: false,
+        fence: None,
+    });
     Health {
         symptoms: symptoms(listed, node).collect(),
         joining_or_leaving: is_joining_or_leaving(node)
             || (!was_ready && is_new(node, Timestamp::now())),
         runs_this_fencer: context.config.node_name == node.name_any(),
-        peers: others.filter_map(peer).collect(),
+        peers: others.filter_map(peer).chain(deleted).collect(),
         ..Health::default()
     }
 }
@@ -128,8 +159,41 @@ pub(crate) fn health(
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, from_value, json};
+    use swimlet_fence::Phase;
 
     use super::*;
+
+    #[test]
+    fn a_repaired_node_that_is_deleted_blocks_its_pool_for_ten_minutes() {
+        let repair = swimlet_fence::Repair {
+            condition: "Ready=False".to_owned(),
+            silent_time: None,
+        };
+        let fence = |phase| Fence {
+            phase,
+            reason: swimlet_fence::Reason::Unhealthy,
+            episode: 1,
+            heartbeat: String::new(),
+            boot_id: String::new(),
+            policy: Some("pool".to_owned()),
+            method: None,
+            power_off_time: None,
+            start_times: Vec::new(),
+            repair: Some(repair.clone()),
+            last_repair_time: None,
+        };
+        let blocks = |phase, later: i64, policy, exists: bool| {
+            let mut recent = Recent::default();
+            recent.update(0, [("uid".to_owned(), fence(phase))].into_iter());
+            recent.update(later, std::iter::empty());
+            recent.has_deleted(policy, |_| exists)
+        };
+        assert!(blocks(Phase::Released, 599, "pool", false));
+        assert!(!blocks(Phase::Released, 600, "pool", false));
+        assert!(!blocks(Phase::Released, 0, "other", false));
+        assert!(!blocks(Phase::Released, 0, "pool", true));
+        assert!(!blocks(Phase::Pending, 0, "pool", false));
+    }
 
     #[test]
     fn a_node_is_new_for_15_minutes() {

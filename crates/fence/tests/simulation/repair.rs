@@ -112,8 +112,10 @@ impl Run<'_> {
         let world = &self.world;
         let fence = world.api[node].fence.as_ref();
         let is_open = |it: &&Fence| {
-            let has_rebooted = it.repair.is_some() && it.phase == Phase::Returning;
-            has_rebooted || (it.is_repairing() && !it.phase.has_ended())
+            let powers_on = world.policies[node % 2].power_on != PowerOn::Never;
+            let is_booting = it.phase == Phase::Returning
+                || (it.phase == Phase::Released && powers_on && it.power_off_time.is_some());
+            (it.repair.is_some() && is_booting) || (it.is_repairing() && !it.phase.has_ended())
         };
         let Some(fence) = fence.filter(is_open) else {
             return;

@@ -141,6 +141,58 @@ fn an_unfenced_repair_begins_again_only_with_a_new_onset() {
 }
 
 #[test]
+fn unfence_covers_a_symptom_that_began_during_the_repair() {
+    for phase in [Phase::Pending, Phase::Returning] {
+        let mut facts = hung(Power::On);
+        facts.health.symptoms[0].onset.push('2');
+        facts.unfence = Some(1);
+        let ended = saved(&repairing(phase), &facts);
+        assert_eq!(decide(Some(&ended), &facts), Action::Idle, "{phase:?}");
+    }
+}
+
+#[test]
+fn observe_mode_reports_the_power_cut_of_a_repair() {
+    let mut facts = hung(Power::On);
+    facts.policy.as_mut().unwrap().enforce = false;
+    let next = saved(&repairing(Phase::Pending), &facts);
+    assert_eq!(next.phase, Phase::Pending);
+    assert_eq!(next.reason, Reason::WouldPowerOff);
+    assert_eq!(decide(Some(&next), &facts), Action::Wait);
+}
+
+#[test]
+fn a_repair_whose_power_on_has_no_effect_stalls() {
+    let mut facts = facts(&[Power::Off]);
+    (facts.node.taint.ours, facts.node.has_pods) = (true, false);
+    facts.policy.as_mut().unwrap().power_on = PowerOn::Always;
+    let mut released = repairing(Phase::Released);
+    released.reason = Reason::AwaitingReturn;
+    let waiting = saved(&released, &facts);
+    let power_on = Action::PowerOn("m0".to_owned());
+    assert_eq!(decide(Some(&waiting), &facts), power_on);
+    assert!(waiting.reason.is_stalled_after(Duration::from_mins(15)));
+}
+
+#[test]
+fn the_cool_down_outlasts_a_deleted_node() {
+    let reason = |deleted_ago| {
+        let mut facts = facts(&[Power::Off]);
+        facts.policy.as_mut().unwrap().cooldown_s = 300;
+        facts.deletion.after_s = Some(5);
+        facts.deletion.last = Some(crate::Reservation {
+            time: facts.now - deleted_ago,
+            of_this_node: false,
+        });
+        let mut pending = fence(Phase::Pending, Reason::NotConfirmed);
+        pending.start_times.clear();
+        saved(&pending, &facts).reason
+    };
+    assert_eq!(reason(294), Reason::CoolingDown);
+    assert_eq!(reason(295), Reason::Admitted);
+}
+
+#[test]
 fn an_unfenced_repair_outlasts_a_leader_that_does_not_answer() {
     let mut ended = repairing(Phase::Aborted);
     ended.reason = Reason::Unfenced;
