@@ -1,5 +1,6 @@
 //! 300 members in one process, over real QUIC: costs that grow with the square of the
-//! members show here.
+//! members show here. They probe in real time and need more than one core to keep up, so this test
+//! runs alone, in `.ci/full`.
 
 #![allow(
     clippy::panic,
