@@ -33,7 +33,7 @@ use swimlet_verdict::NodeUid;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use self::mark::{Pass, PassResult, may_mark};
+use self::mark::{NODE_READ_AGE_MAX, Pass, PassResult, may_mark};
 use crate::client::RETRY_AFTER_MAX;
 use crate::clock::sleep_until;
 use crate::context::Context;
@@ -199,6 +199,7 @@ impl PodMarker {
                         outage: &outage,
                         stats: &stats,
                         aggregator: Some(&context),
+                        node_read_age_max: NODE_READ_AGE_MAX,
                     };
                     let result = pass.run().await;
                     (outage, result)

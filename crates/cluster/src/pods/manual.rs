@@ -11,7 +11,7 @@ use kube::Client;
 use swimlet_verdict::NodeRef;
 
 use super::PodStats;
-use super::mark::{Pass, PassResult, ready_pods};
+use super::mark::{NODE_READ_AGE_MAX, Pass, PassResult, ready_pods};
 use crate::fault::Fault;
 use crate::limits::NODES_MAX;
 use crate::list_watch::Collection;
@@ -80,12 +80,23 @@ impl UnknownNode {
 
     /// Sets the Node's pods to `Ready=False`, as long as the Node keeps the listed condition.
     pub async fn mark_pods(&self, client: &Client) -> Outcome {
+        self.run_pass(client, NODE_READ_AGE_MAX).await
+    }
+
+    /// Like [`Self::mark_pods`], but the live read of the Node stays valid for `node_read_age_max`.
+    #[cfg(feature = "test-hooks")]
+    pub async fn mark_pods_within(&self, client: &Client, node_read_age_max: Duration) -> Outcome {
+        self.run_pass(client, node_read_age_max).await
+    }
+
+    async fn run_pass(&self, client: &Client, node_read_age_max: Duration) -> Outcome {
         let stats = PodStats::default();
         let pass = Pass {
             client,
             outage: &self.0,
             stats: &stats,
             aggregator: None,
+            node_read_age_max,
         };
         let ended = pass.run().await;
         Outcome {

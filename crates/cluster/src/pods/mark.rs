@@ -30,7 +30,7 @@ use crate::writer::{overtaken, renewed};
 
 /// The maximum age of the live Node read on which a pod's patch relies. If the kubelet reverts the
 /// mark, patches stop within this time even if the watch lags.
-const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
+pub(super) const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
 /// The timeout for one call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Attempts per pod and pass, for conflicts and timeouts.
@@ -57,6 +57,8 @@ pub(super) struct Pass<'a> {
     pub(super) stats: &'a PodStats,
     /// The aggregator that runs the pass; `None` for an operator, whom no pause or hold stops.
     pub(super) aggregator: Option<&'a Context>,
+    /// [`NODE_READ_AGE_MAX`], except in tests.
+    pub(super) node_read_age_max: Duration,
 }
 
 /// A pod with the fields that are used.
@@ -180,7 +182,7 @@ impl Pass<'_> {
             drop(results);
             if late.len() == before {
                 // The read of the Node was too old on arrival.
-                return Err(Fault::Timeout(NODE_READ_AGE_MAX));
+                return Err(Fault::Timeout(self.node_read_age_max));
             }
             if !late.is_empty() {
                 self.stats.rechecked.fetch_add(1, Ordering::Relaxed);
@@ -243,7 +245,7 @@ impl Pass<'_> {
             if !self.may_write() {
                 return Ok(PodResult::Interrupted);
             }
-            if checked.elapsed() > NODE_READ_AGE_MAX {
+            if checked.elapsed() > self.node_read_age_max {
                 return match last {
                     // A retry would time out too, and block the other pods.
                     Fault::Timeout(_) => Err(last),

@@ -1,5 +1,7 @@
 //! Pods under another writer's Unknown, and pods that the aggregator may not mark.
 
+use std::time::Duration;
+
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
@@ -143,11 +145,7 @@ pub(crate) async fn an_operator_marks_nothing_on_an_outdated_read(server: Server
         pods.patch("web", &params, &label).await.unwrap();
         patch.release();
     };
-    let (mut outcome, ()) = tokio::join!(listed.mark_pods(&operator), change);
-    // On a busy machine the read of the Node expires, and the operator runs the command again.
-    if matches!(outcome.complete, Err(swimlet_cluster::Fault::Timeout(_))) {
-        outcome = listed.mark_pods(&operator).await;
-    }
+    let (outcome, ()) = tokio::join!(listed.mark_pods_within(&operator, Duration::MAX), change);
     assert_eq!((outcome.marked, outcome.complete), (1, Ok(true)));
     let requests = server.requests().into_iter();
     let codes = requests.filter(|it| patches.matches(it)).map(|it| it.code);
