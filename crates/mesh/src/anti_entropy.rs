@@ -12,9 +12,9 @@ use crate::constants::{
 };
 use crate::links::Links;
 use crate::local::Local;
+use crate::rate_limit::PerSecond;
 use crate::runtime::Runtime;
 use crate::table::Table;
-use crate::token_bucket::TokenBucket;
 
 /// Decides when to sync and with whom. At most one request is in flight.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct AntiEntropy {
     /// another agent may have just started too.
     catching_up: bool,
     /// Limits the members per second in this member's responses.
-    rate_limit: TokenBucket,
+    rate_limit: PerSecond,
     /// The agents whose whole tables this aggregator requested after its start. At most
     /// [`MEMORIES_ASKED_MAX`].
     recovery_peers: BTreeSet<MemberKey>,
@@ -56,7 +56,7 @@ impl AntiEntropy {
             requested_at: None,
             deferred: false,
             catching_up: !local.is_aggregator(),
-            rate_limit: TokenBucket::new(now, SYNC_MEMBERS_RATE, SYNC_MEMBERS_BURST),
+            rate_limit: PerSecond::new(now, SYNC_MEMBERS_RATE, SYNC_MEMBERS_BURST),
             recovery_peers: BTreeSet::new(),
             recovery_responses: 0,
         }
@@ -172,7 +172,7 @@ impl AntiEntropy {
         } else {
             differing_members(now, peer, &request.ranges, local, table)
         };
-        if self.rate_limit.take(now, members.len() as u64) {
+        if self.rate_limit.take(now, members.len()) {
             members
         } else {
             // The peer will see that the digests still differ, and retry.

@@ -17,9 +17,9 @@ use crate::constants::{
 };
 use crate::links::Links;
 use crate::local::Local;
+use crate::rate_limit::PerSecond;
 use crate::runtime::Runtime;
 use crate::timers::{Timer, Timers};
-use crate::token_bucket::TokenBucket;
 
 /// The gossip queue, and the pace and order in which neighbors receive it.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Gossip {
     /// The neighbor whose turn was last. Turns go in key order.
     last_peer: MemberKey,
     /// Limits the ticks while all updates are joins.
-    rate_limit: TokenBucket,
+    rate_limit: PerSecond,
     /// Until when ticks run at the full rate.
     urgent_until: Moment,
     /// The peer whose frame is being handled. It need not receive the updates that result.
@@ -41,7 +41,7 @@ impl Gossip {
         Self {
             queue: GossipQueue::default(),
             last_peer: me,
-            rate_limit: TokenBucket::new(now, GOSSIP_JOINS_RATE, GOSSIP_TICKS.into()),
+            rate_limit: PerSecond::new(now, GOSSIP_JOINS_RATE, GOSSIP_TICKS.into()),
             urgent_until: now,
             source: None,
             muted: false,

@@ -39,6 +39,7 @@ mod local;
 mod mesh;
 mod neighbors;
 mod prober;
+mod rate_limit;
 mod recruiter;
 mod reports;
 mod rings;
@@ -48,7 +49,6 @@ mod suspicion;
 mod switches;
 pub mod table;
 mod timers;
-mod token_bucket;
 
 pub use api::{Config, Event, Input, Output};
 pub use key_index::Commons;
