@@ -9,6 +9,8 @@ use swimlet_protocol::frame::{Finding, PortAnswer};
 use swimlet_protocol::{MemberKey, MemberState, Moment, Role};
 use tracing::{debug, info, warn};
 
+use crate::log_limiter::LogLimiter;
+
 /// Missed probes of one member are logged once in this time, which is much longer than it takes
 /// to detect a failure.
 const MISS_LOGGED_EVERY: Duration = Duration::from_secs(60);
@@ -74,7 +76,8 @@ impl MeshLog {
                 let (member, silent_ms) = (name(subject), silent.as_millis());
                 match self.misses.due(now, *subject) {
                     Some(suppressed) => {
-                        info!(%member, silent_ms, suppressed, "member did not respond to a probe");
+                        let suppressed_others = self.misses.take_untracked();
+                        info!(%member, silent_ms, suppressed, suppressed_others, "member did not respond to a probe");
                     }
                     None => debug!(%member, silent_ms, in_row, "member missed another probe"),
                 }
@@ -144,22 +147,29 @@ pub(super) const fn port_result(answer: PortAnswer) -> &'static str {
 /// Limits missed probes to one line per member in [`MISS_LOGGED_EVERY`].
 #[derive(Debug, Default)]
 struct Misses {
-    logged: BTreeMap<MemberKey, Moment>,
-    suppressed: u64,
+    logged: BTreeMap<MemberKey, LogLimiter>,
+    /// Suppressed misses of members that are not in `logged`.
+    untracked: u64,
 }
 
 impl Misses {
-    /// If this miss is to be logged: how many misses, of any member, were suppressed since the
+    /// If this miss is to be logged: how many of this member's misses were suppressed since its
     /// last line.
     fn due(&mut self, now: Moment, member: MemberKey) -> Option<u64> {
-        self.logged
-            .retain(|_, at| now.since(*at) < MISS_LOGGED_EVERY);
-        if self.logged.contains_key(&member) || self.logged.len() >= MISSED_MEMBERS_MAX {
-            self.suppressed += 1;
-            return None;
+        if self.logged.len() >= MISSED_MEMBERS_MAX && !self.logged.contains_key(&member) {
+            let expired = self.logged.extract_if(.., |_, it| !it.is_limiting(now));
+            self.untracked += expired.map(|(_, it)| it.suppressed()).sum::<u64>();
+            if self.logged.len() >= MISSED_MEMBERS_MAX {
+                self.untracked += 1;
+                return None;
+            }
         }
-        self.logged.insert(member, now);
-        Some(std::mem::take(&mut self.suppressed))
+        let new = LogLimiter::new(MISS_LOGGED_EVERY);
+        self.logged.entry(member).or_insert(new).due(now)
+    }
+
+    fn take_untracked(&mut self) -> Option<u64> {
+        Some(std::mem::take(&mut self.untracked)).filter(|&count| count > 0)
     }
 }
 
@@ -185,9 +195,10 @@ mod tests {
             .filter_map(|second| misses.due(at(second), MemberKey(1)))
             .collect();
         assert_eq!(lines, [0]);
-        assert_eq!(misses.due(at(10), MemberKey(2)), Some(9));
+        assert_eq!(misses.due(at(10), MemberKey(2)), Some(0));
         assert_eq!(misses.due(at(59), MemberKey(1)), None);
-        assert_eq!(misses.due(at(60), MemberKey(1)), Some(1));
+        assert_eq!(misses.due(at(60), MemberKey(1)), Some(10));
+        assert_eq!(misses.take_untracked(), None);
     }
 
     /// The limit matters when a whole zone fails.
@@ -197,7 +208,9 @@ mod tests {
         let lines = (0..1_000).filter_map(|key| misses.due(at(0), MemberKey(key)));
         assert_eq!(lines.count(), MISSED_MEMBERS_MAX);
         assert_eq!(misses.logged.len(), MISSED_MEMBERS_MAX);
-        assert_eq!(misses.due(at(60), MemberKey(999)), Some(936));
+        assert_eq!(misses.due(at(1), MemberKey(0)), None);
+        assert_eq!(misses.due(at(60), MemberKey(999)), Some(0));
+        assert_eq!(misses.take_untracked(), Some(936 + 1));
         assert_eq!(misses.logged.len(), 1);
     }
 

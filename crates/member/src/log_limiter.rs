@@ -2,28 +2,49 @@
 
 use std::time::Duration;
 
-use swimlet_protocol::Moment;
+use swimlet_protocol::{Moment, RateLimiter};
 
 /// Without a limit, a flood of handshakes would rotate useful lines out of the log. The metrics
 /// still count every event.
-const INTERVAL: Duration = Duration::from_secs(1);
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Allows one line per [`INTERVAL`].
-#[derive(Debug, Default)]
+/// Allows one line per interval, and counts the others.
+#[derive(Debug)]
 pub(super) struct LogLimiter {
-    last: Option<Moment>,
+    lines: RateLimiter,
     suppressed: u64,
 }
 
+impl Default for LogLimiter {
+    fn default() -> Self {
+        Self::new(DEFAULT_INTERVAL)
+    }
+}
+
 impl LogLimiter {
+    pub(super) const fn new(interval: Duration) -> Self {
+        Self {
+            lines: RateLimiter::new(interval, 1),
+            suppressed: 0,
+        }
+    }
+
     /// If a line may be logged now, returns how many were suppressed since the last one.
     pub(super) fn due(&mut self, now: Moment) -> Option<u64> {
-        if self.last.is_some_and(|last| now.since(last) < INTERVAL) {
-            self.suppressed += 1;
-            return None;
+        if self.lines.try_take(now, 1) {
+            return Some(std::mem::take(&mut self.suppressed));
         }
-        self.last = Some(now);
-        Some(std::mem::take(&mut self.suppressed))
+        self.suppressed += 1;
+        None
+    }
+
+    /// Whether a line was logged within the last interval.
+    pub(super) fn is_limiting(&self, now: Moment) -> bool {
+        !self.lines.delay(now, 1).is_zero()
+    }
+
+    pub(super) const fn suppressed(&self) -> u64 {
+        self.suppressed
     }
 }
 
