@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use serde_json::json;
+use swimlet_protocol::NodeName;
 use swimlet_verdict::NodeRef;
 use tokio::time::sleep;
 
@@ -37,26 +38,22 @@ pub(super) async fn reconcile(context: &Context, shared: &PodNetwork) {
     loop {
         sleep(PASS_INTERVAL).await;
         let reported = std::mem::take(&mut observed);
-        let names: Vec<_> = updates(shared, None)
-            .into_iter()
-            .map(|it| it.node)
-            .collect();
-        for node in names {
-            // An earlier write may have taken long, so the finding is read again.
-            let Some(update) = updates(shared, Some(&node)).pop() else {
+        for name in candidates(shared) {
+            // An earlier write may have taken long, so each finding is read just before its own.
+            let Some(update) = update(shared, &name) else {
                 continue;
             };
-            if context.store.mode(&node.name) == Mode::Observe {
+            if context.store.mode(&name) == Mode::Observe {
                 let Some(problem) = update.problem else {
                     continue;
                 };
-                if reported.get(&node.name) != Some(&problem.reason) {
+                if reported.get(&name) != Some(&problem.reason) {
                     let note = EventContent::pod_network(Some(&problem.message), Mode::Observe);
-                    context.events.node_info(&node, note);
+                    context.events.node_info(&update.node, note);
                 }
-                observed.insert(node.name, problem.reason);
+                observed.insert(name, problem.reason);
             } else if context.authority.may_act()
-                && context.store.hold(&node.name).is_none()
+                && context.store.hold(&name).is_none()
                 && *context.backlog.borrow() == 0
             {
                 sleep(write(context, shared, update).await).await;
@@ -65,27 +62,23 @@ pub(super) async fn reconcile(context: &Context, shared: &PodNetwork) {
     }
 }
 
-fn updates(shared: &PodNetwork, only: Option<&NodeRef>) -> Vec<Update> {
+/// Only a Node with a problem or a True condition can need an update.
+fn candidates(shared: &PodNetwork) -> BTreeSet<NodeName> {
     let state = shared.lock();
-    let Some(problems) = &state.problems else {
-        return Vec::new();
-    };
-    // Only a Node with a problem or a True condition can need an update.
-    let names: BTreeSet<_> = match only {
-        Some(node) => BTreeSet::from([&node.name]),
-        None => problems.keys().chain(state.reasons.keys()).collect(),
-    };
-    let updates = names.into_iter().filter_map(|name| {
-        let node = &state.nodes.get(name)?.node;
-        let reason = state.reasons.get(name).map(String::as_str);
-        let problem = problems.get(name).filter(|it| it.uid == node.uid);
-        (problem.map(|it| it.reason) != reason).then(|| Update {
-            node: node.clone(),
-            problem: problem.cloned(),
-            is_transition: problem.is_some() != reason.is_some(),
-        })
-    });
-    updates.collect()
+    let problems = state.problems.iter().flat_map(|it| it.keys());
+    problems.chain(state.reasons.keys()).cloned().collect()
+}
+
+fn update(shared: &PodNetwork, name: &NodeName) -> Option<Update> {
+    let state = shared.lock();
+    let (problems, node) = (state.problems.as_ref()?, &state.nodes.get(name)?.node);
+    let reason = state.reasons.get(name).map(String::as_str);
+    let problem = problems.get(name).filter(|it| it.uid == node.uid);
+    (problem.map(|it| it.reason) != reason).then(|| Update {
+        node: node.clone(),
+        problem: problem.cloned(),
+        is_transition: problem.is_some() != reason.is_some(),
+    })
 }
 
 /// Returns the delay before the next write.

@@ -46,6 +46,8 @@ pub struct Schedule {
 }
 
 /// A decision with the policy under which it was made; `None` stands for the installation's settings.
+///
+/// The policy is no field of [`Decision`], because callers build that public struct field by field.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub(crate) decision: Decision,
