@@ -197,8 +197,7 @@ fn figures(losses: &[PowerLoss]) -> Value {
     let figure = |of: &dyn Fn(&PowerLoss) -> u128| {
         let mut all: Vec<_> = losses.iter().map(of).collect();
         all.sort_unstable();
-        // A loss that is never noticed ends the run.
-        json!({ "p50": median(&all), "max": all.last(), "all": all, "never": 0 })
+        json!({ "p50": median(&all), "max": all.last(), "all": all })
     };
     let milliseconds =
         |it: &PowerLoss| Vec::from_iter(it.failed_requests.iter().map(Duration::as_millis));

@@ -180,8 +180,6 @@ fn of_e2e(report: &Value) -> Vec<Figure> {
         ));
     }
     let [ours, theirs] = ["with_swimlet", "in_tree"].map(|side| of(side, "endpoint_gone"));
-    let name = "swimlet: endpoints of the dead that stayed";
-    figures.push(Figure::new(name, Unit::Count, ours["never"].as_f64()).must(0.0));
     let medians = ours["p50"].as_f64().zip(theirs["p50"].as_f64());
     let ratio = medians.map(|(ours, theirs)| ours / theirs);
     let name = "crash to endpoint gone, swimlet's by Kubernetes'";
@@ -302,12 +300,7 @@ mod tests {
     fn a_report_is_read_by_its_names() {
         let side = |ms: u64| {
             let stages = ["unknown", "tainted", "pod_not_ready", "endpoint_gone"];
-            let seen = |stage| {
-                (
-                    format!("crash_to_{stage}_ms"),
-                    json!({ "p50": ms, "never": 0 }),
-                )
-            };
+            let seen = |stage| (format!("crash_to_{stage}_ms"), json!({ "p50": ms }));
             let mut side = Value::from_iter(stages.map(seen));
             side["failed_requests"] = json!({ "p50": ms / 500 });
             for key in [

@@ -232,14 +232,6 @@ impl ControlPlane {
     pub fn audit_where(&self, wanted: impl Fn(&AuditEvent) -> bool) -> Result<Vec<AuditEvent>> {
         self.audit_events(|event| event.stage != AuditStage::ResponseStarted && wanted(event))
     }
-
-    /// All audit events so far, among them the start of each watch.
-    ///
-    /// # Errors
-    /// When the log cannot be read.
-    pub fn audit_stages(&self) -> Result<Vec<AuditEvent>> {
-        self.audit_events(|_| true)
-    }
 }
 
 impl ControlPlane {

@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
+use crate::host::locked;
 use crate::process::{ProcessId, send};
 use crate::{cgroup, netns};
 
@@ -142,7 +143,7 @@ impl Workdir {
         if self.cleaned.swap(true, Ordering::Relaxed) {
             return;
         }
-        let traces = self.traces.lock().unwrap_or_else(PoisonError::into_inner);
+        let traces = locked(&self.traces);
         traces.remove_namespaces();
         if std::thread::panicking() || self.keep.load(Ordering::Relaxed) {
             let kept = failed_dir(&self.path);
@@ -155,7 +156,7 @@ impl Workdir {
     }
 
     fn change(&self, change: impl FnOnce(&mut Traces)) -> Result<()> {
-        let mut traces = self.traces.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut traces = locked(&self.traces);
         change(&mut traces);
         self.file("traces.json", &serde_json::to_string(&*traces)?)?;
         Ok(())

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use swimlet_e2e::{Ledger, NAMESPACE, Release, SOON, World};
+use swimlet_e2e::{Ledger, NAMESPACE, SOON, World};
 use swimlet_rig::{Node, eventually};
 
 const MESH_PORT: u16 = 10_270;
@@ -95,15 +95,7 @@ pub(crate) async fn uninstalled(world: World) -> World {
     .await
     .unwrap();
     ledger.holds(&world, CUT, &[]).await;
-    let restore = [
-        "upgrade",
-        "swimlet",
-        "daemonset",
-        "-n",
-        NAMESPACE,
-        "--reuse-values",
-    ];
-    world.helm(Release::current(), &restore).await;
+    crate::chart::upgrade(&world, serde_json::json!({}), &[]).await;
     world.settled().await;
     ledger.check(&world, &[]);
     world

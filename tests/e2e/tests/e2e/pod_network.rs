@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use serde_json::{Value, json};
 use swimlet_e2e::{Mode, NAMESPACE, Release, Setup, World, programs};
-use swimlet_rig::{Node, User, eventually};
+use swimlet_rig::{Node, User, eventually, holds};
 use tokio::time::{Instant, sleep};
 
 const CONDITION: &str = "PodNetworkUnhealthy";
@@ -102,8 +102,11 @@ pub(crate) async fn no_finding(world: World) -> World {
     let dead = world.victim(0);
     world.kill(&dead);
     world.wait_unreachable(dead.name()).await;
-    sleep(Duration::from_secs(25)).await;
-    wait_findings(&world, &json!([])).await;
+    holds(Duration::from_secs(25), "no finding", async || {
+        Ok(pod_network(&world).await?["findings"] == json!([]))
+    })
+    .await
+    .unwrap();
     let conditions = world
         .node(dead.name())
         .await
