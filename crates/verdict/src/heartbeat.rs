@@ -12,6 +12,7 @@ use crate::constants::{
     LEASE_READ_TIMEOUT, LEASE_RENEWALS_PER_DURATION, LEASE_RETRY, LEASE_UNDER_WAY_MAX,
     SILENT_PERIODS, STATUS_REPORT_PERIOD,
 };
+use crate::echo::Echo;
 use crate::input::LeaseRead;
 use crate::table::Heartbeats;
 
@@ -113,12 +114,13 @@ impl HeartbeatTrack {
         }
     }
 
-    /// The kubelet echoed a request that was made at `asked`.
-    pub(crate) fn record_echo(&mut self, asked: Moment) {
+    /// An echo proves life only at the time of its request, because the watch may lag. But it may
+    /// also have been sent just now, so the silence restarts when it is seen.
+    pub(crate) fn record_echo(&mut self, Echo { asked, seen }: Echo) {
         self.last_heartbeat = self.last_heartbeat.max(Some(asked));
         self.earlier = None;
-        self.status_still_since = self.status_still_since.max(asked);
-        self.lease_still_since = self.lease_still_since.map(|since| since.max(asked));
+        self.status_still_since = seen;
+        self.lease_still_since = self.lease_still_since.and(Some(seen));
     }
 
     /// Records that a Lease read was requested.

@@ -72,7 +72,7 @@ impl Requester {
         pod: Option<AgentPod>,
     ) -> Option<Echo> {
         let echo = node.requests.update(now, pod)?;
-        node.heartbeats.record_echo(echo.asked);
+        node.heartbeats.record_echo(echo);
         self.stats.echoes += 1;
         Some(echo)
     }

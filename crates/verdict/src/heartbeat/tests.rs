@@ -63,3 +63,22 @@ fn a_lease_that_appears_is_a_heartbeat() {
     assert_eq!(track.state_since(at(900)), Heartbeats::Moving);
     assert!(track.silent_for(at(5_010)).is_zero());
 }
+
+/// A kubelet that returns from an outage may echo an old request before it renews its Lease.
+#[test]
+fn a_late_echo_ends_the_silence_without_refuting_newer_evidence() {
+    for lease in [renewed(1), LeaseRead::None] {
+        let mut track = HeartbeatTrack::new(at(0));
+        let read_at = |track: &mut HeartbeatTrack, ms| {
+            track.start_read(at(ms));
+            track.complete_read(at(ms), lease);
+            track.silent_for(at(ms)).as_secs()
+        };
+        read_at(&mut track, 0);
+        assert_eq!(read_at(&mut track, 30_000), 30);
+        let (asked, seen) = (at(1_000), at(30_000));
+        track.record_echo(Echo { asked, seen });
+        assert_eq!(read_at(&mut track, 31_000), 1);
+        assert_ne!(track.state_since(at(2_000)), Heartbeats::Moving);
+    }
+}
