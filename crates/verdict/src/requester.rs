@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
+use swimlet_protocol::{MemberKey, Moment, NodeName, RateLimiter, Zone};
 
 use crate::assess::{Support, View};
 use crate::constants::{
@@ -17,14 +17,13 @@ use crate::output::Output;
 use crate::request::{AgentPod, RequestStats};
 use crate::state::Node;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Requester {
     /// Pods whose Node is not known; at most [`NODES_MAX`].
     unplaced: BTreeMap<NodeName, AgentPod>,
     /// The control requests of the last [`API_SERVER_LOST_FOR`], one per [`CONTROL_INTERVAL`].
     controls: Vec<(NodeName, Moment)>,
-    /// When the rate limit allows the next request (the generic cell rate algorithm).
-    allowed: Moment,
+    rate_limit: RateLimiter,
     stats: RequestStats,
 }
 
@@ -37,6 +36,18 @@ enum Reason {
     Again,
     /// Peers do not miss it, and many nodes lack proof of life together.
     SharedCause,
+}
+
+impl Default for Requester {
+    fn default() -> Self {
+        Self {
+            unplaced: BTreeMap::new(),
+            controls: Vec::new(),
+            // One more token, for a control request.
+            rate_limit: RateLimiter::new(REQUEST_INTERVAL, REQUEST_BURST + 1),
+            stats: RequestStats::default(),
+        }
+    }
 }
 
 impl Requester {
@@ -173,7 +184,7 @@ impl Requester {
     ) {
         for name in suspects {
             // The last request of the budget is kept for the next control.
-            if self.allowed + REQUEST_INTERVAL > now || !self.send(now, name, nodes, outbox) {
+            if !self.rate_limit.delay(now, 2).is_zero() || !self.send(now, name, nodes, outbox) {
                 self.stats.postponed += 1;
                 return;
             }
@@ -189,14 +200,12 @@ impl Requester {
         nodes: &mut Nodes,
         outbox: &mut Outbox,
     ) -> bool {
-        let slot = self
-            .allowed
-            .max(now.before(REQUEST_INTERVAL * REQUEST_BURST));
-        let node = nodes.get_mut(name).filter(|_| slot <= now);
+        let is_allowed = self.rate_limit.delay(now, 1).is_zero();
+        let node = nodes.get_mut(name).filter(|_| is_allowed);
         let Some(request) = node.and_then(|node| node.requests.request(now, name)) else {
             return false;
         };
-        self.allowed = slot + REQUEST_INTERVAL;
+        self.rate_limit.reserve(now, 1);
         outbox.push(Output::RequestHeartbeat(request))
     }
 }
