@@ -104,7 +104,7 @@ pub(crate) enum ProcessEvent {
         answer: PortAnswer,
         host: Option<NodeId>,
     },
-    /// A proof check timed out.
+    /// A proof check was rejected or timed out.
     ProofFailed,
     /// A lying agent sends its next false reports.
     Lie,

@@ -160,25 +160,32 @@ impl Kubelets {
         self.get_mut(node).token_rejected.set(on);
     }
 
-    /// Whether the kubelet answers 403 to its agent's token. It does while it has a cached denial, or
-    /// can get one from the API server within `timeout`.
-    pub(crate) fn denies(
+    /// Runs the agent's proof check. The kubelet answers 403 while it has a cached denial, or can get
+    /// one from the API server within `timeout`.
+    ///
+    /// The error is the time until the check fails. A 401 takes one TokenReview; any other failure takes
+    /// the whole timeout, which is the worst case.
+    pub(crate) fn check_proof(
         &self,
         env: &Env,
         api: &ApiServer,
         node: NodeId,
         timeout: Duration,
-    ) -> bool {
+    ) -> Result<(), Duration> {
         let (kubelet, now) = (self.get(node), env.now());
-        if !self.works(env, node) || kubelet.token_rejected.is_active() {
-            return false;
+        if !self.works(env, node) {
+            return Err(timeout);
         }
         let can_ask =
             api.is_reachable(env, node) && !env.hosts.is_stalled(node) && api.latency() < timeout;
+        if kubelet.token_rejected.is_active() {
+            return Err(if can_ask { api.latency() } else { timeout });
+        }
         if kubelet.denied_until.get() <= now && can_ask {
             kubelet.denied_until.set(now + DENIAL_CACHED);
         }
-        kubelet.denied_until.get() > now
+        let is_denied = kubelet.denied_until.get() > now;
+        is_denied.then_some(()).ok_or(timeout)
     }
 }
 

@@ -142,6 +142,9 @@ pub const HEARTBEAT_READS_MAX: usize = LEASE_READS_MAX / 4;
 /// How long a case must stay open before its kubelet is asked. Verifiers close a false case within
 /// a round trip, so packet loss causes no API writes.
 pub const ASK_AFTER: Duration = Duration::from_millis(250);
+/// How soon a request normally follows a failed check. With the 32 s until a lost API server fails
+/// the proof check, and [`IN_TREE_GRACE`], it stays within 85 s.
+pub const ASKED_WITHIN: Duration = Duration::from_secs(1);
 /// The minimum time between two requests to one kubelet.
 pub const ASK_GAP_MIN: Duration = Duration::from_secs(1);
 /// The interval between requests to a kubelet that answers while peers cannot vouch for it. It

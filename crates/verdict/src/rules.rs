@@ -11,8 +11,8 @@ use swimlet_protocol::Moment;
 
 use crate::assess::{Assessment, Doubt, Support, View};
 use crate::constants::{
-    CAME_BACK_WITHIN, IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE, NO_ECHO_LONG,
-    SHARED_CAUSE_AFTER, UNVERIFIABLE_AFTER,
+    ASKED_WITHIN, CAME_BACK_WITHIN, IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE,
+    NO_ECHO_LONG, SHARED_CAUSE_AFTER, UNVERIFIABLE_AFTER,
 };
 use crate::evidence::{Evidence, Weakness};
 use crate::state::Node;
@@ -171,12 +171,14 @@ fn no_proof_of_life(
         .then(|| view.mark(node, peers, (verdict, rule), began, is_due))
 }
 
-/// The time from which the kubelet is known not to have worked: its first failed check, or else the
-/// request or the renewal that it missed.
+/// The time from which the kubelet is known not to have worked: that of the request that it left
+/// unanswered, because a check can fail for other reasons. A late request does not postpone the mark.
 fn failing_since(node: &Node, doubt: Doubt) -> Moment {
     let asked = node.requests.open.map(|at| at.max(doubt.since));
-    let earliest = doubt.failed.into_iter().chain(asked).min();
-    earliest.unwrap_or(doubt.since)
+    match (asked, doubt.failed) {
+        (Some(asked), Some(failed)) => asked.min(failed + ASKED_WITHIN),
+        (asked, failed) => asked.or(failed).unwrap_or(doubt.since),
+    }
 }
 
 /// Chooses the verdict and rule for a node without proof of life.

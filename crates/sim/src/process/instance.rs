@@ -382,17 +382,18 @@ impl Instance {
         }
     }
 
-    /// A failed check takes its whole timeout, which is the worst case.
     fn proof_output(&mut self, io: &mut Io<'_>, output: proof::Output) {
         let host = io.env.members.host(self.me);
         match output {
             proof::Output::Member(input) => self.feed(io, input),
-            proof::Output::Check if io.kubelets.denies(io.env, io.api, host, proof::TIMEOUT) => {
-                self.feed_proof(io.env, proof::Input::Checked { passed: true });
-            }
             proof::Output::Check => {
-                io.env
-                    .set_timer(self.me, proof::TIMEOUT, ProcessEvent::ProofFailed);
+                match io
+                    .kubelets
+                    .check_proof(io.env, io.api, host, proof::TIMEOUT)
+                {
+                    Ok(()) => self.feed_proof(io.env, proof::Input::Checked { passed: true }),
+                    Err(after) => io.env.set_timer(self.me, after, ProcessEvent::ProofFailed),
+                }
             }
         }
     }

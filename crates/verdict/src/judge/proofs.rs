@@ -30,6 +30,9 @@ impl Judge {
     ) {
         let wanted = !self.api.leases_suffice();
         if let Some(node) = self.world.by_key_mut(agent).filter(|_| wanted) {
+            if failing.is_some() && node.proof.failing_since.is_none() {
+                self.scheduler.tick_soon(self.now);
+            }
             node.proof.record(self.now, passed, failing);
         }
     }

@@ -64,6 +64,40 @@ fn a_kubelet_that_alone_loses_the_api_server_is_marked_50_s_after_its_first_fail
     assert!((secs(50)..secs(53)).contains(&took), "{took:?}");
 }
 
+/// The check may have failed for another reason, and the kubelet only just before the request.
+#[test]
+fn the_grace_period_starts_at_the_request_but_at_most_a_second_after_the_failed_check() {
+    for (report_age_ms, marked_ms) in [(900, 50_000), (3_000, 48_000)] {
+        let mut cluster = leases_off();
+        cluster.run(secs(4));
+        cluster.host("n5").heartbeats_stopped = true;
+        let reported = cluster.now;
+        cluster.feed(Input::Proof {
+            node: key(Role::Agent, "n5"),
+            passed: Some(secs(5)),
+            failing: Some(Duration::from_millis(report_age_ms)),
+        });
+        for _ in 0..60 {
+            report_passing_except(&mut cluster, "n5");
+            cluster.run(secs(1));
+        }
+        let took = cluster.marked_after("n5", reported).unwrap().as_millis();
+        assert!((marked_ms..=marked_ms + 1_000).contains(&took), "{took}");
+    }
+}
+
+fn report_passing_except(cluster: &mut FakeCluster, except: &str) {
+    let names = cluster.hosts.keys().filter(|name| *name != except);
+    for node in names.map(|name| key(Role::Agent, name)).collect::<Vec<_>>() {
+        let (passed, failing) = (Some(Duration::ZERO), None);
+        cluster.feed(Input::Proof {
+            node,
+            passed,
+            failing,
+        });
+    }
+}
+
 #[test]
 fn a_check_that_fails_on_a_live_node_marks_nothing() {
     for askable in [true, false] {
