@@ -230,7 +230,16 @@ impl ControlPlane {
     /// # Errors
     /// When the log cannot be read.
     pub fn audit_where(&self, wanted: impl Fn(&AuditEvent) -> bool) -> Result<Vec<AuditEvent>> {
-        self.audit_events(|event| event.stage != AuditStage::ResponseStarted && wanted(event))
+        let is_selected = |it: &&AuditEvent| it.stage != AuditStage::ResponseStarted && wanted(it);
+        let mut events = Vec::new();
+        let mut logs = locked(&self.audit_logs);
+        for log in logs.iter_mut() {
+            events.extend(log.events()?.iter().filter(is_selected).cloned());
+        }
+        if logs.len() > 1 {
+            events.sort_by_key(|event| event.received);
+        }
+        Ok(events)
     }
 }
 
@@ -304,18 +313,6 @@ impl ControlPlane {
 
     fn first_server(&self) -> &Host {
         &self.servers[0]
-    }
-
-    fn audit_events(&self, wanted: impl Fn(&AuditEvent) -> bool) -> Result<Vec<AuditEvent>> {
-        let mut events = Vec::new();
-        let mut logs = locked(&self.audit_logs);
-        for log in logs.iter_mut() {
-            events.extend(log.events()?.iter().filter(|it| wanted(it)).cloned());
-        }
-        if logs.len() > 1 {
-            events.sort_by_key(|event| event.received);
-        }
-        Ok(events)
     }
 }
 

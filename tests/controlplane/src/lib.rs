@@ -51,4 +51,4 @@ pub use process::Process;
 pub use rustix::process::Signal;
 pub use user::User;
 pub use wait::{eventually, holds};
-pub use workdir::{remove_abandoned, target_dir};
+pub use workdir::{remove_abandoned, repository, target_dir};

@@ -6,10 +6,10 @@ use std::process::Command;
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result, ensure};
-use swimlet_rig::{build_image, target_dir};
+use swimlet_rig::{build_image, repository, target_dir};
 
 /// The commit of the last release.
-const RELEASED: &str = "b631d9b";
+const RELEASED: &str = "63c61cf";
 /// What `cargo test` and `cargo run` tell a program about its package. Build scripts that watch
 /// these variables would run again in a nested build.
 const PACKAGE_VARIABLES: [&str; 3] = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"];
@@ -181,10 +181,6 @@ fn applied_before_install(readme: &str) -> Option<&str> {
     let (before, _) = readme.split_once("\nhelm install ")?;
     let arguments = before.lines().last()?.strip_prefix("kubectl apply -f ")?;
     arguments.split_whitespace().next()
-}
-
-fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
 fn releases() -> Result<PathBuf> {

@@ -4,5 +4,6 @@
 mod render;
 mod schema;
 
-pub use render::{helm, kustomize, render, repository, template};
+pub use render::{helm, kustomize, render, template};
 pub use schema::{RELEASES, Schemas, reduce};
+pub use swimlet_rig::repository;

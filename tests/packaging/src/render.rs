@@ -1,17 +1,11 @@
 //! The objects that kustomize and Helm make.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
-use swimlet_rig::{Component, helm_binary};
-
-/// The repository's folder.
-#[must_use]
-pub fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
+use swimlet_rig::{Component, helm_binary, repository};
 
 /// What `kubectl apply -k FOLDER` sends; the folder is one of the repository.
 ///
