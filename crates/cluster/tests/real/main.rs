@@ -224,26 +224,17 @@ async fn marking_changes_only_the_ready_condition_of_the_node_and_its_pods() {
         .into_iter()
         .filter(|event| ["nodes", "pods"].contains(&event.resource.as_str()))
         .filter(|event| !["get", "list", "watch"].contains(&event.verb.as_str()))
-        .map(|event| {
-            (
-                event.verb,
-                event.resource,
-                event.subresource,
-                event.name,
-                event.code,
+        .map(|it| {
+            format!(
+                "{} {}/{} {}: {}",
+                it.verb, it.resource, it.subresource, it.name, it.code
             )
         })
         .collect();
-    let write = |resource: &str, name: &str| {
-        (
-            "patch".into(),
-            resource.into(),
-            "status".into(),
-            name.into(),
-            200,
-        )
-    };
-    assert_eq!(writes, [write("nodes", "a"), write("pods", "ready")]);
+    assert_eq!(
+        writes,
+        ["patch nodes/status a: 200", "patch pods/status ready: 200"]
+    );
 }
 
 /// Sends a kubelet's heartbeat just before the first patch.
