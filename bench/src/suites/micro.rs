@@ -66,10 +66,10 @@ fn output(command: &mut Command) -> anyhow::Result<(String, String)> {
     Ok((out, told))
 }
 
-/// Callgrind's sum, which it tells in a line as `==7== Collected : 1234`.
+/// Parses Callgrind's total from `==7== Collected : 1234`. Zero means that it did not find the function.
 fn collected(told: &str) -> Option<f64> {
     let line = told.lines().find_map(|line| line.split_once("Collected :"));
-    line?.1.trim().parse().ok()
+    line?.1.trim().parse().ok().filter(|count| *count > 0.0)
 }
 
 #[cfg(test)]
@@ -82,6 +82,7 @@ mod tests {
         let told = "==7== Events    : Ir\n==7== Collected : 1234\n==7== \n";
         assert_eq!(collected(told), Some(1_234.0));
         assert_eq!(collected("==7== Collected : \n"), None);
+        assert_eq!(collected("==7== Collected : 0\n"), None);
         assert_eq!(collected("error"), None);
     }
 }
