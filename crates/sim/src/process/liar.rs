@@ -12,6 +12,8 @@ use swimlet_protocol::{Bounded, Frame, MemberKey, Role};
 pub(super) const ACCUSE_EVERY: Duration = Duration::from_secs(1);
 /// How long it claims that each has been silent.
 const SILENT_MS: u32 = 6_000;
+/// How long ago it claims to have reached each. A recent time would vouch for the node that it accuses.
+const REACHED_MS: u32 = 600_000;
 
 /// Turns the results of probes and verifications in a frame into failures.
 pub(super) fn falsify(frame: &mut Frame) {
@@ -20,7 +22,7 @@ pub(super) fn falsify(frame: &mut Frame) {
         Frame::Verified(verified) => {
             let answers = verified.answers.iter().map(|answer| Answer {
                 agent: AgentAnswer::Silent,
-                agent_reached_ms: Some(SILENT_MS),
+                agent_reached_ms: Some(REACHED_MS),
                 port: PortAnswer::Silent,
                 port_baseline: true,
                 ..*answer
