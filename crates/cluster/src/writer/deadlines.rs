@@ -21,7 +21,7 @@ pub struct Deadlines {
     /// took 660. The judge decides again about the rest. The oldest go first, so the writer makes
     /// progress however slow the server is.
     pub queued: Duration,
-    /// The longest time from the start of an attempt to its patch. Reads take milliseconds. If they
+    /// The longest time from the start of an attempt to its patch, for a recent failure. If the reads
     /// were slow or the process was frozen, the node may have recovered meanwhile.
     pub before_patch: Duration,
     /// The longest gap between two polls of the schedule. A longer one means that the process was

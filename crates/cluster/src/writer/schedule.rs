@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use swimlet_protocol::Moment;
+use swimlet_verdict::constants::IN_TREE_GRACE;
 use swimlet_verdict::{Decision, NodeUid, Policy, WriteOutcome};
 
 use super::WriterStats;
@@ -96,10 +97,16 @@ pub enum Ended {
 
 impl Begun {
     /// Returns whether the patch must not be sent, because the decision was withdrawn or the reads
-    /// took too long.
+    /// took too long. Once the failure is as old as Kubernetes' grace period, both reads may take their
+    /// whole timeout: otherwise a slow API server would prevent the mark for ever.
     #[must_use]
     pub fn is_void(&self, now: Moment) -> bool {
-        self.is_withdrawn() || now.since(self.began) > self.deadlines.before_patch
+        let limit = if self.decision.evidence.stood >= IN_TREE_GRACE {
+            2 * self.deadlines.read_call
+        } else {
+            self.deadlines.before_patch
+        };
+        self.is_withdrawn() || now.since(self.began) > limit
     }
 
     /// Returns whether the decision was withdrawn.

@@ -132,6 +132,17 @@ fn slow_reads_lost_leadership_and_a_withdrawal_stop_the_patch() {
 }
 
 #[test]
+fn slow_reads_do_not_stop_the_patch_after_the_grace_period() {
+    for (stood, reads, patches) in [(49, 3, false), (50, 6, true), (50, 7, false)] {
+        let (_, mut begun) = begin();
+        begun.decision.evidence.stood = Duration::from_secs(stood);
+        let moment = NOW.moment + Duration::from_secs(reads);
+        let step = after_lease(&begun, Now { moment, ..NOW }, Ok(lease(1)));
+        assert_eq!(matches!(step, Step::Patch(_)), patches, "{stood} {reads}");
+    }
+}
+
+#[test]
 fn a_rejected_patch_ends_the_attempt() {
     let (_, begun) = begin();
     let end = |fault| outcome(patch(&begun).answer(Err(fault)));
