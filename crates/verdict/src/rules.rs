@@ -310,12 +310,18 @@ fn shared_cause(view: &View<'_>, found: &Assessment) -> bool {
 }
 
 /// Whether the node counts towards a shared cause: it lacks proof of life although its host
-/// answers, or it is silent and neither a request nor a Lease can check it.
+/// answers, or it is silent and neither a request nor a Lease can check it. A node that only lost its
+/// agent pod does not count, because it would block the others' marks for as long as it has none.
 pub(crate) fn may_share_a_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
+    let host_answers = view.host_answers(node, doubt);
+    let only_lacks_pod = !node.requests.is_askable()
+        && doubt.failed.is_none()
+        && (host_answers || node.agent.left.is_some());
     view.now.since(view.after_outages(doubt.since)) >= SHARED_CAUSE_AFTER
         && node.can_become_unknown()
         && !node.is_marked()
-        && (view.host_answers(node, doubt) || !(view.leases_suffice || view.can_ask(node)))
+        && !only_lacks_pod
+        && (host_answers || !(view.leases_suffice || view.can_ask(node)))
 }
 
 /// A silent kubelet lifts the circuit breakers, because its silence does not depend on this
