@@ -164,6 +164,9 @@ pub const ECHO_GAP_MAX: Duration = Duration::from_secs(5);
 pub const ECHO_GAP_ELECTION: Duration = Duration::from_secs(20);
 /// The interval between control requests while a missing echo is being measured.
 pub const CONTROL_INTERVAL: Duration = Duration::from_millis(500);
+/// The control requests per interval in the last seconds of [`ECHO_GAP_MAX`], so that one finds a live
+/// watch even if two of three are deaf.
+pub const CONTROL_BURST: usize = 4;
 /// The number of unanswered control requests that is tolerated, since one kubelet may just be hung.
 pub const CONTROLS_UNANSWERED_MAX: usize = 1;
 /// How long an echo must be missing to complete weak evidence: twice [`ECHO_WITHIN`].
@@ -249,9 +252,6 @@ pub const STEP_DOWN_AFTER: Duration = Duration::from_secs(10);
 /// How long the judge remembers an aggregator that the mesh lost, which may be leading the larger
 /// side of a partition. A minority becomes apparent within a minute.
 pub const AGGREGATOR_REMEMBERED: Duration = Duration::from_secs(300);
-/// How long an isolated leader stays out of the election after stepping down. It exceeds a failover
-/// (a 10 s lease and two attempts 2 s apart).
-pub const STAND_ASIDE: Duration = Duration::from_secs(15);
 /// The age beyond which another aggregator's view of the cluster is ignored. It allows for one
 /// lost view; a dead leader's last one must not keep its successor out of the election for long.
 pub const PEER_VIEW_FRESH: Duration = Duration::from_secs(12);
@@ -357,6 +357,8 @@ pub const ROUND_SLACK: Duration = Duration::from_millis(150);
 
 // ---- no longer used; kept for programs that name them --------------------------
 
+/// No longer used: how long an isolated leader stayed out of the election.
+pub const STAND_ASIDE: Duration = Duration::from_secs(15);
 /// No longer used: the wait after a graceful leave.
 pub const LEFT_GRACE: Duration = Duration::from_secs(30);
 /// No longer used: the share of nodes that made the API server the suspect.

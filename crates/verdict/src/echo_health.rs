@@ -71,6 +71,14 @@ impl EchoHealth {
         now.since(self.confirmed) <= ECHO_GAP_MAX
     }
 
+    /// Whether prompt echoes have stopped although a request was sent at `asked`, and silences will
+    /// restart unless one comes soon.
+    pub(crate) fn gap_is_near(&self, now: Moment, asked: Moment) -> bool {
+        asked > self.confirmed
+            && now.since(self.confirmed) > ECHO_WITHIN
+            && self.worked_recently(now)
+    }
+
     pub(crate) fn note_election(&mut self, now: Moment) {
         self.elected = now;
     }

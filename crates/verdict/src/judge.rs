@@ -210,7 +210,7 @@ impl Judge {
     }
 
     /// Returns whether this aggregator may run for leader. It may not while it sees no majority and
-    /// another aggregator sees more, nor just after it stepped down because it was isolated.
+    /// another aggregator sees more.
     #[must_use]
     pub fn may_stand(&self) -> bool {
         self.leadership.may_stand(self.now, self.census.seen)

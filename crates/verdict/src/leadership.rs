@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use swimlet_protocol::{MemberKey, Moment, NodeName};
 
-use crate::constants::{
-    AGGREGATOR_REMEMBERED, HEARD_WITHIN, PEER_VIEW_FRESH, STAND_ASIDE, STEP_DOWN_AFTER,
-};
+use crate::constants::{AGGREGATOR_REMEMBERED, HEARD_WITHIN, PEER_VIEW_FRESH, STEP_DOWN_AFTER};
 use crate::input::SeenShare;
 use crate::nodes::Nodes;
 use crate::output::StepDownReason;
@@ -19,8 +17,8 @@ pub(crate) struct Leadership {
     elected: Option<Moment>,
     /// Since when this leader has seen only a minority of the nodes.
     minority_since: Option<Moment>,
-    /// When it stepped down because it heard no other aggregator; once per minority.
-    isolated_at: Option<Moment>,
+    /// Whether it has stepped down because it heard no other aggregator; once per minority.
+    was_isolated: bool,
     /// When it last stepped down, for any reason.
     stepped_down: Option<Moment>,
     /// The share of nodes that each other aggregator sees, and when that view arrived.
@@ -38,7 +36,7 @@ impl Leadership {
             me,
             elected: None,
             minority_since: None,
-            isolated_at: None,
+            was_isolated: false,
             stepped_down: None,
             peer_views: BTreeMap::new(),
             peer_lost: None,
@@ -100,12 +98,7 @@ impl Leadership {
     /// Whether this aggregator, which sees the share `mine`, may run for leader. A sitting leader
     /// leaves only by [`Self::check_step_down`], because a peer's larger view may just be older.
     pub(crate) fn may_stand(&self, now: Moment, mine: SeenShare) -> bool {
-        let peer_sees_more =
-            !self.is_leader() && !mine.is_majority() && self.better_view(now, mine).is_some();
-        let waits = self
-            .isolated_at
-            .is_some_and(|at| now.since(at) < STAND_ASIDE);
-        !peer_sees_more && !waits
+        self.is_leader() || mine.is_majority() || self.better_view(now, mine).is_none()
     }
 
     /// Returns the reason to step down now, if the leader has seen a minority for long enough and
@@ -122,7 +115,7 @@ impl Leadership {
     ) -> Option<StepDownReason> {
         if mine.of == 0 || mine.is_majority() {
             self.minority_since = None;
-            self.isolated_at = None;
+            self.was_isolated = false;
             return None;
         }
         if !self.is_leader() || !warmed_up {
@@ -135,8 +128,8 @@ impl Leadership {
         }
         let reason = if let Some(other) = self.better_view(now, mine) {
             StepDownReason::AnotherSeesMore { mine, other }
-        } else if !others_are_dead && self.isolated_at.is_none() && self.is_isolated(now, world) {
-            self.isolated_at = Some(now);
+        } else if !others_are_dead && !self.was_isolated && self.is_isolated(now, world) {
+            self.was_isolated = true;
             StepDownReason::Isolated { mine }
         } else {
             return None;

@@ -1,13 +1,15 @@
 //! Heartbeat requests: which kubelets to ask and when, the control requests, and the rate limit.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use swimlet_protocol::{MemberKey, Moment, NodeName, RateLimiter, Zone};
 
 use crate::assess::{Support, View};
 use crate::constants::{
-    API_SERVER_LOST_FOR, ASK_AGAIN_AFTER, ASK_GAP_MIN, CONTROL_INTERVAL, CONTROLS_UNANSWERED_MAX,
-    ECHO_GAP_MAX, ECHO_WITHIN, HEARD_WITHIN, NODES_MAX, REQUEST_BURST, REQUEST_INTERVAL,
+    API_SERVER_LOST_FOR, ASK_AGAIN_AFTER, ASK_GAP_MIN, CONTROL_BURST, CONTROL_INTERVAL,
+    CONTROLS_UNANSWERED_MAX, ECHO_GAP_MAX, ECHO_WITHIN, HEARD_WITHIN, NODES_MAX, REQUEST_BURST,
+    REQUEST_INTERVAL,
 };
 use crate::echo::Echo;
 use crate::echo_health::EchoHealth;
@@ -21,7 +23,7 @@ use crate::state::Node;
 pub(crate) struct Requester {
     /// Pods whose Node is not known; at most [`NODES_MAX`].
     unplaced: BTreeMap<NodeName, AgentPod>,
-    /// The control requests of the last [`API_SERVER_LOST_FOR`], one per [`CONTROL_INTERVAL`].
+    /// The control requests of the last [`API_SERVER_LOST_FOR`], oldest first.
     controls: Vec<(NodeName, Moment)>,
     rate_limit: RateLimiter,
     stats: RequestStats,
@@ -119,11 +121,16 @@ impl Requester {
     }
 
     /// The node to send a control request to, if one is due. While a suspect's silence is being
-    /// measured, one other node is asked per interval, in turn.
+    /// measured, one other node is asked per interval, in turn, or several if echoes have just stopped.
     pub(crate) fn next_control(&self, view: &View<'_>) -> Option<NodeName> {
         let now = view.now;
+        let older = self
+            .controls
+            .partition_point(|(_, at)| now.since(*at) >= CONTROL_INTERVAL);
+        let just_asked = &self.controls[older..];
         let last = self.controls.last().map(|(_, at)| *at);
-        if last.is_some_and(|at| now.since(at) < CONTROL_INTERVAL) {
+        let is_urgent = last.is_some_and(|at| view.echoes.gap_is_near(now, at));
+        if just_asked.len() >= if is_urgent { CONTROL_BURST } else { 1 } {
             return None;
         }
         let is_measured = |node: &Node| {
@@ -138,11 +145,14 @@ impl Requester {
         let echoed_recently = now.before(HEARD_WITHIN);
         let candidates = view.world.nodes.values().filter(|node| {
             let answers = !node.in_doubt || node.requests.echoed_since(echoed_recently);
-            answers && may_ask(node) && node.requests.open.is_none()
+            let is_asked = just_asked
+                .iter()
+                .any(|(name, _)| *name == node.seen.node.name);
+            answers && may_ask(node) && node.requests.open.is_none() && !is_asked
         });
-        // After an unanswered one, a kubelet that has echoed keeps the silence from restarting.
-        let latest = self
-            .controls
+        // After an unanswered one, ask the kubelet that echoed last. A run of deaf watches would
+        // otherwise restart the silence.
+        let latest = self.controls[..older]
             .last()
             .and_then(|(name, _)| view.world.nodes.get(name));
         let needs_echo = latest.is_some_and(|node| node.requests.open.is_some());
@@ -151,6 +161,7 @@ impl Requester {
             (
                 is_untried,
                 !is_healthy(node, now),
+                Reverse(node.requests.asked().filter(|_| needs_echo && !is_untried)),
                 node.requests.asked(),
                 node.seen.key,
             )

@@ -210,7 +210,7 @@ impl EdgeHandle {
         self.recorder.record(notice);
     }
 
-    /// Releases the Lease if we hold it, and leaves it to others for two lease durations.
+    /// Releases the Lease if we hold it, and gives the other candidates time to take it.
     pub fn step_down(&self) {
         self.candidacy
             .send_modify(|candidacy| candidacy.step_downs += 1);

@@ -233,8 +233,8 @@ impl Election {
         }
     }
 
-    /// Releases the Lease and does not run for two lease durations. That is long enough for the
-    /// slowest candidate to take over, and lets a single candidate lead again.
+    /// Releases the Lease, and runs again once the slowest candidate could have taken it, because
+    /// there may be none. If the release fails, that takes two lease durations.
     pub fn step_down(&mut self, now: Moment) {
         self.abstains_until = now + 2 * self.timing.lease;
         self.resign(now);
@@ -375,6 +375,9 @@ impl Election {
             Seen::Record(record) => {
                 self.observe(now, record);
                 self.releases_left = 0;
+                // A candidate needs a retry period with its jitter, a read and a write.
+                let takeover = self.timing.retry * 3 / 2 + 2 * self.timing.call;
+                self.abstains_until = self.abstains_until.min(now + takeover);
                 self.read_later(now);
             }
             Seen::Absent => {

@@ -7,8 +7,8 @@ use swimlet_protocol::{Moment, NodeName, Zone};
 use super::Judge;
 use crate::assess::View;
 use crate::constants::{
-    AGENT_MEMORY, DIRECT_CHECK_INTERVAL, ECHO_WITHIN, FAST_ROUNDS_FOR, FEW_CASES_MAX,
-    GRADED_WITHIN, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
+    AGENT_MEMORY, CONTROL_BURST, DIRECT_CHECK_INTERVAL, ECHO_WITHIN, FAST_ROUNDS_FOR,
+    FEW_CASES_MAX, GRADED_WITHIN, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
 };
 use crate::output::{Notice, Output};
 use crate::requester;
@@ -235,7 +235,10 @@ impl Judge {
             .check_controls(now, &self.world.nodes, &mut self.echoes);
         self.echoes.check_control_plane(now, &self.world.nodes);
         if self.leadership.is_leader() && !self.breakers.is_paused() && self.api.works() {
-            if let Some(control) = self.requester.next_control(&self.view()) {
+            for _ in 0..CONTROL_BURST {
+                let Some(control) = self.requester.next_control(&self.view()) else {
+                    break;
+                };
                 self.requester
                     .send_control(now, control, &mut self.world.nodes, &mut self.outbox);
             }

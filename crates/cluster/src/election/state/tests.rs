@@ -345,9 +345,9 @@ fn a_single_candidate_leads_again_after_stepping_down() {
     simulation.run(Duration::from_secs(20));
     let local = simulation.now + simulation.processes[0].ahead;
     simulation.processes[0].election.step_down(local);
-    simulation.run(Duration::from_secs(19));
+    simulation.run(Duration::from_secs(9));
     assert_eq!(simulation.leader(), None);
-    simulation.run_until_leader(Duration::from_secs(5));
+    simulation.run_until_leader(Duration::from_secs(4));
 }
 
 #[test]
