@@ -37,7 +37,7 @@ pub struct Schedule {
     next_sequence: u64,
     in_flight: BTreeMap<NodeUid, Arc<AtomicBool>>,
     /// When [`Schedule::due`] was last called.
-    polled_at: Moment,
+    last_poll: LastPoll,
     backoff_until: Option<Moment>,
     backoff: Backoff,
     /// The last Node whose write was rejected, unless a patch has succeeded since.
@@ -70,8 +70,23 @@ pub struct Begun {
     pub(super) policy: Option<Policy>,
     pub(super) deadlines: Deadlines,
     began: Moment,
+    last_poll: LastPoll,
     /// Set if the decision is withdrawn during the attempt.
     withdrawn: Arc<AtomicBool>,
+}
+
+/// When the schedule was last polled. Attempts read it, because after a freeze they may run first.
+#[derive(Clone, Debug)]
+struct LastPoll(Arc<AtomicU64>);
+
+impl LastPoll {
+    fn set(&self, now: Moment) {
+        self.0.store(now.as_micros(), Ordering::Release);
+    }
+
+    fn age(&self, now: Moment) -> Duration {
+        now.since(Moment::from_micros(self.0.load(Ordering::Acquire)))
+    }
 }
 
 /// The work that is due now.
@@ -101,7 +116,8 @@ impl Begun {
     /// whole timeout: otherwise a slow API server would prevent the mark for ever.
     #[must_use]
     pub fn is_void(&self, now: Moment) -> bool {
-        let limit = if self.decision.evidence.stood >= IN_TREE_GRACE {
+        let was_frozen = self.last_poll.age(now) > self.deadlines.poll_gap;
+        let limit = if self.decision.evidence.stood >= IN_TREE_GRACE && !was_frozen {
             2 * self.deadlines.read_call
         } else {
             self.deadlines.before_patch
@@ -125,7 +141,7 @@ impl Schedule {
             sequence_of: BTreeMap::new(),
             next_sequence: 0,
             in_flight: BTreeMap::new(),
-            polled_at: now,
+            last_poll: LastPoll(Arc::new(now.as_micros().into())),
             backoff_until: None,
             backoff: Backoff::new(Duration::from_millis(500), Duration::from_secs(10), seed),
             refused: None,
@@ -186,14 +202,13 @@ impl Schedule {
     /// Call it at least every [`LOOK_EVERY`], and whenever something may have changed.
     pub fn due(&mut self, now: Moment, may_act: bool) -> Due {
         let mut due = Due::default();
-        let gap = now.since(self.polled_at);
-        self.polled_at = now;
-        if gap > self.deadlines.poll_gap {
+        if self.last_poll.age(now) > self.deadlines.poll_gap {
             // This process was frozen. Nodes may have recovered meanwhile, which does not show on a
             // Node that was never marked.
             self.withdraw_in_flight();
             self.return_all(WriteOutcome::Superseded, &mut due);
         }
+        self.last_poll.set(now);
         let backoff_ended = self.backoff_until.take_if(|until| *until <= now).is_some();
         if !may_act {
             // Decisions must not survive until the next leadership, because a new leader waits
@@ -331,6 +346,7 @@ impl Schedule {
             policy,
             deadlines: self.deadlines,
             began: now,
+            last_poll: self.last_poll.clone(),
             withdrawn,
         })
     }

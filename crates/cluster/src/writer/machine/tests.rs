@@ -132,9 +132,18 @@ fn slow_reads_lost_leadership_and_a_withdrawal_stop_the_patch() {
 }
 
 #[test]
-fn slow_reads_do_not_stop_the_patch_after_the_grace_period() {
-    for (stood, reads, patches) in [(49, 3, false), (50, 6, true), (50, 7, false)] {
-        let (_, mut begun) = begin();
+fn after_the_grace_period_slow_reads_do_not_stop_the_patch_but_a_freeze_does() {
+    let cases = [
+        (49, 3, 3, false),
+        (50, 6, 6, true),
+        (50, 7, 7, false),
+        (50, 3, 0, false),
+    ];
+    for (stood, reads, polls, patches) in cases {
+        let (mut schedule, mut begun) = begin();
+        for second in 1..=polls {
+            let _ = schedule.due(NOW.moment + Duration::from_secs(second), true);
+        }
         begun.decision.evidence.stood = Duration::from_secs(stood);
         let moment = NOW.moment + Duration::from_secs(reads);
         let step = after_lease(&begun, Now { moment, ..NOW }, Ok(lease(1)));
