@@ -28,7 +28,7 @@ pub(crate) struct EchoHealth {
     elected: Moment,
     /// Whether several reachable nodes leave their control requests unanswered.
     blocked: bool,
-    /// When that was last confirmed. The short waits restart from this time.
+    /// The time from which the short waits restart, such as when that was last confirmed.
     blocked_at: Moment,
     /// The latest sign that an API server was lost.
     api_server_lost: Option<Moment>,
@@ -110,7 +110,13 @@ impl EchoHealth {
     }
 
     pub(crate) fn restart_silences(&mut self, now: Moment) {
-        self.blocked_at = now;
+        self.blocked_at = self.blocked_at.max(now);
+    }
+
+    /// A leader in a minority may lead again. Its time without control requests must not complete a
+    /// short wait.
+    pub(crate) fn note_step_down(&mut self, now: Moment) {
+        self.restart_silences(now + ECHO_GAP_ELECTION);
     }
 
     pub(crate) fn lose_api_server(&mut self, at: Moment) {

@@ -1,6 +1,5 @@
 //! Heartbeat requests: which kubelets to ask and when, the control requests, and the rate limit.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use swimlet_protocol::{MemberKey, Moment, NodeName, RateLimiter, Zone};
@@ -150,8 +149,7 @@ impl Requester {
                 .any(|(name, _)| *name == node.seen.node.name);
             answers && may_ask(node) && node.requests.open.is_none() && !is_asked
         });
-        // After an unanswered one, ask the kubelet that echoed last. A run of deaf watches would
-        // otherwise restart the silence.
+        // After an unanswered one, a kubelet that has echoed keeps the silence from restarting.
         let latest = self.controls[..older]
             .last()
             .and_then(|(name, _)| view.world.nodes.get(name));
@@ -161,7 +159,6 @@ impl Requester {
             (
                 is_untried,
                 !is_healthy(node, now),
-                Reverse(node.requests.asked().filter(|_| needs_echo && !is_untried)),
                 node.requests.asked(),
                 node.seen.key,
             )

@@ -310,18 +310,20 @@ fn shared_cause(view: &View<'_>, found: &Assessment) -> bool {
 }
 
 /// Whether the node counts towards a shared cause: it lacks proof of life although its host
-/// answers, or it is silent and neither a request nor a Lease can check it. A node that only lost its
-/// agent pod does not count, because it would block the others' marks for as long as it has none.
+/// answers, or it is silent and neither a request nor a Lease can check it.
 pub(crate) fn may_share_a_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
-    let host_answers = view.host_answers(node, doubt);
-    let only_lacks_pod = !node.requests.is_askable()
-        && doubt.failed.is_none()
-        && (host_answers || node.agent.left.is_some());
     view.now.since(view.after_outages(doubt.since)) >= SHARED_CAUSE_AFTER
         && node.can_become_unknown()
         && !node.is_marked()
-        && !only_lacks_pod
-        && (host_answers || !(view.leases_suffice || view.can_ask(node)))
+        && (view.host_answers(node, doubt) || !(view.leases_suffice || view.can_ask(node)))
+}
+
+/// Whether the node lacks proof only because its agent is gone and it cannot be asked. It then counts
+/// neither for nor against a shared cause, which would otherwise last as long as a stalled roll-out.
+pub(crate) fn only_lacks_agent(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
+    !node.requests.is_askable()
+        && doubt.failed.is_none()
+        && (view.host_answers(node, doubt) || node.agent.left.is_some())
 }
 
 /// A silent kubelet lifts the circuit breakers, because its silence does not depend on this

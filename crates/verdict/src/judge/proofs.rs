@@ -54,9 +54,11 @@ impl Judge {
         let mut changed = Vec::new();
         for node in self.world.nodes.values() {
             let doubt = view.doubt(node);
-            with_agent += usize::from(node.had_agent(now) || node.requests.is_askable());
-            sharing +=
-                usize::from(doubt.is_some_and(|it| rules::may_share_a_cause(&view, node, it)));
+            if !doubt.is_some_and(|it| rules::only_lacks_agent(&view, node, it)) {
+                with_agent += usize::from(node.had_agent(now) || node.requests.is_askable());
+                sharing +=
+                    usize::from(doubt.is_some_and(|it| rules::may_share_a_cause(&view, node, it)));
+            }
             if doubt.is_some() != node.in_doubt {
                 changed.push(node.seen.node.name.clone());
             }

@@ -292,6 +292,7 @@ impl Judge {
             self.leadership
                 .check_step_down(now, seen, warmed_up, others_are_dead, &self.world)
         {
+            self.echoes.note_step_down(now);
             self.outbox.push(Output::StepDown { reason });
         }
     }

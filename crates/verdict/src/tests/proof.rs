@@ -154,6 +154,25 @@ fn a_shared_cause_is_reported_and_holds_back_all_but_a_crash() {
 }
 
 #[test]
+fn nodes_without_an_agent_pod_count_neither_for_nor_against_a_shared_cause() {
+    let mut cluster = FakeCluster::of(40, &["a", "b", "c"], Profile::Default);
+    cluster.update_hosts(0..40, |host| host.lease = None);
+    cluster.feed(Input::LeasesSuffice(false));
+    run(&mut cluster, 20, &[]);
+    for name in (25..40).map(|index| format!("n{index}")) {
+        let host = cluster.host(&name);
+        (host.agent, host.pod) = (AgentState::Killed, None);
+        cluster.send_pod(&name);
+    }
+    run(&mut cluster, 100, &[]);
+    assert_eq!(cluster.judge.shared_cause(), None);
+    cluster.update_hosts(5..8, |host| host.heartbeats_stopped = true);
+    run(&mut cluster, 100, &["n5", "n6", "n7"]);
+    assert_eq!(cluster.judge.shared_cause(), Some(3));
+    assert_eq!(cluster.writes, []);
+}
+
+#[test]
 fn requests_stop_after_an_agent_is_rolled_back_to_a_release_without_proof_checks() {
     let mut cluster = leases_off();
     cluster.run(secs(80));
