@@ -76,7 +76,8 @@ impl View<'_> {
     }
 
     /// When the mesh last showed that the kubelet works. The proof check is the best source. Where
-    /// it does not run, a passing self-check counts instead, unless the Lease has stalled.
+    /// it does not run, a passing self-check counts instead, up to the first renewal that a stalled Lease
+    /// missed.
     fn reported_alive(&self, node: &Node) -> Option<Moment> {
         if node.proof.passed.is_some() {
             return node.proof.passed;
@@ -94,7 +95,10 @@ impl View<'_> {
             .passed
             .max(heard)
             .max(case.and_then(|case| case.tls));
-        passed.filter(|_| node.heartbeats.lease_overdue_since(self.now).is_none())
+        match node.heartbeats.lease_overdue_since(self.now) {
+            Some(missed) => passed.min(Some(missed.before(Duration::from_micros(1)))),
+            None => passed,
+        }
     }
 
     /// Since when peers have missed the host. A case that the first verifiers close never counts.
