@@ -117,7 +117,7 @@ pub async fn run(
     let mut tasks = Tasks::new(shutdown.stop_token());
     let addresses = Addresses::choose(&mut config.member)?;
     tasks.spawn_until_stop("address watch", addresses.watch(readiness.clone()));
-    let source = api_source(&config);
+    let source = Source::new(config.kubeconfig.clone());
     let clients = Clients::connect(&source).await?;
     let clients = clients.with_controllers(&config.controllers)?;
     // Separate connections, so that a flood of TokenReviews cannot delay a write.
@@ -327,17 +327,6 @@ impl Aggregator {
         let leave = start::leave(&self.member, self.transport);
         tokio::join!(self.edge_done.cancelled(), leave);
     }
-}
-
-fn api_source(config: &AggregatorConfig) -> Source {
-    let from_file = |path| Source::Kubeconfig {
-        path,
-        context: None,
-    };
-    config
-        .kubeconfig
-        .clone()
-        .map_or(Source::InCluster, from_file)
 }
 
 fn edge_config(config: &AggregatorConfig) -> EdgeConfig {

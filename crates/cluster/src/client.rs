@@ -51,6 +51,16 @@ pub enum Source {
     },
 }
 
+impl Source {
+    /// The current context of `kubeconfig`, or without one the pod's ServiceAccount.
+    pub fn new(kubeconfig: Option<PathBuf>) -> Self {
+        kubeconfig.map_or(Self::InCluster, |path| Self::Kubeconfig {
+            path,
+            context: None,
+        })
+    }
+}
+
 /// The clients for one cluster: three for its API server, and optionally one per controller manager.
 ///
 /// The election has its own connections and request limit, so a backlog of patches never delays a

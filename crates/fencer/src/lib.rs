@@ -85,16 +85,6 @@ fn watch_config() -> watcher::Config {
     watcher::Config::default().timeout(WATCH_SECONDS)
 }
 
-fn credentials(config: &FencerConfig) -> Source {
-    match config.kubeconfig.clone() {
-        Some(path) => Source::Kubeconfig {
-            path,
-            context: None,
-        },
-        None => Source::InCluster,
-    }
-}
-
 /// Runs a fencer until it is told to stop.
 ///
 /// # Errors
@@ -103,7 +93,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
     let metrics = Metrics::install_fencer().context("cannot set up metrics")?;
     let readiness = Readiness::new(&[health::READY]);
     let listener = admin::bind(config.admin_bind).await?;
-    let clients = Clients::connect(&credentials(&config)).await?;
+    let clients = Clients::connect(&Source::new(config.kubeconfig.clone())).await?;
     let identity = format!(
         "{}_{:016x}",
         config.node_name,

@@ -28,8 +28,8 @@ pub(crate) struct EchoHealth {
     elected: Moment,
     /// Whether several reachable nodes leave their control requests unanswered.
     blocked: bool,
-    /// The time from which the short waits restart, such as when that was last confirmed.
-    blocked_at: Moment,
+    /// The short waits count no earlier time: echoes were blocked, or this aggregator did not lead.
+    trusted_from: Moment,
     /// The latest sign that an API server was lost.
     api_server_lost: Option<Moment>,
     /// Whether peers miss a control plane node that has not echoed yet. Its API server may be lost.
@@ -110,7 +110,7 @@ impl EchoHealth {
     }
 
     pub(crate) fn restart_silences(&mut self, now: Moment) {
-        self.blocked_at = self.blocked_at.max(now);
+        self.trusted_from = self.trusted_from.max(now);
     }
 
     /// A leader in a minority may lead again. Its time without control requests must not complete a
@@ -158,7 +158,7 @@ impl EchoHealth {
         if self.blocked {
             return Duration::ZERO;
         }
-        self.worked_for(since.max(self.blocked_at))
+        self.worked_for(since.max(self.trusted_from))
     }
 
     /// For how long requests are known to have worked since `since`. After a gap the count

@@ -168,18 +168,21 @@ impl Requester {
             .map(|node| node.seen.node.name.clone())
     }
 
+    /// Returns whether the control request was sent.
     pub(crate) fn send_control(
         &mut self,
         now: Moment,
         name: NodeName,
         nodes: &mut Nodes,
         outbox: &mut Outbox,
-    ) {
-        if self.send(now, &name, nodes, outbox) {
+    ) -> bool {
+        let is_sent = self.send(now, &name, nodes, outbox);
+        if is_sent {
             self.stats.controls += 1;
             self.controls.retain(|(known, _)| *known != name);
             self.controls.push((name, now));
         }
+        is_sent
     }
 
     /// Sends requests to the suspects, in order, until the rate limit is reached.

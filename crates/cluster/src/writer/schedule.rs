@@ -208,6 +208,7 @@ impl Schedule {
             self.withdraw_in_flight();
             self.return_all(WriteOutcome::Superseded, &mut due);
         }
+        // Only after withdrawing: a write in flight takes a recent poll to mean that there was no freeze.
         self.last_poll.set(now);
         let backoff_ended = self.backoff_until.take_if(|until| *until <= now).is_some();
         if !may_act {

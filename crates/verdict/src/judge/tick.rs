@@ -239,8 +239,10 @@ impl Judge {
                 let Some(control) = self.requester.next_control(&self.view()) else {
                     break;
                 };
-                self.requester
-                    .send_control(now, control, &mut self.world.nodes, &mut self.outbox);
+                let (nodes, outbox) = (&mut self.world.nodes, &mut self.outbox);
+                if !self.requester.send_control(now, control, nodes, outbox) {
+                    break;
+                }
             }
             let suspects = requester::suspects(&self.view());
             self.requester.send_to_suspects(

@@ -8,24 +8,45 @@ use swimlet_protocol::frame::Check;
 use super::fake_cluster::{AgentState, FakeCluster, key, node_name, secs};
 use crate::{Input, Notice, Output, Profile, ProofStatus, Rule, Verdict};
 
-/// Twenty nodes without Leases whose proof checks pass.
-fn leases_off() -> FakeCluster {
-    let mut cluster = FakeCluster::of(20, &["a", "b", "c"], Profile::Default);
-    cluster.update_hosts(0..20, |host| host.lease = None);
+/// Nodes without Leases whose proof checks pass.
+fn leases_off(nodes: usize) -> FakeCluster {
+    let mut cluster = FakeCluster::of(nodes, &["a", "b", "c"], Profile::Default);
+    cluster.update_hosts(0..nodes, |host| host.lease = None);
     cluster.feed(Input::LeasesSuffice(false));
     run(&mut cluster, 20, &[]);
     cluster
 }
 
+/// How long ago a proof check last passed, and for how long it has failed.
+type Report = (Duration, Option<Duration>);
+const PASSING: Report = (Duration::ZERO, None);
+
 /// Runs for some seconds, in which the checks of the `failing` nodes fail.
 fn run(cluster: &mut FakeCluster, seconds: u64, failing: &[&str]) {
+    run_with(cluster, seconds, |name, elapsed| {
+        let failed = (elapsed + secs(1), Some(elapsed));
+        Some(if failing.contains(&name) {
+            failed
+        } else {
+            PASSING
+        })
+    });
+}
+
+/// Runs for some seconds, in each of which every reachable agent sends its `report`, if it has one.
+fn run_with(
+    cluster: &mut FakeCluster,
+    seconds: u64,
+    report: impl Fn(&str, Duration) -> Option<Report>,
+) {
     for second in 0..seconds {
         for name in cluster.hosts.keys().cloned().collect::<Vec<_>>() {
-            let failing = failing.contains(&name.as_str()).then_some(secs(second));
-            if cluster.hosts[&name].answers_mesh() {
+            if cluster.hosts[&name].answers_mesh()
+                && let Some((passed, failing)) = report(&name, secs(second))
+            {
                 cluster.feed(Input::Proof {
                     node: key(Role::Agent, &name),
-                    passed: Some(failing.map_or(Duration::ZERO, |age| age + secs(1))),
+                    passed: Some(passed),
                     failing,
                 });
             }
@@ -53,7 +74,7 @@ fn agents_are_asked_for_proof_only_where_leases_do_not_suffice() {
 
 #[test]
 fn a_kubelet_that_alone_loses_the_api_server_is_marked_50_s_after_its_first_failed_check() {
-    let mut cluster = leases_off();
+    let mut cluster = leases_off(20);
     cluster.host("n5").heartbeats_stopped = true;
     run(&mut cluster, 30, &[]);
     assert_eq!(cluster.requests, [], "a cached denial is still proof");
@@ -68,7 +89,7 @@ fn a_kubelet_that_alone_loses_the_api_server_is_marked_50_s_after_its_first_fail
 #[test]
 fn the_grace_period_starts_at_the_request_but_at_most_a_second_after_the_failed_check() {
     for (report_age_ms, marked_ms) in [(900, 50_000), (3_000, 48_000)] {
-        let mut cluster = leases_off();
+        let mut cluster = leases_off(20);
         cluster.run(secs(4));
         cluster.host("n5").heartbeats_stopped = true;
         let reported = cluster.now;
@@ -77,31 +98,18 @@ fn the_grace_period_starts_at_the_request_but_at_most_a_second_after_the_failed_
             passed: Some(secs(5)),
             failing: Some(Duration::from_millis(report_age_ms)),
         });
-        for _ in 0..60 {
-            report_passing_except(&mut cluster, "n5");
-            cluster.run(secs(1));
-        }
+        run_with(&mut cluster, 60, |name, _| {
+            (name != "n5").then_some(PASSING)
+        });
         let took = cluster.marked_after("n5", reported).unwrap().as_millis();
         assert!((marked_ms..=marked_ms + 1_000).contains(&took), "{took}");
-    }
-}
-
-fn report_passing_except(cluster: &mut FakeCluster, except: &str) {
-    let names = cluster.hosts.keys().filter(|name| *name != except);
-    for node in names.map(|name| key(Role::Agent, name)).collect::<Vec<_>>() {
-        let (passed, failing) = (Some(Duration::ZERO), None);
-        cluster.feed(Input::Proof {
-            node,
-            passed,
-            failing,
-        });
     }
 }
 
 #[test]
 fn a_check_that_fails_on_a_live_node_marks_nothing() {
     for askable in [true, false] {
-        let mut cluster = leases_off();
+        let mut cluster = leases_off(20);
         if !askable {
             cluster.remove_pods();
         }
@@ -124,7 +132,7 @@ fn an_agent_that_wrongly_finds_its_kubelet_dead_is_refuted_by_the_echo() {
 
 #[test]
 fn a_missing_agent_does_not_hide_a_lost_api_server() {
-    let mut cluster = leases_off();
+    let mut cluster = leases_off(20);
     cluster.host("n5").agent = AgentState::Killed;
     run(&mut cluster, 100, &[]);
     assert_eq!(cluster.writes, []);
@@ -137,7 +145,7 @@ fn a_missing_agent_does_not_hide_a_lost_api_server() {
 
 #[test]
 fn a_shared_cause_is_reported_and_holds_back_all_but_a_crash() {
-    let mut cluster = leases_off();
+    let mut cluster = leases_off(20);
     cluster.update_hosts(5..8, |host| host.heartbeats_stopped = true);
     cluster.kill("n9");
     run(&mut cluster, 200, &["n5", "n6", "n7"]);
@@ -155,10 +163,7 @@ fn a_shared_cause_is_reported_and_holds_back_all_but_a_crash() {
 
 #[test]
 fn nodes_without_an_agent_pod_count_neither_for_nor_against_a_shared_cause() {
-    let mut cluster = FakeCluster::of(40, &["a", "b", "c"], Profile::Default);
-    cluster.update_hosts(0..40, |host| host.lease = None);
-    cluster.feed(Input::LeasesSuffice(false));
-    run(&mut cluster, 20, &[]);
+    let mut cluster = leases_off(40);
     for name in (25..40).map(|index| format!("n{index}")) {
         let host = cluster.host(&name);
         (host.agent, host.pod) = (AgentState::Killed, None);
@@ -174,7 +179,7 @@ fn nodes_without_an_agent_pod_count_neither_for_nor_against_a_shared_cause() {
 
 #[test]
 fn requests_stop_after_an_agent_is_rolled_back_to_a_release_without_proof_checks() {
-    let mut cluster = leases_off();
+    let mut cluster = leases_off(20);
     cluster.run(secs(80));
     assert!(!cluster.requests.is_empty());
     cluster.requests.clear();
@@ -185,7 +190,7 @@ fn requests_stop_after_an_agent_is_rolled_back_to_a_release_without_proof_checks
 /// After `swimlet.dev/pause` is removed, kubelets get time to answer a heartbeat request.
 #[test]
 fn silent_nodes_are_not_marked_right_after_the_pause_annotation_is_removed() {
-    let mut cluster = leases_off();
+    let mut cluster = leases_off(20);
     cluster.feed(Input::LeasesSuffice(true));
     cluster.feed(Input::Paused(true));
     let host = cluster.host("n5");
@@ -201,7 +206,7 @@ fn silent_nodes_are_not_marked_right_after_the_pause_annotation_is_removed() {
 
 #[test]
 fn a_silent_node_that_was_not_ready_is_marked_without_witnesses() {
-    let mut cluster = leases_off();
+    let mut cluster = leases_off(20);
     cluster.report_status("n5", crate::ReadyStatus::False);
     cluster.update_hosts(0..20, |host| host.has_no_baseline = true);
     cluster.aggregators.clear();
