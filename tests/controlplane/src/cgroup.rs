@@ -66,8 +66,10 @@ pub(crate) struct CpuWeight(u32);
 impl CpuWeight {
     pub(crate) const WORKER: Self = Self(10);
     pub(crate) const CONTROL_PLANE: Self = Self(40);
+    /// Outweighs everything else, as if the node had cores of its own.
+    pub(crate) const DEDICATED: Self = Self(1_000);
 
-    fn apply(self, directory: &Path) -> Result<()> {
+    pub(crate) fn apply(self, directory: &Path) -> Result<()> {
         for (file, default) in [("cpu.shares", 1024), ("cpu.weight", 100)] {
             let file = directory.join(file);
             if file.exists() {

@@ -232,6 +232,16 @@ impl Host {
         self.link_up()
     }
 
+    /// Keeps other tests from starving the host of CPU time, until its next boot.
+    ///
+    /// # Errors
+    /// If it has no power, or its cgroup cannot be written.
+    pub fn reserve_cpu(&self) -> Result<()> {
+        let machine = locked(&self.0.machine);
+        let machine = machine.as_ref().context("the machine has no power")?;
+        machine.set_cpu_weight(CpuWeight::DEDICATED)
+    }
+
     /// Gives the host power, with a new kernel state and its old disk, and starts its services.
     pub(crate) fn boot(&self, weight: CpuWeight) -> Result<()> {
         let leg = self.leg()?;

@@ -78,6 +78,10 @@ impl Machine {
         self.enter(command, &[format!("--pid={}", self.pid_namespace())])
     }
 
+    pub(crate) fn set_cpu_weight(&self, weight: CpuWeight) -> Result<()> {
+        self.cgroups.iter().try_for_each(|it| weight.apply(it))
+    }
+
     /// Every process of the machine, containers included.
     pub(crate) fn processes(&self) -> Vec<u32> {
         // A process in a v1 hierarchy is in all of them.

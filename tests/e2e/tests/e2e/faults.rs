@@ -18,6 +18,7 @@ pub(crate) async fn cut_off_from_peers(world: World) -> World {
     let others: Vec<_> = others.map(|other| other.address()).collect();
     let is_too_old = kubelet_minor_version().unwrap() < 34;
     let allowed = [(name.as_str(), usize::from(is_too_old))];
+    node.reserve_cpu().unwrap();
     node.cut_from(&others).unwrap();
     ledger.holds(&world, CUT_OFF, &allowed).await;
     assert_eq!(world.ready(&name).await.unwrap().status, "True");

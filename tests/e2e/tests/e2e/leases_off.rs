@@ -32,8 +32,8 @@ pub(crate) async fn steady_state(world: World) -> World {
 
 /// Scenario 37. `SWIMLET_E2E_TRIALS` sets the number of trials.
 pub(crate) async fn node_loses_its_peers(world: World) -> World {
-    /// Longer than a node with weak evidence takes to be marked.
-    const CUT_OFF: Duration = Duration::from_secs(15);
+    /// Longer than a missing second echo takes to mark the node.
+    const CUT_OFF: Duration = Duration::from_secs(25);
     let trials = setting("SWIMLET_E2E_TRIALS", 1);
     for trial in 0..trials {
         let node = world.victim(usize::try_from(trial).unwrap());
@@ -60,6 +60,8 @@ async fn survives_isolation(world: &World, nodes: &[Node], duration: Duration) {
     let mut asked_before = Vec::new();
     for node in nodes {
         asked_before.push(world.heartbeat_requests_to(node).await);
+        // The first echo must arrive within the failure threshold, or this is the same as a crash.
+        node.reserve_cpu().unwrap();
         node.cut_from(&others).unwrap();
     }
     for (node, before) in nodes.iter().zip(asked_before) {
