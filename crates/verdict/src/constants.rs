@@ -171,6 +171,9 @@ pub const CONTROL_BURST: usize = 4;
 pub const CONTROLS_UNANSWERED_MAX: usize = 1;
 /// How long an echo must be missing to complete weak evidence: twice [`ECHO_WITHIN`].
 pub const NO_ECHO_WEAK: Duration = Duration::from_secs(4);
+/// Like [`NO_ECHO_WEAK`], once the kubelet has refuted the witnesses. The echo is then the only
+/// evidence, and a busy kubelet has taken 6 s. With [`ASK_AGAIN_AFTER`] it stays within 25 s.
+pub const NO_ECHO_REFUTED: Duration = Duration::from_secs(12);
 /// How long an echo must be missing to lift a circuit breaker. If a third of the kubelets have a
 /// deaf watch, the 28 control requests of this time miss them all once in 85,000 times.
 pub const NO_ECHO_BREAKER: Duration = Duration::from_secs(15);

@@ -8,7 +8,7 @@ use super::View;
 use crate::constants::{
     API_SERVER_LOST_FOR, ASK_AFTER, ASK_AGAIN_AFTER, ASK_UNHEARD_AFTER, ECHO_FLOOR, ECHO_WITHIN,
     HEARD_WITHIN, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE, NO_ECHO_BREAKER, NO_ECHO_DEAF,
-    NO_ECHO_LONG, NO_ECHO_WEAK, PROOF_VALID,
+    NO_ECHO_LONG, NO_ECHO_REFUTED, NO_ECHO_WEAK, PROOF_VALID,
 };
 use crate::state::Node;
 
@@ -96,6 +96,7 @@ impl View<'_> {
             .max(heard)
             .max(case.and_then(|case| case.tls));
         match node.heartbeats.lease_overdue_since(self.now) {
+            // Strictly earlier, because only a failure after the proof ends it.
             Some(missed) => passed.min(Some(missed.before(Duration::from_micros(1)))),
             None => passed,
         }
@@ -138,7 +139,8 @@ impl View<'_> {
         let soon = match support {
             Support::Witnesses => {
                 let since = since.or_else(|| self.echoes.sample_unanswered(node));
-                since.map(unanswered) >= Some(NO_ECHO_WEAK) && !self.awaits_renewal(node)
+                since.is_some_and(|it| unanswered(it) >= self.wait_with_witnesses(node))
+                    && !self.awaits_renewal(node)
             }
             Support::DistrustedWitnesses => {
                 trusted && since.map(unanswered) >= Some(NO_ECHO_BREAKER)
@@ -156,6 +158,19 @@ impl View<'_> {
             NO_ECHO_LONG
         };
         soon || self.unanswered_without_proof(node) >= long
+    }
+
+    /// How long the kubelet may take to echo while witnesses find its host silent.
+    fn wait_with_witnesses(&self, node: &Node) -> Duration {
+        // `cut_off` is set only at the failure threshold, which may come after the second request.
+        let echoed = |since| node.requests.echoed_since(since);
+        let case = node.suspicion.as_ref().filter(|case| echoed(case.opened));
+        let began = || self.silence_began(node, case?);
+        if node.cut_off.is_some() || began().is_some_and(echoed) {
+            NO_ECHO_REFUTED
+        } else {
+            NO_ECHO_WEAK
+        }
     }
 
     /// For how long a request has been unanswered since the node's last proof of life.

@@ -4,7 +4,8 @@ use swimlet_protocol::Moment;
 
 use super::fake_cluster::{FakeCluster, node_name, secs};
 use crate::constants::{REQUEST_BURST, REQUEST_INTERVAL};
-use crate::echo::EchoTrack;
+use crate::echo::{Echo, EchoTrack};
+use crate::echo_health::EchoHealth;
 use crate::{AgentPod, Input, Profile, ReadyStatus, RequestStatus, Rule, Verdict};
 
 fn pod(generation: u64, requested: u64, observed: u64) -> AgentPod {
@@ -84,6 +85,39 @@ fn a_missing_echo_does_not_count_while_controls_go_unanswered() {
         matches!(status, RequestStatus::Unanswered { counts: false, .. }),
         "{status:?}"
     );
+}
+
+#[test]
+fn a_kubelet_that_refuted_the_witnesses_may_echo_late_but_is_marked_within_25_s() {
+    for profile in [Profile::Fast, Profile::Default, Profile::Cautious] {
+        let mut cluster = FakeCluster::of(20, &["a", "b", "c"], profile);
+        cluster.update_hosts(0..20, |host| host.lease = None);
+        cluster.host("n15").side = 1;
+        cluster.run_until(secs(5), |it| {
+            matches!(status(it, "n15"), RequestStatus::Answered { .. })
+        });
+        cluster.host("n15").deaf_watch = true;
+        cluster.run(secs(21));
+        assert_eq!(cluster.writes, [], "{profile:?}");
+        cluster.run(secs(4));
+        assert_eq!(cluster.marks("n15"), [Verdict::Unreachable], "{profile:?}");
+    }
+}
+
+#[test]
+fn the_time_after_a_step_down_counts_only_towards_the_long_wait() {
+    let at = |seconds| Moment::ORIGIN + secs(seconds);
+    let echo = |seconds| Echo {
+        asked: at(seconds),
+        seen: at(seconds),
+    };
+    let mut echoes = EchoHealth::default();
+    echoes.confirm(echo(3));
+    echoes.note_step_down(at(3));
+    echoes.note_election(at(15));
+    echoes.confirm(echo(16));
+    assert_eq!(echoes.trusted_for(at(0)), secs(0));
+    assert_eq!(echoes.worked_for(at(0)), secs(16));
 }
 
 #[test]
