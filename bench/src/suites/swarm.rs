@@ -23,8 +23,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const WHOLE_MAX: Duration = Duration::from_mins(20);
 /// Members whose gaps are told where the mesh does not become one.
 const GAPS_TOLD: usize = 5;
-/// For the dead to be written, by the members' clocks.
-const WRITTEN_MAX: Duration = Duration::from_mins(5);
+/// A crash that is marked later counts as missed (ADR 42). It is measured by the members' clocks.
+const WRITTEN_MAX: Duration = Duration::from_secs(85);
 /// In a quick run the members' clocks go so many times slower: any machine is to carry 300 of them,
 /// built without optimisation and beside other work.
 const SLOWER_QUICK: f64 = 3.0;

@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::pods::AgentPods;
 use super::{Tempo, index_of};
 use swimlet_demo::loopback::NAMESPACE;
 use swimlet_member::config::Seed;
@@ -76,6 +77,7 @@ pub(super) struct ApiSide {
     standin: Arc<Standin>,
     /// What all kubelets speak through.
     client: Client,
+    pods: AgentPods,
     changes: mpsc::Receiver<Change>,
     /// What stands for the kubelets' `:10248`.
     healthz: Vec<SocketAddr>,
@@ -86,6 +88,7 @@ pub(super) struct ApiSide {
 pub(super) struct Kubelet {
     beside: Runtime,
     hollow: Arc<HollowKubelet>,
+    pods: AgentPods,
 }
 
 impl ApiSide {
@@ -125,6 +128,8 @@ impl ApiSide {
         let (standin, seed, client, harness) = beside.spawn(starting).await??;
         let mut tasks = JoinSet::new();
         tasks.spawn_on(watch(harness, tempo, sender), &beside);
+        let pods = AgentPods::new(client.clone());
+        tasks.spawn_on(pods.clone().echo_requests(), &beside);
         let mut healthz = Vec::new();
         for _ in 0..nodes.div_ceil(HEALTHZ_SHARED_BY) {
             let binding = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
@@ -138,6 +143,7 @@ impl ApiSide {
             kubelet_period: server.kubelet_period,
             standin: Arc::new(standin),
             client,
+            pods,
             changes,
             healthz,
             tasks,
@@ -175,11 +181,17 @@ impl ApiSide {
             ..KubeletSpec::new(name)
         };
         let (standin, client) = (self.standin.clone(), self.client.clone());
-        let starting = async move { standin.kubelet_through(client, spec).await };
+        let pods = self.pods.clone();
+        let starting = async move {
+            // First, so that the kubelet starts the pod when it registers.
+            pods.create(&spec.name).await?;
+            anyhow::Ok(standin.kubelet_through(client, spec).await?)
+        };
         let hollow = self.beside.spawn(starting).await??;
         Ok(Kubelet {
             beside: self.beside.clone(),
             hollow: Arc::new(hollow),
+            pods: self.pods.clone(),
         })
     }
 
@@ -205,6 +217,11 @@ impl Kubelet {
         self.hollow.port()
     }
 
+    /// Echoes no heartbeat request until the next boot.
+    pub(super) fn stop_echoing(&self) {
+        self.pods.power_off(self.hollow.name());
+    }
+
     /// Dies without a word; its port swallows what comes.
     pub(super) async fn crash(&self) -> anyhow::Result<()> {
         let hollow = self.hollow.clone();
@@ -214,8 +231,11 @@ impl Kubelet {
 
     /// Is there again, and says so.
     pub(super) async fn boot(&self) -> anyhow::Result<()> {
-        let hollow = self.hollow.clone();
-        let resuming = self.beside.spawn(async move { hollow.resume().await });
+        let (hollow, pods) = (self.hollow.clone(), self.pods.clone());
+        let resuming = self.beside.spawn(async move {
+            hollow.resume().await?;
+            pods.power_on(hollow.name()).await
+        });
         resuming.await?.context("a kubelet could not come back")
     }
 }

@@ -133,6 +133,7 @@ impl Node {
 
     /// Nothing goes out from now on, and nothing is heard.
     pub(super) fn fall_silent(&self) {
+        self.kubelet.stop_echoing();
         if let Agent::Runs(running) = &self.agent {
             running.transport.fall_silent();
         }

@@ -1,0 +1,96 @@
+//! The agent pods of a swarm, and their kubelets' echoes of heartbeat requests (ADR 39).
+//!
+//! Without echoes, the second of two failures in a minute waits for two Lease periods. One watch
+//! serves all kubelets, because a watch for each would need thousands of sockets.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::StreamExt;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use kube::runtime::{WatchStreamExt, watcher};
+use kube::{Client, ResourceExt};
+use serde_json::json;
+use swimlet_cluster::heartbeats::{AGENTS, HEARTBEAT_TOLERATION, REQUESTS_AT_ONCE};
+use swimlet_demo::loopback::NAMESPACE;
+use tokio::time::sleep;
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Each pod has its node's name.
+#[derive(Clone)]
+pub(super) struct AgentPods {
+    api: Api<Pod>,
+    powered_off: Arc<Mutex<HashSet<String>>>,
+}
+
+impl AgentPods {
+    pub(super) fn new(client: Client) -> Self {
+        Self {
+            api: Api::namespaced(client, NAMESPACE),
+            powered_off: Arc::default(),
+        }
+    }
+
+    pub(super) async fn create(&self, node: &str) -> anyhow::Result<()> {
+        let labels = AGENTS.split(',').filter_map(|it| it.split_once('='));
+        let pod = serde_json::from_value(json!({
+            "metadata": {"name": node, "labels": labels.collect::<BTreeMap<_, _>>()},
+            "spec": {
+                "nodeName": node,
+                "containers": [{"name": "swimlet", "image": "swimlet"}],
+                "tolerations": [{"key": HEARTBEAT_TOLERATION, "operator": "Exists", "effect": "NoExecute"}],
+            },
+        }))?;
+        self.api.create(&PostParams::default(), &pod).await?;
+        Ok(())
+    }
+
+    pub(super) fn power_off(&self, node: &str) {
+        self.powered_off().insert(node.to_owned());
+    }
+
+    /// Also echoes a request that was made while the node was off.
+    pub(super) async fn power_on(&self, node: &str) -> anyhow::Result<()> {
+        self.powered_off().remove(node);
+        self.echo(self.api.get(node).await?).await;
+        Ok(())
+    }
+
+    /// Runs until it is cancelled.
+    pub(super) async fn echo_requests(self) {
+        let pods = watcher(self.api.clone(), watcher::Config::default());
+        let pods = pods.default_backoff().applied_objects();
+        pods.for_each_concurrent(REQUESTS_AT_ONCE, |pod| async {
+            match pod {
+                Ok(pod) => self.echo(pod).await,
+                Err(error) => tracing::debug!(%error, "the watch of agent pods restarts"),
+            }
+        })
+        .await;
+    }
+
+    async fn echo(&self, pod: Pod) {
+        let (node, generation) = (pod.name_any(), pod.metadata.generation);
+        if pod.status.and_then(|it| it.observed_generation) >= generation {
+            return;
+        }
+        let patch = Patch::Merge(json!({"status": {"observedGeneration": generation}}));
+        let params = PatchParams::default();
+        while !self.powered_off().contains(&node) {
+            let Err(error) = self.api.patch_status(&node, &params, &patch).await else {
+                return;
+            };
+            tracing::debug!(node, %error, "an echo failed");
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    fn powered_off(&self) -> MutexGuard<'_, HashSet<String>> {
+        self.powered_off
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
