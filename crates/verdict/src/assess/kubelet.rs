@@ -162,11 +162,11 @@ impl View<'_> {
 
     /// How long the kubelet may take to echo while witnesses find its host silent.
     fn wait_with_witnesses(&self, node: &Node) -> Duration {
-        // `cut_off` is set only at the failure threshold, which may come after the second request.
+        // Only an echo has a known time. A renewal that was read late may be older than the silence.
         let echoed = |since| node.requests.echoed_since(since);
         let case = node.suspicion.as_ref().filter(|case| echoed(case.opened));
-        let began = || self.silence_began(node, case?);
-        if node.cut_off.is_some() || began().is_some_and(echoed) {
+        let began = case.and_then(|case| self.silence_began(node, case));
+        if began.is_some_and(echoed) {
             NO_ECHO_REFUTED
         } else {
             NO_ECHO_WEAK
