@@ -232,14 +232,10 @@ impl Host {
         self.link_up()
     }
 
-    /// Keeps other tests from starving the host of CPU time, until its next boot.
-    ///
-    /// # Errors
-    /// If it has no power, or its cgroup cannot be written.
-    pub fn reserve_cpu(&self) -> Result<()> {
+    pub(crate) fn set_cpu_weight(&self, weight: CpuWeight) -> Result<()> {
         let machine = locked(&self.0.machine);
         let machine = machine.as_ref().context("the machine has no power")?;
-        machine.set_cpu_weight(CpuWeight::DEDICATED)
+        machine.set_cpu_weight(weight)
     }
 
     /// Gives the host power, with a new kernel state and its old disk, and starts its services.

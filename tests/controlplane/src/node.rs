@@ -132,11 +132,30 @@ impl Node {
     /// # Errors
     /// When it has power, or does not boot.
     pub fn power_on(&self) -> Result<()> {
-        let weight = match self.service(Component::ApiServer.name()) {
+        self.boot(self.usual_cpu_weight())
+    }
+
+    /// Keeps other tests from starving the node of CPU time, until [`Self::release_cpu`] or its next boot.
+    ///
+    /// # Errors
+    /// If it has no power, or its cgroup cannot be written.
+    pub fn reserve_cpu(&self) -> Result<()> {
+        self.set_cpu_weight(CpuWeight::DEDICATED)
+    }
+
+    /// Undoes [`Self::reserve_cpu`].
+    ///
+    /// # Errors
+    /// If it has no power, or its cgroup cannot be written.
+    pub fn release_cpu(&self) -> Result<()> {
+        self.set_cpu_weight(self.usual_cpu_weight())
+    }
+
+    fn usual_cpu_weight(&self) -> CpuWeight {
+        match self.service(Component::ApiServer.name()) {
             Ok(_) => CpuWeight::CONTROL_PLANE,
             Err(_) => CpuWeight::WORKER,
-        };
-        self.boot(weight)
+        }
     }
 
     /// Shuts down as `poweroff` does without the kubelet's graceful node shutdown: every process

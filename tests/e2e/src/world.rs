@@ -300,6 +300,26 @@ impl World {
         self.settled().await;
     }
 
+    /// Cuts `nodes` off from all other nodes while `test` runs, and then waits for the mesh to recover.
+    pub async fn while_isolated(&self, nodes: &[Node], test: impl Future<Output = ()>) {
+        let is_isolated = |node: &&Node| nodes.iter().any(|it| it.name() == node.name());
+        let others = self.nodes.iter().filter(|node| !is_isolated(node));
+        let others: Vec<_> = others.map(|node| node.address()).collect();
+        for node in nodes {
+            // The first echo must arrive within the failure threshold, or this is the same as a crash.
+            node.reserve_cpu().unwrap();
+            node.cut_from(&others).unwrap();
+        }
+        test.await;
+        for node in nodes {
+            node.heal().unwrap();
+        }
+        self.settled().await;
+        for node in nodes {
+            node.release_cpu().unwrap();
+        }
+    }
+
     /// The taints on that Node that the controller manager puts on unreachable ones.
     pub async fn unreachable_taints(&self, name: &str) -> Result<Vec<String>> {
         let node = self.node(name).await?;

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World, programs};
 use swimlet_protocol::Role;
-use swimlet_rig::{User, eventually};
+use swimlet_rig::{DeadConnections, User, eventually};
 
 /// The README's commands work where a namespace without a label forbids the host network.
 pub(crate) async fn under_baseline_pod_security() -> World {
@@ -14,6 +14,8 @@ pub(crate) async fn under_baseline_pod_security() -> World {
     let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/baseline.yaml");
     let flag = format!("--admission-control-config-file={file}");
     setup.options.api_server_flags.push(flag);
+    // No API server fails here, so a slow health check must not cut Helm's connection.
+    setup.options.dead_connections = DeadConnections::LeftOpen;
     let world = World::start(setup, Mode::Enforce).await;
     let host_network = r#"--overrides={"spec": {"hostNetwork": true}}"#;
     let run = [

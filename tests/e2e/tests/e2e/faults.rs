@@ -14,16 +14,13 @@ pub(crate) async fn cut_off_from_peers(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
     let ledger = Ledger::open(&world);
-    let others = world.nodes.iter().filter(|other| other.name() != name);
-    let others: Vec<_> = others.map(|other| other.address()).collect();
     let is_too_old = kubelet_minor_version().unwrap() < 34;
     let allowed = [(name.as_str(), usize::from(is_too_old))];
-    node.reserve_cpu().unwrap();
-    node.cut_from(&others).unwrap();
-    ledger.holds(&world, CUT_OFF, &allowed).await;
-    assert_eq!(world.ready(&name).await.unwrap().status, "True");
-    node.heal().unwrap();
-    world.settled().await;
+    let stays_ready = async {
+        ledger.holds(&world, CUT_OFF, &allowed).await;
+        assert_eq!(world.ready(&name).await.unwrap().status, "True");
+    };
+    world.while_isolated(&[node], stays_ready).await;
     ledger.check(&world, &allowed);
     world
 }

@@ -54,28 +54,21 @@ pub(crate) async fn zone_loses_its_peers(world: World) -> World {
 /// Cuts `nodes` off from all other nodes. Their kubelets must be asked, and no node marked.
 async fn survives_isolation(world: &World, nodes: &[Node], duration: Duration) {
     let ledger = Ledger::open(world);
-    let is_isolated = |node: &&Node| nodes.iter().any(|it| it.name() == node.name());
-    let others = world.nodes.iter().filter(|node| !is_isolated(node));
-    let others: Vec<_> = others.map(|node| node.address()).collect();
     let mut asked_before = Vec::new();
     for node in nodes {
         asked_before.push(world.heartbeat_requests_to(node).await);
-        // The first echo must arrive within the failure threshold, or this is the same as a crash.
-        node.reserve_cpu().unwrap();
-        node.cut_from(&others).unwrap();
     }
-    for (node, before) in nodes.iter().zip(asked_before) {
-        eventually(SOON, "a heartbeat request", async || {
-            Ok((world.heartbeat_requests_to(node).await > before).then_some(()))
-        })
-        .await
-        .unwrap();
-    }
-    ledger.holds(world, duration, &[]).await;
-    for node in nodes {
-        node.heal().unwrap();
-    }
-    world.settled().await;
+    let are_asked_and_not_marked = async {
+        for (node, before) in nodes.iter().zip(asked_before) {
+            eventually(SOON, "a heartbeat request", async || {
+                Ok((world.heartbeat_requests_to(node).await > before).then_some(()))
+            })
+            .await
+            .unwrap();
+        }
+        ledger.holds(world, duration, &[]).await;
+    };
+    world.while_isolated(nodes, are_asked_and_not_marked).await;
     ledger.check(world, &[]);
 }
 

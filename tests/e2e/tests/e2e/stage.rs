@@ -13,8 +13,6 @@ use swimlet_e2e::{Release, World};
 use swimlet_rig::CpuTimes;
 use tokio::time::Instant;
 
-/// The most clusters at once. A cluster mostly waits, and then takes about a third of a core.
-const CLUSTERS_PER_CORE: usize = 2;
 /// Another cluster starts only while this many cores are idle for each one that runs. Clusters on a
 /// saturated machine miss their deadlines.
 const SPARE_CORES_PER_CLUSTER: f64 = 0.5;
@@ -108,12 +106,13 @@ fn idle_cores_since(earlier: &CpuTimes) -> f64 {
     CpuTimes::now().unwrap().idle_cores_since(earlier)
 }
 
-/// As many as the machine's cores and its limit of inotify instances allow.
+/// One per core, if the limit of inotify instances allows it. An idle cluster takes only a third of a
+/// core, but an upgrade or a reboot takes a whole one.
 fn clusters_at_once() -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let limit = std::fs::read_to_string("/proc/sys/fs/inotify/max_user_instances").unwrap();
     let limit: usize = limit.trim().parse().unwrap();
-    (limit / INOTIFY_PER_CLUSTER).clamp(1, cores * CLUSTERS_PER_CORE)
+    (limit / INOTIFY_PER_CLUSTER).clamp(1, cores)
 }
 
 impl Stage {
