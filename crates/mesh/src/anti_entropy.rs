@@ -26,6 +26,8 @@ pub(crate) struct AntiEntropy {
     requested_at: Option<Moment>,
     /// Whether the last response was empty, as it is when the peer's rate limit applies.
     deferred: bool,
+    /// Whether the last request got no response in time.
+    timed_out: bool,
     /// Whether this agent's table may still lack most members. It is true from startup until an
     /// aggregator has sent its table or shown an equal digest, because a join may be deferred, and
     /// another agent may have just started too.
@@ -55,6 +57,7 @@ impl AntiEntropy {
             pending: None,
             requested_at: None,
             deferred: false,
+            timed_out: false,
             catching_up: !local.is_aggregator(),
             rate_limit: PerSecond::new(now, SYNC_MEMBERS_RATE, SYNC_MEMBERS_BURST),
             recovery_peers: BTreeSet::new(),
@@ -113,7 +116,8 @@ impl AntiEntropy {
     }
 
     /// Requests a sync from `peer`, or from an aggregator whose digest differs too. An aggregator's
-    /// response repairs more, because it needs no confirmation.
+    /// response repairs more, because it needs no confirmation. After a timeout it is `peer`'s turn, or
+    /// a stalled aggregator, whose digest always differs, would get every request.
     pub(crate) fn sync(
         &mut self,
         now: Moment,
@@ -124,7 +128,7 @@ impl AntiEntropy {
         rt: &mut Runtime,
     ) {
         let mut aggregators = table.aggregators().iter().copied();
-        let to = aggregators.find(|&key| links.digest_differs(key));
+        let to = aggregators.find(|&key| !self.timed_out && links.digest_differs(key));
         self.requested_at = Some(now);
         self.send(now, to.unwrap_or(peer), request(local, table), rt);
     }
@@ -214,12 +218,15 @@ impl AntiEntropy {
     }
 
     pub(crate) fn expire(&mut self, now: Moment) {
-        self.pending
+        let expired = self
+            .pending
             .take_if(|(_, since)| now.since(*since) >= JOIN_GIVE_UP);
+        self.timed_out |= expired.is_some();
     }
 
     fn send(&mut self, now: Moment, to: MemberKey, request: SyncRequest, rt: &mut Runtime) {
         self.pending = Some((to, now));
+        self.timed_out = false;
         rt.stats.syncs += 1;
         rt.timers.sweep_by(now + JOIN_GIVE_UP);
         rt.output(Output::Sync { to, request });

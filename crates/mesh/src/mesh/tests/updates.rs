@@ -306,3 +306,22 @@ fn an_agent_that_joins_through_an_aggregator_needs_no_second_sync() {
     }
     assert_eq!(net.nodes[joiner].mesh.stats().syncs, 0);
 }
+
+#[test]
+fn after_an_aggregator_leaves_a_sync_unanswered_the_next_goes_to_an_agent() {
+    let mut net = Net::formed(6, 1, 8);
+    let (aggregator, agent) = (net.key(0), net.key(2));
+    net.kill(0);
+    let sync_after_a_timeout = |net: &mut Net| {
+        let mesh = &mut net.nodes[1].mesh;
+        mesh.anti_entropy.expire(net.now + 10 * SECOND);
+        let link = mesh.links.get_mut(aggregator).unwrap();
+        link.record_digest(net.now, false);
+        net.sync(1, 2);
+        net.nodes[1].mesh.anti_entropy.peer()
+    };
+    assert_eq!(sync_after_a_timeout(&mut net), Some(aggregator));
+    assert_eq!(sync_after_a_timeout(&mut net), Some(agent));
+    net.run(SECOND / 4);
+    assert_eq!(sync_after_a_timeout(&mut net), Some(aggregator));
+}
