@@ -132,11 +132,15 @@ impl Requester {
         if just_asked.len() >= if is_urgent { CONTROL_BURST } else { 1 } {
             return None;
         }
+        // A gap in the echoes would restart the silence of a node whose mark is held back, unless
+        // its missed heartbeats show that silence too.
+        let needs_keepalive = is_urgent || last.is_none_or(|at| now.since(at) >= ECHO_WITHIN);
         let is_measured = |node: &Node| {
             let open = node.requests.open;
             open.is_some_and(|since| now.since(since) >= ASK_GAP_MIN)
                 && is_in_doubt(view, node)
-                && !view.kubelet_is_silent(node, Support::Nothing)
+                && ((needs_keepalive && !node.heartbeats.missed_two_periods(now))
+                    || !view.kubelet_is_silent(node, Support::Nothing))
         };
         if !view.world.nodes.values().any(is_measured) {
             return None;

@@ -343,7 +343,7 @@ pub(crate) struct Check<'a> {
     pub(crate) answer: &'a AnswerSeen,
     /// The verifier's local health multiplier.
     pub(crate) health: u8,
-    /// Whether no other Node has the address.
+    /// Whether the node [owns](crate::world::World::owns) the address.
     pub(crate) own_address: bool,
     /// Whether a failed check counts only on a path that had worked.
     pub(crate) needs_baseline: bool,

@@ -337,7 +337,12 @@ fn needs_no_witness(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
 fn sees_a_minority(view: &View<'_>, found: &Assessment) -> bool {
     let seen = view.seen_since(found.evidence.began);
     let has_agents = seen.of > 0 || found.rule != Rule::HeartbeatExpired;
-    has_agents && !seen.is_majority() && !view.is_off(Off::Quorum)
+    needs_quorum(found) && has_agents && !seen.is_majority() && !view.is_off(Off::Quorum)
+}
+
+/// Whether a partition could explain the evidence. It cannot make an agent find its own kubelet dead.
+pub(crate) fn needs_quorum(found: &Assessment) -> bool {
+    found.rule != Rule::AgentSaysKubeletFails
 }
 
 /// The other half of the quorum rule: most of the cluster must answer now, and must have answered

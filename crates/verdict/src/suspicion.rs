@@ -333,7 +333,7 @@ impl Findings {
         self.agent_silent |= baseline && agent == AgentAnswer::Silent;
     }
 
-    /// Adds the kubelet port's result at one address. A response counts only if no other Node has
+    /// Adds the kubelet port's result at one address. A response counts only if the node owns
     /// the address (`own`), or the certificate names the node.
     pub(crate) fn add_port(&mut self, port: PortAnswer, baseline: bool, own: bool) {
         let found = match port {

@@ -22,8 +22,8 @@ pub(crate) struct World {
     pub(crate) aggregators: BTreeMap<MemberKey, Aggregator>,
     /// What is known of agents whose Node has not been seen yet.
     pub(crate) members: BTreeMap<MemberKey, AgentMemory>,
-    /// The number of Nodes that list each kubelet address and port.
-    sockets: BTreeMap<SocketAddr, u32>,
+    /// The Nodes that list each kubelet address and port.
+    sockets: BTreeMap<SocketAddr, Vec<MemberKey>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -184,22 +184,35 @@ impl World {
         }
     }
 
-    /// Whether at most one Node lists this kubelet address and port.
-    pub(crate) fn is_unique(&self, socket: SocketAddr) -> bool {
-        self.sockets.get(&socket).copied().unwrap_or(0) <= 1
+    /// Whether an answer from this kubelet address and port is the node's. Every other Node that lists
+    /// it must be a previous owner: Unknown, with an agent that was last heard earlier.
+    pub(crate) fn owns(&self, node: MemberKey, socket: SocketAddr) -> bool {
+        let heard = || self.by_key(node).and_then(|node| node.agent.heard);
+        let keys = self.sockets.get(&socket).into_iter().flatten();
+        keys.filter(|key| **key != node)
+            .filter_map(|key| self.by_key(*key))
+            .all(|other| other.is_unknown() && other.agent.heard < heard())
     }
 
-    pub(crate) fn add_sockets(&mut self, sockets: impl Iterator<Item = SocketAddr>) {
+    pub(crate) fn add_sockets(
+        &mut self,
+        node: MemberKey,
+        sockets: impl Iterator<Item = SocketAddr>,
+    ) {
         for socket in sockets {
-            *self.sockets.entry(socket).or_default() += 1;
+            self.sockets.entry(socket).or_default().push(node);
         }
     }
 
-    pub(crate) fn remove_sockets(&mut self, sockets: impl Iterator<Item = SocketAddr>) {
+    pub(crate) fn remove_sockets(
+        &mut self,
+        node: MemberKey,
+        sockets: impl Iterator<Item = SocketAddr>,
+    ) {
         for socket in sockets {
-            if let Some(count) = self.sockets.get_mut(&socket) {
-                *count -= 1;
-                if *count == 0 {
+            if let Some(keys) = self.sockets.get_mut(&socket) {
+                keys.retain(|key| *key != node);
+                if keys.is_empty() {
                     self.sockets.remove(&socket);
                 }
             }

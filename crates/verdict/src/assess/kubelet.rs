@@ -164,6 +164,7 @@ impl View<'_> {
     fn wait_with_witnesses(&self, node: &Node) -> Duration {
         // Only an echo has a known time. A renewal that was read late may be older than the silence.
         let echoed = |since| node.requests.echoed_since(since);
+        // This first check only saves the cost of `silence_began` for crashed nodes.
         let case = node.suspicion.as_ref().filter(|case| echoed(case.opened));
         let began = case.and_then(|case| self.silence_began(node, case));
         if began.is_some_and(echoed) {

@@ -171,7 +171,7 @@ impl Judge {
         {
             return Gate::Wait;
         }
-        if !self.may_write(node) {
+        if !self.may_write(node, Some(found)) {
             return Gate::Wait;
         }
         if let Some(rule) = rules::suppressed_by(&self.view(), node, found) {
@@ -202,7 +202,7 @@ impl Judge {
     /// Whether this process may mark the node now. The leader waits one detection interval after a
     /// process pause, an election, an API outage or a loss of quorum. A silent kubelet skips the last
     /// of these waits, so that a quorum that flaps under packet loss cannot postpone the mark for ever.
-    pub(super) fn may_write(&self, node: &Node) -> bool {
+    pub(super) fn may_write(&self, node: &Node, found: Option<&Assessment>) -> bool {
         let waited = |from: Option<Moment>| {
             from.is_none_or(|from| self.now >= from + node.profile.detection())
         };
@@ -212,6 +212,7 @@ impl Judge {
             && (waited(self.leadership.elected().max(self.api.recovered()))
                 || explains_disruption(self.now, node))
             && (waited(self.breakers.quorum_regained())
+                || found.is_some_and(|it| !rules::needs_quorum(it))
                 || self
                     .view()
                     .kubelet_is_silent(node, Support::DistrustedWitnesses))

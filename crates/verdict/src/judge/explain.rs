@@ -27,6 +27,7 @@ impl Judge {
                 let quorum = waits.then_some(Rule::BrakeMinority);
                 rules::suppressed_by(&view, node, found).or(quorum)
             });
+        let may_write = self.may_write(node, assessed.as_ref());
         let found = assessed.map(|found| Found {
             verdict: found.verdict,
             rule: found.rule,
@@ -39,7 +40,7 @@ impl Judge {
             seen: node.seen.clone(),
             found,
             withheld,
-            may_write: self.may_write(node),
+            may_write,
             persistence: node.threshold(self.now),
             accusers: self.accusations(node),
             words: self.verifier_results(node),

@@ -374,7 +374,7 @@ impl Judge {
         let check = rounds::Check {
             answer,
             health,
-            own_address: self.world.is_unique(kubelet),
+            own_address: self.world.owns(answer.subject, kubelet),
             needs_baseline: self.switches.baseline,
         };
         let node = self.world.by_key_mut(answer.subject);

@@ -52,7 +52,7 @@ impl Judge {
             return;
         }
         let agent = self.world.members.remove(&seen.key).unwrap_or_default();
-        self.world.add_sockets(seen.kubelets());
+        self.world.add_sockets(seen.key, seen.kubelets());
         let name = seen.node.name.clone();
         let mut node = Node::new(self.now, seen, agent, self.config.profile);
         node.writing = existing_mark(node.seen.ready.as_ref(), self.now);
@@ -101,8 +101,8 @@ impl Judge {
                 self.scheduler.tick_soon(self.now);
             }
         }
-        self.world.remove_sockets(before.kubelets());
-        self.world.add_sockets(kubelets.into_iter());
+        self.world.remove_sockets(before.key, before.kubelets());
+        self.world.add_sockets(before.key, kubelets.into_iter());
         // A hold, a removal or a heartbeat must not wait for the next tick.
         self.evaluate_if_pending(name);
     }
@@ -157,7 +157,8 @@ impl Judge {
         }
         self.withdraw(&gone.name, Rule::Overtaken, None);
         if let Some(node) = self.world.nodes.remove(&gone.name) {
-            self.world.remove_sockets(node.seen.kubelets());
+            self.world
+                .remove_sockets(node.seen.key, node.seen.kubelets());
             self.world.members.remove(&node.seen.key);
             self.leases.release(&node);
             self.reverts.forget(&gone.name);

@@ -80,8 +80,9 @@ impl Judge {
         let Some(found) = still_due else {
             return Some(Rule::Overtaken);
         };
-        let overtaken =
-            !node.can_become_unknown() || !self.may_write(node) || self.awaits_echo(node, found);
+        let overtaken = !node.can_become_unknown()
+            || !self.may_write(node, Some(found))
+            || self.awaits_echo(node, found);
         rules::suppressed_by(&self.view(), node, found)
             .or_else(|| overtaken.then_some(Rule::Overtaken))
     }
