@@ -32,8 +32,9 @@ const DEATHS: usize = 6;
 const TUNED_LEASE: Duration = Duration::from_secs(4);
 /// The values of `--node-monitor-grace-period` to try, in seconds. The first stable one is measured.
 const TUNED_GRACE_PERIODS: [u64; 7] = [5, 8, 10, 12, 15, 20, 30];
-/// A tuning is stable if no living node is marked in this many losses of an API server.
-const STABILITY_TRIALS: usize = 3;
+/// A tuning is stable if no living node is marked in this many losses of an API server. Only a
+/// kubelet that is connected to the lost one is at risk, so an unstable tuning can pass three.
+const STABILITY_TRIALS: usize = 6;
 /// How long Lease writes are counted, with all nodes up.
 const STEADY: Duration = Duration::from_secs(40);
 /// How much longer than the grace period a control-plane node stays off.

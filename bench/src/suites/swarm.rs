@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::swarm::{Change, Mesh, Plan, Server, Swarm, Tempo};
 use anyhow::bail;
 use clap::Args;
+use swimlet_checker::MARKED_WITHIN;
 use tokio::time::sleep;
 
 use crate::figures::{Figure, Findings, Phase, Series, Unit, percentile, with_headers};
@@ -23,8 +24,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const WHOLE_MAX: Duration = Duration::from_mins(20);
 /// Members whose gaps are told where the mesh does not become one.
 const GAPS_TOLD: usize = 5;
-/// A crash that is marked later counts as missed (ADR 42). It is measured by the members' clocks.
-const WRITTEN_MAX: Duration = Duration::from_secs(85);
 /// In a quick run the members' clocks go so many times slower: any machine is to carry 300 of them,
 /// built without optimisation and beside other work.
 const SLOWER_QUICK: f64 = 3.0;
@@ -380,7 +379,7 @@ impl<'a> Run<'a> {
         self.swarm.crash(victims).await?;
         let mut written = BTreeMap::new();
         let mut false_writes = 0;
-        while written.len() < victims.len() && span.seconds() < WRITTEN_MAX.as_secs_f64() {
+        while written.len() < victims.len() && span.seconds() < MARKED_WITHIN.as_secs_f64() {
             for change in self.swarm.changes() {
                 if change.status != "Unknown" {
                     continue;

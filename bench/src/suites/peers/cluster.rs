@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::Context;
+use swimlet_checker::MARKED_WITHIN;
 use swimlet_peer_host::{News, Order};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
@@ -250,7 +251,12 @@ impl Cluster {
     pub(super) async fn kill(&mut self, victim: usize, by_writing: bool) -> anyhow::Result<f64> {
         let at = self.order([Order::Kill(victim)]).await?;
         self.sick.insert(victim);
-        let mut deadline = Instant::now() + NOTICED_MAX;
+        let limit = if by_writing {
+            MARKED_WITHIN
+        } else {
+            NOTICED_MAX
+        };
+        let mut deadline = Instant::now() + limit;
         let observers = self.members - self.sick.len();
         let mut noticed = BTreeMap::new();
         while let Some(news) = self.next(deadline).await? {
