@@ -89,6 +89,12 @@ struct Term {
 }
 
 impl FieldSelector {
+    /// The node that every selected object is bound to, if the selector names one.
+    pub(crate) fn node(&self) -> Option<&str> {
+        let names_node = |term: &&Term| term.equal && term.path == "spec.nodeName";
+        self.terms.iter().find(names_node).map(|term| &*term.value)
+    }
+
     fn parse(resource: Resource, text: &str) -> Result<Self, ApiError> {
         let mut terms = Vec::new();
         for term in text.split(',').filter(|term| !term.is_empty()) {

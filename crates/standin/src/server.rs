@@ -239,10 +239,11 @@ impl Call<'_> {
     /// lists from its watch cache), so no continue token is ever given out.
     fn list(&self, endpoint: Endpoint, raw: &RawListOptions) -> Result<Response, ApiError> {
         let options = ListOptions::parse(endpoint.resource, raw)?;
-        let (version, objects) = self
-            .shared
-            .store
-            .list(endpoint.resource, self.target.namespace.as_deref());
+        let (version, objects) = self.shared.store.list(
+            endpoint.resource,
+            self.target.namespace.as_deref(),
+            options.selector.node(),
+        );
         if let Some(wanted) = options.version.filter(|wanted| *wanted > version) {
             return Err(ApiError::version_in_the_future(wanted, version));
         }

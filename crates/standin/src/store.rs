@@ -62,13 +62,17 @@ impl Store {
     }
 
     /// The objects of one namespace, or of all, in the order of their keys, and the version at which they stood so.
+    /// With `node`, only those that are bound to it.
     pub(crate) fn list(
         &self,
         resource: Resource,
         namespace: Option<&str>,
+        node: Option<&str>,
     ) -> (u64, Vec<Arc<Value>>) {
         let inner = self.lock();
-        let objects = inner.shelf(resource).objects.iter();
+        let shelf = inner.shelf(resource);
+        let objects = node.map_or(Some(&shelf.objects), |node| shelf.by_node.get(node));
+        let objects = objects.into_iter().flatten();
         let objects = objects.filter(|((ns, _), _)| namespace.is_none_or(|wanted| wanted == ns));
         let objects = objects.map(|(_, object)| Arc::clone(object)).collect();
         (inner.version, objects)
@@ -151,7 +155,7 @@ impl Store {
         if let Err(refusal) = permit(&before) {
             return Some(Err(refusal));
         }
-        inner.shelf_mut(endpoint.resource).objects.remove(key);
+        inner.shelf_mut(endpoint.resource).remove(key);
         let version = inner.next_version();
         let after = Arc::new(with_version((*before).clone(), version));
         let change = Change {
@@ -203,10 +207,7 @@ impl Store {
     ) -> Arc<Value> {
         let version = inner.next_version();
         let after = Arc::new(with_version(object, version));
-        inner
-            .shelf_mut(resource)
-            .objects
-            .insert(key, Arc::clone(&after));
+        inner.shelf_mut(resource).insert(key, Arc::clone(&after));
         self.record(
             inner,
             resource,
@@ -267,9 +268,33 @@ impl Inner {
 #[derive(Default)]
 struct Shelf {
     objects: BTreeMap<ObjectKey, Arc<Value>>,
+    /// The same objects by `spec.nodeName`, so that thousands of kubelets can list their Pods.
+    by_node: BTreeMap<String, BTreeMap<ObjectKey, Arc<Value>>>,
     history: VecDeque<Change>,
     /// The newest version that is no longer in the history; a watch must start at it or later.
     forgotten: u64,
+}
+
+impl Shelf {
+    fn insert(&mut self, key: ObjectKey, object: Arc<Value>) {
+        self.remove(&key);
+        let on_node = self.by_node.entry(node_of(&object).to_owned()).or_default();
+        on_node.insert(key.clone(), Arc::clone(&object));
+        self.objects.insert(key, object);
+    }
+
+    fn remove(&mut self, key: &ObjectKey) {
+        if let Some(old) = self.objects.remove(key)
+            && let Some(on_node) = self.by_node.get_mut(node_of(&old))
+        {
+            on_node.remove(key);
+        }
+    }
+}
+
+/// Empty for an object that is bound to no node, as in a field selector.
+fn node_of(object: &Value) -> &str {
+    object["spec"]["nodeName"].as_str().unwrap_or_default()
 }
 
 fn with_version(mut object: Value, version: u64) -> Value {

@@ -145,7 +145,10 @@ impl Watch {
             Some(version) if !self.options.initial_events => self.seen = version,
             _ => {
                 let resource = self.endpoint.resource;
-                let (version, objects) = self.room.store.list(resource, self.namespace.as_deref());
+                let (version, objects) =
+                    self.room
+                        .store
+                        .list(resource, self.namespace.as_deref(), None);
                 self.seen = version;
                 for object in objects
                     .iter()

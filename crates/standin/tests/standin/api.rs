@@ -1,7 +1,8 @@
 use http::{Request, header};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{
-    Api, ApiResource, DynamicObject, GroupVersionKind, ListParams, Patch, PatchParams, PostParams,
+    Api, ApiResource, DeleteParams, DynamicObject, GroupVersionKind, ListParams, Patch,
+    PatchParams, PostParams,
 };
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
@@ -30,6 +31,18 @@ async fn lists_select_by_field_and_by_equal_labels() {
         on_n1.iter().map(ResourceExt::name_any).collect::<Vec<_>>(),
         ["p1", "p3"]
     );
+    pods.delete("p1", &DeleteParams::default().grace_period(0))
+        .await
+        .expect("deletes");
+    for (fields, name) in [("spec.nodeName=n1", "p3"), ("spec.nodeName!=n1", "p2")] {
+        let found = pods.list(&ListParams::default().fields(fields)).await;
+        let names: Vec<_> = found
+            .expect("lists")
+            .iter()
+            .map(ResourceExt::name_any)
+            .collect();
+        assert_eq!(names, [name]);
+    }
     let labelled = pods.list(&ListParams::default().labels("a=b")).await;
     assert!(labelled.expect("lists").items.is_empty());
     assert_eq!(
