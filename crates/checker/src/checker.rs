@@ -30,9 +30,7 @@ struct History {
     looked_dead: Option<Duration>,
     /// Whether it is open if the kubelet could renew in the latest interval.
     is_intermittent: bool,
-    /// Whether it was cut off from the leader's side in the latest interval, alone or in a group.
-    is_suspect: bool,
-    /// When it last echoed as a suspect.
+    /// When it last echoed while it was cut off from the leader's side, alone or in a group.
     echoed_as_suspect: Option<Duration>,
     outage: Option<Outage>,
 }
@@ -191,10 +189,7 @@ impl History {
         if lacks_peers && !node.can_echo && node.can_renew != Held::Never {
             self.looked_dead = Some(now);
         }
-        let is_suspect = !node.has_peers && node.answers != Held::Always;
-        let was_suspect = std::mem::replace(&mut self.is_suspect, is_suspect);
-        // A healthy node that crashed in this interval echoed before it became a suspect.
-        if node.echoed && is_suspect && (was_suspect || node.can_renew == Held::Always) {
+        if node.echoed && !node.has_peers && node.answers != Held::Always {
             self.echoed_as_suspect = Some(before);
         }
         if node.can_renew != Held::Never || !node.exists || !node.has_agent_pod {

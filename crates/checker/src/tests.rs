@@ -188,31 +188,6 @@ fn a_suspect_that_was_cut_off_with_a_group_protects_a_deaf_node_too() {
 }
 
 #[test]
-fn an_echo_just_before_a_crash_shows_a_partition_only_if_the_node_was_cut_off() {
-    let mark_after_crash_of = |other: Node| {
-        let mut run = Run::with(Node {
-            can_echo: false,
-            ..CUT_OFF
-        });
-        run.cluster.nodes[1] = other;
-        run.pass(1);
-        run.cluster.api_server_lost = true;
-        run.cluster.nodes[1] = Node {
-            echoed: true,
-            can_renew: Held::Sometimes,
-            answers: Held::Sometimes,
-            ..CRASHED
-        };
-        run.pass(1);
-        run.cluster.api_server_lost = false;
-        run.cluster.nodes[1] = CRASHED;
-        run.mark_after(5)
-    };
-    assert_eq!(mark_after_crash_of(CUT_OFF), [Rule::NotWrong]);
-    assert_eq!(mark_after_crash_of(Node::HEALTHY), []);
-}
-
-#[test]
 fn only_a_host_that_answers_has_the_grace_period() {
     assert_eq!(Run::with(KUBELET_DEAD).mark_after(49), [Rule::NotHasty]);
     assert_eq!(Run::with(KUBELET_DEAD).mark_after(50), []);

@@ -53,7 +53,7 @@ pub struct Node {
     pub must_keep_lease: bool,
     /// Its Ready condition is Unknown now, whoever set it.
     pub is_unknown: bool,
-    /// Its kubelet echoed a heartbeat request.
+    /// Its kubelet echoed a heartbeat request. An echo from before the node lost its peers may be left out.
     pub echoed: bool,
 }
 

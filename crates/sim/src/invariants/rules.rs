@@ -178,14 +178,17 @@ impl Rules {
         let watches = facts.echoes_since(node).is_some_and(|since| since <= from);
         let bad_token = self.hits(node, |it| matches!(it, Fault::TokenRejected { .. }));
         let lacks_check = bad_token || interval.agent_is_new(node);
+        // A rejected token cuts the agent off from the proof, as a firewall would.
+        let had_peers_until = |to| {
+            let has_peers = |it: &Truth| is_host_healthy(it) && interval.agent_answers(it);
+            !bad_token && held_throughout(facts.history(node), from, to, has_peers)
+        };
         checker::Node {
             exists: facts.truth(node).is_some_and(|truth| truth.exists),
             has_agent_pod,
             can_renew: interval.can_renew(node, state),
             answers: interval.answers(node, state),
-            // A rejected token cuts the agent off from the proof, as a firewall would.
-            has_peers: !bad_token
-                && interval.always(node, |it| is_host_healthy(it) && interval.agent_answers(it)),
+            has_peers: had_peers_until(facts.now()),
             can_echo: is_askable && watches && can_write && !state.is_lossy,
             can_be_asked: is_askable,
             fails_visibly: false,
@@ -193,7 +196,10 @@ impl Rules {
             must_keep_lease: has_slow_leases(facts.topology())
                 && (lacks_check || !facts.topology().kubelets_echo),
             is_unknown: state.is_unknown,
-            echoed: state.echoed > Some(from),
+            // A control request that was echoed just before a crash shows no live suspect.
+            echoed: state
+                .echoed
+                .is_some_and(|at| at > from && !had_peers_until(at)),
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use swimlet_protocol::{MemberState, Moment};
 use swimlet_verdict::{Rule, Verdict};
 
-use super::{Facts, Invariants, Name};
+use super::{Facts, Invariants, Name, NodeFacts};
 use crate::fault::{Fault, KubeletState, Target};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
 use crate::topology::Topology;
@@ -42,6 +42,7 @@ struct FakeRun {
     topology: Topology,
     histories: [Vec<(Moment, Truth)>; 2],
     answered: Option<Moment>,
+    echoed: [Option<Moment>; 2],
     state: Option<MemberState>,
     versions_by_member: BTreeMap<MemberId, (u64, u16)>,
     /// The number of other members in each member's table.
@@ -63,6 +64,7 @@ impl Default for FakeRun {
             },
             histories: [vec![(at(0), HEALTHY)], vec![(at(0), HEALTHY)]],
             answered: None,
+            echoed: [None; 2],
             state: Some(MemberState::Alive),
             versions_by_member: BTreeMap::new(),
             knows: 1,
@@ -100,6 +102,13 @@ impl Facts for FakeRun {
 
     fn history(&self, node: NodeId) -> &[(Moment, Truth)] {
         &self.histories[node.0 as usize]
+    }
+
+    fn node(&self, node: NodeId) -> NodeFacts {
+        NodeFacts {
+            echoed: self.echoed[node.0 as usize],
+            ..NodeFacts::default()
+        }
     }
 
     fn last_answer(&self, _: NodeId) -> Option<Moment> {
@@ -416,4 +425,35 @@ fn recorded_violations_are_capped() {
         invariants.look(&facts);
     }
     assert_eq!(invariants.violations().len(), super::VIOLATIONS_MAX);
+}
+
+#[test]
+fn an_echo_before_an_api_server_crashes_protects_a_deaf_node_only_if_a_suspect_sent_it() {
+    const CUT_OFF: Truth = Truth {
+        mesh: Reach::Nobody,
+        kubelet_port: Reach::Nobody,
+        ..HEALTHY
+    };
+    let is_wrong = |while_echoing| {
+        let mut facts = FakeRun {
+            now: at(97),
+            ..FakeRun::default()
+        };
+        facts.topology.api_servers = 2;
+        facts.histories[0].push((at(50), CUT_OFF));
+        let mut invariants = Invariants::all();
+        invariants.look(&facts);
+        facts.histories[1].extend([(at(98), while_echoing), (at(100), POWERED_OFF)]);
+        facts.echoed[1] = Some(at(99));
+        facts.now = at(105);
+        let crash = record(100, What::Crashed { node: NodeId(1) });
+        let mark = record(105, mark_event(Verdict::Unreachable, 50));
+        invariants.records(&facts, &[crash, mark]);
+        invariants
+            .violations()
+            .iter()
+            .any(|it| it.name == Name::NotWrong)
+    };
+    assert!(is_wrong(CUT_OFF));
+    assert!(!is_wrong(HEALTHY));
 }
