@@ -17,6 +17,7 @@ use crate::outbox::Outbox;
 use crate::output::Output;
 use crate::request::{AgentPod, RequestStats};
 use crate::state::Node;
+use crate::verdict::Verdict;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Requester {
@@ -132,14 +133,11 @@ impl Requester {
         if just_asked.len() >= if is_urgent { CONTROL_BURST } else { 1 } {
             return None;
         }
-        // A gap in the echoes would restart the silence of a node whose mark is held back, unless
-        // its missed heartbeats show that silence too.
-        let needs_keepalive = is_urgent || last.is_none_or(|at| now.since(at) >= ECHO_WITHIN);
         let is_measured = |node: &Node| {
             let open = node.requests.open;
             open.is_some_and(|since| now.since(since) >= ASK_GAP_MIN)
                 && is_in_doubt(view, node)
-                && ((needs_keepalive && !node.heartbeats.missed_two_periods(now))
+                && (mark_depends_on_echoes(node, now)
                     || !view.kubelet_is_silent(node, Support::Nothing))
         };
         if !view.world.nodes.values().any(is_measured) {
@@ -276,6 +274,13 @@ fn reason_to_ask(view: &View<'_>, node: &Node) -> Option<Reason> {
 /// Whether only a heartbeat can show that the kubelet runs, and a mark could follow without one.
 fn is_in_doubt(view: &View<'_>, node: &Node) -> bool {
     (node.in_doubt || view.missed_since(node).is_some()) && may_ask(node)
+}
+
+/// Whether a mark is still to come that a gap in the echoes would postpone, by restarting the node's
+/// silence. A node that is not Ready may stay silent and unmarked for ever.
+fn mark_depends_on_echoes(node: &Node, now: Moment) -> bool {
+    (node.is_ready() || node.last.verdict == Verdict::Withheld)
+        && !node.heartbeats.missed_two_periods(now)
 }
 
 /// Whether the node can be asked, and an answer would matter. A hold stops requests too.

@@ -200,8 +200,8 @@ impl Judge {
     }
 
     /// Whether this process may mark the node now. The leader waits one detection interval after a
-    /// process pause, an election, an API outage or a loss of quorum. A silent kubelet skips the last
-    /// of these waits, so that a quorum that flaps under packet loss cannot postpone the mark for ever.
+    /// process pause, an election, an API outage or a loss of quorum. A silent kubelet, or a mark that
+    /// needs no quorum, skips the last of these waits, so that a flapping quorum cannot postpone it for ever.
     pub(super) fn may_write(&self, node: &Node, found: Option<&Assessment>) -> bool {
         let waited = |from: Option<Moment>| {
             from.is_none_or(|from| self.now >= from + node.profile.detection())
