@@ -81,11 +81,11 @@ impl Check {
         }
     }
 
-    fn fine(name: &'static str, reason: impl Into<String>) -> Self {
+    fn ok(name: &'static str, reason: impl Into<String>) -> Self {
         Self::new(name, Health::Fine, reason)
     }
 
-    fn odd(name: &'static str, reason: impl Into<String>) -> Self {
+    fn warning(name: &'static str, reason: impl Into<String>) -> Self {
         Self::new(name, Health::Odd, reason)
     }
 

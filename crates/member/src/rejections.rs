@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_counts_for_a_minute_on_its_own_port() {
+    fn timeouts_count_as_refusals_for_a_minute_after_an_icmp_error_on_that_port() {
         let other = Check {
             port: SocketAddr::new(PORT.ip(), 2),
             ..timeout(1_000, None)

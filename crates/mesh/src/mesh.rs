@@ -85,7 +85,7 @@ impl Mesh {
     #[must_use]
     pub fn with_members(now: Moment, config: Config, members: &Roster) -> Self {
         let mut mesh = Self::sharing(now, config, members.commons());
-        mesh.table = members.table_of(mesh.key(), now);
+        mesh.table = members.copy_for(mesh.key(), now);
         mesh.joins.set_joined(&mut mesh.rt.timers);
         mesh.anti_entropy.set_caught_up();
         mesh.rt.timers.set(Timer::Repair, now);

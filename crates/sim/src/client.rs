@@ -288,7 +288,12 @@ impl KubeClient {
         match (call, reply) {
             (Call::Elect, reply) => self.elector.call_ended(now, reply),
             (Call::List, Some(Reply::List(nodes, pods))) => {
-                tasks.extend(self.watch.listed(nodes, pods).into_iter().map(Task::Apply));
+                tasks.extend(
+                    self.watch
+                        .on_listed(nodes, pods)
+                        .into_iter()
+                        .map(Task::Apply),
+                );
                 tasks.extend([Task::Notify(Input::NodesListed), Task::ListApplied]);
             }
             (Call::List, _) => {

@@ -87,11 +87,11 @@ pub(crate) enum FaultEvent {
     /// The next step of a fault that alternates or has several phases.
     Step,
     /// The fault reaches the node with this index, if it is spread over time.
-    Turn(usize),
+    ReachNode(usize),
     End,
 }
 
-/// Anything but a packet that a process reads from its inbox.
+/// An item in a process's inbox, other than a packet.
 #[derive(Debug)]
 pub(crate) enum ProcessEvent {
     Link(LinkTimer),
@@ -107,7 +107,7 @@ pub(crate) enum ProcessEvent {
     /// A proof check was rejected or timed out.
     ProofFailed,
     /// A lying agent sends its next false reports.
-    Lie,
+    SendFalseReports,
 }
 
 /// A timer of a member's QUIC endpoint.
@@ -250,7 +250,7 @@ pub(crate) enum KubeletTask {
     ReportStatus,
     /// Checks whether the status of the agent pod is out of date.
     SyncPod,
-    /// Reports the observed generation of the node's `pod`th agent pod.
+    /// Reports the observed generation of an agent pod. `pod` numbers the node's successive pods.
     Echo {
         pod: u32,
         generation: u64,

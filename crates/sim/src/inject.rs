@@ -70,7 +70,7 @@ impl Injector {
         match (event, it.state) {
             (FaultEvent::Begin, State::Scheduled) => self.begin(machines, id),
             (FaultEvent::Step, State::Active) => self.step(machines, id),
-            (FaultEvent::Turn(index), State::Active) => apply_to_node(machines, it, index),
+            (FaultEvent::ReachNode(index), State::Active) => apply_to_node(machines, it, index),
             (FaultEvent::End, State::Active) => self.end(machines, id),
             (FaultEvent::End, _) => it.state = State::Ended,
             _ => {}
@@ -92,7 +92,7 @@ impl Injector {
             nodes,
             ..
         } = it.clone();
-        self.targets.note_hit(&nodes);
+        self.targets.record_targeted(&nodes);
         machines.env.record(What::FaultBegan {
             id,
             fault: fault.clone(),
@@ -129,7 +129,7 @@ impl Injector {
             }
             _ => self.toggle(machines, &fault, &nodes, true),
         }
-        machines.update_all_truths();
+        machines.update_ground_truth();
     }
 
     fn end(&mut self, machines: &mut Machines<'_>, id: FaultId) {
@@ -160,7 +160,7 @@ impl Injector {
             | Fault::Mtu { .. } => machines.env.net.remove(id),
             _ => self.toggle(machines, &fault, &nodes, false),
         }
-        machines.update_all_truths();
+        machines.update_ground_truth();
     }
 
     /// Begins or ends a fault whose end simply reverses its beginning.
@@ -179,12 +179,13 @@ impl Injector {
                 for member in machines.members_on(nodes, Part::Agent) {
                     machines.processes.get_mut(member).set_lies(true);
                     let env = &mut *machines.env;
-                    env.set_timer(member, Duration::ZERO, ProcessEvent::Lie);
+                    env.set_timer(member, Duration::ZERO, ProcessEvent::SendFalseReports);
                 }
             }
             Fault::Liar { .. } => machines.change_on(nodes, Part::Agent, |it| it.set_lies(false)),
             Fault::ClockStep { by, back, .. } => {
                 let ms = i64::try_from(by.as_micros() / 1_000).unwrap_or(i64::MAX / 4);
+                // The end of the fault reverses the step.
                 let ms = if back == on { -ms } else { ms };
                 for node in nodes {
                     machines.env.hosts.step_clock(*node, ms);
@@ -291,7 +292,7 @@ impl Injector {
             }
             _ => return,
         };
-        machines.update_all_truths();
+        machines.update_ground_truth();
         schedule(machines.env, wait, id, FaultEvent::Step);
     }
 }
@@ -301,14 +302,19 @@ fn schedule(env: &mut Env, delay: Span, id: FaultId, event: FaultEvent) {
     env.scheduler.after(delay.duration(), event);
 }
 
-/// Schedules a [`FaultEvent::Turn`] for each of `count` nodes, at random times within `over`.
+/// Schedules a [`FaultEvent::ReachNode`] for each of `count` nodes, at random times within `over`.
 fn spread(env: &mut Env, id: FaultId, count: usize, over: Span, rng: &mut Xoshiro256PlusPlus) {
     for index in 0..count {
         let delay = match over.as_micros() {
             0 => 0,
             over => rng.random_range(0..over),
         };
-        schedule(env, Span::from_micros(delay), id, FaultEvent::Turn(index));
+        schedule(
+            env,
+            Span::from_micros(delay),
+            id,
+            FaultEvent::ReachNode(index),
+        );
     }
 }
 

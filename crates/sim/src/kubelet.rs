@@ -33,9 +33,9 @@ const FROZEN_RETRY: Duration = Duration::from_millis(500);
 const SYNC_RETRY: Duration = Duration::from_secs(1);
 /// The kubelet's `authorization.webhook.cacheUnauthorizedTTL`.
 const DENIAL_CACHED: Duration = Duration::from_secs(30);
-const ECHO_USUAL: Duration = Duration::from_millis(80);
-const ECHO_SLOW: Duration = Duration::from_millis(200);
-const ECHO_CRASH_LOOP: Duration = Duration::from_millis(1_150);
+const ECHO_USUAL_MAX: Duration = Duration::from_millis(80);
+const ECHO_SLOW_MAX: Duration = Duration::from_millis(200);
+const ECHO_CRASH_LOOP_MAX: Duration = Duration::from_millis(1_150);
 
 /// The kubelet of every node.
 #[derive(Default)]
@@ -54,7 +54,7 @@ struct Kubelet {
     /// Whether it serves `:10248/healthz`.
     healthz: bool,
     /// Whether it creates a Node object with its next report.
-    registers: bool,
+    needs_registration: bool,
     /// The number of Node objects of this name, including one that it has yet to create.
     node_objects: u32,
     agentless: bool,
@@ -74,7 +74,7 @@ impl Kubelets {
             start: 0,
             report_due: env.now(),
             healthz: env.topology().healthz,
-            registers: true,
+            needs_registration: true,
             node_objects: 1,
             agentless,
             watch: PodWatch::default(),
@@ -93,7 +93,7 @@ impl Kubelets {
 
     /// Enabled while a formed cluster is set up, because every node of a long-running cluster has a
     /// Lease.
-    pub(crate) fn register_with_lease(&mut self, on: bool) {
+    pub(crate) fn set_registers_with_lease(&mut self, on: bool) {
         self.registers_with_lease = on;
     }
 
@@ -129,7 +129,7 @@ impl Kubelets {
     /// Makes the kubelet create a Node object with a new UID.
     pub(crate) fn register_again(&mut self, node: NodeId) {
         let kubelet = self.get_mut(node);
-        kubelet.registers = true;
+        kubelet.needs_registration = true;
         kubelet.node_objects += 1;
     }
 
@@ -143,6 +143,7 @@ impl Kubelets {
             return;
         }
         let servers = usize::from(env.topology().api_servers);
+        // Node `i` uses API server `i % servers`. The first of these is the lost node itself.
         let clients = self.kubelets[lost.0 as usize..].iter_mut().step_by(servers);
         for kubelet in clients.skip(1) {
             kubelet.watch.lose_server(env.now(), &mut env.net);
@@ -160,8 +161,8 @@ impl Kubelets {
         self.get_mut(node).token_rejected.set(on);
     }
 
-    /// Runs the agent's proof check. The kubelet answers 403 while it has a cached denial, or can get
-    /// one from the API server within `timeout`.
+    /// Runs the agent's proof check, which passes on a 403. The kubelet answers 403 while it has a
+    /// cached denial, or can get one from the API server within `timeout`.
     ///
     /// The error is the time until the check fails. A 401 takes one TokenReview; any other failure takes
     /// the whole timeout, which is the worst case.
@@ -176,12 +177,16 @@ impl Kubelets {
         if !self.works(env, node) {
             return Err(timeout);
         }
-        let can_ask =
+        let reaches_api_server =
             api.is_reachable(env, node) && !env.hosts.is_stalled(node) && api.latency() < timeout;
         if kubelet.token_rejected.is_active() {
-            return Err(if can_ask { api.latency() } else { timeout });
+            return Err(if reaches_api_server {
+                api.latency()
+            } else {
+                timeout
+            });
         }
-        if kubelet.denied_until.get() <= now && can_ask {
+        if kubelet.denied_until.get() <= now && reaches_api_server {
             kubelet.denied_until.set(now + DENIAL_CACHED);
         }
         let is_denied = kubelet.denied_until.get() > now;
@@ -222,11 +227,11 @@ impl Kubelets {
             return;
         };
         let longest = if !env.members.is_up(agent) {
-            ECHO_CRASH_LOOP
+            ECHO_CRASH_LOOP_MAX
         } else if env.net.number().is_multiple_of(10) {
-            ECHO_SLOW
+            ECHO_SLOW_MAX
         } else {
-            ECHO_USUAL
+            ECHO_USUAL_MAX
         };
         let delay = env.net.random(longest) + api.watch_lag();
         self.schedule(env, node, KubeletTask::SyncPod, delay);
@@ -256,7 +261,7 @@ impl Kubelets {
             period + jitter
         };
         self.schedule(env, node, task, delay);
-        // A delayed request may find a different status when it arrives.
+        // A stalled host always sends, because the status may change before the request arrives.
         if renews || env.hosts.is_stalled(node) || self.needs_report(env, api, node) {
             Self::send(env, api, job);
         }
@@ -264,7 +269,7 @@ impl Kubelets {
 
     fn needs_report(&self, env: &Env, api: &ApiServer, node: NodeId) -> bool {
         let kubelet = self.get(node);
-        kubelet.registers
+        kubelet.needs_registration
             || kubelet.report_due <= env.now()
             || api.store().differs(node, env.hosts.address(node))
     }
@@ -313,7 +318,7 @@ impl Kubelets {
     fn report_status(&mut self, env: &mut Env, api: &mut ApiServer, node: NodeId) -> bool {
         let with_lease = self.registers_with_lease && env.topology().lease != Span::ZERO;
         let kubelet = self.get_mut(node);
-        let registers = std::mem::take(&mut kubelet.registers);
+        let registers = std::mem::take(&mut kubelet.needs_registration);
         if registers {
             api.create_node(env, node, kubelet.node_objects, kubelet.agentless);
             if with_lease {

@@ -261,7 +261,7 @@ impl Machines<'_> {
         self.env.truth.update(self.env.now(), node, truth);
     }
 
-    pub(crate) fn update_all_truths(&mut self) {
+    pub(crate) fn update_ground_truth(&mut self) {
         for node in self.env.hosts.ids() {
             self.update_truth(node);
         }

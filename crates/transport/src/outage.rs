@@ -99,7 +99,7 @@ impl State {
             let (earlier, rest) = bufs.split_at_mut(index);
             let datagram = &rest[0][..meta.len];
             if self.delaying {
-                delay(&mut self.incoming, (meta, datagram.to_vec()));
+                push_bounded(&mut self.incoming, (meta, datagram.to_vec()));
                 continue;
             }
             if let Some(free) = earlier.get_mut(passed) {
@@ -142,7 +142,7 @@ impl AsyncUdpSocket for OutageSocket {
             },
             contents: transmit.contents.to_vec(),
         };
-        delay(&mut state.outgoing, delayed);
+        push_bounded(&mut state.outgoing, delayed);
         Ok(())
     }
 
@@ -177,7 +177,7 @@ impl AsyncUdpSocket for OutageSocket {
     }
 }
 
-fn delay<T>(queue: &mut VecDeque<T>, packet: T) {
+fn push_bounded<T>(queue: &mut VecDeque<T>, packet: T) {
     if queue.len() >= DELAYED_MAX {
         queue.pop_front();
     }

@@ -119,7 +119,7 @@ async fn metrics_appear_with_the_first_snapshot_and_reset_with_the_leadership() 
 }
 
 #[test]
-fn the_catalogue_has_every_kind_of_finding() {
+fn the_metrics_catalogue_lists_every_kind_of_finding() {
     assert_eq!(pod_network::KINDS, Kind::ALL.map(Kind::as_str));
 }
 

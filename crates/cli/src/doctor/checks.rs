@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
-use self::writes::{brakes, holds, mode, profile, regime};
+use self::writes::{holds, lease_settings, mode, pause_and_breakers, profile};
 use super::super::down::is_down;
 use super::super::status::{GRANT_HINT, describe_missing_leader};
 use super::super::text::{age, as_u64, count};
@@ -71,10 +71,10 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         certificates(facts),
         network::kubelet_ports(status),
         nodes(facts),
-        brakes(facts, status),
+        pause_and_breakers(facts, status),
         holds(facts),
         profile(facts),
-        regime(status),
+        lease_settings(status),
     ]);
     checks.extend(policies::policies(status));
     checks.extend(network::receive_buffers(facts, status));
@@ -104,14 +104,14 @@ fn api_server(facts: &Facts) -> Check {
     let text = format!("{version} at {}", facts.server);
     if !version.starts_with("v1.") {
         // A custom build has no comparable version.
-        return Check::fine(name, format!("{text}, which is not a release version"));
+        return Check::ok(name, format!("{text}, which is not a release version"));
     }
     match minor {
-        Some(minor) if minor < MINOR_MIN => Check::odd(
+        Some(minor) if minor < MINOR_MIN => Check::warning(
             name,
             format!("{text}: versions older than 1.{MINOR_MIN} are untested"),
         ),
-        _ => Check::fine(name, text),
+        _ => Check::ok(name, text),
     }
 }
 
@@ -123,7 +123,7 @@ fn user_permissions(facts: &Facts) -> Option<Check> {
             "your account is not allowed to: {}. {GRANT_HINT}",
             missing.join("; ")
         );
-        Check::odd("your rights", reason)
+        Check::warning("your rights", reason)
     })
 }
 
@@ -181,7 +181,7 @@ fn aggregators(facts: &Facts) -> Check {
             replicas.len(),
             unresponsive.join(". ")
         );
-        return Check::odd(name, reason).next(pods);
+        return Check::warning(name, reason).next(pods);
     }
     if responding < AGGREGATORS {
         let reason = format!(
@@ -191,7 +191,7 @@ fn aggregators(facts: &Facts) -> Check {
             "kubectl -n {} scale deployment swimlet-aggregator --replicas={AGGREGATORS}",
             facts.namespace
         );
-        return Check::odd(name, reason).next(scale);
+        return Check::warning(name, reason).next(scale);
     }
     check_spread(facts, responding)
 }
@@ -225,11 +225,11 @@ fn check_spread(facts: &Facts, responding: usize) -> Check {
             "{all}: a single failure can take them all down, leaving only Kubernetes' slower \
              detection"
         );
-        return Check::odd(name, reason).next(
+        return Check::warning(name, reason).next(
             "kubectl get nodes -L topology.kubernetes.io/zone   # find other nodes to run them on",
         );
     }
-    Check::fine(name, all)
+    Check::ok(name, all)
 }
 
 fn leader(facts: &Facts) -> Check {
@@ -255,8 +255,8 @@ fn leader(facts: &Facts) -> Check {
         .next(inspect);
     };
     match (leaders.as_slice(), facts.renewed) {
-        ([one], Some(true)) => Check::fine(name, format!("{one}; the Lease is being renewed")),
-        ([one], _) => Check::odd(
+        ([one], Some(true)) => Check::ok(name, format!("{one}; the Lease is being renewed")),
+        ([one], _) => Check::warning(
             name,
             format!(
                 "{one} reports that it is the leader, but the Lease was not renewed during this \
@@ -264,7 +264,7 @@ fn leader(facts: &Facts) -> Check {
             ),
         )
         .next(inspect),
-        ([], Some(true)) => Check::odd(
+        ([], Some(true)) => Check::warning(
             name,
             format!(
                 "{} is renewing the Lease, but does not respond as the leader",
@@ -279,7 +279,7 @@ fn leader(facts: &Facts) -> Check {
             );
             Check::broken(name, reason).next(inspect)
         }
-        (several, _) => Check::odd(
+        (several, _) => Check::warning(
             name,
             format!(
                 "{} each report being the leader. A failover may be in progress, and preconditions \
@@ -301,7 +301,7 @@ fn clocks(facts: &Facts) -> Check {
             "the clocks of this machine and the API server differ by {}",
             describe_skew(ahead)
         );
-        return Check::odd(name, reason).next("timedatectl");
+        return Check::warning(name, reason).next("timedatectl");
     }
     let Some(nodes) = &facts.nodes else {
         return Check::unknown(name, "the Nodes cannot be listed");
@@ -318,7 +318,7 @@ fn clocks(facts: &Facts) -> Check {
         })
         .collect();
     if skewed.is_empty() {
-        return Check::fine(name, "no clock skew is visible on the Nodes");
+        return Check::ok(name, "no clock skew is visible on the Nodes");
     }
     let reason = format!(
         "clock skew from the API server on {}: {}. Failure detection is not affected, but \
@@ -326,7 +326,7 @@ fn clocks(facts: &Facts) -> Check {
         count(as_u64(skewed.len()), "node"),
         name_list(&skewed)
     );
-    Check::odd(name, reason).next("timedatectl   # on these nodes")
+    Check::warning(name, reason).next("timedatectl   # on these nodes")
 }
 
 fn ahead_s(node: &NodeFacts, now: Timestamp) -> Option<i64> {
@@ -343,7 +343,7 @@ fn aggregator_permissions(status: &v1::Status) -> Check {
     match &status.edge.missing_rights {
         None => Check::unknown(name, "the aggregator has not checked its permissions yet"),
         Some(missing) if missing.is_empty() => {
-            Check::fine(name, "the aggregators have all required permissions")
+            Check::ok(name, "the aggregators have all required permissions")
         }
         Some(missing) => {
             let reason = format!("the aggregators are not allowed to: {}", missing.join("; "));
@@ -363,15 +363,15 @@ fn versions(facts: &Facts) -> Check {
     let versions: Vec<&str> = versions.into_iter().collect();
     let cli_version = env!("CARGO_PKG_VERSION");
     match versions.as_slice() {
-        [one] if *one == cli_version => Check::fine(
+        [one] if *one == cli_version => Check::ok(
             name,
             format!("all aggregators and this command: {cli_version}"),
         ),
-        [one] => Check::fine(
+        [one] => Check::ok(
             name,
             format!("the aggregators run {one}, this command is {cli_version}"),
         ),
-        several => Check::odd(
+        several => Check::warning(
             name,
             format!(
                 "the aggregators run different versions: {}",
@@ -390,11 +390,11 @@ fn agent_pods(facts: &Facts) -> Check {
     let inspect = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
     match facts.agents {
         None => Check::unknown(name, "cannot read DaemonSet swimlet-agent").next(inspect),
-        Some((0, _)) => Check::odd(name, "the DaemonSet matches no Node").next(inspect),
+        Some((0, _)) => Check::warning(name, "the DaemonSet matches no Node").next(inspect),
         Some((wanted, ready)) if ready < wanted => {
-            Check::odd(name, format!("{ready} of {wanted} pods are ready")).next(inspect)
+            Check::warning(name, format!("{ready} of {wanted} pods are ready")).next(inspect)
         }
-        Some((wanted, _)) => Check::fine(name, format!("{wanted} pods are ready")),
+        Some((wanted, _)) => Check::ok(name, format!("{wanted} pods are ready")),
     }
 }
 
@@ -403,21 +403,21 @@ fn agents(facts: &Facts, status: &v1::Status) -> Check {
     let nodes = &status.nodes;
     if nodes.without_agent == 0 && nodes.monitored == 0 {
         let inspect = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
-        return Check::odd(name, "no node has an agent").next(inspect);
+        return Check::warning(name, "no node has an agent").next(inspect);
     }
     if nodes.without_agent == 0 {
         let exempt = match nodes.agentless {
             0 => String::new(),
             some => format!("; {} excluded from running one", count(some, "node")),
         };
-        return Check::fine(name, format!("every Ready node has an agent{exempt}"));
+        return Check::ok(name, format!("every Ready node has an agent{exempt}"));
     }
     let reason = format!(
         "{} Ready without a responding agent: {}. The node lifecycle controller monitors them",
         count(nodes.without_agent, "node"),
         name_list(&nodes.without_agent_names)
     );
-    Check::odd(name, reason).next(format!(
+    Check::warning(name, reason).next(format!(
         "kubectl -n {} get pods -l app.kubernetes.io/component=agent -o wide | grep -v 1/1",
         facts.namespace
     ))
@@ -455,7 +455,7 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
     }
     let without_node = &status.mesh.without_node;
     if without_node.is_empty() {
-        return Check::fine(name, "every agent in the mesh has a Node");
+        return Check::ok(name, "every agent in the mesh has a Node");
     }
     let reason = format!(
         "agents without a Node of the same name: {}. Either the Node was deleted while its kubelet \
@@ -467,7 +467,7 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
     if status.nodes.seen_of == 0 && all > 0 {
         Check::broken(name, reason).next(config)
     } else {
-        Check::odd(name, reason)
+        Check::warning(name, reason)
             .next("systemctl restart kubelet   # on the affected machine, to register it again")
     }
 }
@@ -500,9 +500,9 @@ fn certificates(facts: &Facts) -> Check {
         rotation.unwrap_or_default()
     );
     if left < CERTIFICATE_MIN_S && status.certificate_lifetime_s > CERTIFICATE_SHORT_S {
-        Check::odd(name, text).next(inspect)
+        Check::warning(name, text).next(inspect)
     } else {
-        Check::fine(name, text)
+        Check::ok(name, text)
     }
 }
 
@@ -524,14 +524,14 @@ fn nodes(facts: &Facts) -> Check {
         .map(|node| node.name.as_str())
         .collect();
     let Some(first) = down.first() else {
-        return Check::fine(name, "no node is down");
+        return Check::ok(name, "no node is down");
     };
     let reason = format!(
         "{} down: {}",
         count(as_u64(down.len()), "node"),
         name_list(&down)
     );
-    Check::odd(name, reason).next(format!("swimlet explain {first}"))
+    Check::warning(name, reason).next(format!("swimlet explain {first}"))
 }
 
 fn name_list<T: AsRef<str>>(names: &[T]) -> String {

@@ -157,7 +157,7 @@ fn pending_pods_are_found() {
 }
 
 #[test]
-fn unresponsive_missing_or_colocated_aggregators_are_reported() {
+fn unresponsive_missing_or_single_zone_aggregators_are_reported() {
     finds(
         "aggregators",
         Health::Odd,
@@ -555,8 +555,8 @@ fn a_cluster_that_only_policies_enforce_counts_as_enforced() {
 
 #[test]
 fn the_overall_health_is_that_of_the_worst_check() {
-    let fine = Check::fine("a", "");
-    let odd = Check::odd("b", "");
+    let fine = Check::ok("a", "");
+    let odd = Check::warning("b", "");
     let broken = Check::broken("c", "");
     assert_eq!(worst(std::slice::from_ref(&fine)), Health::Fine);
     assert_eq!(worst(&[fine, odd.clone()]), Health::Odd);

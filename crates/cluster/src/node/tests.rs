@@ -71,7 +71,7 @@ fn a_node_is_summarized_for_the_judge() {
 
 /// A node must be checked at the address on which its agent listens.
 #[test]
-fn addresses_are_chosen_as_the_kubelet_chooses_host_ips() {
+fn the_kubelets_host_ips_come_first_and_then_other_internal_ips() {
     let chosen = |internal: &[&str], external: &[&str]| {
         let entry = |kind, address| json!({"type": kind, "address": address});
         let external = external.iter().map(|it| entry("ExternalIP", *it));

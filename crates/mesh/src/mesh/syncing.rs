@@ -20,6 +20,7 @@ impl Mesh {
         }
     }
 
+    /// Joins through a seed again, to merge a split mesh or to find restarted aggregators.
     pub(super) fn reseed(&mut self, now: Moment) {
         if let Some(address) = self
             .joins
@@ -84,13 +85,13 @@ impl Mesh {
         }
         let role = self.links.role_of(from, &self.table);
         let response = self.anti_entropy.on_part(now, from, role, &part);
-        // The other members already know what a newcomer learns, and digests reveal any gaps.
-        let quiet = is_join && self.joins.is_newcomer(now);
+        // A new member does not gossip what it learns by joining, because the others know it.
+        let is_newcomer = is_join && self.joins.is_newcomer(now);
         for member in part.members {
-            let about = member.record.key(self.local.cluster());
+            let subject = member.record.key(self.local.cluster());
             self.gossip
-                .set_muted(quiet && about != self.key() && !self.table.contains(about));
-            self.merge(now, response, about, member);
+                .set_muted(is_newcomer && subject != self.key() && !self.table.contains(subject));
+            self.merge(now, response, subject, member);
         }
         self.gossip.set_muted(false);
         if !part.more {
@@ -120,6 +121,7 @@ impl Mesh {
                 state: synced.state,
                 heard: Duration::from_secs(synced.heard_s.into()),
             });
+        // A gone member is updated only if it is known. An unknown one is only reported to the judge.
         if !synced.state.is_gone() {
             self.merge_live(now, response, key, synced, known);
             if !self.table.contains(key) {
@@ -127,8 +129,6 @@ impl Mesh {
                 return;
             }
         } else if !unknown {
-            // An unknown gone member stays out of the table, but the judge may have to mark its
-            // node.
             let update = Update::Changed {
                 subject: key,
                 generation: synced.record.generation,
@@ -153,9 +153,8 @@ impl Mesh {
     ) {
         let age = Duration::from_secs(synced.heard_s.into());
         let generation = synced.record.generation;
-        // A lower generation is accepted from an aggregator, because clocks can go backwards. But
-        // one that was cut off reports an earlier run, which it heard before this member heard the
-        // current one.
+        // A lower generation is accepted from an aggregator, because clocks can go backwards. It is
+        // outdated if the aggregator last heard it before this member last heard the current one.
         let is_outdated = |known: &Member| {
             generation < known.generation() && response.requested_at.before(age) <= known.heard
         };
@@ -171,7 +170,8 @@ impl Mesh {
             }
             return;
         };
-        // If only this member considers it Down, it has nothing to refute and no update will come.
+        // If only this member considers the peer Down, the peer never learns of it and cannot refute
+        // it, so it is probed again.
         let disputed = known.state == MemberState::Down
             && known.generation() == generation
             && now.since(known.since) >= DISPUTED_AFTER;

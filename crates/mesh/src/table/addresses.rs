@@ -8,9 +8,9 @@ use siphasher::sip::SipHasher13;
 
 use crate::key_index::{Id, KeyHash};
 
-/// The latest owner of each address, keyed by a 32-bit keyed hash of it. The caller checks the
-/// owner's record to rule out a hash collision. A collision, about once in a million pairs of
-/// nodes, hides the next conflict on the earlier address.
+/// The latest owner of each address, indexed by a 32-bit SipHash of the address. The caller checks
+/// the owner's record to rule out a hash collision. At 5,000 nodes about one address in a million
+/// collides, which hides the next conflict on the earlier address.
 #[derive(Clone, Debug)]
 pub(super) struct Addresses {
     owners: HashMap<u32, Id, KeyHash>,
@@ -27,18 +27,18 @@ impl Addresses {
 
     /// Sets the owner of an address. Returns the previous owner of an address with the same hash.
     pub(super) fn claim(&mut self, id: Id, address: &SocketAddr) -> Option<Id> {
-        self.owners.insert(self.tag(address), id)
+        self.owners.insert(self.hash_of(address), id)
     }
 
     /// Removes the entry for an address if `id` owns it.
     pub(super) fn release(&mut self, id: Id, address: &SocketAddr) {
-        let tag = self.tag(address);
-        if self.owners.get(&tag) == Some(&id) {
-            self.owners.remove(&tag);
+        let hash = self.hash_of(address);
+        if self.owners.get(&hash) == Some(&id) {
+            self.owners.remove(&hash);
         }
     }
 
-    fn tag(&self, address: &SocketAddr) -> u32 {
+    fn hash_of(&self, address: &SocketAddr) -> u32 {
         let mut hasher = SipHasher13::new_with_keys(self.secret, 0);
         address.hash(&mut hasher);
         let [a, b, c, d, ..] = hasher.finish().to_le_bytes();

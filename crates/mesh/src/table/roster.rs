@@ -8,8 +8,8 @@ use swimlet_protocol::{ClusterId, Few, Incarnation, MemberKey, MemberRecord, Mom
 use super::{Entry, Member, Table};
 use crate::key_index::{Commons, Directory};
 
-/// A member table of a whole mesh with all members alive, for thousands of members in one process
-/// that start in a formed mesh. Copying it takes a hundredth of the time of syncing it.
+/// A table in which every member is alive. Simulated members copy it instead of joining, which is a
+/// hundred times faster.
 #[derive(Debug)]
 pub struct Roster {
     commons: Commons,
@@ -44,7 +44,7 @@ impl Roster {
 
     /// Returns a copy for `owner`, as if it had synced at `now`. The owner need not be in the
     /// roster.
-    pub(crate) fn table_of(&self, owner: MemberKey, now: Moment) -> Table {
+    pub(crate) fn copy_for(&self, owner: MemberKey, now: Moment) -> Table {
         let all = &self.table;
         let copy = |entry: &Entry| Entry {
             record: Arc::clone(&entry.record),
@@ -66,6 +66,7 @@ impl Roster {
             zones: all.zones.clone(),
             digest: all.digest,
         };
+        // A member is in its own rings, but not in its own table.
         table.remove(owner);
         table.add_to_rings(owner);
         table

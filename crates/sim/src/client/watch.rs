@@ -31,7 +31,7 @@ enum State {
     Open,
 }
 
-/// What the watch needs next.
+/// The result of polling the watch.
 pub(super) enum Next {
     List,
     /// The watch has gone stale, and lists again at the next poll.
@@ -84,7 +84,7 @@ impl NodeWatch {
     }
 
     /// Opens the watch, and returns the events that bring the known Nodes up to date with a list.
-    pub(super) fn listed(
+    pub(super) fn on_listed(
         &mut self,
         nodes: Vec<(NodeId, NodeSeen)>,
         pods: Vec<Option<AgentPod>>,
@@ -110,7 +110,8 @@ impl NodeWatch {
         self.state = State::ListAt(now + LIST_RETRY);
     }
 
-    /// Returns an event that has arrived, unless it is delayed or belongs to an earlier watch.
+    /// Returns the event for delivery. It is queued if the path is blocked or others are queued, and
+    /// dropped if the watch is not open.
     pub(super) fn receive(&mut self, event: WatchEvent, connected: bool) -> Option<WatchEvent> {
         if self.state != State::Open {
             return None;

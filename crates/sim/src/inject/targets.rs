@@ -17,7 +17,7 @@ pub(super) struct Targets {
 }
 
 impl Targets {
-    pub(super) fn note_hit(&mut self, nodes: &[NodeId]) {
+    pub(super) fn record_targeted(&mut self, nodes: &[NodeId]) {
         self.hit.extend(nodes);
     }
 

@@ -201,8 +201,8 @@ impl Instance {
                 self.feed_proof(io.env, proof::Input::Checked { passed: false });
                 self.drain(io);
             }
-            ProcessEvent::Lie if self.lies => self.accuse_everyone(io),
-            ProcessEvent::Lie => {}
+            ProcessEvent::SendFalseReports if self.lies => self.accuse_everyone(io),
+            ProcessEvent::SendFalseReports => {}
         }
     }
 
@@ -281,7 +281,7 @@ impl Instance {
             }
         }
         io.env
-            .set_timer(self.me, liar::ACCUSE_EVERY, ProcessEvent::Lie);
+            .set_timer(self.me, liar::ACCUSE_EVERY, ProcessEvent::SendFalseReports);
     }
 }
 

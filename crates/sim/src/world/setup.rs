@@ -38,7 +38,7 @@ pub(super) fn set_up(world: &mut World) {
         return;
     }
     world.record_views(false);
-    world.kubelets.register_with_lease(true);
+    world.kubelets.set_registers_with_lease(true);
     if preload {
         let table = world.processes.preload(&world.env);
         world.links.set_instant_join(Some(table));
@@ -49,7 +49,7 @@ pub(super) fn set_up(world: &mut World) {
     run_until_formed(world);
     let phase = world.env.net.random(PHASE);
     world.run_for(phase);
-    world.kubelets.register_with_lease(false);
+    world.kubelets.set_registers_with_lease(false);
     world.record_views(true);
     world.began = world.now();
     world.take_records();
@@ -71,7 +71,7 @@ fn build(machines: &mut Machines<'_>) {
         machines.add_member(node, Role::Aggregator);
     }
     machines.processes.share_names(machines.env);
-    machines.update_all_truths();
+    machines.update_ground_truth();
 }
 
 fn schedule_starts(env: &mut Env, preload: bool) {

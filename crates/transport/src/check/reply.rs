@@ -11,8 +11,8 @@ use swimlet_protocol::frame::PortAnswer;
 pub struct Reply {
     /// How the port responded.
     pub answer: PortAnswer,
-    /// The possible Node names in a certificate that does not name the expected node, at most 16.
-    /// Empty unless the server proved that it holds the certificate's key.
+    /// If the certificate does not name the expected node: up to 16 of its names that could be Node
+    /// names. Empty unless the server proved that it holds the certificate's key.
     pub other_names: Vec<NodeName>,
     /// Whether the answer is an ICMP error from the checked host. Hosts limit the rate of those.
     pub rejected: bool,

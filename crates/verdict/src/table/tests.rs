@@ -94,7 +94,7 @@ fn rows_for_a_silent_agent() {
 }
 
 #[test]
-fn rows_for_an_agent_that_left() {
+fn the_port_and_heartbeats_decide_the_verdict_after_an_agent_left() {
     check(Agent::Left, &LEFT);
 }
 

@@ -97,7 +97,7 @@ fn pauses_relists_and_api_outages_do_not_reset_the_unreported_timer() {
 
 /// A live node's status reports from that time may arrive only after the watch has recovered.
 #[test]
-fn a_stale_watch_or_a_pause_does_not_count_as_unreported_time() {
+fn time_without_a_status_report_excludes_stale_watches_and_process_pauses() {
     let mut cluster = FakeCluster::of(6, &["a", "b", "c"], Profile::Default);
     cluster.enforce = false;
     cluster.kill("n3");

@@ -31,7 +31,7 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
 fn webhooks(facts: &Facts, admission: &Admission) -> Check {
     let webhooks = match &admission.webhooks {
         Ok(webhooks) if webhooks.is_empty() => {
-            return Check::fine(WEBHOOKS, "none matches agent pods");
+            return Check::ok(WEBHOOKS, "none matches agent pods");
         }
         Ok(webhooks) => webhooks,
         Err(fault) => return Check::unknown(WEBHOOKS, format!("cannot check them: {fault}")),
@@ -49,22 +49,22 @@ fn webhooks(facts: &Facts, admission: &Admission) -> Check {
     let reason = format!("these match agent pods: {}", all.join(", "));
     let is_risk = |it: &Webhook| it.sees_updates && it.in_cluster && !it.conditional;
     if !webhooks.iter().any(is_risk) {
-        return Check::fine(WEBHOOKS, reason);
+        return Check::ok(WEBHOOKS, reason);
     }
     let reason = format!(
         "{reason}. Heartbeat requests fail if a node takes the backend of a webhook for updates \
          down with it"
     );
-    Check::odd(WEBHOOKS, reason).next(format!(
+    Check::warning(WEBHOOKS, reason).next(format!(
         "exclude the namespace {} in the namespaceSelector of those webhooks",
         facts.namespace
     ))
 }
 
 fn dry_run(facts: &Facts, Admission { pod, dry_run, .. }: &Admission) -> Option<Check> {
-    let odd = |reason: String| Check::odd(DRY_RUN, reason).next(RUNBOOK);
+    let odd = |reason: String| Check::warning(DRY_RUN, reason).next(RUNBOOK);
     Some(match dry_run {
-        DryRun::Admitted => Check::fine(DRY_RUN, format!("a request to {pod} is admitted")),
+        DryRun::Admitted => Check::ok(DRY_RUN, format!("a request to {pod} is admitted")),
         // The leader sends real requests, and the check `heartbeat requests` reports their failure.
         DryRun::NotAllowed(_) if facts.discovery.best().is_some_and(all_are_enforced) => {
             return None;

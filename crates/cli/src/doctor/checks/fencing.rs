@@ -73,9 +73,9 @@ fn fencer(facts: &Facts) -> Check {
     let node = leader.rsplit_once('_').map_or(&**leader, |(node, _)| node);
     let reason = format!("the fencer on {node} is the leader; {share}");
     if ready < FENCERS {
-        return Check::odd(NAME, format!("{reason}, so there is no standby")).next(look);
+        return Check::warning(NAME, format!("{reason}, so there is no standby")).next(look);
     }
-    Check::fine(NAME, reason)
+    Check::ok(NAME, reason)
 }
 
 /// Reports the fencer's latest check of one policy's devices; `None` if its methods have no device.
@@ -101,7 +101,7 @@ fn devices(facts: &Facts, policy: &NodeLivenessPolicy) -> Option<Check> {
             first.message
         );
         let look = format!("kubectl describe nodelivenesspolicy {name}");
-        return Some(Check::odd(NAME, reason).next(look));
+        return Some(Check::warning(NAME, reason).next(look));
     }
     let age_s = facts.now.duration_since(check.last_check_time.0).as_secs();
     if age_s > DEVICE_CHECK_MAX_AGE_S {
@@ -113,14 +113,14 @@ fn devices(facts: &Facts, policy: &NodeLivenessPolicy) -> Option<Check> {
     }
     let healthy = count(check.healthy_devices.unsigned_abs().into(), "device");
     let reason = format!("{name}: {healthy} passed the check");
-    Some(Check::fine(NAME, reason))
+    Some(Check::ok(NAME, reason))
 }
 
 fn forbidden_deletion(policy: &NodeLivenessPolicy) -> Option<Check> {
     let check = policy.status.as_ref()?.fencing.as_ref()?;
     let reason = format!("{}: {}", policy.name_any(), Reason::CannotDelete.message());
     let fix = "set the Helm value fencer.deleteNodes, or add daemonset/components/node-deletion";
-    (check.node_deletion_forbidden).then(|| Check::odd("fencer permissions", reason).next(fix))
+    (check.node_deletion_forbidden).then(|| Check::warning("fencer permissions", reason).next(fix))
 }
 
 /// A limit is no fault, and an operator may have to live with it, so it does not fail the check.
@@ -128,7 +128,7 @@ fn method_limits(policy: &NodeLivenessPolicy) -> impl Iterator<Item = Check> {
     let check = policy.status.iter().flat_map(|status| &status.fencing);
     check.flat_map(|it| &it.warnings).map(|warning| {
         let (name, method, message) = (policy.name_any(), &warning.method, &warning.message);
-        Check::fine(
+        Check::ok(
             "fence methods",
             format!("{name}: {method} has a limit: {message}"),
         )
@@ -152,7 +152,7 @@ fn open_fences(fences: &[Fence]) -> Option<Check> {
     let Some(first) = stuck.first() else {
         let next = format!("swimlet explain {}", fences.first()?.node);
         let (number, names) = list(&Vec::from_iter(fences));
-        return Some(Check::fine(NAME, format!("{number} open: {names}")).next(next));
+        return Some(Check::ok(NAME, format!("{number} open: {names}")).next(next));
     };
     let (number, names) = list(&stuck);
     let reason = format!(
@@ -176,5 +176,5 @@ fn stray_taints(mut tainted: Vec<&str>, fences: &[Fence]) -> Option<Check> {
         count(as_u64(tainted.len()), "node"),
         name_list(&tainted)
     );
-    Some(Check::odd("fence taints", reason).next(remove))
+    Some(Check::warning("fence taints", reason).next(remove))
 }

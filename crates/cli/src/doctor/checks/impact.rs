@@ -32,7 +32,7 @@ pub(super) fn check(facts: &Facts) -> Option<Check> {
     });
     if findings.is_empty() {
         let fine = format!("no short unreachable toleration and no Longhorn among {pods}");
-        return Some(unread.map_or(Check::fine(NAME, fine), |it| Check::unknown(NAME, it)));
+        return Some(unread.map_or(Check::ok(NAME, fine), |it| Check::unknown(NAME, it)));
     }
     findings.extend(unread);
     let reason = format!(
@@ -40,7 +40,7 @@ pub(super) fn check(facts: &Facts) -> Option<Check> {
          nodeMarkDelaySeconds: {DELAY_S} in a policy",
         findings.join("; ")
     );
-    Some(Check::odd(NAME, reason).next(format!(
+    Some(Check::warning(NAME, reason).next(format!(
         "helm upgrade swimlet swimlet/daemonset -n {} --reuse-values --set nodeMarkDelay={DELAY_S}s",
         facts.namespace
     )))

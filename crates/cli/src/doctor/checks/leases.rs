@@ -68,12 +68,12 @@ fn examine(status: &v1::Status) -> Check {
         return Check::unknown(NAME, "no node has an agent, so no kubelet can be asked");
     }
     if !requests.enabled && all_are_observed(status) {
-        return Check::fine(NAME, "off in observe mode")
+        return Check::ok(NAME, "off in observe mode")
             .next("to try them, set heartbeat-requests to always: docs/operate/rollout.md");
     }
     if !requests.enabled {
         let reason = "off, so a healthy node that loses its peers can be marked";
-        return Check::odd(NAME, reason).next("set heartbeat-requests to auto");
+        return Check::warning(NAME, reason).next("set heartbeat-requests to auto");
     }
     let mut findings = vec![coverage(requests)];
     if requests.unsupported > 0 {
@@ -99,9 +99,9 @@ fn examine(status: &v1::Status) -> Check {
         findings.push(format!("{nodes} did not answer"));
     }
     if requests_work(requests) {
-        Check::fine(NAME, findings.join("; "))
+        Check::ok(NAME, findings.join("; "))
     } else {
-        Check::odd(NAME, findings.join("; ")).next(RUNBOOK)
+        Check::warning(NAME, findings.join("; ")).next(RUNBOOK)
     }
 }
 

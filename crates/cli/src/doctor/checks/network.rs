@@ -32,7 +32,7 @@ pub(super) fn kubelet_ports(status: &v1::Status) -> Check {
             name_list(&kubelets.without_address_names)
         );
         let inspect = format!("kubectl get node {first} -o jsonpath='{{.status.addresses}}'");
-        return Check::odd(name, reason).next(inspect);
+        return Check::warning(name, reason).next(inspect);
     }
     let (reached, nodes) = (kubelets.reached, kubelets.nodes);
     if nodes == 0 {
@@ -50,14 +50,14 @@ pub(super) fn kubelet_ports(status: &v1::Status) -> Check {
         );
     }
     if reached * 100 >= nodes * REACHED_MIN_PERCENT {
-        return Check::fine(name, text);
+        return Check::ok(name, text);
     }
     let reason = format!(
         "{text}. A failed check counts only for a port that was reached before, so failures of the \
          other nodes are detected late or not at all. An answer with another node's certificate \
          does not count. An aggregator needs a minute after startup to check all ports"
     );
-    Check::odd(name, reason).next("nc -vz NODE-IP 10250   # from the aggregator's host")
+    Check::warning(name, reason).next("nc -vz NODE-IP 10250   # from the aggregator's host")
 }
 
 /// Checks the smallest buffer. Returns `None` if the aggregators are too old to report theirs.
@@ -80,14 +80,14 @@ pub(super) fn receive_buffers(facts: &Facts, status: &v1::Status) -> Option<Chec
     let small = buffers.iter().filter(|(bytes, _)| *bytes < needed);
     let hosts: Vec<_> = small.map(|(_, host)| host).collect();
     if hosts.is_empty() {
-        return Some(Check::fine(name, text));
+        return Some(Check::ok(name, text));
     }
     let reason = format!(
         "{text}. In a mass failure the kernel drops packets, which delays detection. Affected \
          hosts: {}",
         name_list(&hosts)
     );
-    Some(Check::odd(name, reason).next(format!(
+    Some(Check::warning(name, reason).next(format!(
         "sysctl -w net.core.rmem_max={BUFFER_BYTES_MAX}   # on these hosts; then restart the aggregators"
     )))
 }

@@ -22,7 +22,7 @@ fn findings(pods: &PodNetwork, facts: &Facts) -> Check {
         if pods.reporting < 2 || pods.paths.zones.is_empty() {
             return Check::unknown(name, "fewer than two pods have reported probes");
         }
-        return Check::fine(name, format!("no findings among {} nodes", pods.reporting));
+        return Check::ok(name, format!("no findings among {} nodes", pods.reporting));
     };
     let only_pairs = pods.findings.iter().all(|it| it.scope == "pair");
     let health = if only_pairs {
@@ -41,7 +41,8 @@ fn probe_pods(pods: &PodNetwork, namespace: &str) -> Check {
         "kubectl -n {namespace} get pods -l app.kubernetes.io/component=network-probe -o wide"
     );
     if pods.pods == 0 {
-        return Check::odd(name, "pod-network monitoring is on, but no probe pod runs").next(list);
+        return Check::warning(name, "pod-network monitoring is on, but no probe pod runs")
+            .next(list);
     }
     let all = count(pods.pods, "pod");
     let mut reason = format!("{} of {all} report", pods.reporting);
@@ -55,10 +56,10 @@ fn probe_pods(pods: &PodNetwork, namespace: &str) -> Check {
         );
     }
     if !(pods.silent.is_empty() && pods.relayed.is_empty()) {
-        Check::odd(name, reason).next(list)
+        Check::warning(name, reason).next(list)
     } else if pods.reporting == 0 {
         Check::unknown(name, format!("{reason}; the leader may have just started"))
     } else {
-        Check::fine(name, reason)
+        Check::ok(name, reason)
     }
 }

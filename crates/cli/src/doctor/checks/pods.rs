@@ -18,8 +18,8 @@ pub(super) fn pending(facts: &Facts) -> Check {
                 count(as_u64(nodes.len()), "node"),
                 name_list(nodes)
             );
-            Check::odd(name, reason).next(format!("swimlet mark-pods -n {}", facts.namespace))
+            Check::warning(name, reason).next(format!("swimlet mark-pods -n {}", facts.namespace))
         }
-        _ => Check::fine(name, "no marked node has Ready pods"),
+        _ => Check::ok(name, "no marked node has Ready pods"),
     }
 }

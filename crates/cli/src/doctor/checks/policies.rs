@@ -19,7 +19,7 @@ pub(super) fn policies(status: &v1::Status) -> Option<Check> {
     };
     let problems: Vec<_> = status.policies.iter().filter_map(problem).collect();
     if !problems.is_empty() {
-        let check = Check::odd(NAME, problems.join("; "));
+        let check = Check::warning(NAME, problems.join("; "));
         return Some(check.next("kubectl describe nodelivenesspolicies"));
     }
     let describe = |policy: &v1::Policy| {
@@ -27,7 +27,7 @@ pub(super) fn policies(status: &v1::Status) -> Option<Check> {
         format!("{}: {} on {nodes}", policy.name, policy.mode)
     };
     let pools: Vec<_> = status.policies.iter().map(describe).collect();
-    (!pools.is_empty()).then(|| Check::fine(NAME, pools.join("; ")))
+    (!pools.is_empty()).then(|| Check::ok(NAME, pools.join("; ")))
 }
 
 #[cfg(test)]

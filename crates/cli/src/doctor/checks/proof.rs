@@ -39,7 +39,7 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
         let reason = format!(
             "{findings}. Every node must keep the default Lease while heartbeat requests fail"
         );
-        return Check::odd(NAME, reason).next(KEEP);
+        return Check::warning(NAME, reason).next(KEEP);
     }
     let (leased, others) = by_lease(facts, proof);
     let lacking = proof.keep_lease.saturating_sub(as_u64(leased.len()));
@@ -53,7 +53,7 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
         if let Some(Err(fault)) = &facts.default_leases {
             reason = format!("{reason}; cannot check their Leases: {fault}");
         }
-        return Check::odd(NAME, reason).next(KEEP);
+        return Check::warning(NAME, reason).next(KEEP);
     }
     if !leased.is_empty() {
         let nodes = count(as_u64(leased.len()), "node");
@@ -64,12 +64,12 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
         }
     }
     if proof.failing > 0 {
-        return Check::odd(NAME, findings).next(
+        return Check::warning(NAME, findings).next(
             "kubectl -n swimlet-system logs -l app.kubernetes.io/component=agent --prefix | grep \
              'proof check'",
         );
     }
-    Check::fine(NAME, findings)
+    Check::ok(NAME, findings)
 }
 
 /// Splits the nodes that need the default Lease into those that have it, and the others.

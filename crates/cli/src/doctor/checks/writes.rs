@@ -13,7 +13,7 @@ use swimlet_api::v1;
 /// The observation time before a profile is recommended: a working day and a night of backups.
 const OBSERVATION_MIN_MS: u64 = 24 * 3_600 * 1_000;
 
-pub(super) fn brakes(facts: &Facts, status: &v1::Status) -> Check {
+pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
     let name = "writes";
     let unpause = format!(
         "kubectl -n {} annotate lease {} swimlet.dev/pause-",
@@ -25,7 +25,7 @@ pub(super) fn brakes(facts: &Facts, status: &v1::Status) -> Check {
         .as_ref()
         .and_then(|lease| lease.paused.as_ref());
     if let Some(reason) = paused.or(status.paused.as_ref()) {
-        return Check::odd(name, format!("all writes are paused: {reason}")).next(unpause);
+        return Check::warning(name, format!("all writes are paused: {reason}")).next(unpause);
     }
     let tripped = breakers(status, |_| true);
     if !tripped.is_empty() {
@@ -39,13 +39,13 @@ pub(super) fn brakes(facts: &Facts, status: &v1::Status) -> Check {
             nodes.fell,
             nodes.unknown
         );
-        return Check::odd(name, reason).next("swimlet status   # shows the affected zones");
+        return Check::warning(name, reason).next("swimlet status   # shows the affected zones");
     }
     if agents_left(status) {
         let daemonset = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
-        return Check::odd(name, format!("not restricted, but {AGENTS_LEFT}")).next(daemonset);
+        return Check::warning(name, format!("not restricted, but {AGENTS_LEFT}")).next(daemonset);
     }
-    Check::fine(name, "not paused, and no circuit breaker has tripped")
+    Check::ok(name, "not paused, and no circuit breaker has tripped")
 }
 
 pub(super) fn holds(facts: &Facts) -> Check {
@@ -63,7 +63,7 @@ pub(super) fn holds(facts: &Facts) -> Check {
     let (expiring, indefinite): (Vec<_>, Vec<_>) = held.partition(|(_, hold)| hold.until.is_some());
     let all = as_u64(expiring.len() + indefinite.len());
     if all == 0 {
-        return Check::fine(name, "no Node is on hold");
+        return Check::ok(name, "no Node is on hold");
     }
     let what = format!("swimlet will not mark {} on hold", count(all, "Node"));
     let Some((first, _)) = indefinite.first() else {
@@ -71,11 +71,11 @@ pub(super) fn holds(facts: &Facts) -> Check {
         let until = last.map(|until| format!(", until {until} at the latest"));
         let names: Vec<_> = expiring.iter().map(|(name, _)| name).collect();
         let until = until.unwrap_or_default();
-        return Check::fine(name, format!("{what}{until}: {}", name_list(&names)));
+        return Check::ok(name, format!("{what}{until}: {}", name_list(&names)));
     };
     let names: Vec<_> = indefinite.iter().map(|(name, _)| name).collect();
     let reason = format!("{what}; no expiry is set on: {}", name_list(&names));
-    Check::odd(name, reason).next(format!("kubectl annotate node {first} swimlet.dev/hold-"))
+    Check::warning(name, reason).next(format!("kubectl annotate node {first} swimlet.dev/hold-"))
 }
 
 /// Compares the profile with the observed transient outages, and finds the fastest profile that
@@ -98,7 +98,7 @@ pub(super) fn profile(facts: &Facts) -> Check {
             "{}; {watched} of data is too little to recommend a profile, check again after a day",
             status.profile
         );
-        return Check::fine(name, reason);
+        return Check::ok(name, reason);
     }
     let order = ["fast", "default", "cautious"];
     let false_positives = |profile: &str| {
@@ -108,7 +108,7 @@ pub(super) fn profile(facts: &Facts) -> Check {
             .copied()
             .unwrap_or_default()
     };
-    let allowed = order
+    let fastest_safe = order
         .into_iter()
         .find(|profile| false_positives(profile) == 0);
     let longest = if silences.healed == 0 {
@@ -121,24 +121,24 @@ pub(super) fn profile(facts: &Facts) -> Check {
         )
     };
     let current = false_positives(&status.profile);
-    match allowed {
+    match fastest_safe {
         _ if current > 0 => {
-            let advice = allowed.unwrap_or("cautious");
+            let advice = fastest_safe.unwrap_or("cautious");
             let reason = format!(
                 "profile {} would have caused, or nearly caused, {current} false positives in \
                  {watched}: {longest}",
                 status.profile
             );
-            Check::odd(name, reason).next(set_profile(facts, advice))
+            Check::warning(name, reason).next(set_profile(facts, advice))
         }
-        Some(allowed) => Check::fine(
+        Some(fastest_safe) => Check::ok(
             name,
             format!(
-                "{}; in {watched} {longest}, which allows profile {allowed}",
+                "{}; in {watched} {longest}, which allows profile {fastest_safe}",
                 status.profile
             ),
         ),
-        None => Check::fine(name, format!("{}; in {watched} {longest}", status.profile)),
+        None => Check::ok(name, format!("{}; in {watched} {longest}", status.profile)),
     }
 }
 
@@ -152,7 +152,7 @@ fn set_profile(facts: &Facts, profile: &str) -> String {
 
 /// Checks that the kubelets' Lease period fits kube-controller-manager's grace period, and suggests
 /// the next safe step.
-pub(super) fn regime(status: &v1::Status) -> Check {
+pub(super) fn lease_settings(status: &v1::Status) -> Check {
     let name = "regime";
     let report = &status.regime;
     if let Some(flaps) = report.unsafe_flaps {
@@ -172,12 +172,13 @@ pub(super) fn regime(status: &v1::Status) -> Check {
                 several => format!("{several} kubelets report their"),
             }
         );
-        return Check::odd(name, reason)
+        return Check::warning(name, reason)
             .next("remove nodeStatusUpdateFrequency from /var/lib/kubelet/config.yaml");
     }
     let Some(regime) = &report.regime else {
-        return Check::fine(name, format!("not known yet: {}", report.because));
+        return Check::ok(name, format!("not known yet: {}", report.because));
     };
+    // The longest gap between heartbeats is not safely below the grace period.
     if report.holds == Some(false) {
         let reason = format!(
             "{regime}: a healthy kubelet can go {:.0} s between heartbeats, and \
@@ -185,7 +186,7 @@ pub(super) fn regime(status: &v1::Status) -> Check {
             report.pause_s.unwrap_or_default(),
             report.grace_s.unwrap_or_default()
         );
-        return Check::odd(name, reason).next("see docs/operate/relaxed.md");
+        return Check::warning(name, reason).next("see docs/operate/relaxed.md");
     }
     let reason = format!(
         "{regime}: {} Longer Leases currently save {:.1} writes per second",
@@ -194,7 +195,7 @@ pub(super) fn regime(status: &v1::Status) -> Check {
     );
     Check {
         next: leases::next_step(status),
-        ..Check::fine(name, reason)
+        ..Check::ok(name, reason)
     }
 }
 
@@ -204,10 +205,10 @@ pub(super) fn mode(status: &v1::Status, may_enforce: bool) -> Check {
     let marked = count(status.writes.written, "node");
     let since = "since the aggregator started";
     if status.mode != "observe" {
-        return Check::fine(name, format!("{}: {marked} marked {since}", status.mode));
+        return Check::ok(name, format!("{}: {marked} marked {since}", status.mode));
     }
     if all_are_enforced(status) {
-        return Check::fine(name, format!("enforce by policy: {marked} marked {since}"));
+        return Check::ok(name, format!("enforce by policy: {marked} marked {since}"));
     }
     let would = count(status.writes.would_write, "node");
     let mut reason = format!("observe: {would} would have been marked {since}");
@@ -217,9 +218,9 @@ pub(super) fn mode(status: &v1::Status, may_enforce: bool) -> Check {
     if may_enforce {
         let reason =
             format!("{reason}. If all of those were real failures, you can switch to enforce");
-        Check::fine(name, reason).next("see docs/operate/rollout.md, step 2")
+        Check::ok(name, reason).next("see docs/operate/rollout.md, step 2")
     } else {
-        Check::fine(
+        Check::ok(
             name,
             format!("{reason}. Fix the other findings before you switch to enforce"),
         )
