@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use swimlet_fixtures::transport::write_credentials;
 use swimlet_rig::{eventually, http_get, metric};
 use swimlet_transport::ca::Authority;
 
 /// Generous: the machine that runs this is shared.
 const SOON: Duration = Duration::from_secs(180);
-const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// The name of the seeds, which nobody resolves at first.
 const NAME: &str = "peers.swimlet.test";
 
@@ -34,11 +34,7 @@ impl Agents {
     fn start(&mut self, index: u8) {
         let name = format!("node-{index}");
         let file = |what: &str| self.folder.join(format!("{name}.{what}"));
-        let identity = format!("spiffe://test/node/{name}").parse().unwrap();
-        let issued = self.authority.issue(&identity, DAY).unwrap();
-        std::fs::write(file("crt"), issued.certificate_pem).unwrap();
-        std::fs::write(file("key"), issued.key_pem).unwrap();
-        std::fs::write(file("ca"), self.authority.pem()).unwrap();
+        write_credentials(&self.authority, &self.folder, &name);
         let ip = place(index).ip();
         // An `/etc/hosts` for this process alone.
         let child = Command::new("unshare")

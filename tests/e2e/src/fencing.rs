@@ -14,7 +14,7 @@ use swimlet_rig::{ControlPlane, Node, eventually};
 
 pub use self::bmc::{Bmcs, PASSWORD};
 pub use self::workload::{Kind, Turn, Workload};
-use crate::{NAMESPACE, Release, SOON, World};
+use crate::{NAMESPACE, SOON, World};
 
 /// The key of the fencer's taint.
 pub const TAINT: &str = "node.kubernetes.io/out-of-service";
@@ -141,9 +141,7 @@ impl World {
         fencer["agents"] = json!(AGENTS);
         fencer["affinity"] = on_hosts("In", &places);
         let values = format!("--set-json=fencer={fencer}");
-        let upgrade = ["upgrade", "swimlet", "daemonset", "-n", NAMESPACE];
-        let upgrade = [&upgrade[..], &["--reuse-values", &values]].concat();
-        self.helm(Release::current(), &upgrade).await;
+        self.helm_upgrade(&[&values]).await;
         let rollout = format!("-n {NAMESPACE} rollout status deployment/swimlet-fencer");
         kubectl(&self.control_plane, &rollout).await.unwrap();
     }

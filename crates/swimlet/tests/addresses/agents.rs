@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use swimlet_fixtures::transport::write_credentials;
 use swimlet_rig::{eventually, http_get, metric};
 use swimlet_transport::ca::Authority;
 
@@ -54,11 +55,7 @@ impl Mesh {
 
     pub(crate) fn start<'a>(&self, host: &'a Host, name: &str, advertise: &str) -> Agent<'a> {
         let file = |what: &str| self.folder.join(format!("{name}.{what}"));
-        let identity = format!("spiffe://test/node/{name}").parse().unwrap();
-        let issued = self.authority.issue(&identity, DAY).unwrap();
-        std::fs::write(file("crt"), issued.certificate_pem).unwrap();
-        std::fs::write(file("key"), issued.key_pem).unwrap();
-        std::fs::write(file("ca"), self.authority.pem()).unwrap();
+        write_credentials(&self.authority, &self.folder, name);
         let log = File::create(file("log")).unwrap();
         host.enter();
         let process = Command::new(env!("CARGO_BIN_EXE_swimlet"))

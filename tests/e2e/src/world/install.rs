@@ -137,6 +137,13 @@ impl World {
         run(&mut helm).unwrap()
     }
 
+    /// Runs `helm upgrade` to the working tree's chart, with the installed values and these flags.
+    pub async fn helm_upgrade(&self, flags: &[&str]) {
+        let upgrade = ["upgrade", "swimlet", "daemonset", "-n", NAMESPACE];
+        let arguments = [&upgrade[..], &["--reuse-values"], flags].concat();
+        self.helm(Release::current(), &arguments).await;
+    }
+
     /// Keeps new aggregators off all but the first three nodes, so that a test knows which nodes
     /// can fail without one.
     async fn cordon_workers(&self, cordon: bool) {

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
-use swimlet_e2e::{Ledger, Mode, NAMESPACE, Release, SOON, Setup, World, programs};
+use swimlet_e2e::{Ledger, Mode, NAMESPACE, SOON, Setup, World, programs};
 use swimlet_protocol::Role;
 use swimlet_rig::{DeadConnections, User, eventually};
 
@@ -79,17 +79,7 @@ pub(crate) async fn other_ports_and_tolerations(world: World) -> World {
 /// Runs `helm upgrade`, and waits until every pod is replaced and Ready.
 pub(crate) async fn upgrade(world: &World, values: Value, flags: &[&str]) {
     let values = format!("--set-json={values}");
-    let upgrade = [
-        "upgrade",
-        "swimlet",
-        "daemonset",
-        "-n",
-        NAMESPACE,
-        "--reuse-values",
-        &values,
-    ];
-    let upgrade = [&upgrade, flags].concat();
-    world.helm(Release::current(), &upgrade).await;
+    world.helm_upgrade(&[&[&*values], flags].concat()).await;
     for workload in ["deployment/swimlet-aggregator", "daemonset/swimlet-agent"] {
         let status = [
             "-n",

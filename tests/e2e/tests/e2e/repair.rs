@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use serde_json::{Value, json};
 use swimlet_e2e::fencing::{self, Bmcs, Workload, is_tainted, kubectl, wait_fence};
-use swimlet_e2e::{Mode, NAMESPACE, Release, SOON, Setup, World};
+use swimlet_e2e::{Mode, NAMESPACE, SOON, Setup, World};
 use swimlet_policy::Phase;
 use swimlet_rig::{Node, User, eventually, holds, metric};
 use tokio::time::{Instant, sleep_until};
@@ -190,11 +190,7 @@ pub(crate) async fn one_after_the_other(world: World) -> World {
 pub(crate) async fn deletion(world: World) -> World {
     let bmcs = world.start_bmcs("bmc-deletion").await;
     bmcs.serve(world.workers(), async {
-        let upgrade = ["upgrade", "swimlet", "daemonset", "-n", NAMESPACE];
-        let values = ["--reuse-values", "--set=fencer.deleteNodes=true"];
-        world
-            .helm(Release::current(), &[&upgrade[..], &values].concat())
-            .await;
+        world.helm_upgrade(&["--set=fencer.deleteNodes=true"]).await;
         let mut policy = policy(&world, &bmcs);
         policy["spec"]["fencing"]["deleteNodeAfterSeconds"] = json!(5);
         assert!(!world.set_policy(&policy).await.node_deletion_forbidden);
