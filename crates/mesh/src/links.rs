@@ -11,6 +11,7 @@ use crate::constants::{
     UNWANTED_KEPT,
 };
 use crate::health::Health;
+use crate::rate_limit::PerSecond;
 use crate::runtime::Runtime;
 use crate::table::Table;
 
@@ -64,6 +65,8 @@ impl Link {
     }
 }
 
+const DIALS_PER_SECOND: u64 = 1_000 / REPLACE_INTERVAL.as_millis() as u64;
+
 /// All links and dials. The transport's link pool bounds the links, and the table bounds the rest.
 #[derive(Debug)]
 pub(crate) struct Links {
@@ -71,8 +74,7 @@ pub(crate) struct Links {
     dialing: BTreeMap<MemberKey, Moment>,
     backoffs: BTreeMap<MemberKey, Backoff>,
     last_number: u32,
-    tokens: u32,
-    refilled: Moment,
+    dials: PerSecond,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -88,8 +90,7 @@ impl Links {
             dialing: BTreeMap::new(),
             backoffs: BTreeMap::new(),
             last_number: 0,
-            tokens: DIAL_BURST,
-            refilled: now,
+            dials: PerSecond::new(now, DIALS_PER_SECOND, DIAL_BURST.into()),
         }
     }
 
@@ -280,16 +281,7 @@ impl Links {
     /// A dial costs more at worse `health`. A member that is short of CPU misses probes, each miss
     /// causes dials to other observers, and their handshakes would cause more misses.
     pub(crate) fn take_dial(&mut self, now: Moment, health: Health) -> bool {
-        let waited = now.since(self.refilled).as_micros() / REPLACE_INTERVAL.as_micros();
-        if let Ok(refill) = u32::try_from(waited)
-            && refill > 0
-        {
-            self.tokens = self.tokens.saturating_add(refill).min(DIAL_BURST);
-            self.refilled += REPLACE_INTERVAL * refill;
-        }
-        let left = self.tokens.checked_sub(1 + u32::from(health.score()));
-        self.tokens = left.unwrap_or(self.tokens);
-        left.is_some()
+        self.dials.take(now, 1 + usize::from(health.score()))
     }
 
     /// Returns when the peer's backoff ends.
