@@ -8,6 +8,7 @@ mod measure;
 mod output;
 mod report;
 mod run;
+mod trace;
 
 use std::process::ExitCode;
 

@@ -6,6 +6,7 @@ use swimlet_sim::scenario::{Outcome, Scenario, parse, run_with};
 use swimlet_sim::{Record, What};
 
 use super::output::{print_error, print_line};
+use super::trace::{format_record, in_plain_terms};
 use super::{CliError, Status, args};
 
 pub(super) const BUILT_IN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
@@ -65,12 +66,6 @@ fn is_membership_event(record: &Record) -> bool {
     matches!(record.what, What::Held { .. } | What::Accused { .. })
 }
 
-fn format_record(record: &Record) -> String {
-    let seconds = record.at.as_micros() / 1_000_000;
-    let micros = record.at.as_micros() % 1_000_000;
-    format!("{seconds:>5}.{micros:06} {:?}", record.what)
-}
-
 fn format_outcome(outcome: &Outcome) -> String {
     let state = if outcome.holds() { "passed" } else { "FAILED" };
     let summary = &outcome.summary;
@@ -97,7 +92,9 @@ fn format_outcome(outcome: &Outcome) -> String {
     ));
     text.push_str(&format!("\n  {}", summary.rules));
     if !summary.notices.is_empty() {
-        text.push_str(&format!("\n  notices: {:?}", summary.notices));
+        let counted = |(kind, count): (&String, _)| format!("{} ({count})", in_plain_terms(kind));
+        let notices: Vec<_> = summary.notices.iter().map(counted).collect();
+        text.push_str(&format!("\n  notices: {}", notices.join(", ")));
     }
     text
 }
