@@ -176,9 +176,9 @@ fn state(best: Option<&v1::Status>, unknown: u64) -> (String, Tone) {
 /// Returns the circuit breakers that suppress marks. `graded` stays on for a minute after a mass
 /// failure even if all its nodes were marked, so it counts only while a mark is suppressed.
 fn restricting_breakers(status: &v1::Status) -> Vec<&str> {
-    let withheld = status.nodes.by_verdict.get(Verdict::Withheld.as_str());
-    let withheld = withheld.is_some_and(|count| *count > 0);
-    breakers(status, |brake| brake != "graded" || withheld)
+    let suppressed = status.nodes.by_verdict.get(Verdict::Withheld.as_str());
+    let suppressed = suppressed.is_some_and(|count| *count > 0);
+    breakers(status, |brake| brake != "graded" || suppressed)
 }
 
 /// Names the `wanted` circuit breakers that restrict marking.

@@ -217,7 +217,7 @@ pub fn client_of(config: Config) -> Result<Client, ClientError> {
 
 fn with_overrides(mut config: Config) -> Config {
     // kube's own retry layer replays a 429, 503 or 504 up to 15 times: a decision would be
-    // written long after it was made.
+    // applied long after it was made.
     config.default_retry = false;
     config.connect_timeout = Some(CONNECT_TIMEOUT);
     config.read_timeout = Some(READ_TIMEOUT);

@@ -112,7 +112,7 @@ pub(crate) struct EventSender {
 
 impl EventContent {
     /// A Node was marked.
-    pub(crate) fn written(reason: &'static str, message: &str) -> Self {
+    pub(crate) fn marked(reason: &'static str, message: &str) -> Self {
         Self {
             kind: "Warning",
             reason,

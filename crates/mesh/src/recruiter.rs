@@ -53,7 +53,7 @@ impl Recruiter {
         self.recruited_at = now;
     }
 
-    /// Recruits observers, and dials the assigned ones, if too few of those sent a probe lately.
+    /// Recruits observers, and dials the assigned ones, if too few of those sent a probe recently.
     pub(crate) fn sweep(
         &mut self,
         now: Moment,

@@ -32,9 +32,9 @@ pub const TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Debug)]
 pub struct SelfChecks {
     me: MemberKey,
-    healthz: Standing,
-    port: Standing,
-    api: Standing,
+    healthz: CheckHistory,
+    port: CheckHistory,
+    api: CheckHistory,
     /// The number of partial rounds ([`Output::Glance`]) left before the next full round.
     glances: u32,
     /// When the next round is due; `None` while one is in progress.
@@ -88,7 +88,7 @@ pub struct Looked {
 
 /// The history of one check.
 #[derive(Clone, Copy, Debug, Default)]
-struct Standing {
+struct CheckHistory {
     ever_worked: bool,
     last: Check,
 }
@@ -99,9 +99,9 @@ impl SelfChecks {
     pub fn new(now: Moment, me: MemberKey) -> Self {
         Self {
             me,
-            healthz: Standing::default(),
-            port: Standing::default(),
-            api: Standing::default(),
+            healthz: CheckHistory::default(),
+            port: CheckHistory::default(),
+            api: CheckHistory::default(),
             glances: 0,
             due: Some(now),
             output: None,
@@ -190,7 +190,7 @@ impl SelfChecks {
     }
 }
 
-impl Standing {
+impl CheckHistory {
     fn record(&mut self, passed: bool) {
         self.ever_worked |= passed;
         self.last = match (passed, self.ever_worked) {

@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_that_never_passed_says_so() {
+    fn a_check_that_never_passed_is_reported_as_such() {
         let mut check = requested();
         assert_eq!(run(&mut check, false).unwrap().passed_ms, None);
         assert_eq!(run(&mut check, false), None, "once is enough");

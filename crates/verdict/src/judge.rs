@@ -213,7 +213,8 @@ impl Judge {
     /// another aggregator sees more.
     #[must_use]
     pub fn may_stand(&self) -> bool {
-        self.leadership.may_stand(self.now, self.census.seen)
+        self.leadership
+            .may_run_for_leader(self.now, self.census.seen)
     }
 
     /// Returns the share of nodes that this aggregator sees alive, to be sent to the other

@@ -97,7 +97,7 @@ impl Leadership {
 
     /// Whether this aggregator, which sees the share `mine`, may run for leader. A sitting leader
     /// leaves only by [`Self::check_step_down`], because a peer's larger view may just be older.
-    pub(crate) fn may_stand(&self, now: Moment, mine: SeenShare) -> bool {
+    pub(crate) fn may_run_for_leader(&self, now: Moment, mine: SeenShare) -> bool {
         self.is_leader() || mine.is_majority() || self.better_view(now, mine).is_none()
     }
 

@@ -15,7 +15,7 @@
 //!    heartbeats. Any answer from the agent closes the case; any packet from the host ends
 //!    the silence.
 //! 4. `rules.rs` has every rule that marks a node or holds back a mark. Witnesses mark a silent
-//!    host within seconds. Behind that stands one rule for every other failure: a node without
+//!    host within seconds. One fallback rule covers every other failure: a node without
 //!    proof of life ([`Input::Proof`]) is asked for a heartbeat, and marked if it stays silent.
 //! 5. A stale watch or Lease read, and a new leader's initial wait, can still delay the mark.
 //!

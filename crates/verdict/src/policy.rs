@@ -10,7 +10,7 @@ use crate::mode::Mode;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Policy {
-    /// Whether decisions about the node are written or only reported. The writer applies it.
+    /// Whether decisions about the node are enforced or only reported. The writer applies it.
     pub mode: Mode,
     /// The detection profile for the node.
     pub profile: Profile,

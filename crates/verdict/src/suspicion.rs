@@ -158,14 +158,14 @@ impl Suspicion {
             }
         }
         self.accusations += 1;
-        let word = self.accusations;
+        let sequence = self.accusations;
         let known = self.accusers.entry(accuser).or_insert(Accuser {
             since,
             claimed: None,
-            sequence: word,
+            sequence,
         });
         known.since = known.since.min(since);
-        known.sequence = word;
+        known.sequence = sequence;
         (known, room)
     }
 

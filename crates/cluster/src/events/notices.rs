@@ -182,11 +182,11 @@ fn event_of(notice: &Notice) -> (Subject<'_>, EventContent) {
             need,
         } => (Subject::Node(node), unverifiable(*witnesses, *need)),
         Notice::UnsafeLeases => (Subject::Cluster, unsafe_leases()),
-        Notice::Withheld { node, rule } => (Subject::Node(node), withheld(*rule)),
+        Notice::Withheld { node, rule } => (Subject::Node(node), suppressed(*rule)),
     }
 }
 
-fn withheld(rule: Rule) -> EventContent {
+fn suppressed(rule: Rule) -> EventContent {
     let why = match rule {
         Rule::BrakeMinority => "the leader sees half of the nodes or fewer",
         Rule::PoolLimit => {

@@ -54,7 +54,7 @@ pub(super) struct Kubelet {
     lease: Option<Lease>,
     /// Whether the last sample found no Lease in use.
     pub(super) absent: bool,
-    pub(super) looked: Option<Moment>,
+    pub(super) sampled_at: Option<Moment>,
     /// When its follow-up sample is due.
     pub(super) follow_up_at: Option<Moment>,
     /// When the in-tree controller marked it Unknown, while that lasts.
@@ -98,7 +98,7 @@ impl Kubelet {
             frequent: 0,
             lease: None,
             absent: false,
-            looked: None,
+            sampled_at: None,
             follow_up_at: None,
             given_up: None,
         }
@@ -142,7 +142,7 @@ impl Kubelet {
 
     /// Records a sample of the Lease. Returns the heartbeat gap that the in-tree controller
     /// tolerated, if the sample shows one.
-    pub(super) fn looked(&mut self, now: Moment, look: Look) -> Option<Duration> {
+    pub(super) fn record_sample(&mut self, now: Moment, look: Look) -> Option<Duration> {
         let Look::Lease { renewed, duration } = look else {
             // A kubelet may create its Lease one renewal period after it starts, so only a second
             // sample proves that it has none.
@@ -150,7 +150,7 @@ impl Kubelet {
             self.follow_up_at = (!certain).then(|| now + RECHECK_ABSENT_AFTER);
             if certain {
                 self.lease = None;
-                self.looked = Some(now);
+                self.sampled_at = Some(now);
             }
             return None;
         };
@@ -160,7 +160,7 @@ impl Kubelet {
             .is_some_and(|heartbeat| heartbeat > renewed.saturating_add(micros(duration)));
         if left_behind {
             // `enableNodeLease: false` leaves the old Lease behind.
-            return self.looked(now, Look::None);
+            return self.record_sample(now, Look::None);
         }
         self.absent = false;
         let period = duration / LEASE_RENEWALS_PER_DURATION;
@@ -177,7 +177,7 @@ impl Kubelet {
             duration,
             every: every.or(before.and_then(|lease| lease.every)),
         });
-        self.looked = Some(now);
+        self.sampled_at = Some(now);
         let quiet = before.is_some_and(|lease| self.heartbeat <= Some(lease.renewed));
         every.filter(|_| quiet && self.given_up.is_none())
     }
@@ -195,7 +195,7 @@ impl Kubelet {
     /// Returns `nodeLeaseDurationSeconds` if there is a valid sample. The inner `None` means that
     /// no Lease is in use.
     pub(super) fn lease_duration(&self, now: Moment) -> Option<Option<Duration>> {
-        self.looked
+        self.sampled_at
             .filter(|at| now.since(*at) <= SAMPLE_TTL)
             .map(|_| self.lease.map(|lease| lease.duration))
     }
@@ -231,7 +231,7 @@ impl Kubelet {
     }
 
     fn has_no_lease(&self) -> bool {
-        self.looked.is_some() && self.lease.is_none()
+        self.sampled_at.is_some() && self.lease.is_none()
     }
 }
 

@@ -158,7 +158,7 @@ impl Observer {
             kubelet.follow_up_at = Some(now + LOOK_INTERVAL);
             return;
         }
-        let gap = kubelet.looked(now, look);
+        let gap = kubelet.record_sample(now, look);
         let grace = kubelet.grace();
         self.record_tolerated_gap(gap);
         if grace.is_some() {
@@ -199,16 +199,16 @@ impl Observer {
         self.kubelets
             .values()
             .filter_map(|it| Some((self.rank(now, it, follow_ups_full)?, it)))
-            .min_by_key(|(rank, it)| (*rank, it.looked, it.order))
+            .min_by_key(|(rank, it)| (*rank, it.sampled_at, it.order))
             .map(|(_, it)| it.node.clone())
     }
 
     /// Returns a kubelet's sampling priority, lowest first: marked or flapping nodes, follow-up
     /// samples, kubelets never sampled, and then old samples. `None` if no sample is due.
     fn rank(&self, now: Moment, it: &Kubelet, follow_ups_full: bool) -> Option<u8> {
-        let age = it.looked.map_or(Duration::MAX, |at| now.since(at));
+        let age = it.sampled_at.map_or(Duration::MAX, |at| now.since(at));
         let flapped = || self.recent_flaps(now).any(|name| *name == it.node.name);
-        if it.given_up.is_some_and(|at| it.looked < Some(at))
+        if it.given_up.is_some_and(|at| it.sampled_at < Some(at))
             || (age >= RESAMPLE_FLAPPED_AFTER && flapped())
         {
             Some(0)
@@ -216,7 +216,7 @@ impl Observer {
             (follow_up_at <= now).then_some(1)
         } else if !it.is_reporting() || follow_ups_full {
             None
-        } else if it.looked.is_none() {
+        } else if it.sampled_at.is_none() {
             Some(2)
         } else {
             (age >= RESAMPLE_AFTER).then_some(3)

@@ -17,7 +17,7 @@ use super::{
     FLAPS_MIN, GRACE_DEFAULT_MAX, GRACE_DEFAULT_MIN, GRACE_PERCENT, REPORT_FREQUENCY, SAMPLES_MIN,
 };
 
-/// `nodeLeaseDurationSeconds` that the documentation of the relaxed regime recommends.
+/// `nodeLeaseDurationSeconds` for which the report estimates the writes of slow Leases.
 const LEASE_RELAXED: Duration = Duration::from_secs(480);
 /// A longer Lease is renewed less often than a kubelet reports its status (at most 460 s apart).
 const LEASE_OFF_ABOVE: Duration = Duration::from_secs(4 * 460);
@@ -325,11 +325,11 @@ impl Observer {
         (known || flaps >= FLAPS_MIN).then(|| UnsafeLeases {
             kubelets: slow.len(),
             flaps,
-            mend: self.mend(),
+            mend: self.fix_steps(),
         })
     }
 
-    fn mend(&self) -> Vec<&'static str> {
+    fn fix_steps(&self) -> Vec<&'static str> {
         let kubelets_back = "set nodeLeaseDurationSeconds back to 40 and enableNodeLease to true \
             in the kubelet configuration, and restart the kubelets";
         if !self.kubelets.values().any(|it| it.control_plane) {

@@ -95,7 +95,7 @@ impl OutageState {
         self.outage.decision.is_some()
     }
 
-    /// Whether the outage rests on a decision that the judge has not confirmed lately.
+    /// Whether the outage rests on a decision that the judge has not confirmed recently.
     pub(super) fn is_stale(&self) -> bool {
         self.is_pods_only() && self.confirmed.elapsed() > CONFIRMED_FOR
     }

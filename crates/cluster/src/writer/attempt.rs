@@ -155,7 +155,7 @@ fn record_outcome(context: &Context, begun: &Begun, end: &End) {
             }
             context
                 .events
-                .node(node, EventContent::written(reason, message));
+                .node(node, EventContent::marked(reason, message));
         }
         End::PodsOnly(mode) => record_pods_only(context, begun, *mode),
         End::NotWritten(_) | End::Fault(_) => {}

@@ -57,7 +57,7 @@ pub(crate) async fn the_node_is_read_back_after_an_html_response_to_its_patch(se
     edge.write(&decision(&seen)).await;
 }
 
-pub(crate) async fn without_a_valid_token_nothing_is_written(server: Server) {
+pub(crate) async fn without_a_valid_token_no_node_is_marked(server: Server) {
     dead_node(&server, "a", &[]).await;
     let mut edge = Running::start(server.config(), short_lease());
     let seen = edge.node("a").await;

@@ -83,7 +83,7 @@ const CASES: &[Case] = cases! {
     api_failures {
         html_responses_end_leadership_and_writes_until_the_server_recovers,
         the_node_is_read_back_after_an_html_response_to_its_patch,
-        without_a_valid_token_nothing_is_written,
+        without_a_valid_token_no_node_is_marked,
         a_rotated_token_file_is_reloaded,
         a_black_holed_connection_ends_leadership_and_makes_the_cache_stale,
         an_expired_list_is_restarted,
@@ -189,7 +189,7 @@ const CASES: &[Case] = cases! {
         a_recreated_or_deleted_node_is_not_marked,
         the_node_is_read_back_after_its_patch_times_out,
         observe_mode_only_records_an_event,
-        nothing_is_written_without_leadership_or_in_a_pause,
+        no_node_is_marked_without_leadership_or_in_a_pause,
         a_hold_set_after_the_decision_prevents_the_mark,
         an_expired_hold_is_reported_and_the_node_can_be_marked,
         a_pause_takes_effect_while_the_api_server_is_slow,

@@ -193,7 +193,7 @@ pub(crate) async fn observe_mode_only_records_an_event(server: Server) {
     }
 }
 
-pub(crate) async fn nothing_is_written_without_leadership_or_in_a_pause(server: Server) {
+pub(crate) async fn no_node_is_marked_without_leadership_or_in_a_pause(server: Server) {
     let Setup {
         server,
         client,

@@ -19,7 +19,7 @@ use crate::table::{Agent, Port};
 use crate::takeover::explains_disruption;
 use crate::verdict::{Rule, Verdict};
 
-/// What must happen before a confirmed failure is written.
+/// What must happen before a failed node is marked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gate {
     /// Nothing: the node can be marked.
@@ -271,7 +271,7 @@ impl Judge {
     /// Records and publishes a verdict that does not mark the node.
     fn conclude(&mut self, name: &NodeName, found: Assessment) {
         if let Some(node) = self.world.nodes.get_mut(name) {
-            // In observe mode no mark is written, so an episode ends only when its evidence does.
+            // In observe mode no node is marked, so an episode ends only when its evidence does.
             let ends = |writing: &mut Writing| {
                 matches!(
                     writing.state,

@@ -74,10 +74,10 @@ impl Judge {
     /// The latest result of each verifier in the stored rounds.
     fn verifier_results(&self, node: &Node) -> Vec<Word> {
         let rounds = node.suspicion.iter().flat_map(|case| case.rounds().rev());
-        let mut words: Vec<Word> = Vec::new();
+        let mut results: Vec<Word> = Vec::new();
         for (round, member, findings) in rounds.flat_map(answers) {
-            if words.iter().all(|result| result.who.member != member) {
-                words.push(Word {
+            if results.iter().all(|result| result.who.member != member) {
+                results.push(Word {
                     who: self.witness(member),
                     asked: round.asked,
                     agent_silent: findings.agent_silent,
@@ -87,7 +87,7 @@ impl Judge {
                 });
             }
         }
-        words
+        results
     }
 
     fn witness(&self, member: MemberKey) -> Witness {

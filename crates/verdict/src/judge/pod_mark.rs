@@ -85,9 +85,9 @@ fn shows_life(node: &Node, mark: PodMark, found: Option<&Assessment>) -> bool {
         mark.verdict,
         Verdict::Unreachable | Verdict::HeartbeatSilent
     );
-    let is_acquitted =
+    let is_found_alive =
         |it: &Assessment| it.is_due && matches!(it.verdict, Verdict::Alive | Verdict::AgentMissing);
     node.heartbeats.last_heartbeat() > Some(mark.began)
         || (was_silent && node.packet > Some(mark.at))
-        || found.is_some_and(is_acquitted)
+        || found.is_some_and(is_found_alive)
 }

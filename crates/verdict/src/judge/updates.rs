@@ -307,7 +307,7 @@ impl Judge {
             known.note_episode(now);
             self.stats.episodes += 1;
         }
-        // A withdrawn decision may have been written before the writer saw the withdrawal.
+        // A withdrawn decision may have been applied before the writer saw the withdrawal.
         let awaited = |state: WriteState| match state {
             WriteState::Pending => true,
             WriteState::RetryAt(_) => {
@@ -355,7 +355,7 @@ impl Judge {
         }
     }
 
-    /// Restarts verification after a decision was not written. A decision is never replayed.
+    /// Restarts verification after a decision was not applied. A decision is never replayed.
     pub(super) fn restart_verification(&mut self, name: &NodeName) {
         let now = self.now;
         self.stats.voided += 1;

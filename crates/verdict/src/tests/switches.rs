@@ -1,4 +1,4 @@
-//! Each safeguard prevents a mark that is written when it is turned off.
+//! Each test turns off one safeguard, and shows the mark that it prevents.
 
 use swimlet_protocol::Role;
 

@@ -92,9 +92,9 @@ fn a_tripped_breaker_withdraws_a_queued_decision() {
     let mut cluster = with_queued_decision();
     cluster.update_hosts([0, 1, 2, 4, 5, 6], |host| host.power = false);
     cluster.run(secs(5));
-    let said = cluster.verdicts("n3");
-    let (verdict, rule) = said.last().unwrap();
-    assert_eq!(*verdict, Verdict::Withheld, "{said:?}");
+    let verdicts = cluster.verdicts("n3");
+    let (verdict, rule) = verdicts.last().unwrap();
+    assert_eq!(*verdict, Verdict::Withheld, "{verdicts:?}");
     assert!(matches!(
         rule,
         Rule::BrakeMinority | Rule::BrakeGraded | Rule::BrakeShare
@@ -119,7 +119,7 @@ fn a_withdrawn_decision_is_made_again_when_the_hold_ends() {
 
 /// The withdrawal comes too late. The judge must still track the mark to notice its revert.
 #[test]
-fn a_revert_is_counted_for_a_mark_written_before_its_withdrawal() {
+fn a_revert_is_counted_for_a_mark_applied_before_its_withdrawal() {
     let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
     cluster.kill("n3");
     cluster.run_until(secs(10), |cluster| !cluster.decisions.is_empty());

@@ -61,19 +61,19 @@ fn fencer(facts: &Facts) -> Check {
     };
     let ready = pods.iter().filter(|is_ready| **is_ready).count();
     let share = format!("{ready} of {} ready", count(as_u64(pods.len()), "pod"));
-    let look = format!(
+    let command = format!(
         "kubectl -n {} describe pods -l app.kubernetes.io/component=fencer",
         facts.namespace
     );
     let Some(leader) = leader else {
         let reason = format!("no fencer renews the Lease, so no node is fenced; {share}");
-        return Check::broken(NAME, reason).next(look);
+        return Check::broken(NAME, reason).next(command);
     };
     // An identity is the node's name and a random suffix.
     let node = leader.rsplit_once('_').map_or(&**leader, |(node, _)| node);
     let reason = format!("the fencer on {node} is the leader; {share}");
     if ready < FENCERS {
-        return Check::warning(NAME, format!("{reason}, so there is no standby")).next(look);
+        return Check::warning(NAME, format!("{reason}, so there is no standby")).next(command);
     }
     Check::ok(NAME, reason)
 }
@@ -100,8 +100,8 @@ fn devices(facts: &Facts, policy: &NodeLivenessPolicy) -> Option<Check> {
             first.node,
             first.message
         );
-        let look = format!("kubectl describe nodelivenesspolicy {name}");
-        return Some(Check::warning(NAME, reason).next(look));
+        let command = format!("kubectl describe nodelivenesspolicy {name}");
+        return Some(Check::warning(NAME, reason).next(command));
     }
     let age_s = facts.now.duration_since(check.last_check_time.0).as_secs();
     if age_s > DEVICE_CHECK_MAX_AGE_S {

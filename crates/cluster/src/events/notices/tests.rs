@@ -75,6 +75,6 @@ fn the_share_event_names_the_pools_limit_and_its_exception() {
     for words in ["maxMarked", "heartbeats have also stopped"] {
         assert!(tripped.contains(words), "{tripped}");
     }
-    assert!(withheld(Rule::PoolLimit).note.contains("maxMarked"));
-    assert!(withheld(Rule::SharedCause).note.contains("shared cause"));
+    assert!(suppressed(Rule::PoolLimit).note.contains("maxMarked"));
+    assert!(suppressed(Rule::SharedCause).note.contains("shared cause"));
 }
