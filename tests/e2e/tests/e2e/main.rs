@@ -144,6 +144,7 @@ const STAGES: &[Stage] = stages! {
     proof::cluster() => {
         "full_proof_a_thrashing_host_is_marked": proof::host_thrashes,
         "full_proof_a_failed_kubelet_is_marked_during_a_roll_out": proof::roll_out_meets_a_failed_kubelet,
+        "full_proof_a_shutdown_behind_a_webhook_is_marked": proof::shutdown_behind_a_webhook,
         "full_proof_a_saturated_priority_level_marks_nothing": proof::priority_level_is_saturated,
     }
     proof::cluster() => {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::NodeCondition;
 use kube::ResourceExt;
-use serde_json::json;
+use serde_json::{Value, json};
 use swimlet_e2e::{Ledger, NAMESPACE, SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::{Component, Node, Signal, User, eventually, http_get, metric};
@@ -118,6 +118,40 @@ pub(crate) async fn roll_out_meets_a_failed_kubelet(world: World) -> World {
     world
 }
 
+/// The node takes the backend of a webhook on pods with it. The webhook fails open, but only after
+/// its timeout, so every heartbeat request is late.
+pub(crate) async fn shutdown_behind_a_webhook(world: World) -> World {
+    const WEBHOOK: &str = "validatingwebhookconfiguration/on-one-node";
+    let ledger = Ledger::open(&world);
+    let node = world.victim(0);
+    let webhook = json!({
+        "name": "on-one-node.swimlet.test", "failurePolicy": "Ignore", "timeoutSeconds": 10,
+        "clientConfig": {"url": format!("https://{}:9443/", node.address())},
+        "rules": [pod_updates()], "sideEffects": "None", "admissionReviewVersions": ["v1"],
+    });
+    let configuration = json!({
+        "apiVersion": "admissionregistration.k8s.io/v1", "kind": "ValidatingWebhookConfiguration",
+        "metadata": {"name": "on-one-node"}, "webhooks": [webhook],
+    });
+    create(&world, &configuration).await;
+    node.shut_down().await.unwrap();
+    let power_off = Instant::now();
+    let is_marked =
+        async || Ok((world.ready(node.name()).await?.status == "Unknown").then_some(()));
+    eventually(2 * SOON, "the node to be marked", is_marked)
+        .await
+        .unwrap();
+    let took = power_off.elapsed();
+    eprintln!(
+        "Leases off: marked {took:.1?} after a shutdown behind a webhook; the target is 85 s"
+    );
+    kubectl(&world, &["delete", WEBHOOK]).await;
+    world.revive(&node).await;
+    all_pass(&world).await;
+    ledger.check(&world, &[(node.name(), 1)]);
+    world
+}
+
 /// Waits for swimlet to mark a host that still answers, which it must not do sooner than
 /// Kubernetes would.
 async fn marked(world: &World, node: &Node, began: Instant, after: &str) -> NodeCondition {
@@ -206,10 +240,8 @@ async fn deny_requests(world: &World) {
         json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind,
                "metadata": {"name": DENY}, "spec": spec})
     };
-    let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"],
-                      "resources": ["pods"]});
     let policy = json!({
-        "matchConstraints": {"resourceRules": [rule]},
+        "matchConstraints": {"resourceRules": [pod_updates()]},
         "validations": [{"expression": format!("request.userInfo.username != '{aggregator}'")}],
     });
     let binding = json!({"policyName": DENY, "validationActions": ["Deny"]});
@@ -217,11 +249,7 @@ async fn deny_requests(world: &World) {
         object("ValidatingAdmissionPolicy", policy),
         object("ValidatingAdmissionPolicyBinding", binding),
     ]});
-    let file = world.control_plane.folder().join("deny.json");
-    std::fs::write(&file, list.to_string()).unwrap();
-    // Client-side validation downloads the whole OpenAPI schema, which is slow on a busy machine.
-    let file = file.to_str().unwrap();
-    kubectl(world, &["create", "--validate=false", "-f", file]).await;
+    create(world, &list).await;
 
     let pod = world.pod(Role::Agent, &world.victim(0)).await.unwrap();
     let (pod, user) = (
@@ -241,6 +269,19 @@ async fn deny_requests(world: &World) {
     })
     .await
     .unwrap();
+}
+
+/// An admission rule that matches every heartbeat request.
+fn pod_updates() -> Value {
+    json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["pods"]})
+}
+
+async fn create(world: &World, object: &Value) {
+    let file = world.control_plane.folder().join("admission.json");
+    std::fs::write(&file, object.to_string()).unwrap();
+    // Client-side validation downloads the whole OpenAPI schema, which is slow on a busy machine.
+    let file = file.to_str().unwrap();
+    kubectl(world, &["create", "--validate=false", "-f", file]).await;
 }
 
 /// Sets the shares of the kubelets' priority level, or restores its defaults.
