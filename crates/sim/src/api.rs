@@ -4,6 +4,7 @@ mod pods;
 mod sessions;
 mod store;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_cluster::election::state::{Action, Seen, Timing};
@@ -38,6 +39,8 @@ pub(crate) struct ApiServer {
     latency: Duration,
     /// The time that faults add to each watch event.
     watch_lag: Duration,
+    /// When the watches deliver each node's latest status report.
+    status_delivery: BTreeMap<NodeId, Moment>,
 }
 
 // State and faults.
@@ -70,6 +73,10 @@ impl ApiServer {
 
     pub(crate) fn watch_lag(&self) -> Duration {
         self.watch_lag
+    }
+
+    pub(crate) fn status_delivery(&self, node: NodeId) -> Option<Moment> {
+        self.status_delivery.get(&node).copied()
     }
 
     pub(crate) fn set_down(&mut self, on: bool) {
@@ -114,6 +121,8 @@ impl ApiServer {
 
     /// Stores a kubelet's `Ready=True`.
     pub(crate) fn report_status(&mut self, env: &mut Env, node: NodeId) {
+        self.status_delivery
+            .insert(node, env.now() + self.watch_lag);
         let (now, address) = (env.now(), env.hosts.address(node));
         let clock_us = env.hosts.wall_clock(node, now);
         if let Reported::Stored { reverted } = self.store.report(node, now, address, clock_us) {

@@ -87,7 +87,7 @@ pub struct NodeFacts {
     pub pod_since: Option<Moment>,
     /// When its kubelet last echoed a heartbeat request.
     pub echoed: Option<Moment>,
-    /// Whether a fault that targets this node makes it lose packets.
+    /// Whether a fault makes it lose packets to half of its peers or more.
     pub is_lossy: bool,
     /// Whether its Ready condition is Unknown.
     pub is_unknown: bool,
@@ -151,6 +151,26 @@ pub trait Facts {
     /// Returns the host of the aggregator that leads, unless its process is frozen.
     fn leader_host(&self) -> Option<NodeId> {
         None
+    }
+    /// Returns the hosts of the aggregators that run, and are neither frozen nor starved of CPU.
+    fn aggregator_hosts(&self) -> Vec<NodeId> {
+        self.leader_host().into_iter().collect()
+    }
+    /// Returns when the watches deliver the kubelet's latest status report, which faults can delay.
+    fn status_delivery(&self, _node: NodeId) -> Option<Moment> {
+        None
+    }
+    /// Returns whether a firewall blocks the node's path to the API server.
+    fn is_cut_off_from_api(&self, _node: NodeId) -> bool {
+        false
+    }
+    /// Returns whether a fault makes the node lose packets to the API server.
+    fn loses_api_packets(&self, _node: NodeId) -> bool {
+        false
+    }
+    /// Returns whether a firewall may answer a check of the node's kubelet port in its place.
+    fn rejects_checks_of(&self, _node: NodeId) -> bool {
+        false
     }
 }
 

@@ -253,7 +253,8 @@ impl Machines<'_> {
             kubelet_frozen: self.kubelets.is_frozen(node),
             agent: agent.is_some_and(|agent| self.env.members.is_up(agent)),
             agent_frozen: process.is_some_and(Process::is_frozen),
-            impaired: process.is_some_and(Process::is_starved) || net.is_lossy(node),
+            impaired: process.is_some_and(Process::is_starved)
+                || net.is_lossy(node, hosts.powered()),
             mesh: net.reach(node, hosts.powered(), Port::Mesh),
             kubelet_port: net.reach(node, hosts.powered(), Port::Kubelet),
             api: self.api.is_reachable(self.env, node),

@@ -341,28 +341,51 @@ impl Net {
         !self.rules.iter().any(cut)
     }
 
-    /// Whether a loss or MTU rule names this node.
-    pub(crate) fn is_lossy(&self, node: NodeId) -> bool {
-        let lossy = |rule: &Rule| {
-            !matches!(rule.effect, Effect::Block(_))
-                && (rule.from.contains(node) || rule.to.contains(node))
+    /// Whether a rule loses some of a node's packets to the API server.
+    pub(crate) fn loses_api_packets(&self, node: NodeId) -> bool {
+        let loses = |rule: &Rule| {
+            rule.ports & port_bit(Port::Api) != 0
+                && matches!(rule.effect, Effect::Lose(_))
+                && rule.from.contains(node)
         };
-        self.affected.contains(node) && self.rules.iter().any(lossy)
+        self.rules.iter().any(loses)
+    }
+
+    /// Whether a firewall may answer a check of this node's kubelet port in its place.
+    pub(crate) fn rejects_checks_of(&self, node: NodeId) -> bool {
+        let rejects = |rule: &Rule| {
+            rule.ports & port_bit(Port::Kubelet) != 0
+                && matches!(rule.effect, Effect::Block(Block::Reject))
+                && rule.to.contains(node)
+        };
+        self.rules.iter().any(rejects)
+    }
+
+    /// Whether a loss or MTU rule affects a node's paths to half of `others` or more. One lossy node
+    /// does not make its peers lossy.
+    pub(crate) fn is_lossy(&self, node: NodeId, others: &Nodes) -> bool {
+        let loses = |rule: &Rule| !matches!(rule.effect, Effect::Block(_));
+        self.reach_despite(node, others, loses) < Reach::Most
     }
 
     /// The share of `others` with which a node has two-way connectivity.
     pub(crate) fn reach(&self, node: NodeId, others: &Nodes, port: Port) -> Reach {
+        self.reach_despite(node, others, |rule| {
+            rule.ports & port_bit(port) != 0 && matches!(rule.effect, Effect::Block(_))
+        })
+    }
+
+    /// The share of `others` whose paths to and from a node no rule of this kind affects.
+    fn reach_despite(&self, node: NodeId, others: &Nodes, counts: impl Fn(&Rule) -> bool) -> Reach {
         if !self.affected.contains(node) {
             return Reach::All;
         }
         let mut cut = Nodes::default();
-        for rule in &self.rules {
-            let blocks =
-                rule.ports & port_bit(port) != 0 && matches!(rule.effect, Effect::Block(_));
-            if blocks && rule.from.contains(node) {
+        for rule in self.rules.iter().filter(|rule| counts(rule)) {
+            if rule.from.contains(node) {
                 cut.union_with(&rule.to);
             }
-            if blocks && rule.to.contains(node) {
+            if rule.to.contains(node) {
                 cut.union_with(&rule.from);
             }
         }

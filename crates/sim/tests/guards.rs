@@ -163,7 +163,7 @@ what.cut = { from = "all", to = { nodes = [9] }, ports = ["mesh"], both = true }
 "#;
 
 /// Each rule of the judge, and the scenario that fails without it under the given Lease setting.
-const RULES: [(Guard, &str, Option<Span>); 14] = [
+const RULES: [(Guard, &str, Option<Span>); 15] = [
     (Guard::Unreachable, "crash-of-20", None),
     (Guard::NoProof, "kubelet-loses-api", None),
     (Guard::NoWitness, "no-witness-left", Some(Span::ZERO)),
@@ -179,6 +179,7 @@ const RULES: [(Guard, &str, Option<Span>); 14] = [
     (Guard::CameBack, "away-twice-fast", None),
     (Guard::ManyAtOnce, "zone-of-old-kubelets-loses-peers", None),
     (Guard::Operator, "on-hold", None),
+    (Guard::Operator, "paused", None),
     (Guard::SharedCause, "api-path-lost-by-many", None),
     (
         Guard::BrakeMinority,

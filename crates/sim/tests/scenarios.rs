@@ -16,7 +16,7 @@ use std::process::ExitCode;
 
 use libtest_mimic::{Arguments, Failed, Trial};
 use swimlet_sim::Span;
-use swimlet_sim::scenario::{Scenario, parse, run};
+use swimlet_sim::scenario::{Expect, Scenario, parse, run};
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const SCENARIO_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
@@ -29,7 +29,7 @@ const ROWS: [u8; 33] = [
 /// The rows whose scenarios run under each of [`LEASES`].
 const ANY_LEASE: [u8; 2] = [38, 39];
 /// The row whose scenarios run with default Leases too. Kubernetes may then mark a node first, so
-/// only the invariants check those runs.
+/// those runs only limit which nodes swimlet marks.
 const LEASES_OFF: u8 = 40;
 const LEASES: [Span; 3] = [Span::from_secs(40), Span::from_secs(480), Span::ZERO];
 
@@ -66,8 +66,7 @@ fn main() -> ExitCode {
         }
         if scenario.numbers.contains(&LEASES_OFF) {
             let mut standard = scenario.clone().with_lease(LEASES[0]);
-            standard.open = true;
-            standard.expects.clear();
+            standard.expects = scenario.expects.iter().filter_map(as_permission).collect();
             variants.push((format!("{name}::default_leases"), standard));
         }
         for seed in 1..=seeds.unwrap_or(scenario.seeds.into()) {
@@ -79,6 +78,21 @@ fn main() -> ExitCode {
         }
     }
     libtest_mimic::run(&arguments, trials).exit_code()
+}
+
+/// Turns an expected mark into one that is allowed at any time, and with any verdict.
+fn as_permission(expect: &Expect) -> Option<Expect> {
+    let (Expect::Written { of, times, .. } | Expect::MayBeWritten { of, times, .. }) = expect
+    else {
+        return None;
+    };
+    Some(Expect::MayBeWritten {
+        of: of.clone(),
+        verdict: None,
+        times: *times,
+        after: Span::ZERO,
+        within: None,
+    })
 }
 
 fn each_row_has_a_scenario() -> Result<(), Failed> {

@@ -145,6 +145,9 @@ pub const ASK_AFTER: Duration = Duration::from_millis(250);
 /// How soon a request normally follows a failed check. With the 32 s until a lost API server fails
 /// the proof check, and [`IN_TREE_GRACE`], it stays within 85 s.
 pub const ASKED_WITHIN: Duration = Duration::from_secs(1);
+/// The longest delay of a request that a timeout and a lost report explain. After a hold, a pause or
+/// a denied request, the failed check is too old to date the kubelet's failure.
+pub(crate) const REPORT_DELAY_MAX: Duration = Duration::from_secs(9);
 /// The minimum time between two requests to one kubelet.
 pub const ASK_GAP_MIN: Duration = Duration::from_secs(1);
 /// The interval between requests to a kubelet that answers while peers cannot vouch for it. It

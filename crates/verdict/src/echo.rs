@@ -13,7 +13,7 @@ pub(crate) struct EchoTrack {
     attempt: Option<Attempt>,
     /// When the watch showed the unanswered request, which an earlier leader may have made.
     pub(crate) open: Option<Moment>,
-    /// Since when every request has failed.
+    /// When the first request failed that no echo has followed.
     denied: Option<Moment>,
     /// The latest echo.
     echo: Option<Echo>,
@@ -41,21 +41,22 @@ impl EchoTrack {
         let before = self.pod.take();
         let before = before.filter(|old| pod.as_ref().is_some_and(|new| new.uid == old.uid));
         if before.is_none() {
-            self.open = None;
+            self.close();
             self.attempt = None;
         }
         self.pod = pod;
         let pod = self.pod.as_ref()?;
         let Some(observed) = pod.observed.filter(|_| pod.requested <= pod.generation) else {
-            self.open = None;
+            self.close();
             return None;
         };
         let raised_from = before.map_or(observed, |old| old.generation);
         if pod.requested > raised_from {
             self.open.get_or_insert(now);
-            self.denied = None;
+            self.denied = self.denied.filter(|_| is_recent(self.attempt, now));
         }
         let opened = self.open.take_if(|_| observed >= pod.requested)?;
+        self.denied = None;
         let ours = |attempt: &Attempt| attempt.generation == pod.requested;
         let sent = self.attempt.filter(ours).map(|attempt| attempt.at);
         self.echo = Some(Echo {
@@ -63,6 +64,13 @@ impl EchoTrack {
             seen: now,
         });
         self.echo
+    }
+
+    /// Gives up the open request. Since it was accepted, earlier failures no longer count.
+    fn close(&mut self) {
+        if self.open.take().is_some() {
+            self.denied = None;
+        }
     }
 
     pub(crate) fn into_pod(self) -> Option<AgentPod> {
@@ -79,9 +87,14 @@ impl EchoTrack {
         self.is_askable() && (self.open.is_some() || self.denied.is_none())
     }
 
-    /// Since when requests have brought no echo, whether they were accepted or not.
+    /// Since when the accepted request has been unanswered, or else since when requests have failed.
     pub(crate) fn tried_since(&self) -> Option<Moment> {
         self.open.or(self.denied)
+    }
+
+    /// Since when requests have brought no echo, whether they were accepted or not.
+    pub(crate) fn first_tried(&self) -> Option<Moment> {
+        self.denied.or(self.open)
     }
 
     /// When the latest request was sent or seen, regardless of its outcome.
@@ -112,12 +125,7 @@ impl EchoTrack {
     /// Records a new request to the kubelet of `node`, and returns it.
     pub(crate) fn request(&mut self, now: Moment, node: &NodeName) -> Option<HeartbeatRequest> {
         let pod = self.pod.as_ref()?;
-        if self
-            .attempt
-            .is_none_or(|it| now.since(it.at) > HEARD_WITHIN)
-        {
-            self.denied = None;
-        }
+        self.denied = self.denied.filter(|_| is_recent(self.attempt, now));
         self.attempt = Some(Attempt {
             at: now,
             generation: pod.generation.saturating_add(1),
@@ -153,4 +161,9 @@ impl EchoTrack {
             }),
         }
     }
+}
+
+/// Whether a request at `now` continues the series that `attempt` belongs to.
+fn is_recent(attempt: Option<Attempt>, now: Moment) -> bool {
+    attempt.is_some_and(|it| now.since(it.at) <= HEARD_WITHIN)
 }

@@ -145,7 +145,7 @@ impl Requester {
         }
         let echoed_recently = now.before(HEARD_WITHIN);
         let candidates = view.world.nodes.values().filter(|node| {
-            let answers = !node.in_doubt || node.requests.echoed_since(echoed_recently);
+            let answers = !node.in_doubt() || node.requests.echoed_since(echoed_recently);
             let is_asked = just_asked
                 .iter()
                 .any(|(name, _)| *name == node.seen.node.name);
@@ -273,7 +273,7 @@ fn reason_to_ask(view: &View<'_>, node: &Node) -> Option<Reason> {
 
 /// Whether only a heartbeat can show that the kubelet runs, and a mark could follow without one.
 fn is_in_doubt(view: &View<'_>, node: &Node) -> bool {
-    (node.in_doubt || view.missed_since(node).is_some()) && may_ask(node)
+    (node.in_doubt() || view.missed_since(node).is_some()) && may_ask(node)
 }
 
 /// Whether a mark is still to come that a gap in the echoes would postpone, by restarting the node's
@@ -292,5 +292,5 @@ fn may_ask(node: &Node) -> bool {
 
 /// Whether the node is reachable and its kubelet should echo.
 fn is_healthy(node: &Node, now: Moment) -> bool {
-    node.is_alive(now) && node.is_ready() && !node.checks.is_failing() && !node.in_doubt
+    node.is_alive(now) && node.is_ready() && !node.checks.is_failing() && !node.in_doubt()
 }

@@ -12,7 +12,7 @@ use swimlet_protocol::Moment;
 use crate::assess::{Assessment, Doubt, Support, View};
 use crate::constants::{
     ASKED_WITHIN, CAME_BACK_WITHIN, IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE,
-    NO_ECHO_LONG, SHARED_CAUSE_AFTER, UNVERIFIABLE_AFTER,
+    NO_ECHO_LONG, REPORT_DELAY_MAX, SHARED_CAUSE_AFTER, UNVERIFIABLE_AFTER,
 };
 use crate::evidence::{Evidence, Weakness};
 use crate::state::Node;
@@ -73,7 +73,7 @@ fn unreachable(view: &View<'_>, node: &Node, found: &mut Assessment) {
             None => Rule::NoPacketAndHeartbeatsSilent,
         })
     } else {
-        let applies = requests_are_ineffective(view, node)
+        let applies = requests_are_ineffective(view, node, node.requests.tried_since())
             && stood >= IN_TREE_GRACE
             && !view.echoes.deaf_watches_are_likely(view.now)
             && !view.is_off(Off::SilentHost);
@@ -85,11 +85,8 @@ fn unreachable(view: &View<'_>, node: &Node, found: &mut Assessment) {
 
 /// Whether requests have brought no echo for longer than a deaf watch can last. They may have
 /// failed, or no control request may have been echoed either.
-fn requests_are_ineffective(view: &View<'_>, node: &Node) -> bool {
-    let since = node
-        .requests
-        .tried_since()
-        .filter(|_| node.requests.is_askable());
+fn requests_are_ineffective(view: &View<'_>, node: &Node, since: Option<Moment>) -> bool {
+    let since = since.filter(|_| node.requests.is_askable());
     since.is_some_and(|it| {
         view.now
             .since(node.clamp_evidence_start(view.after_outages(it)))
@@ -172,11 +169,13 @@ fn no_proof_of_life(
 }
 
 /// The time from which the kubelet is known not to have worked: that of the request that it left
-/// unanswered, because a check can fail for other reasons. A late request does not postpone the mark.
+/// unanswered, because a check can fail for other reasons. A late report does not postpone the mark.
 fn failing_since(node: &Node, doubt: Doubt) -> Moment {
     let asked = node.requests.open.map(|at| at.max(doubt.since));
     match (asked, doubt.failed) {
-        (Some(asked), Some(failed)) => asked.min(failed + ASKED_WITHIN),
+        (Some(asked), Some(failed)) if asked.since(failed) <= REPORT_DELAY_MAX => {
+            asked.min(failed + ASKED_WITHIN)
+        }
         (asked, failed) => asked.or(failed).unwrap_or(doubt.since),
     }
 }
@@ -223,7 +222,7 @@ fn dead_kubelet_port(
     };
     let began = node.clamp_evidence_start(view.after_outages(since));
     let applies = until.since(began) >= IN_TREE_GRACE
-        && (!is_askable || requests_are_ineffective(view, node))
+        && (!is_askable || requests_are_ineffective(view, node, node.requests.first_tried()))
         && doubt.is_some_and(|it| view.host_answers(node, it))
         && !view.is_off(Off::DeadPort);
     applies.then(|| view.mark(node, peers, (Verdict::KubeletDown, rule), began, true))

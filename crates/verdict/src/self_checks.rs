@@ -5,7 +5,9 @@ use std::time::Duration;
 use swimlet_protocol::Moment;
 use swimlet_protocol::frame::Check;
 
-use crate::constants::{HEARD_WITHIN, PROOF_FORGOTTEN, PROOF_INTERVAL, PROOF_RETRY};
+use crate::constants::{
+    ASK_AGAIN_AFTER, HEARD_WITHIN, PROOF_FORGOTTEN, PROOF_INTERVAL, PROOF_RETRY,
+};
 
 /// The state of a node's proof check: whether its kubelet works and reaches the API server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +45,8 @@ pub(crate) struct ProofCheck {
     pub(crate) failing_since: Option<Moment>,
     answered: Option<Moment>,
     requested: Option<Moment>,
+    /// Since when the agent has been asked without a break. One that was away has ignored nothing.
+    asked_since: Moment,
 }
 
 impl SelfChecks {
@@ -96,11 +100,15 @@ impl ProofCheck {
     }
 
     /// Forgets the check of an agent that reports and no longer answers requests, as after a rollback.
-    pub(crate) fn expire(&mut self, reported: Moment) {
-        if self
-            .answered
-            .is_some_and(|at| reported.since(at) > PROOF_FORGOTTEN)
-        {
+    /// That takes a recent sign of life, because an agent may also restart before each check times out.
+    pub(crate) fn expire(&mut self, reported: Moment, alive: Option<Moment>) {
+        let is_alive = alive.is_some_and(|at| reported.since(at) <= ASK_AGAIN_AFTER);
+        let is_asked = self
+            .requested
+            .is_some_and(|at| reported.since(at) < HEARD_WITHIN);
+        let ignored_since = self.answered.map(|at| at.max(self.asked_since));
+        let is_forgotten = ignored_since.is_some_and(|at| reported.since(at) > PROOF_FORGOTTEN);
+        if is_alive && is_asked && is_forgotten {
             *self = Self::default();
         }
     }
@@ -113,6 +121,9 @@ impl ProofCheck {
         let gap = if retries { PROOF_RETRY } else { PROOF_INTERVAL };
         let is_due = !within(self.answered, PROOF_INTERVAL) && !within(self.requested, gap);
         if is_due {
+            if !within(self.requested, HEARD_WITHIN) {
+                self.asked_since = now;
+            }
             self.requested = Some(now);
         }
         is_due

@@ -43,8 +43,8 @@ pub(crate) struct Node {
     pub(crate) silence_confirmed: Option<Moment>,
     pub(crate) checks: SelfChecks,
     pub(crate) proof: ProofCheck,
-    /// Whether the node lacked proof of life at the last tick.
-    pub(crate) in_doubt: bool,
+    /// Since when the node had lacked proof of life at the last tick.
+    pub(crate) doubted_since: Option<Moment>,
     pub(crate) cut_off: Option<CutOff>,
     /// When the kubelet last reverted a mark.
     pub(crate) reverted_at: Option<Moment>,
@@ -114,9 +114,9 @@ pub(crate) struct PodMark {
 pub(crate) enum WriteState {
     /// Sent to the writer, which has not reported the outcome.
     Pending,
-    /// Written, but the Node watch has not shown it yet.
+    /// Marked, but the Node watch has not shown it yet.
     Written,
-    /// Written, and shown by the Node watch.
+    /// Marked, and shown by the Node watch.
     Shown,
     /// Only reported, because of observe mode.
     WouldWrite,
@@ -154,7 +154,7 @@ impl Node {
             silence_confirmed: None,
             checks: SelfChecks::default(),
             proof: ProofCheck::default(),
-            in_doubt: false,
+            doubted_since: None,
             cut_off: None,
             reverted_at: None,
             writing: None,
@@ -168,6 +168,11 @@ impl Node {
                 since: now,
             },
         }
+    }
+
+    /// Whether the node lacked proof of life at the last tick.
+    pub(crate) const fn in_doubt(&self) -> bool {
+        self.doubted_since.is_some()
     }
 
     pub(crate) fn pools(&self) -> impl Iterator<Item = &Pool> {

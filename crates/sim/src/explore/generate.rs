@@ -16,6 +16,10 @@ const LARGE_ONE_IN: u64 = 40;
 /// Leaves room for joining nodes below the size up to which the invariants check every pair of
 /// members.
 const NODES_LARGE: u32 = 200;
+/// All but one schedule in this many are focused: most of their faults hit one node of a small
+/// cluster with slow Leases. Faults that interact on one node are otherwise rare, and such a
+/// schedule takes a third of the time.
+const UNFOCUSED_ONE_IN: u64 = 4;
 /// The maximum number of faults in a normal schedule, and in a long one.
 const FAULTS_MAX: u64 = 8;
 const FAULTS_LONG_MAX: u64 = 20;
@@ -33,15 +37,19 @@ const MASS_FAULT_MS: u64 = 80_000;
 const MASS_FAULT_LASTS_ONE_IN: u64 = 8;
 
 /// A seeded random number generator with helpers for schedules.
-struct Rng(Xoshiro256PlusPlus);
+struct Rng {
+    numbers: Xoshiro256PlusPlus,
+    /// The node that most faults of a focused schedule hit.
+    focus: Option<u32>,
+}
 
 impl Rng {
     fn up_to(&mut self, max: u64) -> u64 {
-        self.0.random_range(0..=max)
+        self.numbers.random_range(0..=max)
     }
 
     fn between(&mut self, min: u64, max: u64) -> u64 {
-        self.0.random_range(min..=max)
+        self.numbers.random_range(min..=max)
     }
 
     fn one_in(&mut self, odds: u64) -> bool {
@@ -97,8 +105,15 @@ impl Plan {
 pub fn generate(seed: u64) -> Scenario {
     // The world uses the seed unchanged. Inverting it keeps the schedule independent of the world's
     // random numbers.
-    let mut rng = Rng(Xoshiro256PlusPlus::seed_from_u64(!seed));
-    let topology = topology(&mut rng);
+    let mut rng = Rng {
+        numbers: Xoshiro256PlusPlus::seed_from_u64(!seed),
+        focus: None,
+    };
+    let mut topology = topology(&mut rng);
+    if !seed.is_multiple_of(UNFOCUSED_ONE_IN) {
+        topology = focused(&mut rng, topology);
+        rng.focus = Some(rng.node(&topology));
+    }
     let network = network(&mut rng);
     let plan = Plan::draw(&mut rng, &topology);
     let lasts = Span::from_secs(plan.lasts);
@@ -269,6 +284,21 @@ fn topology(rng: &mut Rng) -> Topology {
     }
 }
 
+/// Turns a topology into a small cluster whose failures only swimlet can detect in time.
+fn focused(rng: &mut Rng, topology: Topology) -> Topology {
+    Topology {
+        nodes: rng.pick(&[5, 8, 8, 12]),
+        zones: rng.pick(&[1, 3]),
+        aggregators: 3,
+        agentless: 0,
+        lease: Span::from_secs(rng.pick(&[0, 0, 480])),
+        in_tree_grace: Span::from_secs(600),
+        status_report: Span::from_secs(300),
+        kubelets_echo: true,
+        ..topology
+    }
+}
+
 /// Draws the node lifecycle controller's grace period, in seconds: the default, one raised for slow
 /// Leases, the default left in place despite slow Leases, or 0 for no controller.
 fn in_tree_grace(rng: &mut Rng, lease: u64) -> u64 {
@@ -317,6 +347,13 @@ impl IntoPpm for u32 {
 }
 
 fn target(rng: &mut Rng, topology: &Topology) -> Target {
+    if let Some(focus) = rng.focus {
+        return match rng.up_to(5) {
+            0 => Target::LeaderHost,
+            1 => Target::Nodes(vec![rng.node(topology)]),
+            _ => Target::Nodes(vec![focus]),
+        };
+    }
     match rng.up_to(10) {
         0 | 1 => Target::Nodes(vec![rng.node(topology)]),
         2 => Target::Zone(u16::try_from(rng.up_to(u64::from(topology.zones) - 1)).unwrap_or(0)),
@@ -480,7 +517,7 @@ fn cluster_fault(rng: &mut Rng, topology: &Topology) -> Fault {
         },
         0 | 1 => Fault::ApiDown,
         2 => Fault::ApiSlow {
-            by: Span::from_millis(rng.pick(&[100, 1_000, 4_000])),
+            by: Span::from_millis(rng.pick(&[100, 1_000, 2_500, 4_000])),
         },
         3 => Fault::WatchLag {
             by: Span::from_millis(rng.pick(&[200, 2_000, 20_000])),

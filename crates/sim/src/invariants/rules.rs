@@ -7,20 +7,20 @@ use swimlet_checker::{self as checker, Cluster, GRACE, Held, RENEWAL, Rule, Tall
 use swimlet_protocol::Moment;
 
 use super::{Checker, Facts, Name, NodeFacts, Reporter, does_kubelet_work, is_host_healthy};
-use crate::fault::{Block, Fault, KubeletState};
-use crate::record::{FaultId, NodeId, Reach, Record, Truth, What};
+use crate::fault::{Fault, KubeletState};
+use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
 use crate::topology::Topology;
 use crate::truth::{held_throughout, last_held};
-use crate::units::{Ppm, Span};
+use crate::units::Span;
 
 /// With this much delay of the API server or its watches, an echo takes seconds.
 const SLOW: Span = Span::from_secs(1);
-/// With this much packet loss, retransmissions can delay an echo by seconds.
-const LOSSY: Ppm = Ppm::percent(5);
+/// With this much delay, every API request of swimlet times out.
+const TIMEOUT: Span = Span::from_secs(3);
 /// Within this time a new agent has joined and was asked for its proof check.
 const JOINS: Duration = Duration::from_secs(30);
-/// A leader that stepped down by itself has no excuse for this long without a successor.
-const ELECTION: Duration = Duration::from_secs(30);
+/// The time in which an aggregator that can write must replace a leader that cannot.
+const ELECTION: Duration = Duration::from_secs(25);
 
 /// Checks [`Name::NotLater`], [`Name::NotWrong`] and [`Name::NotHasty`].
 #[derive(Default)]
@@ -29,7 +29,15 @@ pub(super) struct Rules {
     observed: Moment,
     faults: BTreeMap<FaultId, Active>,
     api_server_lost: bool,
-    stepped_down: Option<Moment>,
+    /// The latest leader, even if it has since stepped down.
+    leader: Option<MemberId>,
+    leader_host: Option<NodeId>,
+    /// Since when that leader has been unable to write, while another aggregator could.
+    electing_since: Option<Moment>,
+    /// When each aggregator last started. It knows nothing of earlier proof checks.
+    started: BTreeMap<MemberId, Moment>,
+    /// For each node, the end of the latest stretch of [`JOINS`] in which its proof check could pass.
+    check_passed: BTreeMap<NodeId, Moment>,
     /// For each node, whether its peers had reached it for a while when its kubelet last worked.
     was_reached: Vec<bool>,
 }
@@ -38,8 +46,17 @@ pub(super) struct Rules {
 struct Active {
     fault: Fault,
     nodes: Vec<NodeId>,
+    began: Moment,
     /// When its effect ends; `None` while that is open.
     until: Option<Moment>,
+}
+
+impl Active {
+    /// Whether a new host answers at the node's address, and no Node may show that yet.
+    fn just_took_address_of(&self, node: NodeId, now: Moment) -> bool {
+        matches!(self.fault, Fault::Join { address_of, .. } if address_of == Some(node.0))
+            && now.since(self.began) < RENEWAL
+    }
 }
 
 /// The interval since the last observation, and what holds for all nodes in it.
@@ -50,8 +67,6 @@ struct Interval<'a> {
     leader: Option<Truth>,
     requests_work: bool,
     api_is_down: bool,
-    /// Whether a firewall may answer in a host's place.
-    rejects: bool,
 }
 
 impl Checker for Rules {
@@ -64,6 +79,7 @@ impl Checker for Rules {
                     Active {
                         fault,
                         nodes,
+                        began: record.at,
                         until,
                     },
                 );
@@ -80,7 +96,10 @@ impl Checker for Rules {
             What::Crashed { node } => {
                 self.api_server_lost |= node.0 < u32::from(facts.topology().api_servers);
             }
-            What::StepsDown { .. } => self.stepped_down = Some(record.at),
+            What::Started { member } if facts.is_aggregator(*member) => {
+                self.started.insert(*member, record.at);
+            }
+            What::Leads { member } => self.leader = Some(*member),
             What::Written { node, .. } | What::PodsMarked { node, .. } => {
                 self.check_state(facts, found);
                 report(self.checker.mark(node.0 as usize), found);
@@ -135,32 +154,22 @@ impl Rules {
             leader: leader.and_then(|host| facts.truth(host)),
             requests_work: !self.any(|fault| match *fault {
                 Fault::ApiSlow { by } | Fault::WatchLag { by } => by >= SLOW,
-                Fault::Weather { loss, .. } => loss >= LOSSY,
                 _ => matches!(fault, Fault::RequestsDenied),
             }),
             api_is_down: self.any(|it| *it == Fault::ApiDown),
-            rejects: self.any(|it| {
-                matches!(
-                    it,
-                    Fault::Cut {
-                        block: Block::Reject,
-                        ..
-                    }
-                )
-            }),
         };
-        let leader_works =
-            leader.map(|host| interval.always(host, |it| is_host_healthy(it) && it.api));
-        let is_electing = self
-            .stepped_down
-            .is_some_and(|at| facts.now().since(at) < ELECTION);
-        let can_write = leader_works.unwrap_or(is_electing)
-            && !self.any(|it| matches!(it, Fault::ApiSlow { by } if *by > SLOW));
+        self.leader_host = leader.or(self.leader_host);
+        let can_write = self.can_write(&interval);
         let ids = (0..facts.nodes()).map(NodeId);
-        let mut nodes: Vec<_> = ids
-            .map(|node| self.node(&interval, node, can_write))
-            .collect();
-        self.compare(&interval, &mut nodes);
+        let mut nodes: Vec<_> = ids.map(|node| self.node(&interval, node)).collect();
+        let sees_echoes = can_write && self.electing_since.is_none();
+        self.compare(&interval, &mut nodes, sees_echoes);
+        if !has_slow_leases(facts.topology()) {
+            // A Lease and an open port prove a node's life without its agent.
+            for node in &mut nodes {
+                node.has_peers |= node.answers == Held::Always;
+            }
+        }
         Cluster {
             paused: self.any(|it| *it == Fault::Pause),
             can_write,
@@ -169,15 +178,47 @@ impl Rules {
         }
     }
 
+    /// Whether an aggregator could write. If the leader cannot, the others get [`ELECTION`] to replace it.
+    fn can_write(&mut self, interval: &Interval<'_>) -> bool {
+        let facts = interval.facts;
+        let times_out = self.any(|it| matches!(it, Fault::ApiSlow { by } if *by >= TIMEOUT));
+        let mut able = facts.aggregator_hosts();
+        able.retain(|host| {
+            let reaches_api = interval.always(*host, |it| runs(it) && it.api);
+            reaches_api && !times_out && !facts.loses_api_packets(*host)
+        });
+        if able.is_empty() || self.leader_host.is_some_and(|host| able.contains(&host)) {
+            self.electing_since = None;
+            return !able.is_empty();
+        }
+        let since = *self.electing_since.get_or_insert(interval.from);
+        facts.now().since(since) > ELECTION
+    }
+
+    /// Whether the node's proof check has had no chance to pass since the leader started.
+    fn lacks_check(&mut self, interval: &Interval<'_>, node: NodeId, bad_token: bool) -> bool {
+        let (facts, now) = (interval.facts, interval.facts.now());
+        let passes = |it: &Truth| {
+            is_host_healthy(it) && does_kubelet_work(it) && it.agent && it.mesh > Reach::Nobody
+        };
+        if !bad_token && held_throughout(facts.history(node), now.before(JOINS), now, passes) {
+            self.check_passed.insert(node, now);
+        }
+        let started = self.leader.and_then(|leader| self.started.get(&leader));
+        let known_from = started.map_or(Moment::ORIGIN, |at| *at + JOINS);
+        let is_known = (self.check_passed.get(&node)).is_some_and(|at| *at >= known_from);
+        !is_known && (bad_token || interval.agent_is_new(node))
+    }
+
     /// The truth of one node, except for what [`Self::compare`] adds.
-    fn node(&self, interval: &Interval<'_>, node: NodeId, can_write: bool) -> checker::Node {
+    fn node(&mut self, interval: &Interval<'_>, node: NodeId) -> checker::Node {
         let (facts, from) = (interval.facts, interval.from);
         let state = facts.node(node);
         let has_agent_pod = state.pod_since.is_some_and(|since| since <= from);
         let is_askable = has_agent_pod && facts.topology().kubelets_echo && interval.requests_work;
         let watches = facts.echoes_since(node).is_some_and(|since| since <= from);
         let bad_token = self.hits(node, |it| matches!(it, Fault::TokenRejected { .. }));
-        let lacks_check = bad_token || interval.agent_is_new(node);
+        let lacks_check = self.lacks_check(interval, node, bad_token);
         // A rejected token cuts the agent off from the proof, as a firewall would.
         let had_peers_until = |to| {
             let has_peers = |it: &Truth| is_host_healthy(it) && interval.agent_answers(it);
@@ -186,10 +227,10 @@ impl Rules {
         checker::Node {
             exists: facts.truth(node).is_some_and(|truth| truth.exists),
             has_agent_pod,
-            can_renew: interval.can_renew(node, state),
+            can_renew: interval.can_renew(node),
             answers: interval.answers(node, state),
             has_peers: had_peers_until(facts.now()),
-            can_echo: is_askable && watches && can_write && !state.is_lossy,
+            can_echo: is_askable && watches && !facts.loses_api_packets(node),
             can_be_asked: is_askable,
             fails_visibly: false,
             on_hold: self.hits(node, |it| matches!(it, Fault::Hold { .. })),
@@ -204,7 +245,7 @@ impl Rules {
     }
 
     /// Adds what depends on the other nodes: control requests, witnesses and a majority.
-    fn compare(&mut self, interval: &Interval<'_>, nodes: &mut [checker::Node]) {
+    fn compare(&mut self, interval: &Interval<'_>, nodes: &mut [checker::Node], sees_echoes: bool) {
         let facts = interval.facts;
         let count =
             |counts: fn(&checker::Node) -> bool| nodes.iter().filter(|it| counts(it)).count();
@@ -215,22 +256,33 @@ impl Rules {
         for ((id, node), was_reached) in (0..).map(NodeId).zip(nodes).zip(&mut self.was_reached) {
             let is_control = node.can_echo && node.can_renew == Held::Always && !node.on_hold;
             node.can_be_asked &= controls > usize::from(is_control);
-            if node.can_renew == Held::Always {
-                let (history, now) = (facts.history(id), facts.now());
-                *was_reached = held_throughout(history, now.before(RENEWAL), now, |it| {
-                    is_host_healthy(it) && interval.agent_answers(it) && interval.reaches(it, port)
-                });
+            node.can_echo &= sees_echoes;
+            // A struggling leader may miss a failure, but may also have asked a working kubelet.
+            node.can_be_asked &= sees_echoes || node.can_renew != Held::Never;
+            if node.can_renew != Held::Never {
+                // A failure may have begun in this interval.
+                let is_sound = node.can_renew == Held::Always;
+                let until = if is_sound { facts.now() } else { interval.from };
+                *was_reached =
+                    held_throughout(facts.history(id), until.before(RENEWAL), until, |it| {
+                        is_host_healthy(it)
+                            && interval.agent_answers(it)
+                            && interval.reaches(it, port)
+                    });
                 continue;
             }
             let hangs = |it: &Truth| it.kubelet == KubeletState::Hung || it.kubelet_frozen;
             let agent_sees_it = node.has_peers
                 && interval.always(id, |it| it.kubelet == KubeletState::Dead || hangs(it));
-            let peers_see_it = node.answers == Held::Never
+            let peers_see_it = (node.answers == Held::Never
+                && !interval.reported_after_failing(id))
                 || interval.always(id, |it| {
                     is_host_healthy(it) && hangs(it) && interval.reaches(it, port)
                 });
+            let is_answered_for = facts.rejects_checks_of(id)
+                || (self.faults.values()).any(|it| it.just_took_address_of(id, facts.now()));
             node.fails_visibly = *was_reached
-                && !interval.rejects
+                && !is_answered_for
                 && (agent_sees_it || (has_witnesses && peers_see_it));
         }
     }
@@ -268,6 +320,14 @@ impl Interval<'_> {
         truth.agent && !truth.agent_frozen && self.reaches(truth, mesh)
     }
 
+    /// Whether a delayed status report arrives after its host failed. The node then looks like a live
+    /// one that has lost its peers.
+    fn reported_after_failing(&self, node: NodeId) -> bool {
+        let (history, now) = (self.facts.history(node), self.facts.now());
+        let works = |it: &Truth| runs(it) && does_kubelet_work(it);
+        self.facts.status_delivery(node) > last_held(history, now, Duration::ZERO, works)
+    }
+
     /// Whether an agent runs whose proof check has had no chance to pass since it started.
     fn agent_is_new(&self, node: NodeId) -> bool {
         let history = self.facts.history(node);
@@ -278,15 +338,16 @@ impl Interval<'_> {
         !since_start.is_empty() && last_held(since_start, self.facts.now(), JOINS, passes).is_none()
     }
 
-    fn can_renew(&self, node: NodeId, state: NodeFacts) -> Held {
+    fn can_renew(&self, node: NodeId) -> Held {
         // An outage of the API server is no failure of each node.
+        let is_outage = self.api_is_down && !self.facts.is_cut_off_from_api(node);
         let can = |truth: &Truth| {
-            let api = truth.api || self.api_is_down;
+            let api = truth.api || is_outage;
             truth.exists && runs(truth) && does_kubelet_work(&Truth { api, ..*truth })
         };
         if self.always(node, |truth| !can(truth)) {
             Held::Never
-        } else if self.always(node, can) && !state.is_lossy {
+        } else if self.always(node, can) && !self.facts.loses_api_packets(node) {
             Held::Always
         } else {
             Held::Sometimes
@@ -300,7 +361,7 @@ impl Interval<'_> {
         };
         if self.always(node, answers) && !state.is_lossy {
             Held::Always
-        } else if self.always(node, is_silent) && !self.rejects {
+        } else if self.always(node, is_silent) && !self.facts.rejects_checks_of(node) {
             Held::Never
         } else {
             Held::Sometimes

@@ -86,7 +86,7 @@ impl Facts for World {
         NodeFacts {
             pod_since: self.api.pods().running_since(node),
             echoed: self.api.pods().echoed(node),
-            is_lossy: self.env.net.is_lossy(node),
+            is_lossy: self.env.net.is_lossy(node, self.env.hosts.powered()),
             is_unknown: self
                 .ready(node)
                 .is_some_and(|it| it.status == ReadyStatus::Unknown),
@@ -97,5 +97,30 @@ impl Facts for World {
         let leader = self.leader()?;
         let is_frozen = self.processes.get(leader)?.is_frozen();
         self.runs_on(leader).filter(|_| !is_frozen)
+    }
+
+    fn aggregator_hosts(&self) -> Vec<NodeId> {
+        let works = |member: &MemberId| {
+            let process = self.processes.get(*member);
+            process.is_some_and(|it| !it.is_frozen() && !it.is_starved())
+        };
+        let working = self.aggregators().into_iter().filter(works);
+        working.filter_map(|member| self.runs_on(member)).collect()
+    }
+
+    fn status_delivery(&self, node: NodeId) -> Option<Moment> {
+        self.api.status_delivery(node)
+    }
+
+    fn is_cut_off_from_api(&self, node: NodeId) -> bool {
+        !self.env.net.api_open(node)
+    }
+
+    fn loses_api_packets(&self, node: NodeId) -> bool {
+        self.env.net.loses_api_packets(node)
+    }
+
+    fn rejects_checks_of(&self, node: NodeId) -> bool {
+        self.env.net.rejects_checks_of(node)
     }
 }

@@ -57,7 +57,12 @@ impl View<'_> {
             let lasts = self.now.since(case.opened) >= ASK_AFTER;
             lasts && (case.host_answered() || node.agent.left.is_some())
         });
-        let absences = [agent_gone.map(|case| case.opened), self.missed_since(node)];
+        // Only a newer proof ends a doubt. An agent that merely returns proves nothing.
+        let absences = [
+            agent_gone.map(|case| case.opened),
+            self.missed_since(node),
+            node.doubted_since,
+        ];
         let sign_after = |proof| first_after(failures.into_iter().chain(absences), proof);
         let valid_for = match report.max(node.agent.heard) {
             _ if node.proof.passed.is_some() => PROOF_VALID,

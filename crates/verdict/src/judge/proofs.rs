@@ -59,18 +59,19 @@ impl Judge {
                 sharing +=
                     usize::from(doubt.is_some_and(|it| rules::may_share_a_cause(&view, node, it)));
             }
-            if doubt.is_some() != node.in_doubt {
-                changed.push(node.seen.node.name.clone());
+            let since = doubt.map(|it| it.since);
+            if since != node.doubted_since {
+                changed.push((node.seen.node.name.clone(), since));
             }
         }
-        for name in &changed {
-            let Some(node) = self.world.nodes.get_mut(name) else {
+        for (name, since) in changed {
+            let Some(node) = self.world.nodes.get_mut(&name) else {
                 continue;
             };
-            node.in_doubt = !node.in_doubt;
+            let is_new = std::mem::replace(&mut node.doubted_since, since).is_none();
             // A change since an old Lease read may predate the loss of proof.
             let is_read = node.heartbeats.was_read_within(now, HEARTBEAT_LOOK);
-            if node.in_doubt && node.suspicion.is_none() && !is_read {
+            if is_new && node.suspicion.is_none() && !is_read {
                 node.heartbeats.reset_baseline();
             }
         }

@@ -120,7 +120,10 @@ impl Judge {
             && at >= node.first_seen
         {
             node.checks.record(at, kubelet_healthz, kubelet_port, api);
-            node.proof.expire(at);
+            // A check that has never worked does not fail, but shows no life either.
+            let passes = (kubelet_port, api) == (Check::Passing, Check::Passing);
+            let alive = passes.then_some(at).or(node.heartbeats.last_heartbeat());
+            node.proof.expire(at, alive);
         }
         self.on_heard(agent, age);
     }

@@ -262,7 +262,7 @@ impl Judge {
         let is_due = |node: &&Node| {
             (sweeps && !node.is_steady(now))
                 || node.needs_evaluation()
-                || node.in_doubt
+                || node.in_doubt()
                 // The Lease read that a decision needs is fresh for only a second.
                 || (view.watches_heartbeats() && node.heartbeats.missed_two_periods(now))
                 || !matches!(node.last.verdict, Verdict::Alive | Verdict::Unmonitored)

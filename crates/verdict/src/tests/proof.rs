@@ -187,6 +187,17 @@ fn requests_stop_after_an_agent_is_rolled_back_to_a_release_without_proof_checks
     assert_eq!((cluster.requests.len(), cluster.writes.len()), (0, 0));
 }
 
+#[test]
+fn a_rollback_during_a_pause_leaves_no_shared_cause() {
+    let mut cluster = leases_off(20);
+    cluster.update_hosts(0..20, |host| host.reports_status = false);
+    cluster.feed(Input::Paused(true));
+    cluster.run(secs(55));
+    assert_eq!(cluster.judge.shared_cause(), Some(20));
+    cluster.run(secs(25));
+    assert_eq!(cluster.judge.shared_cause(), None);
+}
+
 /// After `swimlet.dev/pause` is removed, kubelets get time to answer a heartbeat request.
 #[test]
 fn silent_nodes_are_not_marked_right_after_the_pause_annotation_is_removed() {
