@@ -75,6 +75,10 @@ impl ApiServer {
         self.watch_lag
     }
 
+    pub(crate) fn watch_caught_up_at(&self, aggregator: MemberId) -> Option<Moment> {
+        self.sessions.caught_up_at(aggregator)
+    }
+
     pub(crate) fn status_delivery(&self, node: NodeId) -> Option<Moment> {
         self.status_delivery.get(&node).copied()
     }

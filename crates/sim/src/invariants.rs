@@ -87,7 +87,7 @@ pub struct NodeFacts {
     pub pod_since: Option<Moment>,
     /// When its kubelet last echoed a heartbeat request.
     pub echoed: Option<Moment>,
-    /// Whether a fault makes it lose packets to half of its peers or more.
+    /// Whether a fault that targets this node, or half of its peers, makes it lose packets.
     pub is_lossy: bool,
     /// Whether its Ready condition is Unknown.
     pub is_unknown: bool,
@@ -155,6 +155,10 @@ pub trait Facts {
     /// Returns the hosts of the aggregators that run, and are neither frozen nor starved of CPU.
     fn aggregator_hosts(&self) -> Vec<NodeId> {
         self.leader_host().into_iter().collect()
+    }
+    /// Returns how far the leader's watch is behind the API server, as after packet loss.
+    fn leader_watch_lag(&self) -> Duration {
+        Duration::ZERO
     }
     /// Returns when the watches deliver the kubelet's latest status report, which faults can delay.
     fn status_delivery(&self, _node: NodeId) -> Option<Moment> {
@@ -279,7 +283,7 @@ impl Invariants {
                 Box::new(marks::Fresh),
                 Box::new(marks::Once::default()),
                 Box::new(marks::Obedient::default()),
-                Box::new(marks::Delayed),
+                Box::new(marks::Delayed::default()),
                 Box::new(mesh::Newest::default()),
                 Box::new(mesh::Healed::default()),
                 Box::new(recovered::Recovered::default()),

@@ -361,11 +361,16 @@ impl Net {
         self.rules.iter().any(rejects)
     }
 
-    /// Whether a loss or MTU rule affects a node's paths to half of `others` or more. One lossy node
-    /// does not make its peers lossy.
+    /// Whether a node is on the smaller side of a loss or MTU rule, or such rules affect its paths to
+    /// half of `others` or more. One lossy node does not make its peers lossy.
     pub(crate) fn is_lossy(&self, node: NodeId, others: &Nodes) -> bool {
         let loses = |rule: &Rule| !matches!(rule.effect, Effect::Block(_));
-        self.reach_despite(node, others, loses) < Reach::Most
+        let is_target = |rule: &Rule| {
+            let sides = [&rule.from, &rule.to].into_iter();
+            (sides.min_by_key(|side| side.count())).is_some_and(|side| side.contains(node))
+        };
+        self.rules.iter().any(|rule| loses(rule) && is_target(rule))
+            || self.reach_despite(node, others, loses) < Reach::Most
     }
 
     /// The share of `others` with which a node has two-way connectivity.

@@ -211,8 +211,8 @@ pub struct Truth {
     pub agent: bool,
     /// Whether the agent process is frozen.
     pub agent_frozen: bool,
-    /// Whether the agent is starved of CPU, or a fault makes the node lose packets to half of its
-    /// peers or more.
+    /// Whether the agent is starved of CPU, or a fault that targets this node, or half of its peers,
+    /// makes it lose packets.
     pub impaired: bool,
     /// The share of other powered nodes with which the node exchanges mesh packets.
     pub mesh: Reach,

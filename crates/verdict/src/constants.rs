@@ -216,9 +216,9 @@ pub const PROOF_VALID: Duration = Duration::from_secs(35);
 pub const PROOF_FORGOTTEN: Duration = Duration::from_secs(60);
 /// The time after which a lost request for an agent's proof check is repeated.
 pub const PROOF_RETRY: Duration = Duration::from_secs(2);
-/// How long a node must lack proof of life to count towards a shared cause. An echo or a default
-/// Lease renewal restores the proof sooner.
-pub const SHARED_CAUSE_AFTER: Duration = Duration::from_secs(10);
+/// How long a node must lack proof of life to count towards a shared cause. A working kubelet
+/// restores it sooner: it is asked within [`ASK_AGAIN_AFTER`], and echoes within [`ECHO_WITHIN`].
+pub const SHARED_CAUSE_AFTER: Duration = Duration::from_secs(13);
 /// The number of nodes that fail within a minute from which one that cannot be asked must also miss
 /// two heartbeat periods.
 pub const SEVERAL: usize = 2;

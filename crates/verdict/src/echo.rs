@@ -2,7 +2,7 @@
 
 use swimlet_protocol::{Moment, NodeName};
 
-use crate::constants::HEARD_WITHIN;
+use crate::constants::{ECHO_GAP_MAX, HEARD_WITHIN};
 use crate::request::{AgentPod, HeartbeatRequest, RequestStatus};
 
 /// One node's agent pod and the latest request made through it.
@@ -15,6 +15,9 @@ pub(crate) struct EchoTrack {
     pub(crate) open: Option<Moment>,
     /// When the first request failed that no echo has followed.
     denied: Option<Moment>,
+    /// The generation of an accepted request that the watch has not shown. Later requests then fail only
+    /// because the watch is behind.
+    unseen: Option<u64>,
     /// The latest echo.
     echo: Option<Echo>,
 }
@@ -43,9 +46,11 @@ impl EchoTrack {
         if before.is_none() {
             self.close();
             self.attempt = None;
+            self.unseen = None;
         }
         self.pod = pod;
         let pod = self.pod.as_ref()?;
+        self.unseen.take_if(|unseen| *unseen <= pod.generation);
         let Some(observed) = pod.observed.filter(|_| pod.requested <= pod.generation) else {
             self.close();
             return None;
@@ -118,7 +123,9 @@ impl EchoTrack {
     pub(crate) fn fail(&mut self) {
         if let Some(attempt) = &mut self.attempt {
             attempt.failed = true;
-            self.denied.get_or_insert(attempt.at);
+            if self.unseen.is_none() {
+                self.denied.get_or_insert(attempt.at);
+            }
         }
     }
 
@@ -126,6 +133,14 @@ impl EchoTrack {
     pub(crate) fn request(&mut self, now: Moment, node: &NodeName) -> Option<HeartbeatRequest> {
         let pod = self.pod.as_ref()?;
         self.denied = self.denied.filter(|_| is_recent(self.attempt, now));
+        // A failure would have been reported by now.
+        let is_accepted = |it: &Attempt| !it.failed && now.since(it.at) > ECHO_GAP_MAX;
+        if let Some(accepted) = self.attempt.filter(is_accepted)
+            && accepted.generation > pod.generation
+        {
+            self.unseen = Some(accepted.generation);
+            self.denied = None;
+        }
         self.attempt = Some(Attempt {
             at: now,
             generation: pod.generation.saturating_add(1),
@@ -166,4 +181,36 @@ impl EchoTrack {
 /// Whether a request at `now` continues the series that `attempt` belongs to.
 fn is_recent(attempt: Option<Attempt>, now: Moment) -> bool {
     attempt.is_some_and(|it| now.since(it.at) <= HEARD_WITHIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Failed requests let the backstops mark a node, so a stalled pod watch must not look like a denial.
+    #[test]
+    fn failures_count_as_denials_only_while_the_watch_has_shown_each_accepted_request() {
+        let at = |seconds: u64| Moment::from_micros(seconds * 1_000_000);
+        let node = "n1".parse().unwrap();
+        let pod = |generation| {
+            Some(AgentPod {
+                uid: "pod".into(),
+                generation,
+                requested: generation,
+                observed: Some(generation),
+            })
+        };
+        let mut track = EchoTrack::default();
+        track.update(at(0), pod(1));
+        track.request(at(10), &node);
+        for seconds in [20, 30] {
+            track.request(at(seconds), &node);
+            track.fail();
+        }
+        assert_eq!(track.tried_since(), None);
+        track.update(at(35), pod(2));
+        track.request(at(40), &node);
+        track.fail();
+        assert_eq!(track.tried_since(), Some(at(40)));
+    }
 }

@@ -317,12 +317,14 @@ pub(crate) fn may_share_a_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> b
         && (view.host_answers(node, doubt) || !(view.leases_suffice || view.can_ask(node)))
 }
 
-/// Whether the node lacks proof only because its agent is gone and it cannot be asked. It then counts
-/// neither for nor against a shared cause, which would otherwise last as long as a stalled roll-out.
-pub(crate) fn only_lacks_agent(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
-    !node.requests.is_askable()
+/// Whether the node is on hold, or lacks proof only because its agent is gone and it cannot be asked.
+/// It then counts neither for nor against a shared cause, which would otherwise last as long as the
+/// maintenance or a stalled roll-out.
+pub(crate) fn has_its_own_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
+    let only_lacks_agent = !node.requests.is_askable()
         && doubt.failed.is_none()
-        && (view.host_answers(node, doubt) || node.agent.left.is_some())
+        && (view.host_answers(node, doubt) || node.agent.left.is_some());
+    node.seen.hold || only_lacks_agent
 }
 
 /// A silent kubelet lifts the circuit breakers, because its silence does not depend on this

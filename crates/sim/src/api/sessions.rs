@@ -3,11 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swimlet_cluster::nodes::STALE_AFTER;
 use swimlet_protocol::Moment;
 
 use crate::env::Env;
 use crate::event::{ClientEvent, Event, Pid, Reply, WatchEvent};
 use crate::record::MemberId;
+
+/// The longest time for which retransmissions hold back a watch. The client then lists again, on a new
+/// connection.
+const STALL_MAX: Duration = STALE_AFTER;
 
 /// The connection of each aggregator whose process is up.
 #[derive(Default)]
@@ -47,6 +52,11 @@ impl Sessions {
         Some(&self.0.get(&member)?.candidate)
     }
 
+    /// When the aggregator's watch catches up with the events that were sent so far.
+    pub(super) fn caught_up_at(&self, member: MemberId) -> Option<Moment> {
+        Some(self.0.get(&member)?.last_arrival)
+    }
+
     /// Notes that the client has sent a list request, from which it wants to watch.
     pub(crate) fn request_watch(&mut self, member: MemberId, list: u64) {
         self.set_watch(member, Watch::Requested(list));
@@ -78,7 +88,7 @@ impl Sessions {
         }
         let at = env.now() + env.net.api_delay(host);
         if let Some(session) = self.0.get_mut(&to.member) {
-            session.last_arrival = session.last_arrival.max(at);
+            session.last_arrival = session.last_arrival.max(at.min(env.now() + STALL_MAX));
         }
         let reply = Some(Box::new(reply));
         let event = ClientEvent::CallEnded { id, reply };
@@ -88,7 +98,7 @@ impl Sessions {
     /// Sends an event to every open watch, `lag` later than the network alone would deliver it.
     pub(super) fn publish(&mut self, env: &mut Env, event: &WatchEvent, lag: Duration) {
         for member in env.members.aggregators().to_vec() {
-            let at = env.now() + env.net.api_delay(env.members.host(member)) + lag;
+            let at = env.now() + env.net.api_delay(env.members.host(member)).min(STALL_MAX) + lag;
             if let Some(session) = self.0.get_mut(&member)
                 && session.watch == Watch::Open
             {

@@ -44,17 +44,35 @@ impl Checker for Fresh {
 /// With packet loss, the last probes before a failure may go unanswered too.
 const LOST_PROBES: Duration = Duration::from_secs(3);
 
-pub(super) struct Delayed;
+/// Checks [`Name::Delayed`].
+#[derive(Default)]
+pub(super) struct Delayed {
+    /// When each active fault began that rejects tokens, and its nodes. The ground truth does not show
+    /// that those nodes have lost their proof of life.
+    rejected: BTreeMap<FaultId, (Moment, Vec<NodeId>)>,
+}
 
 impl Checker for Delayed {
     fn record(&mut self, facts: &dyn Facts, record: &Record, reporter: &mut Reporter<'_>) {
-        let What::Written { node, .. } = record.what else {
-            return;
+        let node = match &record.what {
+            What::FaultBegan {
+                id,
+                fault: Fault::TokenRejected { .. },
+                nodes,
+            } => {
+                self.rejected.insert(*id, (record.at, nodes.clone()));
+                return;
+            }
+            What::FaultEnded { id } => return drop(self.rejected.remove(id)),
+            What::Written { node, .. } => *node,
+            _ => return,
         };
         let is_healthy = |it: &Truth| {
             is_node_healthy(it) && it.agent && it.mesh.min(it.kubelet_port) == Reach::All
         };
-        let healthy = last_held(facts.history(node), record.at, INNOCENT_FOR, is_healthy);
+        let rejected = self.rejected.values().filter(|(_, it)| it.contains(&node));
+        let until = rejected.map(|(at, _)| *at).min().unwrap_or(record.at);
+        let healthy = last_held(facts.history(node), until, INNOCENT_FOR, is_healthy);
         let delay = facts.topology().node_mark_delay;
         if let Some(failed_for) = healthy.map(|until| record.at.since(until))
             && failed_for + LOST_PROBES < delay.duration()

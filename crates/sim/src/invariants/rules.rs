@@ -152,10 +152,11 @@ impl Rules {
             facts,
             from: self.observed,
             leader: leader.and_then(|host| facts.truth(host)),
-            requests_work: !self.any(|fault| match *fault {
-                Fault::ApiSlow { by } | Fault::WatchLag { by } => by >= SLOW,
-                _ => matches!(fault, Fault::RequestsDenied),
-            }),
+            requests_work: facts.leader_watch_lag() < SLOW.duration()
+                && !self.any(|fault| match *fault {
+                    Fault::ApiSlow { by } | Fault::WatchLag { by } => by >= SLOW,
+                    _ => matches!(fault, Fault::RequestsDenied),
+                }),
             api_is_down: self.any(|it| *it == Fault::ApiDown),
         };
         self.leader_host = leader.or(self.leader_host);
@@ -279,10 +280,13 @@ impl Rules {
                 || interval.always(id, |it| {
                     is_host_healthy(it) && hangs(it) && interval.reaches(it, port)
                 });
+            // To an agent that started after the failure, the port looks closed from the start.
+            let has_new_agent = node.answers != Held::Never && interval.agent_is_new(id);
             let is_answered_for = facts.rejects_checks_of(id)
                 || (self.faults.values()).any(|it| it.just_took_address_of(id, facts.now()));
             node.fails_visibly = *was_reached
                 && !is_answered_for
+                && !has_new_agent
                 && (agent_sees_it || (has_witnesses && peers_see_it));
         }
     }

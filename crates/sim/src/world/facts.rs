@@ -108,6 +108,11 @@ impl Facts for World {
         working.filter_map(|member| self.runs_on(member)).collect()
     }
 
+    fn leader_watch_lag(&self) -> Duration {
+        let caught_up = self.leader().and_then(|it| self.api.watch_caught_up_at(it));
+        caught_up.map_or(Duration::ZERO, |at| at.since(self.now()))
+    }
+
     fn status_delivery(&self, node: NodeId) -> Option<Moment> {
         self.api.status_delivery(node)
     }

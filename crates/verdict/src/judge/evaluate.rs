@@ -8,8 +8,8 @@ use swimlet_protocol::{Moment, NodeName};
 use super::Judge;
 use crate::assess::{Assessment, Support};
 use crate::constants::{
-    DECIDE_ANEW_AFTER, ECHO_WITHIN, HEARTBEAT_LOOK, LEASE_FRESH, LEASE_READ_INTERVAL,
-    LEASE_READS_MAX, LEASE_WATCHED_CAUTIOUS, WRITE_OUTCOME_WITHIN,
+    DECIDE_ANEW_AFTER, ECHO_WITHIN, HEARTBEAT_LOOK, IN_TREE_GRACE, LEASE_FRESH,
+    LEASE_READ_INTERVAL, LEASE_READS_MAX, LEASE_WATCHED_CAUTIOUS, WRITE_OUTCOME_WITHIN,
 };
 use crate::evidence::Evidence;
 use crate::output::{Decision, Notice, Output};
@@ -239,7 +239,7 @@ impl Judge {
         // mistaken for its successor's.
         let episode = self.next_episode;
         let began = found.evidence.began;
-        let decision = Decision {
+        let mut decision = Decision {
             node: node.seen.node.clone(),
             episode,
             verdict: found.verdict,
@@ -247,6 +247,12 @@ impl Judge {
             evidence: found.evidence,
             rule: found.rule,
         };
+        if let Some(doubt) = found.doubt.filter(|_| node.writing.is_some()) {
+            // The last decision was not applied. The writer tolerates a slow API server only for an
+            // old failure, and the kubelet may have failed long before its host fell silent.
+            let unproven = now.since(doubt.since).min(IN_TREE_GRACE);
+            decision.evidence.stood = decision.evidence.stood.max(unproven);
+        }
         if !self.outbox.push(Output::Decide(Box::new(decision))) {
             return;
         }

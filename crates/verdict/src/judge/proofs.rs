@@ -5,7 +5,7 @@ use std::time::Duration;
 use swimlet_protocol::MemberKey;
 
 use super::Judge;
-use crate::constants::HEARTBEAT_LOOK;
+use crate::constants::{HEARTBEAT_LOOK, REPORT_INTERVAL};
 use crate::output::Output;
 use crate::rules;
 use crate::self_checks::ProofCheck;
@@ -33,6 +33,9 @@ impl Judge {
             if failing.is_some() && node.proof.failing_since.is_none() {
                 self.scheduler.tick_soon(self.now);
             }
+            // An agent that was away may report a pass from long ago, which must not restart the doubt.
+            let is_waiting = node.in_doubt() && node.proof.passed.is_some();
+            let passed = passed.filter(|age| !is_waiting || *age <= REPORT_INTERVAL);
             node.proof.record(self.now, passed, failing);
         }
     }
@@ -54,7 +57,7 @@ impl Judge {
         let mut changed = Vec::new();
         for node in self.world.nodes.values() {
             let doubt = view.doubt(node);
-            if !doubt.is_some_and(|it| rules::only_lacks_agent(&view, node, it)) {
+            if !doubt.is_some_and(|it| rules::has_its_own_cause(&view, node, it)) {
                 with_agent += usize::from(node.had_agent(now) || node.requests.is_askable());
                 sharing +=
                     usize::from(doubt.is_some_and(|it| rules::may_share_a_cause(&view, node, it)));

@@ -107,6 +107,23 @@ fn the_grace_period_starts_at_the_request_but_at_most_a_second_after_the_failed_
 }
 
 #[test]
+fn an_old_pass_from_a_returning_agent_does_not_restart_the_grace_period() {
+    let mut cluster = leases_off(20);
+    cluster.host("n5").heartbeats_stopped = true;
+    cluster.host("n5").agent = AgentState::Killed;
+    let failed = cluster.now;
+    let others = |name: &str, _| (name != "n5").then_some(PASSING);
+    run_with(&mut cluster, 45, others);
+    cluster.feed(Input::Proof {
+        node: key(Role::Agent, "n5"),
+        passed: Some(secs(20)),
+        failing: Some(Duration::ZERO),
+    });
+    run_with(&mut cluster, 15, others);
+    assert!(cluster.marked_after("n5", failed).is_some());
+}
+
+#[test]
 fn a_check_that_fails_on_a_live_node_marks_nothing() {
     for askable in [true, false] {
         let mut cluster = leases_off(20);
