@@ -80,16 +80,15 @@ fn main() -> ExitCode {
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
-/// Turns an expected mark into one that is allowed at any time, and with any verdict.
+/// Turns an expected mark into a permission to mark those nodes at any time, with any verdict.
 fn as_permission(expect: &Expect) -> Option<Expect> {
-    let (Expect::Written { of, times, .. } | Expect::MayBeWritten { of, times, .. }) = expect
-    else {
+    let (Expect::Written { of, .. } | Expect::MayBeWritten { of, .. }) = expect else {
         return None;
     };
     Some(Expect::MayBeWritten {
         of: of.clone(),
         verdict: None,
-        times: *times,
+        times: u32::MAX,
         after: Span::ZERO,
         within: None,
     })
