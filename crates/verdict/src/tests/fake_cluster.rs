@@ -875,6 +875,9 @@ impl FakeCluster {
                 api,
             },
         );
+        // An agent sends each report together with a keepalive.
+        let (node, age) = (key(Role::Agent, name), millis(30));
+        self.schedule(age, Input::Heard { node, age });
     }
 
     /// Sends the observers' failure reports about a silent node. The first observer reports when

@@ -194,9 +194,29 @@ fn nodes_without_an_agent_pod_count_neither_for_nor_against_a_shared_cause() {
     assert_eq!(cluster.writes, []);
 }
 
+/// Nodes without Leases whose agents answer each request for their proof check, and nothing else.
+fn answering_requests(nodes: usize) -> FakeCluster {
+    let mut cluster = leases_off(nodes);
+    for _ in 0..40 {
+        cluster.run(secs(1));
+        for output in std::mem::take(&mut cluster.outputs) {
+            if let Output::RequestProof(node) = output {
+                let (passed, failing) = (Some(PASSING.0), PASSING.1);
+                cluster.feed(Input::Proof {
+                    node,
+                    passed,
+                    failing,
+                });
+            }
+        }
+    }
+    assert_eq!(cluster.requests, []);
+    cluster
+}
+
 #[test]
 fn requests_stop_after_an_agent_is_rolled_back_to_a_release_without_proof_checks() {
-    let mut cluster = leases_off(20);
+    let mut cluster = answering_requests(20);
     cluster.run(secs(80));
     assert!(!cluster.requests.is_empty());
     cluster.requests.clear();
@@ -206,7 +226,7 @@ fn requests_stop_after_an_agent_is_rolled_back_to_a_release_without_proof_checks
 
 #[test]
 fn a_rollback_during_a_pause_leaves_no_shared_cause() {
-    let mut cluster = leases_off(20);
+    let mut cluster = answering_requests(20);
     cluster.update_hosts(0..20, |host| host.reports_status = false);
     cluster.feed(Input::Paused(true));
     cluster.run(secs(55));
