@@ -156,6 +156,10 @@ pub trait Facts {
     fn aggregator_hosts(&self) -> Vec<NodeId> {
         self.leader_host().into_iter().collect()
     }
+    /// Returns whether the host has another address than its Node lists, so that no peer finds its port.
+    fn has_moved(&self, _node: NodeId) -> bool {
+        false
+    }
     /// Returns how far the leader's watch is behind the API server, as after packet loss.
     fn leader_watch_lag(&self) -> Duration {
         Duration::ZERO

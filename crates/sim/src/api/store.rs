@@ -226,6 +226,11 @@ impl Store {
         Reported::Stored { reverted }
     }
 
+    /// The address that the Node lists.
+    pub(crate) fn address(&self, node: NodeId) -> Option<IpAddr> {
+        Some(self.object(node)?.address)
+    }
+
     /// Whether the stored status differs from what a healthy kubelet at `address` reports.
     pub(crate) fn differs(&self, node: NodeId, address: IpAddr) -> bool {
         self.object(node).is_some_and(|object| {

@@ -359,7 +359,8 @@ impl Interval<'_> {
     }
 
     fn answers(&self, node: NodeId, state: NodeFacts) -> Held {
-        let answers = |it: &Truth| runs(it) && (self.reaches(it, port) || self.agent_answers(it));
+        let port_answers = |it: &Truth| self.reaches(it, port) && !self.facts.has_moved(node);
+        let answers = |it: &Truth| runs(it) && (port_answers(it) || self.agent_answers(it));
         let is_silent = |it: &Truth| {
             !runs(it) || (port(it) == Reach::Nobody && (!it.agent || mesh(it) == Reach::Nobody))
         };

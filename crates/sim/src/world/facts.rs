@@ -108,6 +108,11 @@ impl Facts for World {
         working.filter_map(|member| self.runs_on(member)).collect()
     }
 
+    fn has_moved(&self, node: NodeId) -> bool {
+        let listed = self.api.store().address(node);
+        listed.is_some_and(|listed| listed != self.env.hosts.address(node))
+    }
+
     fn leader_watch_lag(&self) -> Duration {
         let caught_up = self.leader().and_then(|it| self.api.watch_caught_up_at(it));
         caught_up.map_or(Duration::ZERO, |at| at.since(self.now()))
