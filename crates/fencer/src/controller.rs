@@ -18,9 +18,9 @@ use swimlet_telemetry::catalogue::fencer::ACTIONS;
 use tokio::time::Instant;
 
 use crate::cache::CachedNode;
-use crate::device::{CHASSIS_ON, State, method};
+use crate::device::{State, method};
 use crate::observe::{self, Observed};
-use crate::{Context, deletion, health, lock, release, status};
+use crate::{Context, deletion, health, lock, node_status, release, status};
 
 /// The nodes that are handled at once. A silent device blocks one of them for 10 s.
 const NODES_AT_ONCE: u16 = 16;
@@ -113,10 +113,10 @@ impl Reconciler {
     async fn reconcile(&self, node: &Node) -> Result<Next, Fault> {
         let name = node.name_any();
         let known = lock(&self.open).remove(&name);
-        if observe::ready(node) == Ready::True {
+        if node_status::ready(node) == Ready::True {
             lock(&self.context.seen_ready).extend(node.uid());
         }
-        let is_up = matches!(observe::ready(node), Ready::True | Ready::False)
+        let is_up = matches!(node_status::ready(node), Ready::True | Ready::False)
             && !self.context.watched.borrow().matches(node);
         if is_up && known.is_none() && !release::taint(node).ours {
             return Ok(Next::await_change());
@@ -216,7 +216,16 @@ impl Reconciler {
 
     async fn save(&self, seen: &Observed, fence: &Fence, progress: &Progress) -> Result<(), Fault> {
         let message = progress.message(seen, fence);
-        status::save(&self.context, seen, fence, &message).await
+        let (stored, remaining) = (seen.object.as_ref(), seen.remaining_pods(fence));
+        status::save(
+            &self.context,
+            &seen.node,
+            stored,
+            fence,
+            remaining,
+            &message,
+        )
+        .await
     }
 
     async fn read_power(&self, seen: &Observed, progress: &mut Progress) {
@@ -237,7 +246,7 @@ impl Reconciler {
         let (mut readings, mut errors) = (Vec::new(), Vec::new());
         for (method, result) in methods.into_iter().zip(results) {
             let evidence = match &result {
-                Err(problem) if problem.reason == CHASSIS_ON => Evidence::PowerRemains,
+                Err(problem) if problem.power_remains() => Evidence::PowerRemains,
                 _ => method::evidence(method),
             };
             let power = match result {
@@ -288,7 +297,11 @@ impl Reconciler {
             ),
             Action::ReserveDeletion => (
                 "reserve_deletion",
-                until(deadline, deletion::reserve(context, seen)).await,
+                until(
+                    deadline,
+                    deletion::reserve(context, &seen.node, seen.policy.as_ref()),
+                )
+                .await,
             ),
             Action::DeleteNode => (
                 "delete_node",

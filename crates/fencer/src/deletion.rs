@@ -14,7 +14,6 @@ use swimlet_cluster::fault::timed;
 use swimlet_fence::{Deletion, Reservation};
 use swimlet_policy::{NodeFence, NodeLivenessPolicy, Phase};
 
-use crate::observe::Observed;
 use crate::{CALL_TIMEOUT, Context};
 
 pub(crate) fn facts(
@@ -66,8 +65,12 @@ pub(crate) async fn is_forbidden(context: &Context, policies: &[NodeLivenessPoli
 }
 
 /// Records the deletion in the policy. Fails with a conflict if the policy has changed.
-pub(crate) async fn reserve(context: &Context, seen: &Observed) -> Result<(), Fault> {
-    let (node, policy) = (&seen.node, seen.policy.as_ref().ok_or(Fault::NotFound)?);
+pub(crate) async fn reserve(
+    context: &Context,
+    node: &Node,
+    policy: Option<&NodeLivenessPolicy>,
+) -> Result<(), Fault> {
+    let policy = policy.ok_or(Fault::NotFound)?;
     let time = Time(Timestamp::now());
     let deletion = json!({"node": node.name_any(), "nodeUID": node.uid(), "time": time});
     let patch = Patch::Merge(json!({

@@ -30,7 +30,7 @@ const UNAUTHORIZED: &str = "Unauthorized";
 /// The reason of a [`Problem`] if an agent does not tell a rejected account from other failures.
 const LOGIN_FAILED: &str = "LoginFailed";
 /// The reason of a [`Problem`] if a system reports `Off` while its chassis has power.
-pub(crate) const CHASSIS_ON: &str = "ChassisOn";
+const CHASSIS_ON: &str = "ChassisOn";
 
 /// The power state that a device reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +57,11 @@ impl Problem {
             reason,
             message: message.into(),
         }
+    }
+
+    /// Returns whether the system reported `Off` while its chassis has power.
+    pub(crate) fn power_remains(&self) -> bool {
+        self.reason == CHASSIS_ON
     }
 
     fn misconfigured(message: impl Into<String>) -> Self {

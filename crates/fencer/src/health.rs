@@ -25,8 +25,8 @@ use swimlet_telemetry::catalogue::fencer::{DEVICES, FENCES, PHASES, REPAIRS_BLOC
 
 use crate::cache::CachedNode;
 use crate::device::{Problem, State, method};
-use crate::observe::{self, list};
-use crate::{CALL_TIMEOUT, Context, deletion, leader, lock, repair, status};
+use crate::observe::list;
+use crate::{CALL_TIMEOUT, Context, deletion, leader, lock, node_status, repair, status};
 
 /// The readiness condition: the fencer can read both of its resources.
 pub(crate) const READY: &str = "api";
@@ -159,8 +159,8 @@ async fn check_due(context: &Context) -> Result<(), Fault> {
 async fn still_runs(context: &Context, before: &Node) -> bool {
     let now = context.nodes.get(&ObjectRef::new(&before.name_any()));
     let same = |now: &Node| {
-        observe::ready(now) == observe::ready(before)
-            && observe::boot_id(now) == observe::boot_id(before)
+        node_status::ready(now) == node_status::ready(before)
+            && node_status::boot_id(now) == node_status::boot_id(before)
     };
     now.is_some_and(|now| same(&now))
         && leader::ask(context, before)
@@ -220,7 +220,7 @@ async fn check(
     let devices = devices(methods, &nodes);
     let mut reads = Vec::new();
     for (index, &(method, node)) in devices.iter().enumerate() {
-        if observe::ready(node) == Ready::True || doubted.contains(&node.name_any()) {
+        if node_status::ready(node) == Ready::True || doubted.contains(&node.name_any()) {
             reads.push(async move { (index, method::check(context, method, node).await) });
         }
     }

@@ -21,6 +21,7 @@ pub mod device;
 mod health;
 mod http;
 mod leader;
+mod node_status;
 mod observe;
 mod release;
 mod repair;
@@ -164,7 +165,7 @@ async fn elect(context: &Context, client: Client, identity: String, stop: Cancel
     };
     let marked_nodes = || {
         let nodes = context.nodes.state().into_iter();
-        let marked = nodes.filter(|node| observe::ready(node) == Ready::Marked);
+        let marked = nodes.filter(|node| node_status::ready(node) == Ready::Marked);
         marked.map(|node| node.name_any()).collect()
     };
     let mut changes = context.leadership.subscribe();

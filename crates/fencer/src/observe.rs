@@ -15,9 +15,10 @@ use swimlet_cluster::fault::timed;
 use swimlet_cluster::{Fault, Hold};
 use swimlet_fence::{self as rules, Facts, Fence, Other, Phase, Policy, Ready, Reason};
 use swimlet_policy::{Mode, NodeFence, NodeLivenessPolicy, PowerOn, resolve};
-use swimlet_verdict::{Lifecycle, Verdict};
+use swimlet_verdict::Lifecycle;
 
 use crate::cache::CachedNode;
+use crate::node_status::{boot_id, conditions, ready};
 use crate::{CALL_TIMEOUT, Context, deletion, leader, release, repair, status};
 
 /// NodeRestriction keeps a kubelet from adding or removing these labels.
@@ -151,31 +152,6 @@ async fn has_attachments(
     }
     let attachments = list::<VolumeAttachment>(context).await?;
     Ok(attachments.iter().any(|it| it.spec.node_name == node))
-}
-
-pub(crate) fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
-    node.status
-        .iter()
-        .flat_map(|status| status.conditions.iter().flatten())
-}
-
-pub(crate) fn ready(node: &Node) -> Ready {
-    let ready = conditions(node).find(|condition| condition.type_ == "Ready");
-    match ready.map(|it| (&*it.status, it.reason.as_deref())) {
-        Some(("True", _)) => Ready::True,
-        Some(("Unknown", reason)) if reason == Verdict::Unreachable.reason() => Ready::Marked,
-        Some(("Unknown", _)) => Ready::Unknown,
-        _ => Ready::False,
-    }
-}
-
-pub(crate) fn boot_id(node: &Node) -> String {
-    let info = node
-        .status
-        .as_ref()
-        .and_then(|status| status.node_info.as_ref());
-    info.map(|info| info.boot_id.chars().take(64).collect())
-        .unwrap_or_default()
 }
 
 fn is_control_plane(labels: &BTreeMap<String, String>) -> bool {

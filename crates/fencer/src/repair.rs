@@ -10,7 +10,7 @@ use swimlet_fence::{Fence, Health, Peer, RECOVERY_S, Ready, Symptom};
 use swimlet_policy::{LabelSelector, NodeFence, NodeLivenessPolicy, UnhealthyCondition};
 
 use crate::cache::CachedNode;
-use crate::observe::{conditions, ready};
+use crate::node_status::{conditions, ready};
 use crate::{Context, lock, release, status};
 
 /// The taints of a node that is joining, stopped or about to be removed.

@@ -13,7 +13,6 @@ use swimlet_cluster::fault::timed;
 use swimlet_fence::{Fence, Phase, Reason, Repair};
 use swimlet_policy::{self as api, Condition, NodeFence, NodeFenceSpec, NodeFenceStatus};
 
-use crate::observe::Observed;
 use crate::{CALL_TIMEOUT, Context};
 
 /// An Event's note may have 1,024 bytes.
@@ -123,14 +122,15 @@ fn update(status: &mut NodeFenceStatus, fence: &Fence, message: &str) {
 /// changed since it was read.
 pub(crate) async fn save(
     context: &Context,
-    seen: &Observed,
+    node: &Node,
+    stored: Option<&NodeFence>,
     fence: &Fence,
+    remaining_pods: &[String],
     message: &str,
 ) -> Result<(), Fault> {
-    let node = &seen.node;
     let (fences, params) = (Api::all(context.client.clone()), PostParams::default());
     let name = node.name_any();
-    let mut object = match &seen.object {
+    let mut object = match stored {
         Some(object) => object.clone(),
         None => {
             let mut new = NodeFence::new(&name, NodeFenceSpec::new(node.uid().unwrap_or_default()));
@@ -143,7 +143,7 @@ pub(crate) async fn save(
     let summary = |it: &NodeFenceStatus| (it.phase, it.reason.clone(), has_stalled_condition(it));
     let before = summary(status);
     update(status, fence, message);
-    let remaining = seen.remaining_pods(fence).iter().take(REMAINING_PODS_MAX);
+    let remaining = remaining_pods.iter().take(REMAINING_PODS_MAX);
     status.remaining_pods = remaining.cloned().collect();
     let (changed, stalled) = (summary(status) != before, has_stalled_condition(status));
     timed(CALL_TIMEOUT, fences.replace_status(&name, &params, &object)).await?;

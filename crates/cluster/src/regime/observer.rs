@@ -11,10 +11,9 @@ use swimlet_verdict::{NodeRef, NodeSeen};
 
 use super::controller::Controller;
 use super::kubelet::{Kubelet, Look, ReadyChange};
-use super::report::RegimeReport;
 use super::{
     FLAPS_KEPT, FLAPS_WITHIN, FOLLOW_UPS_MAX, INITIAL_DELAY, LOOK_INTERVAL, LOOKS_BURST,
-    RECHECK_ABSENT_AFTER, RESAMPLE_AFTER, RESAMPLE_FLAPPED_AFTER, TICK,
+    RESAMPLE_AFTER, RESAMPLE_FLAPPED_AFTER, TICK,
 };
 use crate::limits::NODES_MAX;
 
@@ -37,7 +36,7 @@ pub struct Observer {
     /// The longest heartbeat gap that the controller has tolerated since then.
     pub(super) tolerated_gap: Duration,
     pub(super) reports: Reports,
-    since: Option<Moment>,
+    pub(super) since: Option<Moment>,
     pending: Option<(NodeRef, Moment)>,
     reads: ReadLimit,
 }
@@ -165,19 +164,6 @@ impl Observer {
             self.grace_seen = grace;
             self.tolerated_gap = Duration::ZERO;
         }
-    }
-
-    /// Returns whether Kubernetes notices within a minute that any kubelet stopped renewing its
-    /// Lease. That is assumed until a long grace period or a slow Lease is seen.
-    ///
-    /// Just after a start, one read that finds no Lease counts at once: waiting for the second would
-    /// leave a minute without proof checks. Later, such a read is usually of a node that just joined.
-    #[must_use]
-    pub fn leases_suffice(&self, now: Moment, report: &RegimeReport) -> bool {
-        let is_starting = self
-            .since
-            .is_some_and(|at| now.since(at) < 2 * RECHECK_ABSENT_AFTER);
-        report.detects_within_a_minute(is_starting && self.kubelets.values().any(|it| it.absent))
     }
 
     /// Records a heartbeat gap that the in-tree controller tolerated. If it exceeds the observed

@@ -14,7 +14,8 @@ use super::controller::Source;
 use super::kubelet::Kubelet;
 use super::observer::Observer;
 use super::{
-    FLAPS_MIN, GRACE_DEFAULT_MAX, GRACE_DEFAULT_MIN, GRACE_PERCENT, REPORT_FREQUENCY, SAMPLES_MIN,
+    FLAPS_MIN, GRACE_DEFAULT_MAX, GRACE_DEFAULT_MIN, GRACE_PERCENT, RECHECK_ABSENT_AFTER,
+    REPORT_FREQUENCY, SAMPLES_MIN,
 };
 
 /// `nodeLeaseDurationSeconds` for which the report estimates the writes of slow Leases.
@@ -188,7 +189,7 @@ impl RegimeReport {
 
     /// The rule behind [`Observer::leases_suffice`]. `lease_missing` adds a kubelet without a Lease
     /// to the sample.
-    pub(super) fn detects_within_a_minute(&self, lease_missing: bool) -> bool {
+    fn detects_within_a_minute(&self, lease_missing: bool) -> bool {
         let is_slow = |share: &LeaseShare| {
             let seconds = share.lease_duration_s;
             seconds.is_none_or(|seconds| seconds > LEASE_DURATION_DEFAULT.as_secs())
@@ -246,6 +247,19 @@ impl Observer {
         };
         report.next = self.next_step(&report, tally);
         report
+    }
+
+    /// Returns whether Kubernetes notices within a minute that any kubelet stopped renewing its
+    /// Lease. That is assumed until a long grace period or a slow Lease is seen.
+    ///
+    /// Just after a start, one read that finds no Lease counts at once: waiting for the second would
+    /// leave a minute without proof checks. Later, such a read is usually of a node that just joined.
+    #[must_use]
+    pub fn leases_suffice(&self, now: Moment, report: &RegimeReport) -> bool {
+        let is_starting = self
+            .since
+            .is_some_and(|at| now.since(at) < 2 * RECHECK_ABSENT_AFTER);
+        report.detects_within_a_minute(is_starting && self.kubelets.values().any(|it| it.absent))
     }
 
     fn conclude(&self, tally: Option<Tally>, unsafe_leases: bool) -> (Option<Regime>, String) {
