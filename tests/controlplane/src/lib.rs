@@ -47,7 +47,7 @@ pub use http::{http_get, json_of, metric};
 pub use image::{BUSYBOX_IMAGE, build_image};
 pub use node::{Node, NodeSpec};
 pub use options::{DeadConnections, NetworkMode, Options};
-pub use process::Process;
+pub use process::{Process, output_of};
 pub use rustix::process::Signal;
 pub use user::User;
 pub use wait::{eventually, holds};

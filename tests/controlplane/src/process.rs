@@ -232,18 +232,24 @@ pub(crate) fn append(outer: &mut Command, inner: &Command) {
     }
 }
 
-/// Runs a short tool to its end and returns its standard output.
+/// Like [`output_of`], and names the package to install if the program is missing.
 pub(crate) fn run(command: &mut Command, package: &str) -> Result<String> {
-    let output = command.output().map_err(|error| {
-        if error.kind() == io::ErrorKind::NotFound {
-            anyhow!(
-                "{} is missing: install the package {package}",
-                command.get_program().display()
-            )
-        } else {
-            anyhow!("cannot run {command:?}: {error}")
-        }
-    })?;
+    output_of(command).map_err(|error| match error.downcast_ref::<io::Error>() {
+        Some(cause) if cause.kind() == io::ErrorKind::NotFound => anyhow!(
+            "{} is missing: install the package {package}",
+            command.get_program().display()
+        ),
+        _ => error,
+    })
+}
+
+/// Runs a program to its end and returns its standard output.
+///
+/// # Errors
+/// When the program cannot start, or fails. The error has its standard error.
+pub fn output_of(command: &mut Command) -> Result<String> {
+    let output = command.output();
+    let output = output.with_context(|| format!("cannot run {command:?}"))?;
     if !output.status.success() {
         bail!(
             "{command:?} failed ({}): {}",

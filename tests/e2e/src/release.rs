@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use anyhow::{Context, Result, ensure};
-use swimlet_rig::{build_image, repository, target_dir};
+use anyhow::{Context, Result};
+use swimlet_rig::{build_image, output_of, repository, target_dir};
 
 /// The commit of the last release.
-const RELEASED: &str = "d7dc5a7";
+const RELEASED: &str = "7d824c8";
 /// What `cargo test` and `cargo run` tell a program about its package. Build scripts that watch
 /// these variables would run again in a nested build.
 const PACKAGE_VARIABLES: [&str; 3] = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"];
@@ -46,9 +46,8 @@ impl Release {
     pub fn former() -> Result<Self> {
         let reference = std::env::var("SWIMLET_FORMER_COMMIT").unwrap_or_else(|_| RELEASED.into());
         let git = |arguments: &[&str]| {
-            run(Command::new("git")
-                .current_dir(repository())
-                .args(arguments))
+            let mut git = Command::new("git");
+            output_of(git.current_dir(repository()).args(arguments)).map(|it| it.trim().to_owned())
         };
         let commit = git(&[
             "rev-parse",
@@ -63,7 +62,7 @@ impl Release {
             let unpack = r#"git archive "$1" | tar --extract --touch --directory "$2""#;
             let mut bash = Command::new("bash");
             bash.args(["-o", "pipefail", "-c", unpack, "bash", &commit]);
-            run(bash.arg(&unfinished).current_dir(repository()))?;
+            output_of(bash.arg(&unfinished).current_dir(repository()))?;
             fs::rename(unfinished, &tree)?;
         }
         Self::build(&commit, tree.clone(), &tree.join("target"))
@@ -75,7 +74,7 @@ impl Release {
     /// Without root, debootstrap or Debian's packages.
     pub fn fence_agents_image(&self) -> Result<(String, PathBuf)> {
         let (base, context) = (releases()?.join("debian"), releases()?.join("fence-agents"));
-        run(Command::new(self.tree.join("tests/e2e/debian-base")).arg(&base))?;
+        output_of(Command::new(self.tree.join("tests/e2e/debian-base")).arg(&base))?;
         let base_archive = base.with_extension("tar");
         build_image(&base, &[], "example.test/debian:1", &base_archive)?;
         fs::create_dir_all(&context)?;
@@ -106,7 +105,7 @@ impl Release {
         };
         let mut script = Command::new(self.tree.join(".ci/image"));
         clear_package_variables(&mut script);
-        run(script.args(["--arch", architecture, &image]))?;
+        output_of(script.args(["--arch", architecture, &image]))?;
         Ok(Self {
             image,
             install: install_command(&readme, registry)?,
@@ -122,7 +121,7 @@ impl Release {
         cargo.arg("--no-default-features");
         cargo.arg("--target-dir").arg(target_dir).current_dir(&tree);
         clear_package_variables(&mut cargo);
-        run(&mut cargo).context("`tests/setup` installs the musl target and musl-tools")?;
+        output_of(&mut cargo).context("`tests/setup` installs the musl target and musl-tools")?;
 
         // The Dockerfile expects `target` in its context, wherever Cargo keeps it.
         let context = releases()?.join(label).join("context");
@@ -187,20 +186,6 @@ fn releases() -> Result<PathBuf> {
     let folder = target_dir().join("releases");
     fs::create_dir_all(&folder)?;
     Ok(fs::canonicalize(folder)?)
-}
-
-/// Runs a program to its end and returns its standard output.
-pub(crate) fn run(command: &mut Command) -> Result<String> {
-    let output = command
-        .output()
-        .with_context(|| format!("cannot run {command:?}"))?;
-    let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "{command:?} failed: {}",
-        error.trim()
-    );
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
 #[cfg(test)]

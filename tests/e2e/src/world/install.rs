@@ -9,10 +9,10 @@ use kube::ResourceExt;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 use swimlet_protocol::Role;
-use swimlet_rig::{ControlPlane, NodeSpec, Options, User, eventually, helm_binary};
+use swimlet_rig::{ControlPlane, NodeSpec, Options, User, eventually, helm_binary, output_of};
 
 use super::{AGGREGATORS, NAMESPACE, SOON, World};
-use crate::release::{Release, run};
+use crate::release::Release;
 
 const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
@@ -134,7 +134,7 @@ impl World {
         helm.args(arguments).current_dir(&release.tree).env_clear();
         helm.env("KUBECONFIG", kubeconfig)
             .env("HOME", self.control_plane.folder());
-        run(&mut helm).unwrap()
+        output_of(&mut helm).unwrap().trim().to_owned()
     }
 
     /// Runs `helm upgrade` to the working tree's chart, with the installed values and these flags.

@@ -135,16 +135,7 @@ pub(crate) async fn shutdown_behind_a_webhook(world: World) -> World {
     });
     create(&world, &configuration).await;
     node.shut_down().await.unwrap();
-    let power_off = Instant::now();
-    let is_marked =
-        async || Ok((world.ready(node.name()).await?.status == "Unknown").then_some(()));
-    eventually(2 * SOON, "the node to be marked", is_marked)
-        .await
-        .unwrap();
-    let took = power_off.elapsed();
-    eprintln!(
-        "Leases off: marked {took:.1?} after a shutdown behind a webhook; the target is 85 s"
-    );
+    time_to_mark(&world, &node, Instant::now(), "a shutdown behind a webhook").await;
     kubectl(&world, &["delete", WEBHOOK]).await;
     world.revive(&node).await;
     all_pass(&world).await;
@@ -156,15 +147,26 @@ pub(crate) async fn shutdown_behind_a_webhook(world: World) -> World {
 /// Kubernetes would.
 async fn marked(world: &World, node: &Node, began: Instant, after: &str) -> NodeCondition {
     let before = world.writes_to(node.name());
+    let (ready, took) = time_to_mark(world, node, began, after).await;
+    assert!(took >= Duration::from_secs(50), "{ready:?} after {took:?}");
+    assert_eq!(world.writes_to(node.name()), before + 1);
+    ready
+}
+
+/// Waits until the Node is Unknown, and returns its condition and the time since `began`.
+async fn time_to_mark(
+    world: &World,
+    node: &Node,
+    began: Instant,
+    after: &str,
+) -> (NodeCondition, Duration) {
     let ready = eventually(2 * SOON, "the node to be marked", async || {
         let ready = world.ready(node.name()).await?;
         Ok((ready.status == "Unknown").then_some(ready))
     });
     let (ready, took) = (ready.await.unwrap(), began.elapsed());
     eprintln!("Leases off: a node was marked {took:.1?} after {after}; the target is 85 s");
-    assert!(took >= Duration::from_secs(50), "{ready:?} after {took:?}");
-    assert_eq!(world.writes_to(node.name()), before + 1);
-    ready
+    (ready, took)
 }
 
 /// Reviews and echoes share the priority level `system`, so they fail together.
