@@ -195,16 +195,10 @@ impl Net {
     /// Draws the one-way delay between a node and the API server on an established connection. Each
     /// lost segment adds a TCP retransmission timeout, with exponential backoff.
     pub(crate) fn api_delay(&mut self, node: NodeId) -> Duration {
-        let lose = |rule: &Rule| match rule.effect {
-            Effect::Lose(share)
-                if rule.ports & port_bit(Port::Api) != 0 && rule.from.contains(node) =>
-            {
-                Some(share)
-            }
-            _ => None,
-        };
-        let loss = self.rules.iter().filter_map(lose).max();
-        let loss = loss.unwrap_or_default().max(self.config.loss);
+        let loss = self
+            .api_loss(node)
+            .unwrap_or_default()
+            .max(self.config.loss);
         let mut delay = self.sample(self.config.api);
         let mut timeout = RTO;
         while timeout < RTO_MAX && self.chance(loss) {
@@ -341,14 +335,17 @@ impl Net {
         !self.rules.iter().any(cut)
     }
 
-    /// Whether a rule loses some of a node's packets to the API server.
-    pub(crate) fn loses_api_packets(&self, node: NodeId) -> bool {
-        let loses = |rule: &Rule| {
-            rule.ports & port_bit(Port::Api) != 0
-                && matches!(rule.effect, Effect::Lose(_))
-                && rule.from.contains(node)
+    /// The share of a node's packets to the API server that a rule loses, if any does.
+    pub(crate) fn api_loss(&self, node: NodeId) -> Option<Ppm> {
+        let lose = |rule: &Rule| match rule.effect {
+            Effect::Lose(share)
+                if rule.ports & port_bit(Port::Api) != 0 && rule.from.contains(node) =>
+            {
+                Some(share)
+            }
+            _ => None,
         };
-        self.rules.iter().any(loses)
+        self.rules.iter().filter_map(lose).max()
     }
 
     /// Whether a firewall may answer a check of this node's kubelet port in its place.

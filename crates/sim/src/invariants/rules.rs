@@ -199,10 +199,9 @@ impl Rules {
     /// Whether the node's proof check has had no chance to pass since the leader started.
     fn lacks_check(&mut self, interval: &Interval<'_>, node: NodeId, bad_token: bool) -> bool {
         let (facts, now) = (interval.facts, interval.facts.now());
-        let passes = |it: &Truth| {
-            is_host_healthy(it) && does_kubelet_work(it) && it.agent && it.mesh > Reach::Nobody
-        };
-        if !bad_token && held_throughout(facts.history(node), now.before(JOINS), now, passes) {
+        if !bad_token
+            && held_throughout(facts.history(node), now.before(JOINS), now, check_can_pass)
+        {
             self.check_passed.insert(node, now);
         }
         let started = self.leader.and_then(|leader| self.started.get(&leader));
@@ -254,47 +253,62 @@ impl Rules {
         let peers = count(|it| it.has_peers);
         let has_witnesses = peers >= 3 && peers * 2 > count(|it| it.exists);
         self.was_reached.resize(nodes.len(), false);
-        for ((id, node), was_reached) in (0..).map(NodeId).zip(nodes).zip(&mut self.was_reached) {
+        for (id, node) in (0..).map(NodeId).zip(nodes) {
             let is_control = node.can_echo && node.can_renew == Held::Always && !node.on_hold;
             node.can_be_asked &= controls > usize::from(is_control);
             node.can_echo &= sees_echoes;
             // A struggling leader may miss a failure, but may also have asked a working kubelet.
             node.can_be_asked &= sees_echoes || node.can_renew != Held::Never;
-            if node.can_renew != Held::Never {
+            let index = id.0 as usize;
+            if node.can_renew == Held::Never {
+                node.fails_visibly = self.was_reached[index]
+                    && self.shows_failure(interval, id, node, has_witnesses);
+            } else {
                 // A failure may have begun in this interval.
                 let is_sound = node.can_renew == Held::Always;
                 let until = if is_sound { facts.now() } else { interval.from };
-                *was_reached =
+                self.was_reached[index] =
                     held_throughout(facts.history(id), until.before(RENEWAL), until, |it| {
                         is_host_healthy(it)
                             && interval.agent_answers(it)
                             && interval.reaches(it, port)
                     });
-                continue;
             }
-            let hangs = |it: &Truth| it.kubelet == KubeletState::Hung || it.kubelet_frozen;
-            let agent_sees_it = node.has_peers
-                && interval.always(id, |it| it.kubelet == KubeletState::Dead || hangs(it));
-            let peers_see_it = (node.answers == Held::Never
-                && !interval.reported_after_failing(id))
-                || interval.always(id, |it| {
-                    is_host_healthy(it) && hangs(it) && interval.reaches(it, port)
-                });
-            // To an agent that started after the failure, the port looks closed from the start.
-            let has_new_agent = node.answers != Held::Never && interval.agent_is_new(id);
-            let is_answered_for = facts.rejects_checks_of(id)
-                || (self.faults.values()).any(|it| it.just_took_address_of(id, facts.now()));
-            node.fails_visibly = *was_reached
-                && !is_answered_for
-                && !has_new_agent
-                && (agent_sees_it || (has_witnesses && peers_see_it));
         }
+    }
+
+    /// Whether the node's agent or its peers can see its failure without a heartbeat request.
+    fn shows_failure(
+        &self,
+        interval: &Interval<'_>,
+        id: NodeId,
+        node: &checker::Node,
+        has_witnesses: bool,
+    ) -> bool {
+        let facts = interval.facts;
+        let hangs = |it: &Truth| it.kubelet == KubeletState::Hung || it.kubelet_frozen;
+        let agent_sees_it = node.has_peers
+            && interval.always(id, |it| it.kubelet == KubeletState::Dead || hangs(it));
+        let peers_see_it = (node.answers == Held::Never && !interval.reported_after_failing(id))
+            || interval.always(id, |it| {
+                is_host_healthy(it) && hangs(it) && interval.reaches(it, port)
+            });
+        // To an agent that started after the failure, the port looks closed from the start.
+        let has_new_agent = node.answers != Held::Never && interval.agent_is_new(id);
+        let is_answered_for = facts.rejects_checks_of(id)
+            || (self.faults.values()).any(|it| it.just_took_address_of(id, facts.now()));
+        !is_answered_for && !has_new_agent && (agent_sees_it || (has_witnesses && peers_see_it))
     }
 }
 
 /// Whether Kubernetes alone would take longer than by default.
 fn has_slow_leases(topology: &Topology) -> bool {
     topology.lease != Topology::default().lease || topology.in_tree_grace.duration() > GRACE
+}
+
+/// Whether the node's proof check can pass, and its result can reach a peer.
+fn check_can_pass(truth: &Truth) -> bool {
+    is_host_healthy(truth) && does_kubelet_work(truth) && truth.agent && truth.mesh > Reach::Nobody
 }
 
 const fn mesh(truth: &Truth) -> Reach {
@@ -337,9 +351,8 @@ impl Interval<'_> {
         let history = self.facts.history(node);
         let stopped = history.iter().rposition(|(_, truth)| !truth.agent);
         let since_start = &history[stopped.map_or(0, |index| index + 1)..];
-        let passes =
-            |it: &Truth| is_host_healthy(it) && does_kubelet_work(it) && it.mesh > Reach::Nobody;
-        !since_start.is_empty() && last_held(since_start, self.facts.now(), JOINS, passes).is_none()
+        !since_start.is_empty()
+            && last_held(since_start, self.facts.now(), JOINS, check_can_pass).is_none()
     }
 
     fn can_renew(&self, node: NodeId) -> Held {

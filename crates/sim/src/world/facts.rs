@@ -127,7 +127,7 @@ impl Facts for World {
     }
 
     fn loses_api_packets(&self, node: NodeId) -> bool {
-        self.env.net.loses_api_packets(node)
+        self.env.net.api_loss(node).is_some()
     }
 
     fn rejects_checks_of(&self, node: NodeId) -> bool {
