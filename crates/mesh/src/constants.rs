@@ -315,6 +315,9 @@ pub const MEMORIES_ASKED_MAX: usize = 10;
 /// The maximum number of concurrent join attempts. An agent adds only one per round, because each
 /// live seed responds with its whole table.
 pub const JOIN_PARALLEL: usize = 3;
+/// The mesh size below which a new member also joins through the seeds that the mesh does not know. From
+/// this size on, [`RESEED_INTERVAL`] makes some member try a seed every 10 s.
+pub(crate) const ISLAND_MAX: usize = 32;
 /// The initial backoff between rounds of join attempts. It doubles up to [`JOIN_RETRY_MAX`].
 pub const JOIN_RETRY_MIN: Duration = Duration::from_millis(500);
 /// The maximum backoff between rounds of join attempts.

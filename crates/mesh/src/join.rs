@@ -9,8 +9,8 @@ use rand::seq::{IteratorRandom, SliceRandom};
 use swimlet_protocol::{MemberKey, Moment};
 
 use crate::constants::{
-    JOIN_GIVE_UP, JOIN_PARALLEL, JOIN_RETRY_MAX, JOIN_RETRY_MIN, PEERS_MAX, REJOIN_AFTER,
-    RESEED_EACH, RESEED_INTERVAL, RESEED_LONELY, SEEDS_MAX,
+    ISLAND_MAX, JOIN_GIVE_UP, JOIN_PARALLEL, JOIN_RETRY_MAX, JOIN_RETRY_MIN, PEERS_MAX,
+    REJOIN_AFTER, RESEED_EACH, RESEED_INTERVAL, RESEED_LONELY, SEEDS_MAX,
 };
 use crate::links::Links;
 use crate::local::Local;
@@ -86,10 +86,11 @@ impl Joins {
         &mut self,
         now: Moment,
         local: &Local,
+        table: &Table,
         rt: &mut Runtime,
     ) -> Vec<SocketAddr> {
         if self.joined {
-            return Vec::new();
+            return self.unknown_seeds(local, table);
         }
         let mut addresses = self.candidates(local);
         addresses.shuffle(&mut rt.rng);
@@ -106,6 +107,20 @@ impl Joins {
         let delay = rt.jittered(delay.min(JOIN_RETRY_MAX));
         rt.timers.set(Timer::Join, now + delay);
         addresses.into_iter().rev().take(count).collect()
+    }
+
+    /// Returns the seeds that are no members of a small mesh. Aggregators that cannot reach each other
+    /// form islands, and only a member that joins them all is known to the leader.
+    fn unknown_seeds(&self, local: &Local, table: &Table) -> Vec<SocketAddr> {
+        if table.mesh_size() >= ISLAND_MAX {
+            return Vec::new();
+        }
+        let is_known =
+            |seed: &SocketAddr| table.members().any(|it| it.record.addresses.contains(seed));
+        let mut seeds = self.candidates(local);
+        seeds.retain(|seed| self.seeds.contains(seed) && !is_known(seed));
+        seeds.truncate(JOIN_PARALLEL);
+        seeds
     }
 
     /// Handles [`Timer::Reseed`], and returns an address to join through again.
@@ -188,9 +203,13 @@ impl Joins {
     }
 
     /// Records the end of a peer's sync response, which completes the join.
-    pub(crate) fn on_synced(&mut self, peer: MemberKey, timers: &mut Timers) {
+    /// One more round follows for [`Self::unknown_seeds`], once gossip has had time to announce them.
+    pub(crate) fn on_synced(&mut self, now: Moment, peer: MemberKey, timers: &mut Timers) {
         self.on_link_down(peer);
-        self.set_joined(timers);
+        if !self.joined {
+            self.set_joined(timers);
+            timers.set(Timer::Join, now + JOIN_RETRY_MAX);
+        }
     }
 
     pub(crate) fn set_joined(&mut self, timers: &mut Timers) {

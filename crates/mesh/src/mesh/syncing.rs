@@ -15,7 +15,10 @@ use crate::table::Member;
 
 impl Mesh {
     pub(super) fn join(&mut self, now: Moment) {
-        for address in self.joins.next_round(now, &self.local, &mut self.rt) {
+        for address in self
+            .joins
+            .next_round(now, &self.local, &self.table, &mut self.rt)
+        {
             self.join_through(now, address);
         }
     }
@@ -95,7 +98,7 @@ impl Mesh {
         }
         self.gossip.set_muted(false);
         if !part.more {
-            self.joins.on_synced(from, &mut self.rt.timers);
+            self.joins.on_synced(now, from, &mut self.rt.timers);
         }
     }
 
