@@ -20,7 +20,6 @@ use crate::evidence::{Evidence, Witness};
 use crate::input::SeenShare;
 use crate::leadership::Leadership;
 use crate::regime::Regime;
-use crate::rules;
 use crate::state::Node;
 use crate::suspicion::{Findings, Round, Suspicion};
 use crate::switches::{Off, Switches};
@@ -41,7 +40,7 @@ pub(crate) struct Assessment {
     pub(crate) is_witnessed: bool,
     /// Whether the witnesses missed both the agent and the kubelet port, on paths that had worked.
     pub(crate) both_paths_failed: bool,
-    /// The node's lack of proof of life. Only [`rules::judge`] sets it.
+    /// The node's lack of proof of life. Only [`crate::rules::judge`] sets it.
     pub(crate) doubt: Option<Doubt>,
     pub(crate) evidence: Evidence,
 }
@@ -60,6 +59,14 @@ impl Assessment {
             evidence,
         }
     }
+}
+
+/// Whether peers cannot tell if a node with this verdict is alive.
+pub(crate) const fn is_unchecked(verdict: Verdict) -> bool {
+    matches!(
+        verdict,
+        Verdict::Unmonitored | Verdict::Unverifiable | Verdict::MeshCutOff
+    )
 }
 
 /// Everything besides the node that an assessment reads.
@@ -94,7 +101,7 @@ impl View<'_> {
 
     /// Whether only swimlet watches this node's heartbeats, and peers cannot check it.
     pub(crate) fn relies_on_heartbeats(&self, verdict: Verdict) -> bool {
-        self.watches_heartbeats() && rules::is_unchecked(verdict)
+        self.watches_heartbeats() && is_unchecked(verdict)
     }
 
     /// Whether the in-tree controller is slow or off.

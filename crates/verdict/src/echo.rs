@@ -1,8 +1,10 @@
 //! One node's heartbeat requests and their echoes (ADR 39). An echo is a heartbeat.
 
+use std::time::Duration;
+
 use swimlet_protocol::{Moment, NodeName};
 
-use crate::constants::{ECHO_GAP_MAX, HEARD_WITHIN};
+use crate::constants::{ECHO_FLOOR, ECHO_GAP_MAX, HEARD_WITHIN};
 use crate::request::{AgentPod, HeartbeatRequest, RequestStatus};
 
 /// One node's agent pod and the latest request made through it.
@@ -15,9 +17,11 @@ pub(crate) struct EchoTrack {
     pub(crate) open: Option<Moment>,
     /// When the first request failed that no echo has followed.
     denied: Option<Moment>,
-    /// The generation of an accepted request that the watch has not shown. Later requests then fail only
-    /// because the watch is behind.
-    unseen: Option<u64>,
+    /// An accepted request that the watch has not shown. Later requests then fail only because the
+    /// watch is behind.
+    unseen: Option<Attempt>,
+    /// How long the watch took to show the open request.
+    lag: Duration,
     /// The latest echo.
     echo: Option<Echo>,
 }
@@ -50,19 +54,21 @@ impl EchoTrack {
         }
         self.pod = pod;
         let pod = self.pod.as_ref()?;
-        self.unseen.take_if(|unseen| *unseen <= pod.generation);
+        let shown = self.unseen.take_if(|it| it.generation <= pod.generation);
         let Some(observed) = pod.observed.filter(|_| pod.requested <= pod.generation) else {
             self.close();
             return None;
         };
         let raised_from = before.map_or(observed, |old| old.generation);
+        let ours = |attempt: &Attempt| attempt.generation == pod.requested;
         if pod.requested > raised_from {
+            let sent = shown.or(self.attempt).filter(ours);
+            self.lag = sent.map_or(Duration::ZERO, |it| now.since(it.at));
             self.open.get_or_insert(now);
             self.denied = self.denied.filter(|_| is_recent(self.attempt, now));
         }
         let opened = self.open.take_if(|_| observed >= pod.requested)?;
         self.denied = None;
-        let ours = |attempt: &Attempt| attempt.generation == pod.requested;
         let sent = self.attempt.filter(ours).map(|attempt| attempt.at);
         self.echo = Some(Echo {
             asked: sent.unwrap_or(opened),
@@ -90,6 +96,17 @@ impl EchoTrack {
     /// Whether the kubelet can be asked, and the latest request did not fail.
     pub(crate) fn works(&self) -> bool {
         self.is_askable() && (self.open.is_some() || self.denied.is_none())
+    }
+
+    /// Whether a request has not failed, and its echo could not have arrived yet. The kubelet's watch
+    /// may lag as much as this one, so a request that was shown late gets that time again.
+    pub(crate) fn is_in_transit(&self, now: Moment) -> bool {
+        let shown = self.pod.as_ref().map_or(0, |pod| pod.generation);
+        let is_ahead = |attempt: Attempt| !attempt.failed && attempt.generation > shown;
+        match self.open {
+            Some(at) => now.since(at) < self.lag + ECHO_FLOOR,
+            None => self.unseen.is_some() || self.attempt.is_some_and(is_ahead),
+        }
     }
 
     /// Since when the accepted request has been unanswered, or else since when requests have failed.
@@ -138,7 +155,7 @@ impl EchoTrack {
         if let Some(accepted) = self.attempt.filter(is_accepted)
             && accepted.generation > pod.generation
         {
-            self.unseen = Some(accepted.generation);
+            self.unseen = Some(accepted);
             self.denied = None;
         }
         self.attempt = Some(Attempt {

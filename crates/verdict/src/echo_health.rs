@@ -45,7 +45,7 @@ pub(crate) struct EchoHealth {
 /// has postponed.
 #[derive(Clone, Debug, Default)]
 struct Sample {
-    /// When the requests were sent that failed or are unanswered, in order.
+    /// When the requests were sent that failed or whose echo is overdue, in order.
     attempted: Vec<Moment>,
     /// When the unanswered ones were made, in order.
     unanswered: Vec<Moment>,
@@ -171,7 +171,7 @@ impl EchoHealth {
     }
 
     /// Collects each zone's sample from the open cases.
-    pub(crate) fn take_samples(&mut self, nodes: &Nodes) {
+    pub(crate) fn take_samples(&mut self, now: Moment, nodes: &Nodes) {
         self.samples.clear();
         for node in nodes.values() {
             let Some(case) = &node.suspicion else {
@@ -183,7 +183,7 @@ impl EchoHealth {
             let sample = self.samples.entry(node.seen.zone.clone()).or_default();
             if node.requests.echoed_since(case.opened) {
                 sample.alive = sample.alive.max(Some(case.opened));
-            } else {
+            } else if !node.requests.is_in_transit(now) {
                 sample.attempted.push(asked);
                 sample.unanswered.extend(node.unanswered_since());
             }

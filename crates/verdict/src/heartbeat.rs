@@ -288,7 +288,12 @@ impl HeartbeatTrack {
     pub(crate) fn lease_overdue_since(&self, now: Moment) -> Option<Moment> {
         let is_stalled = matches!(self.lease, Lease::Seen { .. }) && self.missed_two_periods(now);
         let still = self.lease_still_since.filter(|_| is_stalled)?;
-        Some(still + self.two_periods() / SILENT_PERIODS)
+        Some(still + self.period())
+    }
+
+    /// The longest time between two heartbeats of a working kubelet.
+    pub(crate) fn period(&self) -> Duration {
+        self.two_periods() / SILENT_PERIODS
     }
 
     /// Whether the Lease was read within `time`.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-use crate::assess::{Assessment, Doubt, Support, View};
+use crate::assess::{Assessment, Doubt, Support, View, is_unchecked};
 use crate::constants::{
     ASKED_WITHIN, CAME_BACK_WITHIN, IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE,
     NO_ECHO_LONG, REPORT_DELAY_MAX, SHARED_CAUSE_AFTER, UNVERIFIABLE_AFTER,
@@ -233,7 +233,9 @@ fn dead_kubelet_port(
 fn heartbeats_expired(view: &View<'_>, node: &Node, peers: &Assessment) -> Option<Assessment> {
     let silent = node.heartbeats.silent_for(view.now);
     let began = view.after_outages(view.now.before(silent));
-    let minimum = IN_TREE_GRACE.max(node.heartbeats.two_observed_periods());
+    // The kubelet may have worked until its next heartbeat was due.
+    let grace = node.heartbeats.period() + IN_TREE_GRACE;
+    let minimum = grace.max(node.heartbeats.two_observed_periods());
     let expired = view.relies_on_heartbeats(peers.verdict)
         && (view.now.since(began) >= minimum || node.keeps_mark(Verdict::HeartbeatSilent));
     // As after a restart of the whole cluster: such a node is down, not unmonitored.
@@ -242,14 +244,6 @@ fn heartbeats_expired(view: &View<'_>, node: &Node, peers: &Assessment) -> Optio
     let mark = (Verdict::HeartbeatSilent, Rule::HeartbeatExpired);
     ((expired || never_returned) && !view.is_off(Off::HeartbeatsExpired))
         .then(|| view.mark(node, Some(peers), mark, began, true))
-}
-
-/// Whether peers cannot tell if a node with this verdict is alive.
-pub(crate) const fn is_unchecked(verdict: Verdict) -> bool {
-    matches!(
-        verdict,
-        Verdict::Unmonitored | Verdict::Unverifiable | Verdict::MeshCutOff
-    )
 }
 
 // ---- rules that hold back a mark -----------------------------------------------
@@ -373,8 +367,16 @@ fn zones_disagree(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
         && view.census.several_zones
         && !view.is_off(Off::ZoneConfirmation)
         && case.is_some_and(|case| {
-            !view.zones_confirm(node, case, &verifiers::voting_zones(view, node))
+            let zones = verifiers::voting_zones(view, node, |host| may_be_alive(view, host));
+            !view.zones_confirm(node, case, &zones)
         })
+}
+
+/// Whether a silent node may be alive: no rule would mark it, ignoring the circuit breakers.
+fn may_be_alive(view: &View<'_>, node: &Node) -> bool {
+    let is_dead =
+        || judge(view, node).is_some_and(|found| found.is_due && found.verdict.reason().is_some());
+    node.agent.left.is_none() && !node.is_marked() && !is_dead()
 }
 
 impl View<'_> {

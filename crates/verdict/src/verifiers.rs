@@ -6,7 +6,6 @@ use swimlet_protocol::{MemberKey, Zone};
 
 use crate::assess::View;
 use crate::constants::{OBSERVERS_ASKED_MAX, OBSERVERS_INSIDE};
-use crate::rules;
 use crate::state::Node;
 use crate::world::{Host, World};
 
@@ -49,7 +48,11 @@ pub(crate) fn choose(world: &World, node: &Node, turn: usize) -> Vec<MemberKey> 
 /// The zones that must confirm a node's failure during a mass failure: those with a possible
 /// verifier, and those with a silent observer or aggregator that may be alive. Such a member may be
 /// cut off from the leader only, and still reach the node.
-pub(crate) fn voting_zones(view: &View<'_>, node: &Node) -> BTreeSet<Zone> {
+pub(crate) fn voting_zones(
+    view: &View<'_>,
+    node: &Node,
+    may_be_alive: impl Fn(&Node) -> bool,
+) -> BTreeSet<Zone> {
     let world = view.world;
     let mut zones: BTreeSet<Zone> = candidates(world, node)
         .into_iter()
@@ -66,7 +69,7 @@ pub(crate) fn voting_zones(view: &View<'_>, node: &Node) -> BTreeSet<Zone> {
     for host in hosts.chain(lost.filter(|host| host.is_missed())) {
         let zone = &host.seen.zone;
         // The assessment is expensive, so it comes last.
-        if *zone != node.seen.zone && !zones.contains(zone) && may_be_alive(view, host) {
+        if *zone != node.seen.zone && !zones.contains(zone) && may_be_alive(host) {
             zones.insert(zone.clone());
         }
     }
@@ -108,15 +111,6 @@ fn aggregators<'a>(world: &'a World, node: &Node) -> impl Iterator<Item = Member
         let host = world.host_of(*key);
         host.is_none_or(|host| host != own && world.may_accuse(&host))
     })
-}
-
-/// Whether a silent node may be alive: no rule would mark it, ignoring the circuit breakers.
-fn may_be_alive(view: &View<'_>, node: &Node) -> bool {
-    let is_dead = || {
-        let found = rules::judge(view, node);
-        found.is_some_and(|found| found.is_due && found.verdict.reason().is_some())
-    };
-    node.agent.left.is_none() && !node.is_marked() && !is_dead()
 }
 
 /// Takes one verifier from each zone, then a second from each, up to `max`.

@@ -206,13 +206,17 @@ impl View<'_> {
     /// Whether the kubelet has not yet had its chance to refute a silence that began at `began`.
     pub(crate) fn awaits_echo(&self, node: &Node, began: Moment) -> bool {
         let track = &node.requests;
+        if !track.is_askable() || self.kubelet_is_silent(node, Support::Nothing) {
+            return false;
+        }
+        if track.is_in_transit(self.now) && self.now.since(began) < NO_ECHO_LONG {
+            return true;
+        }
         let attempt = track.attempt_after(began);
-        let failed = attempt.is_some_and(|(_, failed)| failed);
-        if !track.is_askable() || failed || self.kubelet_is_silent(node, Support::Nothing) {
+        if attempt.is_some_and(|(_, failed)| failed) {
             return false;
         }
         let sampled = || self.echoes.sample_attempted(node);
-        // The echo reaches the watch as late as the request did.
         let asked = attempt.map(|(at, _)| at).max(track.open);
         let asked = asked.or_else(sampled);
         asked.is_none_or(|at| self.now.since(at) < ECHO_FLOOR)

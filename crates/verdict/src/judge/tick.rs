@@ -252,7 +252,7 @@ impl Judge {
                 &mut self.outbox,
             );
         }
-        self.echoes.take_samples(&self.world.nodes);
+        self.echoes.take_samples(now, &self.world.nodes);
     }
 
     /// The nodes whose verdict may change. Their order rotates, so that the limited Lease reads do
