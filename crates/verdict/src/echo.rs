@@ -62,7 +62,7 @@ impl EchoTrack {
         let raised_from = before.map_or(observed, |old| old.generation);
         let ours = |attempt: &Attempt| attempt.generation == pod.requested;
         if pod.requested > raised_from {
-            let sent = shown.or(self.attempt).filter(ours);
+            let sent = self.attempt_ahead_of(raised_from).or(shown).filter(ours);
             self.lag = sent.map_or(Duration::ZERO, |it| now.since(it.at));
             self.open.get_or_insert(now);
             self.denied = self.denied.filter(|_| is_recent(self.attempt, now));
@@ -101,12 +101,26 @@ impl EchoTrack {
     /// Whether a request has not failed, and its echo could not have arrived yet. The kubelet's watch
     /// may lag as much as this one, so a request that was shown late gets that time again.
     pub(crate) fn is_in_transit(&self, now: Moment) -> bool {
-        let shown = self.pod.as_ref().map_or(0, |pod| pod.generation);
-        let is_ahead = |attempt: Attempt| !attempt.failed && attempt.generation > shown;
         match self.open {
             Some(at) => now.since(at) < self.lag + ECHO_FLOOR,
-            None => self.unseen.is_some() || self.attempt.is_some_and(is_ahead),
+            None => self.unseen.or(self.attempt_ahead_of_watch()).is_some(),
         }
+    }
+
+    /// Whether the latest patch may still fail or appear. Another would conflict with it, and look denied.
+    pub(crate) fn awaits_outcome(&self, now: Moment) -> bool {
+        self.attempt_ahead_of_watch()
+            .is_some_and(|it| now.since(it.at) <= ECHO_GAP_MAX)
+    }
+
+    fn attempt_ahead_of_watch(&self) -> Option<Attempt> {
+        self.attempt_ahead_of(self.pod.as_ref()?.generation)
+    }
+
+    /// The latest patch, if it has not failed and raises the pod beyond `generation`.
+    fn attempt_ahead_of(&self, generation: u64) -> Option<Attempt> {
+        self.attempt
+            .filter(|it| !it.failed && it.generation > generation)
     }
 
     /// Since when the accepted request has been unanswered, or else since when requests have failed.
@@ -151,9 +165,8 @@ impl EchoTrack {
         let pod = self.pod.as_ref()?;
         self.denied = self.denied.filter(|_| is_recent(self.attempt, now));
         // A failure would have been reported by now.
-        let is_accepted = |it: &Attempt| !it.failed && now.since(it.at) > ECHO_GAP_MAX;
-        if let Some(accepted) = self.attempt.filter(is_accepted)
-            && accepted.generation > pod.generation
+        if let Some(accepted) = self.attempt_ahead_of_watch()
+            && !self.awaits_outcome(now)
         {
             self.unseen = Some(accepted);
             self.denied = None;
@@ -204,19 +217,44 @@ fn is_recent(attempt: Option<Attempt>, now: Moment) -> bool {
 mod tests {
     use super::*;
 
+    fn at(seconds: u64) -> Moment {
+        Moment::from_micros(seconds * 1_000_000)
+    }
+
+    fn pod(generation: u64) -> Option<AgentPod> {
+        requested_pod(generation, generation)
+    }
+
+    fn requested_pod(generation: u64, observed: u64) -> Option<AgentPod> {
+        Some(AgentPod {
+            uid: "pod".into(),
+            generation,
+            requested: generation,
+            observed: Some(observed),
+        })
+    }
+
+    #[test]
+    fn a_request_that_was_shown_late_gets_that_time_again_unless_it_had_failed() {
+        let in_transit_at = |failed, seconds| {
+            let mut track = EchoTrack::default();
+            track.update(at(0), pod(1));
+            track.request(at(10), &"n1".parse().unwrap());
+            if failed {
+                track.fail();
+            }
+            track.update(at(20), requested_pod(2, 1));
+            track.is_in_transit(at(seconds))
+        };
+        assert!(in_transit_at(false, 31) && !in_transit_at(false, 32));
+        // The watch shows another leader's request, so this one's age says nothing about the lag.
+        assert!(in_transit_at(true, 21) && !in_transit_at(true, 22));
+    }
+
     /// Failed requests let the backstops mark a node, so a stalled pod watch must not look like a denial.
     #[test]
     fn failures_count_as_denials_only_while_the_watch_has_shown_each_accepted_request() {
-        let at = |seconds: u64| Moment::from_micros(seconds * 1_000_000);
         let node = "n1".parse().unwrap();
-        let pod = |generation| {
-            Some(AgentPod {
-                uid: "pod".into(),
-                generation,
-                requested: generation,
-                observed: Some(generation),
-            })
-        };
         let mut track = EchoTrack::default();
         track.update(at(0), pod(1));
         track.request(at(10), &node);

@@ -252,7 +252,8 @@ pub(crate) fn suspects(view: &View<'_>) -> Vec<NodeName> {
 }
 
 fn reason_to_ask(view: &View<'_>, node: &Node) -> Option<Reason> {
-    if node.requests.open.is_some() || !is_in_doubt(view, node) {
+    let is_asked = node.requests.open.is_some() || node.requests.awaits_outcome(view.now);
+    if is_asked || !is_in_doubt(view, node) {
         return None;
     }
     let asked = node.requests.asked();

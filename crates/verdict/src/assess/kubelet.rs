@@ -209,7 +209,9 @@ impl View<'_> {
         if !track.is_askable() || self.kubelet_is_silent(node, Support::Nothing) {
             return false;
         }
-        if track.is_in_transit(self.now) && self.now.since(began) < NO_ECHO_LONG {
+        // The kubelet may have failed long before its host fell silent.
+        let failed_since = || self.doubt(node).map_or(began, |it| it.since.min(began));
+        if track.is_in_transit(self.now) && self.now.since(failed_since()) < NO_ECHO_LONG {
             return true;
         }
         let attempt = track.attempt_after(began);
