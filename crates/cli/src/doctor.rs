@@ -21,18 +21,18 @@ use super::text::{Page, Tone};
 use crate::config::ClientConfig;
 use facts::Facts;
 
-/// The result of a check, from best to worst. The variant names appear in the JSON output.
+/// The result of a check, from best to worst. The serialized names appear in the JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Health {
-    /// Printed as `ok`.
-    Fine,
+    #[serde(rename = "fine")]
+    Ok,
     /// The check could not run.
     Unknown,
-    /// Printed as `warning`.
-    Odd,
-    /// Printed as `FAILED`.
-    Broken,
+    #[serde(rename = "odd")]
+    Warning,
+    #[serde(rename = "broken")]
+    Failed,
 }
 
 /// One check and its result.
@@ -65,9 +65,9 @@ pub(super) async fn run(config: &ClientConfig) -> ExitCode {
     };
     super::print(config.output, &findings, || page(&findings));
     ExitCode::from(match findings.health {
-        Health::Fine => 0,
-        Health::Unknown | Health::Odd => 1,
-        Health::Broken => 2,
+        Health::Ok => 0,
+        Health::Unknown | Health::Warning => 1,
+        Health::Failed => 2,
     })
 }
 
@@ -82,15 +82,15 @@ impl Check {
     }
 
     fn ok(name: &'static str, reason: impl Into<String>) -> Self {
-        Self::new(name, Health::Fine, reason)
+        Self::new(name, Health::Ok, reason)
     }
 
     fn warning(name: &'static str, reason: impl Into<String>) -> Self {
-        Self::new(name, Health::Odd, reason)
+        Self::new(name, Health::Warning, reason)
     }
 
     fn broken(name: &'static str, reason: impl Into<String>) -> Self {
-        Self::new(name, Health::Broken, reason)
+        Self::new(name, Health::Failed, reason)
     }
 
     fn unknown(name: &'static str, reason: impl Into<String>) -> Self {
@@ -112,10 +112,10 @@ fn page(findings: &Findings) -> Page {
     let mut page = Page::default();
     for check in &findings.checks {
         let (word, tone) = match check.health {
-            Health::Fine => ("ok", Tone::Good),
-            Health::Unknown => ("unknown", Tone::Odd),
-            Health::Odd => ("warning", Tone::Odd),
-            Health::Broken => ("FAILED", Tone::Bad),
+            Health::Ok => ("ok", Tone::Good),
+            Health::Unknown => ("unknown", Tone::Warning),
+            Health::Warning => ("warning", Tone::Warning),
+            Health::Failed => ("FAILED", Tone::Bad),
         };
         page.row(word, &format!("{}: {}", check.name, check.reason), tone);
         if let Some(next) = &check.next {
@@ -131,10 +131,10 @@ fn page(findings: &Findings) -> Page {
     };
     page.heading(&format!(
         "{} ok, {} with warnings, {} unknown, {} failed",
-        count(Health::Fine),
-        count(Health::Odd),
+        count(Health::Ok),
+        count(Health::Warning),
         count(Health::Unknown),
-        count(Health::Broken)
+        count(Health::Failed)
     ));
     page
 }

@@ -249,7 +249,7 @@ fn page(explanation: &Explanation) -> Page {
                 "{reason}: swimlet will not mark this node. Kubernetes still does, after its own \
                  grace period"
             );
-            page.row("Hold", &text, Tone::Odd);
+            page.row("Hold", &text, Tone::Warning);
         }
     }
     explanation.fencing.show_policies(&mut page);
@@ -290,7 +290,7 @@ fn verdict(page: &mut Page, report: &v1::NodeReport) {
     };
     let tone = match standing.verdict.as_str() {
         "Alive" if !standing.suspected => Tone::Good,
-        "Alive" | "Unmonitored" | "Left" => Tone::Odd,
+        "Alive" | "Unmonitored" | "Left" => Tone::Warning,
         _ => Tone::Bad,
     };
     if is_suspect(standing) {
@@ -306,14 +306,14 @@ fn verdict(page: &mut Page, report: &v1::NodeReport) {
             "pods only; the Node follows in {} unless it recovers",
             age(left)
         );
-        page.row("Mark", &text, Tone::Odd);
+        page.row("Mark", &text, Tone::Warning);
     }
     let observes = report.mode == "observe";
     if observes {
         page.row(
             "Mode",
             "observe: swimlet does not mark the node, whatever the verdict",
-            Tone::Odd,
+            Tone::Warning,
         );
     }
     for (index, change) in report.changed_by.iter().enumerate() {
@@ -321,7 +321,7 @@ fn verdict(page: &mut Page, report: &v1::NodeReport) {
         page.row(label, change, Tone::Plain);
     }
     if !report.marks.is_empty() {
-        page.row("Flags", &report.marks.join(", "), Tone::Odd);
+        page.row("Flags", &report.marks.join(", "), Tone::Warning);
     }
     let leads = if report.leads {
         "the leader"

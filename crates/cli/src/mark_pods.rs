@@ -231,7 +231,7 @@ fn page(report: &Report) -> Page {
     for node in &report.nodes {
         let (word, tone) = match node.result {
             Outcome::Done => ("ok", Tone::Good),
-            Outcome::Skipped => ("skipped", Tone::Odd),
+            Outcome::Skipped => ("skipped", Tone::Warning),
             Outcome::Failed => ("FAILED", Tone::Bad),
         };
         let text = node.reason.clone().unwrap_or_else(|| marked(node.pods));

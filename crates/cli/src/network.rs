@@ -123,7 +123,7 @@ fn findings(page: &mut Page, pods: &PodNetwork) {
         let rest = (nodes.len() > LISTED_MAX).then_some("…");
         let names: Vec<_> = listed.chain(rest).collect();
         if !names.is_empty() {
-            page.row(label, &names.join(", "), Tone::Odd);
+            page.row(label, &names.join(", "), Tone::Warning);
         }
     }
 }

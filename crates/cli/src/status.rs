@@ -153,7 +153,7 @@ fn state(best: Option<&v1::Status>, unknown: u64) -> (String, Tone) {
     } else if status.paused.is_some() {
         (
             format!("Paused: {nodes}; swimlet marks no nodes"),
-            Tone::Odd,
+            Tone::Warning,
         )
     } else if status.shared_cause.is_some() {
         (
@@ -168,7 +168,7 @@ fn state(best: Option<&v1::Status>, unknown: u64) -> (String, Tone) {
     } else {
         (
             format!("Working: {nodes}"),
-            if down == 0 { Tone::Good } else { Tone::Odd },
+            if down == 0 { Tone::Good } else { Tone::Warning },
         )
     }
 }
@@ -261,7 +261,7 @@ fn show_marking(page: &mut Page, status: &v1::Status) {
         page.row(
             "Paused",
             &format!("all writes; reason: {reason}"),
-            Tone::Odd,
+            Tone::Warning,
         );
     }
     let brakes = restricting_breakers(status);
@@ -315,7 +315,7 @@ fn proof(page: &mut Page, seen: &v1::ProofOfLife) {
         page.row(
             "Proof",
             &text,
-            if all_pass { Tone::Plain } else { Tone::Odd },
+            if all_pass { Tone::Plain } else { Tone::Warning },
         );
     }
 }

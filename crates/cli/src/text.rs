@@ -18,7 +18,7 @@ pub(super) enum Tone {
     /// Green, for a healthy state.
     Good,
     /// Yellow, for a warning.
-    Odd,
+    Warning,
     /// Red, for a failure.
     Bad,
     /// Bold, for a heading.
@@ -123,7 +123,7 @@ impl Tone {
         match self {
             Self::Plain => Style::new(),
             Self::Good => AnsiColor::Green.on_default(),
-            Self::Odd => AnsiColor::Yellow.on_default(),
+            Self::Warning => AnsiColor::Yellow.on_default(),
             Self::Bad => AnsiColor::Red.on_default(),
             Self::Head => Style::new().bold(),
         }

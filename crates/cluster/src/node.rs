@@ -245,7 +245,7 @@ impl ConditionView {
                 "False" => ReadyStatus::False,
                 _ => ReadyStatus::Unknown,
             },
-            ours: is_ours(&self.reason),
+            ours: is_swimlet_reason(&self.reason),
             reason: self.reason.clone(),
             heartbeat: micros(self.last_heartbeat_time.as_ref()),
             transition: micros(self.last_transition_time.as_ref()),
@@ -290,7 +290,7 @@ impl Resource for NodeView {
 }
 
 /// Returns whether `reason` is one of swimlet's.
-pub(crate) fn is_ours(reason: &str) -> bool {
+pub(crate) fn is_swimlet_reason(reason: &str) -> bool {
     Verdict::is_reason(reason)
 }
 

@@ -49,7 +49,7 @@ pub(crate) enum Change<'a> {
         seen: &'a NodeSeen,
         view: &'a NodeView,
     },
-    /// The Node is no longer in the store. A later change may give a more certain fate.
+    /// The Node is no longer in the store. A later change may show that it was deleted.
     Removed(&'a NodeRef, Fate),
 }
 
@@ -249,7 +249,10 @@ impl NodeStore {
         nodes.filter_map(|node| {
             let mut state = lock(&self.state);
             let entry = state.get(&node)?;
-            let is_marked = entry.outage.as_ref().is_some_and(|it| it.outage.ours);
+            let is_marked = entry
+                .outage
+                .as_ref()
+                .is_some_and(|it| it.outage.set_by_swimlet);
             Some((entry.labels.to_map(), is_marked))
         })
     }
@@ -309,7 +312,7 @@ impl NodeStore {
         let outage = Outage {
             node: node.clone(),
             transition,
-            ours: true,
+            set_by_swimlet: true,
             decision: None,
         };
         let mut state = lock(&self.state);
@@ -326,7 +329,7 @@ impl NodeStore {
         let outage = Outage {
             node: decision.node.clone(),
             transition: None,
-            ours: false,
+            set_by_swimlet: false,
             decision: Some(Arc::new(decision.clone())),
         };
         if let Some(entry) = lock(&self.state).get(&decision.node)

@@ -57,7 +57,7 @@ pub struct Verifier {
     requests: BTreeMap<u64, Request>,
     /// The probes and checks in flight, by token and thus oldest first. At most two per subject of
     /// a request, plus the baseline checks.
-    tries: BTreeMap<u64, Try>,
+    pending: BTreeMap<u64, PendingCheck>,
     /// Port checks queued because of [`CHECKS_MAX`]; at most one per subject of a request.
     waiting: VecDeque<Waiting>,
     checks: usize,
@@ -162,13 +162,13 @@ pub struct Stats {
 
 /// A probe or port check in flight.
 #[derive(Clone, Debug)]
-struct Try {
+struct PendingCheck {
     at: Moment,
-    what: What,
+    kind: CheckKind,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum What {
+enum CheckKind {
     /// An agent probe for a verification request.
     Agent { request: u64, index: usize },
     /// A port check for a verification request.
@@ -198,7 +198,7 @@ impl Verifier {
             sweep: Sweep::default(),
             next: 0,
             requests: BTreeMap::new(),
-            tries: BTreeMap::new(),
+            pending: BTreeMap::new(),
             waiting: VecDeque::new(),
             checks: 0,
             baseline_checks: 0,
@@ -219,8 +219,8 @@ impl Verifier {
             Input::Checked { token, answer } => self.on_check_result(now, token, answer),
             Input::Subjects(ports) => {
                 if let Some(port) = self.turns.next(now, &ports) {
-                    let what = What::Turn { port: port.address };
-                    self.check_baseline(now, port, what);
+                    let kind = CheckKind::Turn { port: port.address };
+                    self.check_baseline(now, port, kind);
                 }
             }
             Input::OtherSubjects => self.turns.on_subjects_changed(now),
@@ -237,7 +237,7 @@ impl Verifier {
     /// Returns the latest time at which to send [`Input::Wake`].
     #[must_use]
     pub fn next_wake(&self) -> Moment {
-        let overdue = self.tries.first_key_value();
+        let overdue = self.pending.first_key_value();
         let overdue = overdue.map(|(_, in_flight)| in_flight.at + AGENT_TIMEOUT);
         let waited = self.waiting.front().map(|first| first.asked + WAIT_MAX);
         let due = [overdue, waited, self.sweep.due()].into_iter().flatten();
@@ -274,15 +274,15 @@ impl Verifier {
         if self.sweep.due().is_some_and(|due| due <= now) {
             let has_capacity = self.baseline_checks < BASELINE_CHECKS_MAX;
             if let Some(port) = self.sweep.next(now, has_capacity) {
-                let what = What::Sweep { port: port.address };
-                self.check_baseline(now, port, what);
+                let kind = CheckKind::Sweep { port: port.address };
+                self.check_baseline(now, port, kind);
             }
         }
     }
 
-    fn check_baseline(&mut self, now: Moment, port: KubeletPort, what: What) {
+    fn check_baseline(&mut self, now: Moment, port: KubeletPort, kind: CheckKind) {
         self.baseline_checks += 1;
-        let token = self.register(now, what);
+        let token = self.register(now, kind);
         self.push_output(Output::CheckPort {
             token,
             port: port.address,
@@ -292,12 +292,12 @@ impl Verifier {
     }
 
     fn on_check_result(&mut self, now: Moment, token: u64, answer: PortAnswer) {
-        let Some(in_flight) = self.tries.remove(&token) else {
+        let Some(in_flight) = self.pending.remove(&token) else {
             // The check has already timed out.
             return;
         };
-        match in_flight.what {
-            What::Port {
+        match in_flight.kind {
+            CheckKind::Port {
                 request,
                 index,
                 port,
@@ -307,16 +307,16 @@ impl Verifier {
                 self.record_result(request, |answers| answers[index].port = answer);
                 self.start_queued_checks(now);
             }
-            What::Turn { port } => {
+            CheckKind::Turn { port } => {
                 self.turns.record_result(port, is_reached(answer));
                 self.finish_baseline_check(now, port, answer);
             }
-            What::Sweep { port } => {
+            CheckKind::Sweep { port } => {
                 self.sweep.record_result(now, port, is_reached(answer));
                 self.finish_baseline_check(now, port, answer);
             }
             // The token belongs to a probe, which stays in flight.
-            What::Agent { .. } => drop(self.tries.insert(token, in_flight)),
+            CheckKind::Agent { .. } => drop(self.pending.insert(token, in_flight)),
         }
     }
 
@@ -328,15 +328,15 @@ impl Verifier {
     /// Ends overdue probes and checks as untried. They have their own timeouts, so a missing result
     /// means that this member is degraded, and is no evidence about the subject.
     fn expire(&mut self, now: Moment) {
-        while let Some(first) = self.tries.first_entry()
+        while let Some(first) = self.pending.first_entry()
             && now.since(first.get().at) >= AGENT_TIMEOUT
         {
-            let (token, what) = (*first.key(), first.get().what);
-            match what {
-                What::Agent { .. } => {
+            let (token, kind) = (*first.key(), first.get().kind);
+            match kind {
+                CheckKind::Agent { .. } => {
                     self.on_probe_result(now, token, ProbeOutcome::NoStatement, None)
                 }
-                What::Port { .. } | What::Turn { .. } | What::Sweep { .. } => {
+                CheckKind::Port { .. } | CheckKind::Turn { .. } | CheckKind::Sweep { .. } => {
                     self.on_check_result(now, token, PortAnswer::Untried);
                 }
             }
@@ -344,10 +344,10 @@ impl Verifier {
         self.start_queued_checks(now);
     }
 
-    fn register(&mut self, now: Moment, what: What) -> u64 {
+    fn register(&mut self, now: Moment, kind: CheckKind) -> u64 {
         let token = self.next;
         self.next += 1;
-        self.tries.insert(token, Try { at: now, what });
+        self.pending.insert(token, PendingCheck { at: now, kind });
         token
     }
 

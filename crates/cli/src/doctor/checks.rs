@@ -82,7 +82,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     // A node that is down is no reason to stay in observe mode.
     let allows_enforce = |check: &Check| match check.name {
         NODES => check.health != Health::Unknown,
-        _ => check.health == Health::Fine,
+        _ => check.health == Health::Ok,
     };
     let may_enforce = checks.iter().all(allows_enforce);
     // Enforce mode works without heartbeat requests, so these checks do not delay it.

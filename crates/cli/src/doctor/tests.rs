@@ -118,7 +118,7 @@ fn findings(change: impl FnOnce(&mut Facts)) -> Vec<(&'static str, Health, Strin
     let mut facts = healthy();
     change(&mut facts);
     let checks = checks::all(&facts).into_iter();
-    let not_fine = checks.filter(|check| check.health != Health::Fine);
+    let not_fine = checks.filter(|check| check.health != Health::Ok);
     not_fine
         .map(|check| (check.name, check.health, check.reason))
         .collect()
@@ -147,9 +147,14 @@ fn a_healthy_cluster_has_no_finding() {
 
 #[test]
 fn pending_pods_are_found() {
-    finds("pods", Health::Odd, &["pods pending", "node-2"], |facts| {
-        facts.pods_pending = Some(Ok(vec!["node-2".to_owned()]));
-    });
+    finds(
+        "pods",
+        Health::Warning,
+        &["pods pending", "node-2"],
+        |facts| {
+            facts.pods_pending = Some(Ok(vec!["node-2".to_owned()]));
+        },
+    );
     finds("pods", Health::Unknown, &["forbidden"], |facts| {
         let message = "cannot list pods".to_owned();
         facts.pods_pending = Some(Err(swimlet_cluster::Fault::Forbidden { message }));
@@ -160,17 +165,17 @@ fn pending_pods_are_found() {
 fn unresponsive_missing_or_single_zone_aggregators_are_reported() {
     finds(
         "aggregators",
-        Health::Odd,
+        Health::Warning,
         &["2 of 3", "took too long"],
         |facts| {
             facts.discovery.aggregators[2].status = None;
             facts.discovery.aggregators[2].error = Some("took too long".to_owned());
         },
     );
-    finds("aggregators", Health::Odd, &["2 of 3"], |facts| {
+    finds("aggregators", Health::Warning, &["2 of 3"], |facts| {
         facts.discovery.aggregators.pop();
     });
-    finds("aggregators", Health::Odd, &["1 zone"], |facts| {
+    finds("aggregators", Health::Warning, &["1 zone"], |facts| {
         for (index, pod) in facts.discovery.aggregators.iter_mut().enumerate() {
             pod.node = format!("node-{}", 3 * (index % 2 + 1));
         }
@@ -193,9 +198,9 @@ fn the_lease_pods_and_events_are_reported_when_no_aggregator_responds() {
         let found = found.iter().find(|(found, ..)| *found == name);
         found.unwrap_or_else(|| panic!("{name}: {found:#?}"))
     };
-    assert_eq!(of("aggregators").1, Health::Broken);
+    assert_eq!(of("aggregators").1, Health::Failed);
     assert!(of("aggregators").2.contains("FailedMount"));
-    assert_eq!(of("leader").1, Health::Broken);
+    assert_eq!(of("leader").1, Health::Failed);
     assert!(of("leader").2.contains("has expired") && of("leader").2.contains("40 s"));
     assert!(of("agents").2.contains("4 of 6"));
     assert_eq!(of("the rest").1, Health::Unknown);
@@ -203,32 +208,42 @@ fn the_lease_pods_and_events_are_reported_when_no_aggregator_responds() {
 
 #[test]
 fn an_unrenewed_lease_or_two_leaders_are_reported() {
-    finds("leader", Health::Odd, &["was not renewed"], |facts| {
+    finds("leader", Health::Warning, &["was not renewed"], |facts| {
         facts.renewed = Some(false);
     });
-    finds("leader", Health::Odd, &["node-1 and node-2"], |facts| {
+    finds("leader", Health::Warning, &["node-1 and node-2"], |facts| {
         status(facts, 1).leads = true;
     });
 }
 
 #[test]
 fn clock_skew_is_reported() {
-    finds("clocks", Health::Odd, &["node-4 by 3 h ahead"], |facts| {
-        let nodes = facts.nodes.as_mut().unwrap();
-        nodes[3].heartbeat = Some(now() + SignedDuration::from_hours(3));
-    });
-    finds("clocks", Health::Odd, &["node-2 by 2 h behind"], |facts| {
-        let nodes = facts.nodes.as_mut().unwrap();
-        nodes[1].heartbeat = Some(now() - SignedDuration::from_hours(2));
-        // A failed node's heartbeat is old without any clock skew.
-        nodes[2].heartbeat = nodes[1].heartbeat;
-        nodes[2].ready = false;
-        // A null time is ignored.
-        nodes[4].heartbeat = None;
-    });
     finds(
         "clocks",
-        Health::Odd,
+        Health::Warning,
+        &["node-4 by 3 h ahead"],
+        |facts| {
+            let nodes = facts.nodes.as_mut().unwrap();
+            nodes[3].heartbeat = Some(now() + SignedDuration::from_hours(3));
+        },
+    );
+    finds(
+        "clocks",
+        Health::Warning,
+        &["node-2 by 2 h behind"],
+        |facts| {
+            let nodes = facts.nodes.as_mut().unwrap();
+            nodes[1].heartbeat = Some(now() - SignedDuration::from_hours(2));
+            // A failed node's heartbeat is old without any clock skew.
+            nodes[2].heartbeat = nodes[1].heartbeat;
+            nodes[2].ready = false;
+            // A null time is ignored.
+            nodes[4].heartbeat = None;
+        },
+    );
+    finds(
+        "clocks",
+        Health::Warning,
         &["this machine", "2 h behind"],
         |facts| {
             facts.ahead_s = Some(-7_200);
@@ -238,11 +253,11 @@ fn clock_skew_is_reported() {
 
 #[test]
 fn each_missing_permission_is_named() {
-    finds("RBAC", Health::Broken, &["patch nodes/status"], |facts| {
+    finds("RBAC", Health::Failed, &["patch nodes/status"], |facts| {
         status(facts, 0).edge.missing_rights = Some(vec!["patch nodes/status".to_owned()]);
     });
     let rights = ["get pods/proxy", "create serviceaccounts/token"];
-    finds("your rights", Health::Odd, &rights, |facts| {
+    finds("your rights", Health::Warning, &rights, |facts| {
         facts.discovery.missing_rights = rights.map(str::to_owned).to_vec();
     });
 }
@@ -251,7 +266,7 @@ fn each_missing_permission_is_named() {
 fn mismatches_between_the_mesh_and_the_nodes_are_reported() {
     finds(
         "same nodes",
-        Health::Broken,
+        Health::Failed,
         &["another cluster"],
         |facts| {
             for node in facts.nodes.as_mut().unwrap() {
@@ -259,10 +274,10 @@ fn mismatches_between_the_mesh_and_the_nodes_are_reported() {
             }
         },
     );
-    finds("same nodes", Health::Odd, &["ghost"], |facts| {
+    finds("same nodes", Health::Warning, &["ghost"], |facts| {
         status(facts, 0).mesh.without_node = vec!["ghost".to_owned()];
     });
-    finds("agents", Health::Odd, &["node-5"], |facts| {
+    finds("agents", Health::Warning, &["node-5"], |facts| {
         status(facts, 0).nodes.without_agent = 1;
         status(facts, 0).nodes.without_agent_names = vec!["node-5".to_owned()];
     });
@@ -270,30 +285,40 @@ fn mismatches_between_the_mesh_and_the_nodes_are_reported() {
 
 #[test]
 fn expiring_certificates_unreached_ports_and_version_problems_are_reported() {
-    finds("API server", Health::Odd, &["older than 1.30"], |facts| {
-        facts.server_version = "v1.29.9".to_owned();
-    });
+    finds(
+        "API server",
+        Health::Warning,
+        &["older than 1.30"],
+        |facts| {
+            facts.server_version = "v1.29.9".to_owned();
+        },
+    );
     let own_build = |facts: &mut Facts| facts.server_version = "v0.0.0-master".to_owned();
     assert_eq!(findings(own_build), []);
     let oldest = |facts: &mut Facts| facts.server_version = "v1.30.3".to_owned();
     assert_eq!(findings(oldest), []);
     let expiry_in = |seconds: i64| u64::try_from(now().as_second() + seconds).unwrap();
-    finds("certificates", Health::Odd, &["2 h", "node-3"], |facts| {
-        status(facts, 2).certificate_expires = expiry_in(7_200);
-    });
+    finds(
+        "certificates",
+        Health::Warning,
+        &["2 h", "node-3"],
+        |facts| {
+            status(facts, 2).certificate_expires = expiry_in(7_200);
+        },
+    );
     // SPIRE issues such short-lived certificates.
     let short = |facts: &mut Facts| {
         status(facts, 2).certificate_expires = expiry_in(2_400);
         status(facts, 2).certificate_lifetime_s = 3_600;
     };
     assert_eq!(findings(short), []);
-    finds("certificates", Health::Broken, &["has expired"], |facts| {
+    finds("certificates", Health::Failed, &["has expired"], |facts| {
         status(facts, 2).certificate_expires = expiry_in(-1);
     });
-    finds("kubelet ports", Health::Odd, &["2 of 6"], |facts| {
+    finds("kubelet ports", Health::Warning, &["2 of 6"], |facts| {
         status(facts, 0).mesh.paths = 2;
     });
-    finds("versions", Health::Odd, &["0.0.9"], |facts| {
+    finds("versions", Health::Warning, &["0.0.9"], |facts| {
         status(facts, 1).version = "0.0.9".to_owned();
     });
 }
@@ -311,7 +336,10 @@ fn dead_nodes_are_a_warning_that_does_not_delay_enforce_mode() {
     let found = checks.iter().find(|check| check.name == "nodes").unwrap();
     assert_eq!(found.reason, "2 nodes down: node-1, node-2");
     assert_eq!(found.next.as_deref(), Some("swimlet explain node-1"));
-    assert_eq!((found.health, worst(&checks)), (Health::Odd, Health::Odd));
+    assert_eq!(
+        (found.health, worst(&checks)),
+        (Health::Warning, Health::Warning)
+    );
     let mode = &checks.last().unwrap().reason;
     assert!(mode.ends_with("you can switch to enforce"), "{mode}");
 }
@@ -336,10 +364,10 @@ fn an_unchecked_node_is_down_if_kubernetes_marked_it() {
 
 #[test]
 fn pauses_breakers_and_holds_without_expiry_are_reported() {
-    finds("writes", Health::Odd, &["Anna looks at it"], |facts| {
+    finds("writes", Health::Warning, &["Anna looks at it"], |facts| {
         facts.discovery.lease.as_mut().unwrap().paused = Some("Anna looks at it".to_owned());
     });
-    finds("writes", Health::Odd, &["share"], |facts| {
+    finds("writes", Health::Warning, &["share"], |facts| {
         status(facts, 0).brakes = vec!["share".to_owned()];
     });
     let held = |facts: &mut Facts, index: usize, text: &str| {
@@ -348,7 +376,7 @@ fn pauses_breakers_and_holds_without_expiry_are_reported() {
     let later = now() + SignedDuration::from_hours(2);
     finds(
         "holds",
-        Health::Odd,
+        Health::Warning,
         &["2 Nodes", "no expiry is set on: node-6"],
         |facts| {
             held(facts, 5, "Anna looks at it");
@@ -360,7 +388,7 @@ fn pauses_breakers_and_holds_without_expiry_are_reported() {
         held(&mut facts, 4, text);
         let mut checks = checks::all(&facts).into_iter();
         let check = checks.find(|check| check.name == "holds").unwrap();
-        assert_eq!(check.health, Health::Fine, "{}", check.reason);
+        assert_eq!(check.health, Health::Ok, "{}", check.reason);
         check.reason
     };
     let reason = passing_reason(&format!("until {later} new disk"));
@@ -393,10 +421,10 @@ fn the_recommended_profile_would_have_marked_no_transient_outage() {
             .unwrap()
     };
     let check = advice(3, 0);
-    assert_eq!(check.health, Health::Fine);
+    assert_eq!(check.health, Health::Ok);
     assert!(check.reason.contains("allows profile default"), "{check:?}");
     let check = advice(3, 2);
-    assert_eq!(check.health, Health::Odd);
+    assert_eq!(check.health, Health::Warning);
     assert!(check.reason.contains("node-2"), "{check:?}");
     // Settings are read only at startup.
     let next = check.next.unwrap();
@@ -404,9 +432,14 @@ fn the_recommended_profile_would_have_marked_no_transient_outage() {
         next.contains("cautious") && next.contains("rollout restart"),
         "{next}"
     );
-    finds("API server", Health::Odd, &["older than 1.30"], |facts| {
-        facts.server_version = "v1.28.0-gke.1".to_owned();
-    });
+    finds(
+        "API server",
+        Health::Warning,
+        &["older than 1.30"],
+        |facts| {
+            facts.server_version = "v1.28.0-gke.1".to_owned();
+        },
+    );
 }
 
 /// Scenario 35, and kubelets that report their status too often.
@@ -414,7 +447,7 @@ fn the_recommended_profile_would_have_marked_no_transient_outage() {
 fn unsafe_lease_settings_are_reported_with_the_order_of_their_fix() {
     finds(
         "regime",
-        Health::Broken,
+        Health::Failed,
         &["first; then: second", "2 flaps"],
         |facts| {
             let regime = &mut status(facts, 0).regime;
@@ -422,10 +455,10 @@ fn unsafe_lease_settings_are_reported_with_the_order_of_their_fix() {
             regime.mend = vec!["first".to_owned(), "second".to_owned()];
         },
     );
-    finds("regime", Health::Odd, &["4 kubelets report"], |facts| {
+    finds("regime", Health::Warning, &["4 kubelets report"], |facts| {
         status(facts, 0).regime.eager_kubelets = 4;
     });
-    finds("regime", Health::Odd, &["460 s", "50 s"], |facts| {
+    finds("regime", Health::Warning, &["460 s", "50 s"], |facts| {
         let regime = &mut status(facts, 0).regime;
         regime.regime = Some("relaxed".to_owned());
         regime.holds = Some(false);
@@ -442,18 +475,22 @@ type Change = fn(&mut v1::Status);
 
 /// Each fault of heartbeat requests, a part of its message, and its severity with slow Leases.
 const REQUEST_FAULTS: [(Change, &str, Health); 5] = [
-    (|it| requests(it).enabled = false, "off, so", Health::Broken),
-    (|it| requests(it).failing = true, "failed", Health::Broken),
+    (|it| requests(it).enabled = false, "off, so", Health::Failed),
+    (|it| requests(it).failing = true, "failed", Health::Failed),
     (
         |it| requests(it).unsupported = 2,
         "2 nodes with a kubelet before 1.34",
-        Health::Odd,
+        Health::Warning,
     ),
-    (|it| requests(it).no_pod = 1, "6 of 7 nodes", Health::Odd),
+    (
+        |it| requests(it).no_pod = 1,
+        "6 of 7 nodes",
+        Health::Warning,
+    ),
     (
         |it| requests(it).unanswered = 2,
         "did not answer",
-        Health::Odd,
+        Health::Warning,
     ),
 ];
 
@@ -474,7 +511,7 @@ fn check_in(name: &str, (regime, next, grace): (&str, &str, f64), change: Change
 fn broken_heartbeat_requests_are_reported_and_no_data_does_not_pass() {
     let name = "heartbeat requests";
     for (change, words, _) in REQUEST_FAULTS {
-        finds(name, Health::Odd, &[words], |facts| {
+        finds(name, Health::Warning, &[words], |facts| {
             change(status(facts, 0))
         });
     }
@@ -520,9 +557,9 @@ fn leases_off_is_advised_step_by_step_and_only_if_every_kubelet_can_be_asked() {
 #[test]
 fn slow_leases_without_working_requests_get_rollback_advice() {
     let check = |change| check_in("heartbeat requests", ("relaxed", "done", 600.0), change);
-    assert_eq!(check(|_| ()).health, Health::Fine);
+    assert_eq!(check(|_| ()).health, Health::Ok);
     let observes: Change = |it| it.mode = "observe".to_owned();
-    let observes = (observes, "observe", Health::Broken);
+    let observes = (observes, "observe", Health::Failed);
     for (change, words, health) in REQUEST_FAULTS.into_iter().chain([observes]) {
         let found = check(change);
         assert_eq!(found.health, health, "{found:?}");
@@ -544,13 +581,18 @@ fn a_cluster_that_only_policies_enforce_counts_as_enforced() {
         }];
     };
     let check = |name| check_in(name, ("relaxed", "done", 600.0), by_policy);
-    assert_eq!(check("heartbeat requests").health, Health::Fine);
+    assert_eq!(check("heartbeat requests").health, Health::Ok);
     assert!(check("regime").next.unwrap().contains("86400"));
     assert!(check("mode").reason.starts_with("enforce by policy"));
-    finds("heartbeat requests", Health::Odd, &["off, so"], |facts| {
-        by_policy(status(facts, 0));
-        requests(status(facts, 0)).enabled = false;
-    });
+    finds(
+        "heartbeat requests",
+        Health::Warning,
+        &["off, so"],
+        |facts| {
+            by_policy(status(facts, 0));
+            requests(status(facts, 0)).enabled = false;
+        },
+    );
 }
 
 #[test]
@@ -558,9 +600,9 @@ fn the_overall_health_is_that_of_the_worst_check() {
     let fine = Check::ok("a", "");
     let odd = Check::warning("b", "");
     let broken = Check::broken("c", "");
-    assert_eq!(worst(std::slice::from_ref(&fine)), Health::Fine);
-    assert_eq!(worst(&[fine, odd.clone()]), Health::Odd);
-    assert_eq!(worst(&[broken, odd]), Health::Broken);
+    assert_eq!(worst(std::slice::from_ref(&fine)), Health::Ok);
+    assert_eq!(worst(&[fine, odd.clone()]), Health::Warning);
+    assert_eq!(worst(&[broken, odd]), Health::Failed);
     assert_eq!(worst(&[]), Health::Unknown);
 }
 

@@ -74,7 +74,7 @@ impl NodeFencing {
             page.row("Policy", text, Tone::Plain);
         } else if policies.len() > 1 {
             let text = "the most cautious settings apply, and the node is never fenced";
-            page.row("", text, Tone::Odd);
+            page.row("", text, Tone::Warning);
         }
     }
 
@@ -92,7 +92,7 @@ impl NodeFencing {
             page.row("Phase", &format!("{phase:?} for {age}, stalled"), Tone::Bad);
         } else {
             page.heading("Fence");
-            page.row("Phase", &format!("{phase:?} for {age}"), Tone::Odd);
+            page.row("Phase", &format!("{phase:?} for {age}"), Tone::Warning);
         }
         let reason = format!("{}: {}", fence.reason, fence.message);
         for (label, text) in [

@@ -52,10 +52,10 @@ impl NodeNetwork {
             page.row("Findings", "none about this node", Tone::Plain);
         }
         if self.silent {
-            page.row("Probe pod", "does not report", Tone::Odd);
+            page.row("Probe pod", "does not report", Tone::Warning);
         } else if self.relayed {
             let text = "cannot reach the leader directly, and reports through the agent";
-            page.row("Probe pod", text, Tone::Odd);
+            page.row("Probe pod", text, Tone::Warning);
         }
     }
 }

@@ -181,7 +181,7 @@ fn swimlets_mark_is_distinguished_from_the_in_tree_controllers() {
     let condition = |reason: &str| {
         let patch = json!({"status": {"conditions": [
             {"type": "Ready", "status": "Unknown", "reason": reason}]}});
-        Outage::of(&node(&patch)).is_some_and(|unknown| unknown.ours)
+        Outage::of(&node(&patch)).is_some_and(|unknown| unknown.set_by_swimlet)
     };
     assert!(condition("NodeUnreachableFromPeers"));
     assert!(condition("KubeletUnresponsive"));

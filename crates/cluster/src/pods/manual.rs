@@ -66,7 +66,7 @@ impl UnknownNode {
     /// Returns whether swimlet set the condition.
     #[must_use]
     pub const fn is_ours(&self) -> bool {
-        self.0.ours
+        self.0.set_by_swimlet
     }
 
     /// Counts the pods that [`Self::mark_pods`] would change.

@@ -28,7 +28,7 @@ pub(crate) struct Outage {
     /// The condition's `lastTransitionTime`, which distinguishes one outage from the next.
     pub(crate) transition: Option<i64>,
     /// Whether swimlet set the condition.
-    pub(crate) ours: bool,
+    pub(crate) set_by_swimlet: bool,
     /// The decision, if the Node is not Unknown yet.
     pub(crate) decision: Option<Arc<Decision>>,
 }
@@ -66,7 +66,7 @@ impl Outage {
         (ready.status == ReadyStatus::Unknown).then(|| Self {
             node: node.clone(),
             transition: ready.transition,
-            ours: ready.ours,
+            set_by_swimlet: ready.ours,
             decision: None,
         })
     }
@@ -75,7 +75,7 @@ impl Outage {
 impl OutageState {
     pub(super) fn new(outage: Outage) -> Self {
         Self {
-            pods: if outage.ours {
+            pods: if outage.set_by_swimlet {
                 Pods::Pending
             } else {
                 Pods::Unlisted
@@ -88,7 +88,7 @@ impl OutageState {
     }
 
     pub(super) const fn is_failed(&self) -> bool {
-        self.outage.ours || self.unreachable || self.is_pods_only()
+        self.outage.set_by_swimlet || self.unreachable || self.is_pods_only()
     }
 
     pub(super) const fn is_pods_only(&self) -> bool {
@@ -101,7 +101,7 @@ impl OutageState {
     }
 
     pub(super) fn awaits_verdict(&self) -> bool {
-        !self.outage.ours && !self.is_pods_only() && self.pods != Pods::Done
+        !self.outage.set_by_swimlet && !self.is_pods_only() && self.pods != Pods::Done
     }
 
     /// Leaves the pods alone for [`SPARED_FOR`], once per outage.

@@ -5,7 +5,7 @@ use swimlet_protocol::frame::{
 };
 use swimlet_protocol::{Bounded, MemberKey, Moment};
 
-use super::{CHECKS_MAX, Output, PORT_TIMEOUT, Subject, Verifier, WAIT_MAX, What};
+use super::{CHECKS_MAX, CheckKind, Output, PORT_TIMEOUT, Subject, Verifier, WAIT_MAX};
 use crate::baseline;
 
 /// A request that is not answered yet.
@@ -55,7 +55,7 @@ impl Verifier {
         self.next += 1;
         self.requests.insert(request, entry);
         for (index, subject) in subjects.into_iter().enumerate() {
-            let token = self.register(now, What::Agent { request, index });
+            let token = self.register(now, CheckKind::Agent { request, index });
             self.push_output(Output::ProbeAgent {
                 token,
                 subject: subject.subject,
@@ -89,12 +89,12 @@ impl Verifier {
                 self.waiting.pop_front();
                 self.checks += 1;
                 let port = subject.kubelet;
-                let what = What::Port {
+                let kind = CheckKind::Port {
                     request,
                     index,
                     port,
                 };
-                let token = self.register(now, what);
+                let token = self.register(now, kind);
                 self.push_output(Output::CheckPort {
                     token,
                     port,
@@ -114,15 +114,15 @@ impl Verifier {
         outcome: ProbeOutcome,
         contact_before: Option<Moment>,
     ) {
-        let Some(&super::Try {
-            what: What::Agent { request, index },
+        let Some(&super::PendingCheck {
+            kind: CheckKind::Agent { request, index },
             at: asked,
-        }) = self.tries.get(&token)
+        }) = self.pending.get(&token)
         else {
             // The probe has already timed out.
             return;
         };
-        self.tries.remove(&token);
+        self.pending.remove(&token);
         let recent_contact = contact_before.filter(|at| now.since(*at) <= baseline::WINDOW);
         // The baseline window in milliseconds fits in 32 bits.
         let age = |at| u32::try_from(asked.since(at).as_millis()).unwrap_or(u32::MAX);

@@ -41,9 +41,9 @@ pub(super) fn heartbeat_requests(status: &v1::Status) -> Check {
     let partly = requests.is_some_and(|it| it.enabled && it.askable > 0 && !it.failing);
     let enforces = all_are_enforced(status);
     let health = if partly && enforces {
-        Health::Odd
+        Health::Warning
     } else {
-        Health::Broken
+        Health::Failed
     };
     let observes = if enforces {
         ""

@@ -26,9 +26,9 @@ fn findings(pods: &PodNetwork, facts: &Facts) -> Check {
     };
     let only_pairs = pods.findings.iter().all(|it| it.scope == "pair");
     let health = if only_pairs {
-        Health::Odd
+        Health::Warning
     } else {
-        Health::Broken
+        Health::Failed
     };
     let all = count(as_u64(pods.findings.len()), "finding");
     Check::new(name, health, format!("{} ({all} in total)", first.summary))

@@ -71,7 +71,7 @@ async fn the_dry_run_raises_the_toleration_that_the_leader_would() {
             server::ok(&patched)
         });
         let check = examine(&cluster, "observe", DRY_RUN).await.unwrap();
-        assert_eq!(check.health, Health::Fine, "{check:?}");
+        assert_eq!(check.health, Health::Ok, "{check:?}");
     }
 }
 
@@ -94,7 +94,7 @@ async fn a_request_that_admission_denies_or_reverts_is_a_warning() {
     for (toleration, admit, words) in cases {
         let cluster = cluster(agent(&[toleration]), json!([]), admit);
         let check = examine(&cluster, "enforce", DRY_RUN).await.unwrap();
-        assert_eq!(check.health, Health::Odd, "{check:?}");
+        assert_eq!(check.health, Health::Warning, "{check:?}");
         assert!(check.reason.contains(words), "{check:?}");
         assert!(check.reason.contains("swimlet-system/agent"), "{check:?}");
     }
@@ -142,7 +142,7 @@ async fn webhooks_are_matched_by_their_rules_and_selectors() {
         ("/objectSelector", labels("app", "swimlet")),
     ] {
         let check = webhook(pointer, value).await;
-        assert_eq!(check.health, Health::Odd, "{pointer}");
+        assert_eq!(check.health, Health::Warning, "{pointer}");
         assert!(check.reason.contains("c/w (updates"), "{check:?}");
     }
     for (pointer, value) in [
@@ -168,7 +168,7 @@ async fn a_webhook_that_a_node_failure_need_not_affect_is_only_listed() {
         ("/matchConditions", condition, "matchConditions"),
     ] {
         let check = webhook(pointer, value).await;
-        assert_eq!(check.health, Health::Fine, "{check:?}");
+        assert_eq!(check.health, Health::Ok, "{check:?}");
         assert!(check.reason.contains(note), "{check:?}");
     }
 }

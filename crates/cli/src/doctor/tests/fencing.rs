@@ -86,16 +86,21 @@ fn the_limit_of_a_method_is_shown() {
 
 #[test]
 fn a_fencer_that_is_missing_alone_or_not_leading_is_found() {
-    finds("fencer", Health::Broken, &["no fencer pod"], |facts| {
+    finds("fencer", Health::Failed, &["no fencer pod"], |facts| {
         enable(facts).pods = Ok(Vec::new());
     });
-    finds("fencer", Health::Broken, &["renews the Lease"], |facts| {
+    finds("fencer", Health::Failed, &["renews the Lease"], |facts| {
         enable(facts).leader = Ok(None);
     });
-    finds("fencer", Health::Odd, &["1 of 2", "no standby"], |facts| {
-        enable(facts).pods = Ok(vec![true, false]);
-    });
-    finds("fencer", Health::Broken, &["no fence ends"], |facts| {
+    finds(
+        "fencer",
+        Health::Warning,
+        &["1 of 2", "no standby"],
+        |facts| {
+            enable(facts).pods = Ok(vec![true, false]);
+        },
+    );
+    finds("fencer", Health::Failed, &["no fence ends"], |facts| {
         let released = fence("node-4", "Released", Reason::AwaitingReturn, None);
         facts.fencing.fences = Ok(vec![released]);
     });
@@ -105,7 +110,7 @@ fn a_fencer_that_is_missing_alone_or_not_leading_is_found() {
 fn failing_devices_are_found_and_unchecked_ones_do_not_pass() {
     let name = "fence devices";
     let words = ["db: 1 device", "bmc of node-3 (Unauthorized)", "password"];
-    finds(name, Health::Odd, &words, |facts| {
+    finds(name, Health::Warning, &words, |facts| {
         *only_policy(facts) = policy("db", &json!([wrong_password("node-3")]));
     });
     finds(name, Health::Unknown, &["has not checked"], |facts| {
@@ -127,7 +132,7 @@ fn fences_that_are_stalled_or_stuck_in_a_short_step_are_found() {
         ("Releasing", Reason::ProvenOff),
     ] {
         let words = ["1 fence stalled: node-5", reason.message()];
-        finds("fences", Health::Broken, &words, |facts| {
+        finds("fences", Health::Failed, &words, |facts| {
             enable(facts).fences = Ok(vec![
                 fence("node-4", "Pending", Reason::WouldRelease, None),
                 fence("node-5", phase, reason, None),
@@ -140,7 +145,7 @@ fn fences_that_are_stalled_or_stuck_in_a_short_step_are_found() {
 fn a_taint_without_a_fence_is_found_even_without_the_crds() {
     let ended = fence("node-4", "Completed", Reason::Returned, None);
     for fences in [Vec::new(), vec![ended]] {
-        finds("fence taints", Health::Odd, &["node-4"], |facts| {
+        finds("fence taints", Health::Warning, &["node-4"], |facts| {
             facts.fencing.fences = Ok(fences);
             facts.nodes.as_mut().unwrap()[3].fenced = true;
         });

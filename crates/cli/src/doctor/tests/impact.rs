@@ -59,9 +59,9 @@ async fn the_first_matching_toleration_decides_and_none_evicts_at_once() {
         pod("f", &[json!({ "key": "other", "operator": "Exists" })]),
     ];
     let (check, advises) = examine(&server::listing(pods[..4].to_vec())).await;
-    assert_eq!((check.health, advises), (Health::Fine, true), "{check:?}");
+    assert_eq!((check.health, advises), (Health::Ok, true), "{check:?}");
     let (check, advises) = examine(&server::listing(pods)).await;
-    assert_eq!((check.health, advises), (Health::Odd, false));
+    assert_eq!((check.health, advises), (Health::Warning, false));
     let names = "under 60 s: ns/a, ns/b, ns/c, ns/d, ns/e, ns/f. ";
     assert!(check.reason.contains(names), "{check:?}");
     assert!(check.reason.contains("nodeMarkDelaySeconds: 40"));
@@ -81,7 +81,7 @@ async fn longhorn_is_found_whatever_its_tolerations() {
         labelled("web", json!({ "app": "web" })),
     ];
     let (check, _) = examine(&server::listing(pods)).await;
-    assert_eq!(check.health, Health::Odd);
+    assert_eq!(check.health, Health::Warning);
     assert!(check.reason.starts_with("Longhorn"), "{check:?}");
     assert!(
         check.reason.contains(": ns/manager, ns/share. "),

@@ -46,7 +46,7 @@ fn nodes_that_cannot_be_checked_are_named() {
     assert_eq!(on_one_of_their_addresses, []);
     finds(
         "kubelet ports",
-        Health::Odd,
+        Health::Warning,
         &["5 of 6", "node-4"],
         |facts| {
             status(facts, 0).mesh.kubelets = Some(v1::Kubelets {
@@ -57,7 +57,7 @@ fn nodes_that_cannot_be_checked_are_named() {
     );
     finds(
         "kubelet ports",
-        Health::Odd,
+        Health::Warning,
         &["ExternalIP", "node-4"],
         |facts| {
             status(facts, 0).mesh.kubelets = Some(v1::Kubelets {
@@ -84,7 +84,7 @@ fn a_receive_buffer_is_reported_if_it_is_small_for_the_cluster() {
     let words = ["208 KiB", "hosts: node-3"];
     finds(
         "receive buffers",
-        Health::Odd,
+        Health::Warning,
         &words,
         cluster(278, 212_992),
     );

@@ -28,9 +28,9 @@ fn the_checks_run_only_while_monitoring_is_on() {
 #[test]
 fn a_broken_node_fails_and_a_broken_pair_warns() {
     for (scope, health) in [
-        ("cluster", Health::Broken),
-        ("node", Health::Broken),
-        ("pair", Health::Odd),
+        ("cluster", Health::Failed),
+        ("node", Health::Failed),
+        ("pair", Health::Warning),
     ] {
         let finding = Finding {
             scope: scope.to_owned(),
@@ -47,12 +47,12 @@ fn silent_and_relayed_pods_are_named() {
     let silent = monitored(|pods| pods.silent.push("node-4".to_owned()));
     finds(
         "probe pods",
-        Health::Odd,
+        Health::Warning,
         &["no report from node-4"],
         silent,
     );
     let relayed = monitored(|pods| pods.relayed.push("node-5".to_owned()));
-    finds("probe pods", Health::Odd, &["node-5", "agent"], relayed);
+    finds("probe pods", Health::Warning, &["node-5", "agent"], relayed);
 }
 
 #[test]

@@ -22,18 +22,18 @@ fn the_proof_check_is_shown_only_where_leases_do_not_suffice() {
         let check = checks::all(&facts).into_iter().find(|it| it.name == NAME);
         check.map(|check| check.health)
     };
-    assert_eq!((shown(0), shown(6)), (None, Some(Health::Fine)));
+    assert_eq!((shown(0), shown(6)), (None, Some(Health::Ok)));
 }
 
 #[test]
 fn nodes_that_must_keep_their_lease_are_named() {
     let words = ["never passed on 1", "1 node must keep", "node-4"];
-    finds(NAME, Health::Odd, &words, |facts| {
+    finds(NAME, Health::Warning, &words, |facts| {
         let proof = proof(facts);
         (proof.never_passed, proof.keep_lease) = (1, 1);
         proof.keep_lease_names = vec!["node-4".to_owned()];
     });
-    finds(NAME, Health::Odd, &["5 of 6", "fails on 1"], |facts| {
+    finds(NAME, Health::Warning, &["5 of 6", "fails on 1"], |facts| {
         proof(facts).failing = 1;
     });
     let found = findings(|facts| {
@@ -74,41 +74,41 @@ fn leases(duration: i32, age: i64) -> Cluster {
 async fn a_node_is_no_longer_named_once_its_lease_is_restored() {
     for slow in [leases(86_400, 0), leases(40, 600)] {
         let check = with_leases("relaxed", &slow).await;
-        assert_eq!(check.health, Health::Odd);
+        assert_eq!(check.health, Health::Warning);
         assert!(check.reason.contains("1 node must keep"), "{check:?}");
         assert!(check.reason.ends_with("heartbeat: node-5"), "{check:?}");
     }
     let check = with_leases("relaxed", &leases(40, 0)).await;
-    assert_eq!(check.health, Health::Fine);
+    assert_eq!(check.health, Health::Ok);
     assert!(check.reason.ends_with("in use on 2 nodes"), "{check:?}");
 
     let check = with_leases("standard", &leases(40, 0)).await;
-    assert_eq!(check.health, Health::Fine);
+    assert_eq!(check.health, Health::Ok);
     assert!(check.reason.ends_with(": node-4, node-5"), "{check:?}");
 
     let forbidden = server::cluster(|_, _| server::refusal(403, "no"));
     let check = with_leases("relaxed", &forbidden).await;
-    assert_eq!(check.health, Health::Odd);
+    assert_eq!(check.health, Health::Warning);
     assert!(check.reason.contains("node-5; cannot check"), "{check:?}");
 }
 
 #[test]
 fn a_shared_cause_is_reported_under_any_lease_setting() {
-    finds("shared cause", Health::Broken, &["4 nodes"], |facts| {
+    finds("shared cause", Health::Failed, &["4 nodes"], |facts| {
         status(facts, 0).shared_cause = Some(4);
     });
 }
 
 #[test]
 fn a_pool_at_its_limit_causes_a_warning_that_names_max_marked() {
-    finds("writes", Health::Odd, &["maxMarked"], |facts| {
+    finds("writes", Health::Warning, &["maxMarked"], |facts| {
         status(facts, 0).brakes = vec!["share".to_owned()];
     });
 }
 
 #[test]
 fn the_shutdown_of_most_agents_is_reported_as_a_warning_and_not_as_a_restriction() {
-    finds("writes", Health::Odd, &["not restricted"], |facts| {
+    finds("writes", Health::Warning, &["not restricted"], |facts| {
         status(facts, 0).brakes = vec!["covered-by-none".to_owned()];
     });
 }
