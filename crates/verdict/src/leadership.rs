@@ -17,6 +17,8 @@ pub(crate) struct Leadership {
     elected: Option<Moment>,
     /// Since when this leader has seen only a minority of the nodes.
     minority_since: Option<Moment>,
+    /// Whether it has seen a majority since it became the leader.
+    led_majority: bool,
     /// Whether it has stepped down because it heard no other aggregator; once per minority.
     was_isolated: bool,
     /// When it last stepped down, for any reason.
@@ -36,6 +38,7 @@ impl Leadership {
             me,
             elected: None,
             minority_since: None,
+            led_majority: false,
             was_isolated: false,
             stepped_down: None,
             peer_views: BTreeMap::new(),
@@ -57,6 +60,7 @@ impl Leadership {
         let changes = leads != self.is_leader();
         if changes {
             self.elected = leads.then_some(now);
+            self.led_majority = false;
             self.minority_since = None;
         }
         changes
@@ -105,6 +109,8 @@ impl Leadership {
     /// another aggregator may see more.
     ///
     /// If none sees more, a failover would only lose time: half of the nodes may really be dead.
+    /// A leader that was elected in a minority gives way only to a majority. Views differ by a restarting
+    /// agent all the time, and a series of failovers would never let a wait end.
     pub(crate) fn check_step_down(
         &mut self,
         now: Moment,
@@ -115,6 +121,7 @@ impl Leadership {
     ) -> Option<StepDownReason> {
         if mine.of == 0 || mine.is_majority() {
             self.minority_since = None;
+            self.led_majority |= mine.is_majority();
             self.was_isolated = false;
             return None;
         }
@@ -126,7 +133,9 @@ impl Leadership {
         {
             return None;
         }
-        let reason = if let Some(other) = self.better_view(now, mine) {
+        let better = self.better_view(now, mine);
+        let reason = if let Some(other) = better.filter(|it| self.led_majority || it.is_majority())
+        {
             StepDownReason::AnotherSeesMore { mine, other }
         } else if !others_are_dead && !self.was_isolated && self.is_isolated(now, world) {
             self.was_isolated = true;
