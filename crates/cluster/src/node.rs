@@ -245,7 +245,7 @@ impl ConditionView {
                 "False" => ReadyStatus::False,
                 _ => ReadyStatus::Unknown,
             },
-            ours: is_swimlet_reason(&self.reason),
+            ours: Verdict::is_reason(&self.reason),
             reason: self.reason.clone(),
             heartbeat: micros(self.last_heartbeat_time.as_ref()),
             transition: micros(self.last_transition_time.as_ref()),
@@ -287,11 +287,6 @@ impl Resource for NodeView {
     fn meta_mut(&mut self) -> &mut ObjectMeta {
         &mut self.metadata
     }
-}
-
-/// Returns whether `reason` is one of swimlet's.
-pub(crate) fn is_swimlet_reason(reason: &str) -> bool {
-    Verdict::is_reason(reason)
 }
 
 pub(crate) fn micros(time: Option<&Time>) -> Option<i64> {
