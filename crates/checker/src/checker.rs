@@ -224,13 +224,10 @@ fn clock_stops(cluster: &Cluster, node: &Node, shared_cause: bool) -> Option<Exe
     exemptions.find_map(|(applies, why)| applies.then_some(why))
 }
 
+/// A node without an agent pod never has proof of life, so it counts only while its kubelet fails.
 fn has_shared_cause(cluster: &Cluster) -> bool {
-    let nodes = || {
-        cluster
-            .nodes
-            .iter()
-            .filter(|it| it.exists && it.has_agent_pod)
-    };
+    let counts = |it: &&Node| it.exists && (it.has_agent_pod || it.can_renew == Held::Never);
+    let nodes = || cluster.nodes.iter().filter(counts);
     let affected = nodes().filter(|it| it.may_share_a_cause()).count();
     affected >= 3 && affected * 10 > nodes().count()
 }

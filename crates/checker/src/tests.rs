@@ -126,6 +126,22 @@ fn a_shared_cause_needs_three_nodes_and_spares_no_silent_node_that_can_be_asked(
 }
 
 #[test]
+fn a_node_without_an_agent_pod_shares_a_cause_only_if_its_kubelet_fails() {
+    for (can_renew, overdue) in [(Held::Always, 2), (Held::Never, 0)] {
+        let mut run = Run::with(Node {
+            has_agent_pod: false,
+            has_peers: false,
+            can_echo: false,
+            can_be_asked: false,
+            can_renew,
+            ..Node::HEALTHY
+        });
+        run.cluster.nodes[1..3].fill(KUBELET_DEAD);
+        assert_eq!(run.pass(86), vec![Rule::NotLater; overdue]);
+    }
+}
+
+#[test]
 fn a_visible_failure_needs_no_request() {
     let mut run = Run::with(Node {
         can_be_asked: false,
