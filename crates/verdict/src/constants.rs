@@ -212,6 +212,14 @@ pub const PROOF_INTERVAL: Duration = Duration::from_secs(9);
 /// How long a passed proof check counts if no failure is reported: it may be 4 s old when it is
 /// sent, and two answers in a row may be lost.
 pub const PROOF_VALID: Duration = Duration::from_secs(35);
+/// How long a restarted agent must run before its peers are sure to notice another crash.
+pub(crate) const OBSERVED_AFTER: Duration = Duration::from_secs(5);
+/// An agent that restarts twice within this time is in a crash loop. One that stays down for longer
+/// finds no cached denial.
+pub(crate) const CRASH_LOOP_WITHIN: Duration = Duration::from_secs(60);
+/// How long a passed proof check counts in a crash loop. With the 30 s for which a kubelet caches a
+/// denial, [`ECHO_FLOOR`] and [`IN_TREE_GRACE`], it stays within 85 s.
+pub(crate) const PROOF_VALID_IN_CRASH_LOOP: Duration = Duration::from_secs(2);
 /// How long a running agent may ignore requests for its proof check before its self-checks count again.
 pub const PROOF_FORGOTTEN: Duration = Duration::from_secs(60);
 /// The time after which a lost request for an agent's proof check is repeated.

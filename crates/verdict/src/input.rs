@@ -83,8 +83,8 @@ pub enum Input {
         /// It is `None` for an agent that is in the member table with no known age. Such an input
         /// neither makes the Node monitored nor keeps it so: a Node that had no agent stays
         /// [`crate::Verdict::Unmonitored`], and is not marked, until its agent is heard or an age
-        /// is reported. A `Joined` without an age counts only after a graceful leave, as a return
-        /// at this moment. Ignored for aggregators.
+        /// is reported. A `Joined` without an age counts as a restart, and after a graceful leave as a
+        /// return at this moment. Ignored for aggregators.
         heard_age: Option<Duration>,
     },
     /// The response to [`crate::Output::Observe`]: the observers of a member.

@@ -11,8 +11,8 @@ use swimlet_protocol::Moment;
 
 use crate::assess::{Assessment, Doubt, Support, View, is_unchecked};
 use crate::constants::{
-    ASKED_WITHIN, CAME_BACK_WITHIN, IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE,
-    NO_ECHO_LONG, REPORT_DELAY_MAX, SHARED_CAUSE_AFTER, UNVERIFIABLE_AFTER,
+    ASKED_WITHIN, CAME_BACK_WITHIN, ECHO_FLOOR, IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS,
+    NO_ECHO_ALONE, NO_ECHO_LONG, REPORT_DELAY_MAX, SHARED_CAUSE_AFTER, UNVERIFIABLE_AFTER,
 };
 use crate::evidence::{Evidence, Weakness};
 use crate::state::Node;
@@ -143,7 +143,7 @@ fn no_proof_of_life(
     } else if host_answers {
         // A kubelet that is not Ready may have stopped syncing pods, so its missing echo says little.
         let silence_counts = node.is_ready() || doubt.failed.is_some();
-        stood >= IN_TREE_GRACE
+        stood >= IN_TREE_GRACE + time_to_echo(doubt, began)
             && (node.is_unknown()
                 || (silence_counts && view.kubelet_is_silent(node, Support::Nothing)))
     } else {
@@ -177,6 +177,16 @@ fn failing_since(node: &Node, doubt: Doubt) -> Moment {
             asked.min(failed + ASKED_WITHIN)
         }
         (asked, failed) => asked.or(failed).unwrap_or(doubt.since),
+    }
+}
+
+/// How long after `began` the kubelet may still have worked. It can fail before it has echoed a
+/// request, so that request dates the failure only if a check had already failed.
+fn time_to_echo(doubt: Doubt, began: Moment) -> Duration {
+    if doubt.failed.is_some_and(|failed| failed <= began) {
+        Duration::ZERO
+    } else {
+        ECHO_FLOOR
     }
 }
 
@@ -311,14 +321,12 @@ pub(crate) fn may_share_a_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> b
         && (view.host_answers(node, doubt) || !(view.leases_suffice || view.can_ask(node)))
 }
 
-/// Whether the node is on hold, or lacks proof only because its agent is gone and it cannot be asked.
-/// It then counts neither for nor against a shared cause, which would otherwise last as long as the
-/// maintenance or a stalled roll-out.
+/// Whether the node is on hold, or lacks its agent and cannot be asked. It then counts neither for nor
+/// against a shared cause, which would otherwise last as long as the maintenance or a stalled roll-out.
 pub(crate) fn has_its_own_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
-    let only_lacks_agent = !node.requests.is_askable()
-        && doubt.failed.is_none()
-        && (view.host_answers(node, doubt) || node.agent.left.is_some());
-    node.seen.hold || only_lacks_agent
+    let lacks_agent =
+        node.agent.left.is_some() || (doubt.failed.is_none() && view.host_answers(node, doubt));
+    node.seen.hold || (lacks_agent && !node.requests.is_askable())
 }
 
 /// A silent kubelet lifts the circuit breakers, because its silence does not depend on this

@@ -6,7 +6,8 @@ use swimlet_protocol::Moment;
 use swimlet_protocol::frame::Check;
 
 use crate::constants::{
-    ASK_AGAIN_AFTER, HEARD_WITHIN, PROOF_FORGOTTEN, PROOF_INTERVAL, PROOF_RETRY,
+    ASK_AGAIN_AFTER, CRASH_LOOP_WITHIN, HEARD_WITHIN, OBSERVED_AFTER, PROOF_FORGOTTEN,
+    PROOF_INTERVAL, PROOF_RETRY, PROOF_VALID_IN_CRASH_LOOP,
 };
 
 /// The state of a node's proof check: whether its kubelet works and reaches the API server.
@@ -47,6 +48,8 @@ pub(crate) struct ProofCheck {
     requested: Option<Moment>,
     /// Since when the agent has been asked without a break. One that was away has ignored nothing.
     asked_since: Moment,
+    /// The agent's two latest restarts since the check first passed, newest first.
+    restarts: [Option<Moment>; 2],
 }
 
 impl SelfChecks {
@@ -97,6 +100,20 @@ impl ProofCheck {
             .failing_since
             .filter(|since| Some(*since) > self.passed);
         self.failing_since = failing.map(|age| earlier.unwrap_or(now.before(age)));
+    }
+
+    pub(crate) fn record_restart(&mut self, now: Moment) {
+        self.restarts = [self.passed.and(Some(now)), self.restarts[0]];
+    }
+
+    /// When the latest pass expires early, because the agent has been in a crash loop after `since`.
+    /// Its next crash may come before any peer observes it.
+    pub(crate) fn expires_early(&self, since: Moment) -> Option<Moment> {
+        let (passed, [latest, earlier]) = (self.passed?, self.restarts);
+        let (latest, earlier) = latest.zip(earlier)?;
+        let is_looping = earlier > since && latest.since(earlier) <= CRASH_LOOP_WITHIN;
+        (is_looping && passed < latest + OBSERVED_AFTER)
+            .then(|| passed.max(latest) + PROOF_VALID_IN_CRASH_LOOP)
     }
 
     /// Forgets the check of an agent that reports and no longer answers requests, as after a rollback.

@@ -61,6 +61,7 @@ impl View<'_> {
         let absences = [
             agent_gone.map(|case| case.opened),
             self.missed_since(node),
+            node.proof.expires_early(self.resumed),
             node.doubted_since,
         ];
         let sign_after = |proof| first_after(failures.into_iter().chain(absences), proof);

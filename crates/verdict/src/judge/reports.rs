@@ -253,6 +253,9 @@ impl Judge {
                     // The mesh reports the agent as back. Direct checks continue until it is heard.
                     node.agent.known = node.agent.known.max(Some(now));
                 }
+                if heard_age.is_none() {
+                    node.proof.record_restart(now);
+                }
             }
             MemberChange::Left => {
                 if node.agent.left.is_none() && node.agent.known.is_some() {

@@ -6,7 +6,7 @@ use swimlet_protocol::Role;
 use swimlet_protocol::frame::Check;
 
 use super::fake_cluster::{AgentState, FakeCluster, key, node_name, secs};
-use crate::{Input, Notice, Output, Profile, ProofStatus, Rule, Verdict};
+use crate::{Input, MemberChange, Notice, Output, Profile, ProofStatus, Rule, Verdict};
 
 /// Nodes without Leases whose proof checks pass.
 fn leases_off(nodes: usize) -> FakeCluster {
@@ -103,6 +103,23 @@ fn the_grace_period_starts_at_the_request_but_at_most_a_second_after_the_failed_
         });
         let took = cluster.marked_after("n5", reported).unwrap().as_millis();
         assert!((marked_ms..=marked_ms + 1_000).contains(&took), "{took}");
+    }
+}
+
+/// A roll-out must not cost a request per node.
+#[test]
+fn a_pass_expires_early_only_after_two_restarts_within_a_minute() {
+    for (gap, is_asked) in [(20, true), (70, false)] {
+        let mut cluster = leases_off(20);
+        for _ in 0..2 {
+            run(&mut cluster, gap, &[]);
+            assert_eq!(cluster.requests, []);
+            cluster.membership("n5", MemberChange::Joined);
+            run_with(&mut cluster, 10, |name, elapsed| {
+                (name != "n5" || elapsed.is_zero()).then_some(PASSING)
+            });
+        }
+        assert_eq!(!cluster.requests.is_empty(), is_asked, "{gap}");
     }
 }
 
