@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 use crate::cache::CachedNode;
 use crate::device::{State, method};
-use crate::observe::{self, Observed};
-use crate::{Context, deletion, health, lock, node_status, release, status};
+use crate::observed::Observed;
+use crate::{Context, deletion, health, lock, node_status, observe, release, status};
 
 /// The nodes that are handled at once. A silent device blocks one of them for 10 s.
 const NODES_AT_ONCE: u16 = 16;
@@ -215,17 +215,7 @@ impl Reconciler {
     }
 
     async fn save(&self, seen: &Observed, fence: &Fence, progress: &Progress) -> Result<(), Fault> {
-        let message = progress.message(seen, fence);
-        let (stored, remaining) = (seen.object.as_ref(), seen.remaining_pods(fence));
-        status::save(
-            &self.context,
-            &seen.node,
-            stored,
-            fence,
-            remaining,
-            &message,
-        )
-        .await
+        status::save(&self.context, seen, fence, &progress.message(seen, fence)).await
     }
 
     async fn read_power(&self, seen: &Observed, progress: &mut Progress) {

@@ -5,7 +5,7 @@
 //! | module | responsibility |
 //! | --- | --- |
 //! | `controller` | the loop for each node: read, decide, act |
-//! | `observe`, `leader` | the facts, from the API server and the leading aggregator |
+//! | `observe`, `leader`, `observed` | the facts, from the API server and the leading aggregator |
 //! | `repair` | the facts about unhealthy conditions |
 //! | `cache` | what the Node watch keeps of each Node |
 //! | [`device`] | Redfish, Proxmox VE, HTTP, fence agents and the cloud shutdown taint, and what each proves |
@@ -23,6 +23,7 @@ mod http;
 mod leader;
 mod node_status;
 mod observe;
+mod observed;
 mod release;
 mod repair;
 mod status;

@@ -6,19 +6,20 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
+use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::ListParams;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use swimlet_cluster::fault::timed;
 use swimlet_cluster::{Fault, Hold};
-use swimlet_fence::{self as rules, Facts, Fence, Other, Phase, Policy, Ready, Reason};
+use swimlet_fence::{self as rules, Facts, Other, Phase, Policy, Ready, Reason};
 use swimlet_policy::{Mode, NodeFence, NodeLivenessPolicy, PowerOn, resolve};
 use swimlet_verdict::Lifecycle;
 
 use crate::cache::CachedNode;
 use crate::node_status::{boot_id, conditions, ready};
+use crate::observed::Observed;
 use crate::{CALL_TIMEOUT, Context, deletion, leader, release, repair, status};
 
 /// NodeRestriction keeps a kubelet from adding or removing these labels.
@@ -27,33 +28,6 @@ const CONTROL_PLANE_LABELS: [&str; 3] = [
     "node-role.kubernetes.io/master",
     "node-role.kubernetes.io/etcd",
 ];
-
-/// The facts, and the objects that they came from.
-pub(crate) struct Observed {
-    pub(crate) node: Node,
-    pub(crate) object: Option<NodeFence>,
-    pub(crate) fence: Option<Fence>,
-    /// The policy that fences the node.
-    pub(crate) policy: Option<NodeLivenessPolicy>,
-    /// The pods to release.
-    pub(crate) pods: Vec<Pod>,
-    /// The pods that tolerate the taint, as `NAMESPACE/NAME`.
-    tolerating_pods: Vec<String>,
-    /// Why the leader gave no answer.
-    pub(crate) leader_error: Option<String>,
-    pub(crate) facts: Facts,
-}
-
-impl Observed {
-    /// The pods that stay on the node once its fence is in this state.
-    pub(crate) fn remaining_pods(&self, fence: &Fence) -> &[String] {
-        if fence.phase.allows_taint() {
-            &self.tolerating_pods
-        } else {
-            &[]
-        }
-    }
-}
 
 /// Reads the facts; `None` if the Node is gone.
 pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<Observed>, Fault> {

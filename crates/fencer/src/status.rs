@@ -13,6 +13,7 @@ use swimlet_cluster::fault::timed;
 use swimlet_fence::{Fence, Phase, Reason, Repair};
 use swimlet_policy::{self as api, Condition, NodeFence, NodeFenceSpec, NodeFenceStatus};
 
+use crate::observed::Observed;
 use crate::{CALL_TIMEOUT, Context};
 
 /// An Event's note may have 1,024 bytes.
@@ -122,15 +123,13 @@ fn update(status: &mut NodeFenceStatus, fence: &Fence, message: &str) {
 /// changed since it was read.
 pub(crate) async fn save(
     context: &Context,
-    node: &Node,
-    stored: Option<&NodeFence>,
+    seen: &Observed,
     fence: &Fence,
-    remaining_pods: &[String],
     message: &str,
 ) -> Result<(), Fault> {
     let (fences, params) = (Api::all(context.client.clone()), PostParams::default());
-    let name = node.name_any();
-    let mut object = match stored {
+    let (node, name) = (&seen.node, seen.node.name_any());
+    let mut object = match &seen.object {
         Some(object) => object.clone(),
         None => {
             let mut new = NodeFence::new(&name, NodeFenceSpec::new(node.uid().unwrap_or_default()));
@@ -143,7 +142,7 @@ pub(crate) async fn save(
     let summary = |it: &NodeFenceStatus| (it.phase, it.reason.clone(), has_stalled_condition(it));
     let before = summary(status);
     update(status, fence, message);
-    let remaining = remaining_pods.iter().take(REMAINING_PODS_MAX);
+    let remaining = seen.remaining_pods(fence).iter().take(REMAINING_PODS_MAX);
     status.remaining_pods = remaining.cloned().collect();
     let (changed, stalled) = (summary(status) != before, has_stalled_condition(status));
     timed(CALL_TIMEOUT, fences.replace_status(&name, &params, &object)).await?;

@@ -1,0 +1,32 @@
+//! What the fencer read about one node.
+
+use k8s_openapi::api::core::v1::{Node, Pod};
+use swimlet_fence::{Facts, Fence};
+use swimlet_policy::{NodeFence, NodeLivenessPolicy};
+
+/// The facts, and the objects that they came from.
+pub(crate) struct Observed {
+    pub(crate) node: Node,
+    pub(crate) object: Option<NodeFence>,
+    pub(crate) fence: Option<Fence>,
+    /// The policy that fences the node.
+    pub(crate) policy: Option<NodeLivenessPolicy>,
+    /// The pods to release.
+    pub(crate) pods: Vec<Pod>,
+    /// The pods that tolerate the taint, as `NAMESPACE/NAME`.
+    pub(crate) tolerating_pods: Vec<String>,
+    /// Why the leader gave no answer.
+    pub(crate) leader_error: Option<String>,
+    pub(crate) facts: Facts,
+}
+
+impl Observed {
+    /// The pods that stay on the node once its fence is in this state.
+    pub(crate) fn remaining_pods(&self, fence: &Fence) -> &[String] {
+        if fence.phase.allows_taint() {
+            &self.tolerating_pods
+        } else {
+            &[]
+        }
+    }
+}
