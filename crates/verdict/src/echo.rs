@@ -34,6 +34,13 @@ struct Attempt {
     failed: bool,
 }
 
+impl Attempt {
+    /// Whether a failure may still be reported. After that, the patch counts as accepted.
+    fn may_still_fail(self, now: Moment) -> bool {
+        now.since(self.at) <= ECHO_GAP_MAX
+    }
+}
+
 /// A kubelet's answer to a request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Echo {
@@ -110,7 +117,7 @@ impl EchoTrack {
     /// Whether the latest patch may still fail or appear. Another would conflict with it, and look denied.
     pub(crate) fn awaits_outcome(&self, now: Moment) -> bool {
         self.attempt_ahead_of_watch()
-            .is_some_and(|it| now.since(it.at) <= ECHO_GAP_MAX)
+            .is_some_and(|it| it.may_still_fail(now))
     }
 
     fn attempt_ahead_of_watch(&self) -> Option<Attempt> {
@@ -164,11 +171,10 @@ impl EchoTrack {
     pub(crate) fn request(&mut self, now: Moment, node: &NodeName) -> Option<HeartbeatRequest> {
         let pod = self.pod.as_ref()?;
         self.denied = self.denied.filter(|_| is_recent(self.attempt, now));
-        // A failure would have been reported by now.
-        if let Some(accepted) = self.attempt_ahead_of_watch()
-            && !self.awaits_outcome(now)
+        if let Some(attempt) = self.attempt_ahead_of_watch()
+            && !attempt.may_still_fail(now)
         {
-            self.unseen = Some(accepted);
+            self.unseen = Some(attempt);
             self.denied = None;
         }
         self.attempt = Some(Attempt {
