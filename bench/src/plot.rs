@@ -214,7 +214,8 @@ impl Picture {
                 .y_label_formatter(&label)
                 .light_line_style(WHITE)
                 .draw()?;
-            for (line, colour) in self.lines.iter().zip(COLOURS.iter().cycle()) {
+            let measured = self.lines.iter().filter(|line| !line.points.is_empty());
+            for (line, colour) in measured.zip(COLOURS.iter().cycle()) {
                 let style = colour.stroke_width(LINE_PIXELS);
                 chart
                     .draw_series(LineSeries::new(line.points.iter().copied(), style))?
@@ -251,5 +252,22 @@ mod tests {
         for wanted in ["deaths", "seconds", "part", "swimlet", "polyline"] {
             assert!(svg.contains(wanted), "{wanted} in {svg}");
         }
+    }
+
+    #[test]
+    fn the_legend_omits_a_series_without_points() {
+        let picture = Picture {
+            name: "a",
+            title: "crashes".to_owned(),
+            x: "seconds",
+            y: "fraction",
+            legend: SeriesLabelPosition::UpperLeft,
+            lines: vec![
+                Series::distribution("swimlet", vec![4.0, 5.0]),
+                Series::distribution("memberlist", Vec::new()),
+            ],
+        };
+        let svg = picture.draw().unwrap();
+        assert!(svg.contains("swimlet") && !svg.contains("memberlist"));
     }
 }
