@@ -1,14 +1,17 @@
 //! Production members of a whole cluster in one process, each host on its own loopback address. The
 //! demo and the swarm benchmarks use them.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use anyhow::Context;
 use kube::Config;
 use swimlet_cluster::election::Timing;
 use swimlet_cluster::{Clients, EdgeConfig, ElectionConfig, HeartbeatRequests, Mode};
 use swimlet_protocol::{ClusterId, Identity, NodeName, Role, Zone};
+use swimlet_standin::Subnet;
 use swimlet_telemetry::admin::Readiness;
 use swimlet_transport::Credentials;
 use swimlet_transport::ca::{Authority, Issued};
@@ -48,6 +51,19 @@ pub struct Place {
     pub host: u16,
 }
 
+/// The second byte of this process's addresses.
+fn own_octet() -> anyhow::Result<u8> {
+    static SUBNET: LazyLock<io::Result<Subnet>> = LazyLock::new(|| Subnet::claim(64..=191));
+    if cfg!(target_os = "macos") {
+        // The user adds each address by hand there, so they must be the same in every run.
+        return Ok(64);
+    }
+    Ok(SUBNET
+        .as_ref()
+        .context("cannot claim loopback addresses")?
+        .octet())
+}
+
 impl Loopback {
     /// Creates a CA for `cluster`. All members report to `subscriber`.
     pub fn new(cluster: ClusterId, subscriber: Subscriber) -> anyhow::Result<Self> {
@@ -55,12 +71,7 @@ impl Loopback {
             authority: Authority::new(&cluster)?,
             cluster,
             subscriber,
-            octet: if cfg!(target_os = "macos") {
-                // The user adds each address by hand there, so they must be the same in every run.
-                64
-            } else {
-                64 + u8::try_from(std::process::id() % 128).unwrap_or_default()
-            },
+            octet: own_octet()?,
         })
     }
 
