@@ -11,7 +11,7 @@ use kube::Config;
 use swimlet_cluster::election::Timing;
 use swimlet_cluster::{Clients, EdgeConfig, ElectionConfig, HeartbeatRequests, Mode};
 use swimlet_protocol::{ClusterId, Identity, NodeName, Role, Zone};
-use swimlet_standin::Subnet;
+use swimlet_standin::claim_subnet;
 use swimlet_telemetry::admin::Readiness;
 use swimlet_transport::Credentials;
 use swimlet_transport::ca::{Authority, Issued};
@@ -53,15 +53,12 @@ pub struct Place {
 
 /// The second byte of this process's addresses.
 fn own_octet() -> anyhow::Result<u8> {
-    static SUBNET: LazyLock<io::Result<Subnet>> = LazyLock::new(|| Subnet::claim(64..=191));
+    static OCTET: LazyLock<io::Result<u8>> = LazyLock::new(|| claim_subnet(64..=191));
     if cfg!(target_os = "macos") {
         // The user adds each address by hand there, so they must be the same in every run.
         return Ok(64);
     }
-    Ok(SUBNET
-        .as_ref()
-        .context("cannot claim loopback addresses")?
-        .octet())
+    Ok(*OCTET.as_ref().context("cannot claim loopback addresses")?)
 }
 
 impl Loopback {

@@ -75,4 +75,4 @@ pub use http::StatusCode;
 pub use kubelet::{HollowKubelet, HollowPod, KubeletError, KubeletSpec, PortError};
 pub use requests::{RequestRecord, Verb};
 pub use standin::{Counters, Options, Standin, StartError};
-pub use subnet::Subnet;
+pub use subnet::claim_subnet;

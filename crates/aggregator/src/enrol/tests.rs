@@ -17,7 +17,7 @@ use swimlet_cluster::{
 use swimlet_mesh::Event as MeshEvent;
 use swimlet_protocol::name::NODE_NAME_BYTES_MAX;
 use swimlet_protocol::{Identity, Role};
-use swimlet_standin::{HollowKubelet, KubeletSpec, Options, Standin, Verb};
+use swimlet_standin::{HollowKubelet, KubeletSpec, Options, Standin, Verb, claim_subnet};
 use swimlet_telemetry::admin::Readiness;
 use swimlet_transport::{Credentials, Transport};
 use swimlet_verdict::Profile;
@@ -86,13 +86,12 @@ impl Cluster {
         let admin = standin.client_named("test").unwrap();
         let dir = std::env::temp_dir().join(format!("swimlet-{name}-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
-        let salt = u32::from(name.as_bytes()[0]).wrapping_add(std::process::id());
         let (subscriber, notifications) = mpsc::channel(65_536);
         let mut cluster = Self {
             standin,
             admin,
             dir,
-            octet: 192 + u8::try_from(salt % 32).unwrap(),
+            octet: claim_subnet(192..=223).unwrap(),
             subscriber: Subscriber::new(subscriber),
             notifications,
             tasks: Tasks::new(CancellationToken::new()),
