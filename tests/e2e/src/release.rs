@@ -32,10 +32,17 @@ pub struct Release {
 }
 
 impl Release {
-    /// The working tree, built once per process.
+    /// The working tree, built once per process. `SWIMLET_E2E_PROGRAM` names a static binary to use
+    /// instead of the release build.
     pub fn current() -> &'static Self {
         static CURRENT: OnceLock<Release> = OnceLock::new();
-        CURRENT.get_or_init(|| Self::build("current", repository(), &target_dir()).unwrap())
+        CURRENT.get_or_init(|| {
+            let program = match std::env::var_os("SWIMLET_E2E_PROGRAM") {
+                Some(program) => program.into(),
+                None => compile(&repository(), &target_dir()).unwrap(),
+            };
+            Self::package("current", repository(), &program).unwrap()
+        })
     }
 
     /// The last release, or the commit that `SWIMLET_FORMER_COMMIT` names. Its tree and its build
@@ -65,7 +72,8 @@ impl Release {
             output_of(bash.arg(&unfinished).current_dir(repository()))?;
             fs::rename(unfinished, &tree)?;
         }
-        Self::build(&commit, tree.clone(), &tree.join("target"))
+        let program = compile(&tree, &tree.join("target"))?;
+        Self::package(&commit, tree, &program)
     }
 
     /// Builds `Dockerfile.fence-agents` on this release's image. Returns its name and its archive.
@@ -113,23 +121,14 @@ impl Release {
         })
     }
 
-    /// Does what `just image` does, with buildah in place of Docker.
-    fn build(label: &str, tree: PathBuf, target_dir: &Path) -> Result<Self> {
-        let target = format!("{}-unknown-linux-musl", std::env::consts::ARCH);
-        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-        cargo.args(["build", "--locked", "--release", "--target", &target]);
-        cargo.arg("--no-default-features");
-        cargo.arg("--target-dir").arg(target_dir).current_dir(&tree);
-        clear_package_variables(&mut cargo);
-        output_of(&mut cargo).context("`tests/setup` installs the musl target and musl-tools")?;
-
+    /// Does what `just image` does with `program`, with buildah in place of Docker.
+    fn package(label: &str, tree: PathBuf, program: &Path) -> Result<Self> {
+        let target = musl_target();
         // The Dockerfile expects `target` in its context, wherever Cargo keeps it.
         let context = releases()?.join(label).join("context");
-        let in_target = Path::new(&target).join("release/swimlet");
-        let program = target_dir.join(&in_target);
-        let copy = context.join("target").join(in_target);
+        let copy = program_in(&context.join("target"));
         fs::create_dir_all(copy.parent().context("a file has a folder")?)?;
-        fs::copy(&program, copy)?;
+        fs::copy(program, copy).with_context(|| format!("cannot copy {}", program.display()))?;
         fs::copy(tree.join("Dockerfile"), context.join("Dockerfile"))?;
 
         let readme = fs::read_to_string(tree.join("README.md"))?;
@@ -149,6 +148,25 @@ impl Release {
             install,
         })
     }
+}
+
+fn musl_target() -> String {
+    format!("{}-unknown-linux-musl", std::env::consts::ARCH)
+}
+
+fn program_in(target_dir: &Path) -> PathBuf {
+    target_dir.join(musl_target()).join("release/swimlet")
+}
+
+/// Builds the static binary of `tree`, and returns its path.
+fn compile(tree: &Path, target_dir: &Path) -> Result<PathBuf> {
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    cargo.args(["build", "--locked", "--release", "--target", &musl_target()]);
+    cargo.arg("--no-default-features");
+    cargo.arg("--target-dir").arg(target_dir).current_dir(tree);
+    clear_package_variables(&mut cargo);
+    output_of(&mut cargo).context("`tests/setup` installs the musl target and musl-tools")?;
+    Ok(program_in(target_dir))
 }
 
 fn clear_package_variables(command: &mut Command) {
