@@ -1,4 +1,5 @@
-# Generated from crates/monitoring/src/alerts.rs by `cargo run -p swimlet-monitoring`.
+# Unit tests of alerts.yaml: `promtool test rules alerts.test.yaml`. Each series has one value every 30 s.
+# Each alert needs a case in which it fires and one in which it does not.
 rule_files:
   - alerts.yaml
 evaluation_interval: 30s
@@ -6,11 +7,11 @@ tests:
   - name: "SwimletUnknownTakenBack: a kubelet reverts the condition, and no peer reaches it"
     interval: 30s
     input_series:
-      - series: "swimlet_notices_total{cluster=\"east\",instance=\"a\",kind=\"taken_back\"}"
+      - series: swimlet_notices_total{cluster="east",instance="a",kind="taken_back"}
         values: "0x10 1x30"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"MeshCutOff\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="MeshCutOff"}
         values: "0x10 1x30"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 10m
@@ -26,11 +27,11 @@ tests:
   - name: "SwimletUnknownTakenBack: a dead node's kubelet is back before its agent"
     interval: 30s
     input_series:
-      - series: "swimlet_notices_total{cluster=\"east\",instance=\"a\",kind=\"taken_back\"}"
+      - series: swimlet_notices_total{cluster="east",instance="a",kind="taken_back"}
         values: "0x10 1x30"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"MeshCutOff\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="MeshCutOff"}
         values: "0x10 1x2 0x30"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 10m
@@ -39,9 +40,9 @@ tests:
   - name: "SwimletBrakeOn: one aggregator sees a minority"
     interval: 30s
     input_series:
-      - series: "swimlet_brake_engaged{cluster=\"east\",instance=\"a\",brake=\"minority\"}"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="minority"}
         values: "0x4 1x20"
-      - series: "swimlet_brake_engaged{cluster=\"east\",instance=\"b\",brake=\"minority\"}"
+      - series: swimlet_brake_engaged{cluster="east",instance="b",brake="minority"}
         values: "0x24"
     alert_rule_test:
       - eval_time: 5m
@@ -58,9 +59,9 @@ tests:
   - name: "SwimletBrakeOn: tripped for one scrape, and other circuit breakers"
     interval: 30s
     input_series:
-      - series: "swimlet_brake_engaged{cluster=\"east\",instance=\"a\",brake=\"minority\"}"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="minority"}
         values: "0x4 1 0x20"
-      - series: "swimlet_brake_engaged{cluster=\"east\",instance=\"a\",brake=\"graded\"}"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="graded"}
         values: "1x20"
     alert_rule_test:
       - eval_time: 5m
@@ -69,7 +70,7 @@ tests:
   - name: "SwimletManyNodesFell: a rack failed a few minutes ago"
     interval: 30s
     input_series:
-      - series: "swimlet_brake_engaged{cluster=\"east\",instance=\"a\",brake=\"graded\"}"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="graded"}
         values: "0x4 1x2 0x20"
     alert_rule_test:
       - eval_time: 6m
@@ -85,7 +86,7 @@ tests:
   - name: "SwimletManyNodesFell: a rack failed more than 5 minutes ago"
     interval: 30s
     input_series:
-      - series: "swimlet_brake_engaged{cluster=\"east\",instance=\"a\",brake=\"graded\"}"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="graded"}
         values: "0x4 1x2 0x40"
     alert_rule_test:
       - eval_time: 12m
@@ -94,7 +95,7 @@ tests:
   - name: "SwimletCoveredByNone: the agents were deleted"
     interval: 30s
     input_series:
-      - series: "swimlet_brake_engaged{cluster=\"east\",instance=\"a\",brake=\"covered-by-none\"}"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="covered-by-none"}
         values: "0x4 1x20"
     alert_rule_test:
       - eval_time: 4m
@@ -110,11 +111,11 @@ tests:
   - name: "SwimletCoveredByNone: a rolling update of the agents"
     interval: 30s
     input_series:
-      - series: "swimlet_brake_engaged{cluster=\"east\",instance=\"a\",brake=\"covered-by-none\"}"
+      - series: swimlet_brake_engaged{cluster="east",instance="a",brake="covered-by-none"}
         values: "0x20"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Left\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Left"}
         values: "0x4 3x16"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 4m
@@ -123,11 +124,11 @@ tests:
   - name: "SwimletUnsafeLeases: the leader has seen two flaps"
     interval: 30s
     input_series:
-      - series: "swimlet_unsafe_leases{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_unsafe_leases{cluster="east",instance="a"}
         values: "0x4 1x20"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 5m
@@ -143,13 +144,13 @@ tests:
   - name: "SwimletUnsafeLeases: only a follower saw flaps"
     interval: 30s
     input_series:
-      - series: "swimlet_unsafe_leases{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_unsafe_leases{cluster="east",instance="a"}
         values: "0x24"
-      - series: "swimlet_unsafe_leases{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_unsafe_leases{cluster="east",instance="b"}
         values: "1x24"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 5m
@@ -158,15 +159,15 @@ tests:
   - name: "SwimletWriterStalled: decided, refused and tried again"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Unreachable\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Unreachable"}
         values: "0x4 1x20"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_decisions_total{cluster=\"east\",instance=\"a\",verdict=\"Unreachable\"}"
+      - series: swimlet_decisions_total{cluster="east",instance="a",verdict="Unreachable"}
         values: "0x4 1x20"
-      - series: "swimlet_condition_writes_total{cluster=\"east\",instance=\"a\",outcome=\"written\"}"
+      - series: swimlet_condition_writes_total{cluster="east",instance="a",outcome="written"}
         values: "7x24"
-      - series: "swimlet_condition_writes_total{cluster=\"east\",instance=\"a\",outcome=\"failed\"}"
+      - series: swimlet_condition_writes_total{cluster="east",instance="a",outcome="failed"}
         values: "0x4 1+1x20"
     alert_rule_test:
       - eval_time: 5m
@@ -182,15 +183,15 @@ tests:
   - name: "SwimletWriterStalled: decided and marked; another cluster is healthy"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Unreachable\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Unreachable"}
         values: "0x4 1x20"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_decisions_total{cluster=\"east\",instance=\"a\",verdict=\"Unreachable\"}"
+      - series: swimlet_decisions_total{cluster="east",instance="a",verdict="Unreachable"}
         values: "0x4 1x20"
-      - series: "swimlet_condition_writes_total{cluster=\"east\",instance=\"a\",outcome=\"written\"}"
+      - series: swimlet_condition_writes_total{cluster="east",instance="a",outcome="written"}
         values: "7x4 8x20"
-      - series: "swimlet_decisions_total{cluster=\"west\",instance=\"c\",verdict=\"Alive\"}"
+      - series: swimlet_decisions_total{cluster="west",instance="c",verdict="Alive"}
         values: "0x4 1x20"
     alert_rule_test:
       - eval_time: 5m
@@ -199,13 +200,13 @@ tests:
   - name: "SwimletWriterStalled: decided, and withdrawn while queued"
     interval: 30s
     input_series:
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Unreachable\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Unreachable"}
         values: "0x4 1 0x20"
-      - series: "swimlet_decisions_total{cluster=\"east\",instance=\"a\",verdict=\"Unreachable\"}"
+      - series: swimlet_decisions_total{cluster="east",instance="a",verdict="Unreachable"}
         values: "0x4 1x20"
-      - series: "swimlet_condition_writes_total{cluster=\"east\",instance=\"a\",outcome=\"written\"}"
+      - series: swimlet_condition_writes_total{cluster="east",instance="a",outcome="written"}
         values: "7x24"
     alert_rule_test:
       - eval_time: 5m
@@ -214,7 +215,7 @@ tests:
   - name: "SwimletPodsPending: a pause came between two Nodes and their pods"
     interval: 30s
     input_series:
-      - series: "swimlet_pods_pending_nodes{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_pods_pending_nodes{cluster="east",instance="a"}
         values: "0x4 2x20"
     alert_rule_test:
       - eval_time: 6m
@@ -230,7 +231,7 @@ tests:
   - name: "SwimletPodsPending: the pods of a failed zone are being marked"
     interval: 30s
     input_series:
-      - series: "swimlet_pods_pending_nodes{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_pods_pending_nodes{cluster="east",instance="a"}
         values: "0x4 1667 900 200 0x20"
     alert_rule_test:
       - eval_time: 3m30s
@@ -239,11 +240,11 @@ tests:
   - name: "SwimletFenceStalled: a BMC does not answer"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fences_stalled{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fences_stalled{cluster="east",instance="f"}
         values: "0x4 1x20"
-      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Releasing\"}"
+      - series: swimlet_fences{cluster="east",instance="f",phase="Releasing"}
         values: "0x24"
     alert_rule_test:
       - eval_time: 5m
@@ -259,11 +260,11 @@ tests:
   - name: "SwimletFenceStalled: a webhook rejects every pod deletion"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fences_stalled{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fences_stalled{cluster="east",instance="f"}
         values: "0x24"
-      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Releasing\"}"
+      - series: swimlet_fences{cluster="east",instance="f",phase="Releasing"}
         values: "0x4 1x20"
     alert_rule_test:
       - eval_time: 7m
@@ -279,11 +280,11 @@ tests:
   - name: "SwimletFenceStalled: the first method times out, and the second cuts the power"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fences_stalled{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fences_stalled{cluster="east",instance="f"}
         values: "0x4 1 1 0x20"
-      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Releasing\"}"
+      - series: swimlet_fences{cluster="east",instance="f",phase="Releasing"}
         values: "0x6 1 0x20"
     alert_rule_test:
       - eval_time: 5m
@@ -292,11 +293,11 @@ tests:
   - name: "SwimletFenceStalled: a standby has an old value"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "0x24"
-      - series: "swimlet_fences_stalled{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fences_stalled{cluster="east",instance="f"}
         values: "1x24"
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"g\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="g"}
         values: "1x24"
     alert_rule_test:
       - eval_time: 5m
@@ -305,9 +306,9 @@ tests:
   - name: "SwimletTwoLeaders: two lead"
     interval: 30s
     input_series:
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x4 1x20"
     alert_rule_test:
       - eval_time: 5m
@@ -323,11 +324,11 @@ tests:
   - name: "SwimletTwoLeaders: a takeover seen in one scrape, and a leader in each cluster"
     interval: 30s
     input_series:
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x5 0x20"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x4 1x20"
-      - series: "swimlet_aggregator_leader{cluster=\"west\",instance=\"c\"}"
+      - series: swimlet_aggregator_leader{cluster="west",instance="c"}
         values: "1x24"
     alert_rule_test:
       - eval_time: 5m
@@ -336,9 +337,9 @@ tests:
   - name: "SwimletCertificateExpired: one of two has expired"
     interval: 30s
     input_series:
-      - series: "swimlet_certificate_expiry_timestamp_seconds{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_certificate_expiry_timestamp_seconds{cluster="east",instance="a"}
         values: "60x20"
-      - series: "swimlet_certificate_expiry_timestamp_seconds{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_certificate_expiry_timestamp_seconds{cluster="east",instance="b"}
         values: "259200x20"
     alert_rule_test:
       - eval_time: 5m
@@ -354,7 +355,7 @@ tests:
   - name: "SwimletCertificateExpired: it has not expired yet"
     interval: 30s
     input_series:
-      - series: "swimlet_certificate_expiry_timestamp_seconds{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_certificate_expiry_timestamp_seconds{cluster="east",instance="a"}
         values: "600x20"
     alert_rule_test:
       - eval_time: 5m
@@ -363,7 +364,7 @@ tests:
   - name: "SwimletPodNetworkUnhealthy: a node stops forwarding pod traffic"
     interval: 30s
     input_series:
-      - series: "swimlet_pod_network_findings{cluster=\"east\",instance=\"a\",kind=\"Unreachable\",scope=\"node\"}"
+      - series: swimlet_pod_network_findings{cluster="east",instance="a",kind="Unreachable",scope="node"}
         values: "0x4 1x20"
     alert_rule_test:
       - eval_time: 6m
@@ -381,9 +382,9 @@ tests:
   - name: "SwimletPodNetworkUnhealthy: a new leader inherits the finding"
     interval: 30s
     input_series:
-      - series: "swimlet_pod_network_findings{cluster=\"east\",instance=\"a\",kind=\"Unreachable\",scope=\"node\"}"
+      - series: swimlet_pod_network_findings{cluster="east",instance="a",kind="Unreachable",scope="node"}
         values: "0x4 1x3 0x20"
-      - series: "swimlet_pod_network_findings{cluster=\"east\",instance=\"b\",kind=\"Unreachable\",scope=\"node\"}"
+      - series: swimlet_pod_network_findings{cluster="east",instance="b",kind="Unreachable",scope="node"}
         values: "_x8 1x20"
     alert_rule_test:
       - eval_time: 5m
@@ -401,7 +402,7 @@ tests:
   - name: "SwimletPodNetworkUnhealthy: the CNI restarts on one node"
     interval: 30s
     input_series:
-      - series: "swimlet_pod_network_findings{cluster=\"east\",instance=\"a\",kind=\"Unreachable\",scope=\"node\"}"
+      - series: swimlet_pod_network_findings{cluster="east",instance="a",kind="Unreachable",scope="node"}
         values: "0x4 1x2 0x20"
     alert_rule_test:
       - eval_time: 3m30s
@@ -410,9 +411,9 @@ tests:
   - name: "SwimletNoLeader: agents run, no aggregator leads"
     interval: 30s
     input_series:
-      - series: "swimlet_build_info{cluster=\"east\",instance=\"n1\",role=\"agent\",version=\"0.1.0\"}"
+      - series: swimlet_build_info{cluster="east",instance="n1",role="agent",version="0.1.0"}
         values: "1x20"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 5m
@@ -428,11 +429,11 @@ tests:
   - name: "SwimletNoLeader: a takeover"
     interval: 30s
     input_series:
-      - series: "swimlet_build_info{cluster=\"east\",instance=\"n1\",role=\"agent\",version=\"0.1.0\"}"
+      - series: swimlet_build_info{cluster="east",instance="n1",role="agent",version="0.1.0"}
         values: "1x20"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x6 0x20"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x8 1x20"
     alert_rule_test:
       - eval_time: 5m
@@ -441,7 +442,7 @@ tests:
   - name: "SwimletAggregatorsMissing: two of three are gone"
     interval: 30s
     input_series:
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 15m
@@ -457,9 +458,9 @@ tests:
   - name: "SwimletAggregatorsMissing: one of three is gone"
     interval: 30s
     input_series:
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 15m
@@ -468,7 +469,7 @@ tests:
   - name: "SwimletAbsent: nothing is scraped"
     interval: 30s
     input_series:
-      - series: "up{job=\"other\"}"
+      - series: up{job="other"}
         values: "1x60"
     alert_rule_test:
       - eval_time: 15m
@@ -483,7 +484,7 @@ tests:
   - name: "SwimletAbsent: one agent is scraped"
     interval: 30s
     input_series:
-      - series: "swimlet_build_info{instance=\"n1\",role=\"agent\",version=\"0.1.0\"}"
+      - series: swimlet_build_info{instance="n1",role="agent",version="0.1.0"}
         values: "1x60"
     alert_rule_test:
       - eval_time: 15m
@@ -492,7 +493,7 @@ tests:
   - name: "SwimletWritesFailing: one a minute fails"
     interval: 30s
     input_series:
-      - series: "swimlet_condition_writes_total{cluster=\"east\",instance=\"a\",outcome=\"failed\"}"
+      - series: swimlet_condition_writes_total{cluster="east",instance="a",outcome="failed"}
         values: "0+1x40"
     alert_rule_test:
       - eval_time: 10m
@@ -508,9 +509,9 @@ tests:
   - name: "SwimletWritesFailing: one fails, many conflict with the kubelet's own write"
     interval: 30s
     input_series:
-      - series: "swimlet_condition_writes_total{cluster=\"east\",instance=\"a\",outcome=\"failed\"}"
+      - series: swimlet_condition_writes_total{cluster="east",instance="a",outcome="failed"}
         values: "0x5 1x35"
-      - series: "swimlet_condition_writes_total{cluster=\"east\",instance=\"a\",outcome=\"conflict\"}"
+      - series: swimlet_condition_writes_total{cluster="east",instance="a",outcome="conflict"}
         values: "0+1x40"
     alert_rule_test:
       - eval_time: 10m
@@ -519,9 +520,9 @@ tests:
   - name: "SwimletWritesWithheld: the leader suppresses two"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Withheld\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Withheld"}
         values: "0x4 2x20"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 9m
@@ -537,11 +538,11 @@ tests:
   - name: "SwimletWritesWithheld: a follower's stale state"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"b\",verdict=\"Withheld\"}"
+      - series: swimlet_nodes{cluster="east",instance="b",verdict="Withheld"}
         values: "0x4 2x20"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 9m
@@ -550,9 +551,9 @@ tests:
   - name: "SwimletNoFencerLeader: no fencer gets the Lease"
     interval: 30s
     input_series:
-      - series: "up{cluster=\"east\",instance=\"f\"}"
+      - series: up{cluster="east",instance="f"}
         values: "1x24"
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "0x24"
     alert_rule_test:
       - eval_time: 10m
@@ -568,9 +569,9 @@ tests:
   - name: "SwimletNoFencerLeader: the fencers crash"
     interval: 30s
     input_series:
-      - series: "up{cluster=\"east\",instance=\"f\"}"
+      - series: up{cluster="east",instance="f"}
         values: "1x4 0x20"
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x4 stale"
     alert_rule_test:
       - eval_time: 10m
@@ -586,7 +587,7 @@ tests:
   - name: "SwimletNoFencerLeader: the fencer's image cannot be pulled"
     interval: 30s
     input_series:
-      - series: "up{cluster=\"east\",instance=\"f\",pod=\"swimlet-fencer-1-a\"}"
+      - series: up{cluster="east",instance="f",pod="swimlet-fencer-1-a"}
         values: "0x24"
     alert_rule_test:
       - eval_time: 10m
@@ -602,7 +603,7 @@ tests:
   - name: "SwimletNoFencerLeader: no fencer pod can be scheduled"
     interval: 30s
     input_series:
-      - series: "kube_deployment_spec_replicas{cluster=\"east\",deployment=\"swimlet-fencer\"}"
+      - series: kube_deployment_spec_replicas{cluster="east",deployment="swimlet-fencer"}
         values: "2x24"
     alert_rule_test:
       - eval_time: 10m
@@ -618,9 +619,9 @@ tests:
   - name: "SwimletNoFencerLeader: the fencer starts after two minutes"
     interval: 30s
     input_series:
-      - series: "kube_deployment_spec_replicas{cluster=\"east\",deployment=\"swimlet-fencer\"}"
+      - series: kube_deployment_spec_replicas{cluster="east",deployment="swimlet-fencer"}
         values: "2x24"
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "_x4 1x20"
     alert_rule_test:
       - eval_time: 10m
@@ -629,13 +630,13 @@ tests:
   - name: "SwimletNoFencerLeader: a standby takes over"
     interval: 30s
     input_series:
-      - series: "up{cluster=\"east\",instance=\"f\"}"
+      - series: up{cluster="east",instance="f"}
         values: "1x4 0x20"
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x4 stale"
-      - series: "up{cluster=\"east\",instance=\"g\"}"
+      - series: up{cluster="east",instance="g"}
         values: "1x24"
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"g\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="g"}
         values: "0x5 1x20"
     alert_rule_test:
       - eval_time: 10m
@@ -644,13 +645,13 @@ tests:
   - name: "SwimletNoFencerLeader: the fencer is uninstalled, and an aggregator runs"
     interval: 30s
     input_series:
-      - series: "up{cluster=\"east\",instance=\"f\"}"
+      - series: up{cluster="east",instance="f"}
         values: "1x4 stale"
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x4 stale"
-      - series: "up{cluster=\"east\",instance=\"a\"}"
+      - series: up{cluster="east",instance="a"}
         values: "1x24"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 10m
@@ -659,9 +660,9 @@ tests:
   - name: "SwimletRepairsBlocked: a new container runtime hangs on three nodes"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fence_repairs_blocked{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fence_repairs_blocked{cluster="east",instance="f"}
         values: "0x4 3x20"
     alert_rule_test:
       - eval_time: 5m
@@ -677,9 +678,9 @@ tests:
   - name: "SwimletRepairsBlocked: two nodes are briefly not Ready"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fence_repairs_blocked{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fence_repairs_blocked{cluster="east",instance="f"}
         values: "0x9 2 0x10"
     alert_rule_test:
       - eval_time: 5m
@@ -688,11 +689,11 @@ tests:
   - name: "SwimletRepairsBlocked: a standby has an old value"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "0x24"
-      - series: "swimlet_fence_repairs_blocked{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fence_repairs_blocked{cluster="east",instance="f"}
         values: "2x24"
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"g\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="g"}
         values: "1x24"
     alert_rule_test:
       - eval_time: 5m
@@ -701,9 +702,9 @@ tests:
   - name: "SwimletFenceOverdue: the fencer cannot reach the leading aggregator"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Pending\"}"
+      - series: swimlet_fences{cluster="east",instance="f",phase="Pending"}
         values: "0x4 1x80"
     alert_rule_test:
       - eval_time: 35m
@@ -719,11 +720,11 @@ tests:
   - name: "SwimletFenceOverdue: a fence waits ten minutes for a reboot"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Pending\"}"
+      - series: swimlet_fences{cluster="east",instance="f",phase="Pending"}
         values: "1x20 0x60"
-      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Released\"}"
+      - series: swimlet_fences{cluster="east",instance="f",phase="Released"}
         values: "0x20 1x60"
     alert_rule_test:
       - eval_time: 35m
@@ -732,7 +733,7 @@ tests:
   - name: "SwimletFenceActionsFailing: a webhook rejects the removal of the taint"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_actions_total{cluster=\"east\",instance=\"f\",action=\"untaint\",outcome=\"failed\"}"
+      - series: swimlet_fencer_actions_total{cluster="east",instance="f",action="untaint",outcome="failed"}
         values: "0x4 30+30x40"
     alert_rule_test:
       - eval_time: 20m
@@ -749,7 +750,7 @@ tests:
   - name: "SwimletFenceActionsFailing: the API server fails for a minute"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_actions_total{cluster=\"east\",instance=\"f\",action=\"untaint\",outcome=\"failed\"}"
+      - series: swimlet_fencer_actions_total{cluster="east",instance="f",action="untaint",outcome="failed"}
         values: "0x4 30 60x40"
     alert_rule_test:
       - eval_time: 20m
@@ -758,9 +759,9 @@ tests:
   - name: "SwimletFenceDeviceFailing: the BMCs have a new password"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fence_devices{cluster=\"east\",instance=\"f\",state=\"failing\"}"
+      - series: swimlet_fence_devices{cluster="east",instance="f",state="failing"}
         values: "0x4 12x40"
     alert_rule_test:
       - eval_time: 20m
@@ -776,9 +777,9 @@ tests:
   - name: "SwimletFenceDeviceFailing: a BMC misses one check"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fence_devices{cluster=\"east\",instance=\"f\",state=\"failing\"}"
+      - series: swimlet_fence_devices{cluster="east",instance="f",state="failing"}
         values: "0x30 1x10"
     alert_rule_test:
       - eval_time: 20m
@@ -787,9 +788,9 @@ tests:
   - name: "SwimletNodeFenced: a machine stays off"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Released\"}"
+      - series: swimlet_fences{cluster="east",instance="f",phase="Released"}
         values: "0x4 1x40"
     alert_rule_test:
       - eval_time: 20m
@@ -805,9 +806,9 @@ tests:
   - name: "SwimletNodeFenced: a machine boots within ten minutes"
     interval: 30s
     input_series:
-      - series: "swimlet_fencer_leader{cluster=\"east\",instance=\"f\"}"
+      - series: swimlet_fencer_leader{cluster="east",instance="f"}
         values: "1x120"
-      - series: "swimlet_fences{cluster=\"east\",instance=\"f\",phase=\"Released\"}"
+      - series: swimlet_fences{cluster="east",instance="f",phase="Released"}
         values: "0x4 1x20 0x20"
     alert_rule_test:
       - eval_time: 20m
@@ -816,11 +817,11 @@ tests:
   - name: "SwimletNodesUnreported: two nodes died while writes were paused in the external regime"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes_unreported{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_nodes_unreported{cluster="east",instance="a"}
         values: "0x4 2x30"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 10m
@@ -836,13 +837,13 @@ tests:
   - name: "SwimletNodesUnreported: only a follower counts some"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes_unreported{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_nodes_unreported{cluster="east",instance="a"}
         values: "0x34"
-      - series: "swimlet_nodes_unreported{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_nodes_unreported{cluster="east",instance="b"}
         values: "5x34"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 10m
@@ -851,13 +852,13 @@ tests:
   - name: "SwimletHeartbeatRequestsUnavailable: two kubelets are too old"
     interval: 30s
     input_series:
-      - series: "swimlet_heartbeat_request_nodes{cluster=\"east\",instance=\"a\",state=\"unsupported\"}"
+      - series: swimlet_heartbeat_request_nodes{cluster="east",instance="a",state="unsupported"}
         values: "2x40"
-      - series: "swimlet_regime{cluster=\"east\",instance=\"a\",regime=\"relaxed\"}"
+      - series: swimlet_regime{cluster="east",instance="a",regime="relaxed"}
         values: "1x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 15m
@@ -873,13 +874,13 @@ tests:
   - name: "SwimletHeartbeatRequestsUnavailable: a webhook denied ten requests"
     interval: 30s
     input_series:
-      - series: "swimlet_heartbeat_requests_failed_total{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_heartbeat_requests_failed_total{cluster="east",instance="a"}
         values: "0x4 10x35"
-      - series: "swimlet_regime{cluster=\"east\",instance=\"a\",regime=\"relaxed\"}"
+      - series: swimlet_regime{cluster="east",instance="a",regime="relaxed"}
         values: "1x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 15m
@@ -895,13 +896,13 @@ tests:
   - name: "SwimletHeartbeatRequestsUnavailable: one request failed"
     interval: 30s
     input_series:
-      - series: "swimlet_heartbeat_requests_failed_total{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_heartbeat_requests_failed_total{cluster="east",instance="a"}
         values: "0x4 1x35"
-      - series: "swimlet_regime{cluster=\"east\",instance=\"a\",regime=\"relaxed\"}"
+      - series: swimlet_regime{cluster="east",instance="a",regime="relaxed"}
         values: "1x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 15m
@@ -910,13 +911,13 @@ tests:
   - name: "SwimletHeartbeatRequestsUnavailable: the kubelets are too old, but have default Leases"
     interval: 30s
     input_series:
-      - series: "swimlet_heartbeat_request_nodes{cluster=\"east\",instance=\"a\",state=\"unsupported\"}"
+      - series: swimlet_heartbeat_request_nodes{cluster="east",instance="a",state="unsupported"}
         values: "2x40"
-      - series: "swimlet_regime{cluster=\"east\",instance=\"a\",regime=\"standard\"}"
+      - series: swimlet_regime{cluster="east",instance="a",regime="standard"}
         values: "1x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 15m
@@ -925,13 +926,13 @@ tests:
   - name: "SwimletHeartbeatRequestsUnavailable: an agent pod is being replaced"
     interval: 30s
     input_series:
-      - series: "swimlet_heartbeat_request_nodes{cluster=\"east\",instance=\"a\",state=\"no_pod\"}"
+      - series: swimlet_heartbeat_request_nodes{cluster="east",instance="a",state="no_pod"}
         values: "0x26 1x13"
-      - series: "swimlet_regime{cluster=\"east\",instance=\"a\",regime=\"relaxed\"}"
+      - series: swimlet_regime{cluster="east",instance="a",regime="relaxed"}
         values: "1x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 15m
@@ -940,13 +941,13 @@ tests:
   - name: "SwimletMembersMissing: 80 members, 100 nodes"
     interval: 30s
     input_series:
-      - series: "swimlet_mesh_members{cluster=\"east\",instance=\"a\",state=\"alive\"}"
+      - series: swimlet_mesh_members{cluster="east",instance="a",state="alive"}
         values: "103x4 80x40"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Alive\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Alive"}
         values: "100x4 80x40"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"AgentMissing\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="AgentMissing"}
         values: "0x4 20x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 15m
@@ -962,13 +963,13 @@ tests:
   - name: "SwimletMembersMissing: only virtual nodes have no agent"
     interval: 30s
     input_series:
-      - series: "swimlet_mesh_members{cluster=\"east\",instance=\"a\",state=\"alive\"}"
+      - series: swimlet_mesh_members{cluster="east",instance="a",state="alive"}
         values: "103x60"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Alive\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Alive"}
         values: "100x60"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Unmonitored\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Unmonitored"}
         values: "50x60"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 15m
@@ -977,9 +978,9 @@ tests:
   - name: "SwimletAgentMissing: an agent was killed"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"AgentMissing\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="AgentMissing"}
         values: "0x4 1x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 15m
@@ -995,9 +996,9 @@ tests:
   - name: "SwimletAgentMissing: an agent restarts"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"AgentMissing\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="AgentMissing"}
         values: "0x4 1x4 0x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 15m
@@ -1006,9 +1007,9 @@ tests:
   - name: "SwimletAgentLeft: an agent was evicted and is not started again"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Left\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Left"}
         values: "0x4 1x60"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 20m
@@ -1024,9 +1025,9 @@ tests:
   - name: "SwimletAgentLeft: a rolling update of 10 minutes"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Left\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Left"}
         values: "0x4 5x20 0x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 20m
@@ -1035,9 +1036,9 @@ tests:
   - name: "SwimletMeshCutOff: a node is cut off from its peers"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"MeshCutOff\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="MeshCutOff"}
         values: "0x4 1x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 9m
@@ -1053,9 +1054,9 @@ tests:
   - name: "SwimletMeshCutOff: for a minute"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"MeshCutOff\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="MeshCutOff"}
         values: "0x4 1x2 0x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 9m
@@ -1064,9 +1065,9 @@ tests:
   - name: "SwimletUnverifiable: a silent node with no path to it"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Unverifiable\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Unverifiable"}
         values: "0x4 1x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 9m
@@ -1082,11 +1083,11 @@ tests:
   - name: "SwimletUnverifiable: an unreachable node that is marked"
     interval: 30s
     input_series:
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Unverifiable\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Unverifiable"}
         values: "0x44"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Unreachable\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Unreachable"}
         values: "0x4 1x40"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 9m
@@ -1095,11 +1096,11 @@ tests:
   - name: "SwimletKubeletsOutOfReach: a new policy closes 10250 while the agents answer"
     interval: 30s
     input_series:
-      - series: "swimlet_baseline_paths{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_baseline_paths{cluster="east",instance="a"}
         values: "100x4 40x40"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Alive\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Alive"}
         values: "100x44"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 15m
@@ -1115,13 +1116,13 @@ tests:
   - name: "SwimletKubeletsOutOfReach: agents do not reach each other's kubelets, which many firewalls forbid"
     interval: 30s
     input_series:
-      - series: "swimlet_baseline_paths{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_baseline_paths{cluster="east",instance="a"}
         values: "100x44"
-      - series: "swimlet_baseline_paths{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_baseline_paths{cluster="east",instance="n1"}
         values: "0x44"
-      - series: "swimlet_nodes{cluster=\"east\",instance=\"a\",verdict=\"Alive\"}"
+      - series: swimlet_nodes{cluster="east",instance="a",verdict="Alive"}
         values: "100x44"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 15m
@@ -1130,9 +1131,9 @@ tests:
   - name: "SwimletManyCutOffFromApi: a shared cause has lasted for half an hour"
     interval: 30s
     input_series:
-      - series: "swimlet_shared_cause_nodes{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_shared_cause_nodes{cluster="east",instance="a"}
         values: "12x80"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
     alert_rule_test:
       - eval_time: 30m
@@ -1148,11 +1149,11 @@ tests:
   - name: "SwimletManyCutOffFromApi: only a follower counts one"
     interval: 30s
     input_series:
-      - series: "swimlet_shared_cause_nodes{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_shared_cause_nodes{cluster="east",instance="b"}
         values: "12x80"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"a\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="a"}
         values: "1x240"
-      - series: "swimlet_aggregator_leader{cluster=\"east\",instance=\"b\"}"
+      - series: swimlet_aggregator_leader{cluster="east",instance="b"}
         values: "0x240"
     alert_rule_test:
       - eval_time: 30m
@@ -1161,7 +1162,7 @@ tests:
   - name: "SwimletManyCutOffFromApi: the load balancer of the API server fails"
     interval: 30s
     input_series:
-      - series: "swimlet_notices_total{cluster=\"east\",instance=\"a\",kind=\"api_cut_off_many\"}"
+      - series: swimlet_notices_total{cluster="east",instance="a",kind="api_cut_off_many"}
         values: "0x4 1x20"
     alert_rule_test:
       - eval_time: 5m
@@ -1177,7 +1178,7 @@ tests:
   - name: "SwimletManyCutOffFromApi: it happened before the first scrape"
     interval: 30s
     input_series:
-      - series: "swimlet_notices_total{cluster=\"east\",instance=\"a\",kind=\"api_cut_off_many\"}"
+      - series: swimlet_notices_total{cluster="east",instance="a",kind="api_cut_off_many"}
         values: "3x24"
     alert_rule_test:
       - eval_time: 5m
@@ -1186,9 +1187,9 @@ tests:
   - name: "SwimletViewsDiffer: the mesh is split in two"
     interval: 30s
     input_series:
-      - series: "swimlet_mesh_members{cluster=\"east\",instance=\"n1\",state=\"alive\"}"
+      - series: swimlet_mesh_members{cluster="east",instance="n1",state="alive"}
         values: "100x4 60x40"
-      - series: "swimlet_mesh_members{cluster=\"east\",instance=\"n2\",state=\"alive\"}"
+      - series: swimlet_mesh_members{cluster="east",instance="n2",state="alive"}
         values: "100x4 40x40"
     alert_rule_test:
       - eval_time: 15m
@@ -1204,11 +1205,11 @@ tests:
   - name: "SwimletViewsDiffer: updates are still spreading; clusters differ in size"
     interval: 30s
     input_series:
-      - series: "swimlet_mesh_members{cluster=\"east\",instance=\"n1\",state=\"alive\"}"
+      - series: swimlet_mesh_members{cluster="east",instance="n1",state="alive"}
         values: "100x44"
-      - series: "swimlet_mesh_members{cluster=\"east\",instance=\"n2\",state=\"alive\"}"
+      - series: swimlet_mesh_members{cluster="east",instance="n2",state="alive"}
         values: "98x44"
-      - series: "swimlet_mesh_members{cluster=\"west\",instance=\"n3\",state=\"alive\"}"
+      - series: swimlet_mesh_members{cluster="west",instance="n3",state="alive"}
         values: "5x44"
     alert_rule_test:
       - eval_time: 15m
@@ -1217,9 +1218,9 @@ tests:
   - name: "SwimletMembersStarved: an agent gets no CPU"
     interval: 30s
     input_series:
-      - series: "swimlet_mesh_local_health{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_mesh_local_health{cluster="east",instance="n1"}
         values: "0x4 8x40"
-      - series: "swimlet_mesh_local_health{cluster=\"east\",instance=\"n2\"}"
+      - series: swimlet_mesh_local_health{cluster="east",instance="n2"}
         values: "0x44"
     alert_rule_test:
       - eval_time: 15m
@@ -1235,7 +1236,7 @@ tests:
   - name: "SwimletMembersStarved: slow, but counted"
     interval: 30s
     input_series:
-      - series: "swimlet_mesh_local_health{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_mesh_local_health{cluster="east",instance="n1"}
         values: "4x44"
     alert_rule_test:
       - eval_time: 15m
@@ -1244,9 +1245,9 @@ tests:
   - name: "SwimletCertificateExpiresSoon: two hours are left"
     interval: 30s
     input_series:
-      - series: "swimlet_certificate_expiry_timestamp_seconds{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_certificate_expiry_timestamp_seconds{cluster="east",instance="n1"}
         values: "7200x60"
-      - series: "swimlet_certificate_lifetime_seconds{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_certificate_lifetime_seconds{cluster="east",instance="n1"}
         values: "259200x60"
     alert_rule_test:
       - eval_time: 15m
@@ -1262,9 +1263,9 @@ tests:
   - name: "SwimletCertificateExpiresSoon: renewed in time"
     interval: 30s
     input_series:
-      - series: "swimlet_certificate_expiry_timestamp_seconds{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_certificate_expiry_timestamp_seconds{cluster="east",instance="n1"}
         values: "7200x10 259200x50"
-      - series: "swimlet_certificate_lifetime_seconds{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_certificate_lifetime_seconds{cluster="east",instance="n1"}
         values: "259200x60"
     alert_rule_test:
       - eval_time: 15m
@@ -1273,9 +1274,9 @@ tests:
   - name: "SwimletCertificateExpiresSoon: it never lives longer than an hour"
     interval: 30s
     input_series:
-      - series: "swimlet_certificate_expiry_timestamp_seconds{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_certificate_expiry_timestamp_seconds{cluster="east",instance="n1"}
         values: "2400x60"
-      - series: "swimlet_certificate_lifetime_seconds{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_certificate_lifetime_seconds{cluster="east",instance="n1"}
         values: "3600x60"
     alert_rule_test:
       - eval_time: 15m
@@ -1284,11 +1285,11 @@ tests:
   - name: "SwimletApiErrors: half of them are throttled"
     interval: 30s
     input_series:
-      - series: "swimlet_api_requests_total{cluster=\"east\",instance=\"a\",code=\"429\"}"
+      - series: swimlet_api_requests_total{cluster="east",instance="a",code="429"}
         values: "0+10x40"
-      - series: "swimlet_api_requests_total{cluster=\"east\",instance=\"a\",code=\"none\"}"
+      - series: swimlet_api_requests_total{cluster="east",instance="a",code="none"}
         values: "0x40"
-      - series: "swimlet_api_requests_total{cluster=\"east\",instance=\"a\",code=\"200\"}"
+      - series: swimlet_api_requests_total{cluster="east",instance="a",code="200"}
         values: "0+10x40"
     alert_rule_test:
       - eval_time: 16m
@@ -1304,9 +1305,9 @@ tests:
   - name: "SwimletApiErrors: the API server restarts"
     interval: 30s
     input_series:
-      - series: "swimlet_api_requests_total{cluster=\"east\",instance=\"a\",code=\"503\"}"
+      - series: swimlet_api_requests_total{cluster="east",instance="a",code="503"}
         values: "0x10 10x40"
-      - series: "swimlet_api_requests_total{cluster=\"east\",instance=\"a\",code=\"200\"}"
+      - series: swimlet_api_requests_total{cluster="east",instance="a",code="200"}
         values: "0+20x50"
     alert_rule_test:
       - eval_time: 16m
@@ -1315,9 +1316,9 @@ tests:
   - name: "SwimletRestartLoop: an agent is OOM-killed every few minutes"
     interval: 30s
     input_series:
-      - series: "swimlet_start_time_seconds{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_start_time_seconds{cluster="east",instance="n1"}
         values: "0x8 240x8 480x8 720x30"
-      - series: "swimlet_start_time_seconds{cluster=\"east\",instance=\"n2\"}"
+      - series: swimlet_start_time_seconds{cluster="east",instance="n2"}
         values: "0x60"
     alert_rule_test:
       - eval_time: 20m
@@ -1333,7 +1334,7 @@ tests:
   - name: "SwimletRestartLoop: a roll-out"
     interval: 30s
     input_series:
-      - series: "swimlet_start_time_seconds{cluster=\"east\",instance=\"n1\"}"
+      - series: swimlet_start_time_seconds{cluster="east",instance="n1"}
         values: "0x20 600x40"
     alert_rule_test:
       - eval_time: 20m
@@ -1342,7 +1343,7 @@ tests:
   - name: "SwimletQueueOverflow: one drop a scrape"
     interval: 30s
     input_series:
-      - series: "swimlet_queue_dropped_total{cluster=\"east\",instance=\"a\",queue=\"events\"}"
+      - series: swimlet_queue_dropped_total{cluster="east",instance="a",queue="events"}
         values: "0+1x80"
     alert_rule_test:
       - eval_time: 30m
@@ -1359,7 +1360,7 @@ tests:
   - name: "SwimletQueueOverflow: a burst after a mass failure"
     interval: 30s
     input_series:
-      - series: "swimlet_queue_dropped_total{cluster=\"east\",instance=\"a\",queue=\"events\"}"
+      - series: swimlet_queue_dropped_total{cluster="east",instance="a",queue="events"}
         values: "0x10 500x70"
     alert_rule_test:
       - eval_time: 30m
@@ -1368,9 +1369,9 @@ tests:
   - name: "SwimletVersionSkew: a roll-out is stuck"
     interval: 30s
     input_series:
-      - series: "swimlet_build_info{cluster=\"east\",instance=\"n1\",role=\"agent\",version=\"0.1.0\"}"
+      - series: swimlet_build_info{cluster="east",instance="n1",role="agent",version="0.1.0"}
         values: "1x1000"
-      - series: "swimlet_build_info{cluster=\"east\",instance=\"n2\",role=\"agent\",version=\"0.2.0\"}"
+      - series: swimlet_build_info{cluster="east",instance="n2",role="agent",version="0.2.0"}
         values: "1x1000"
     alert_rule_test:
       - eval_time: 7h
@@ -1386,9 +1387,9 @@ tests:
   - name: "SwimletVersionSkew: a roll-out of two hours"
     interval: 30s
     input_series:
-      - series: "swimlet_build_info{cluster=\"east\",instance=\"n1\",role=\"agent\",version=\"0.1.0\"}"
+      - series: swimlet_build_info{cluster="east",instance="n1",role="agent",version="0.1.0"}
         values: "1x240 _x760"
-      - series: "swimlet_build_info{cluster=\"east\",instance=\"n2\",role=\"agent\",version=\"0.2.0\"}"
+      - series: swimlet_build_info{cluster="east",instance="n2",role="agent",version="0.2.0"}
         values: "1x1000"
     alert_rule_test:
       - eval_time: 7h

@@ -1,7 +1,14 @@
-# Generated from crates/monitoring/src/alerts.rs by `cargo run -p swimlet-monitoring`.
+# swimlet's alerts, the most urgent first. After a change, run `cargo run -p swimlet-monitoring` to update
+# prometheusrule.yaml. Each alert needs cases in alerts.test.yaml and a runbook in docs/operate/alerts.md.
+#
+# - A missed failure, a false positive and a mass failure are critical. An outage of swimlet itself is only a
+#   warning, because Kubernetes still detects a failed node in 40 to 60 s by default.
+# - Verdicts and fences are read from the leader, because a standby's gauges can be stale.
+# - Sums are by the optional label `cluster`. No rule depends on the name of the scrape job.
 groups:
   - name: swimlet
     rules:
+      # A kubelet that returns before its agent also reverts a mark, but peers then reach it within a minute.
       - alert: SwimletUnknownTakenBack
         expr: |-
           sum by (cluster) (increase(swimlet_notices_total{kind="taken_back"}[15m])) > 0
@@ -27,6 +34,7 @@ groups:
           summary: "Circuit breaker {{ $labels.brake }} has tripped: swimlet marks only nodes whose heartbeats have also stopped"
           description: "An aggregator sees half of the nodes or fewer (minority), which is a large outage or a network partition, or a pool has reached the maxMarked of its NodeLivenessPolicy (share). While this applies to the leader, it marks an unreachable node only after its kubelet has left a heartbeat request unanswered for at least 15 s, or has sent no heartbeat for two heartbeat periods."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletbrakeon"
+      # The breaker can reset after a minute, so the range keeps the alert visible.
       - alert: SwimletManyNodesFell
         expr: |-
           max by (cluster) (max_over_time(swimlet_brake_engaged{brake="graded"}[5m])) == 1
@@ -58,6 +66,7 @@ groups:
           summary: "Kubelets renew their Leases too slowly for the controller manager's grace period"
           description: "Kubernetes marks healthy nodes Ready=Unknown between heartbeats, so nodes flap and their pods drop out of Services. Raise node-monitor-grace-period on every controller manager, or restore the default Lease duration."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunsafeleases"
+      # The listed outcomes settle a decision. A withdrawn decision has none, but its node no longer counts as failed.
       - alert: SwimletWriterStalled
         expr: |-
           sum by (cluster) (
@@ -79,6 +88,7 @@ groups:
           summary: "swimlet detected failed nodes but is not marking them"
           description: "The leader decided to mark nodes Ready=Unknown, and no write has succeeded in the last 5 minutes. Check its permissions, admission webhooks and the API server."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletwriterstalled"
+      # Marking the pods of a third of 5,000 nodes takes about a minute. Standby aggregators report 0.
       - alert: SwimletPodsPending
         expr: |-
           max by (cluster) (swimlet_pods_pending_nodes) > 0
@@ -89,6 +99,7 @@ groups:
           summary: "{{ $value }} failed node(s) are Ready=Unknown, but their pods are still Ready"
           description: "The pods still receive traffic from their Services, and Kubernetes may never mark them. A pause, a hold, observe mode or API errors keep swimlet from doing so. Run `kubectl swimlet mark-pods`."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodspending"
+      # A release whose writes keep failing counts as stalled only after two minutes.
       - alert: SwimletFenceStalled
         expr: |-
           max by (cluster) (
@@ -121,6 +132,7 @@ groups:
           summary: "The certificate of {{ $value }} swimlet pod(s) has expired"
           description: "Other swimlet pods reject new connections from these pods; existing connections keep working. Check their logs for why renewal fails, and avoid restarts until it works."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletcertificateexpired"
+      # Findings are already confirmed; `for` skips those that a restart of the CNI causes. Former leaders report 0.
       - alert: SwimletPodNetworkUnhealthy
         expr: |-
           max by (cluster, kind, scope) (swimlet_pod_network_findings) > 0
@@ -131,6 +143,7 @@ groups:
           summary: "The pod network has {{ $value }} {{ $labels.kind }} finding(s) with scope {{ $labels.scope }}"
           description: "Traffic between pods fails although the hosts answer. The nodes stay Ready and their pods stay in their Services. Run `kubectl swimlet network` to see which nodes are affected."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletpodnetworkunhealthy"
+      # A takeover lasts at most 14 s.
       - alert: SwimletNoLeader
         expr: |-
           count by (cluster) (swimlet_build_info)
@@ -185,6 +198,8 @@ groups:
           summary: "swimlet is suppressing Ready=Unknown for {{ $value }} unresponsive node(s)"
           description: "A circuit breaker has tripped, or writes are paused. Pods on these nodes may still be in Services."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletwriteswithheld"
+      # A fencer that is down is still a scrape target, unlike one that was uninstalled. Only kube-state-metrics
+      # knows a pod that never got an address.
       - alert: SwimletNoFencerLeader
         expr: |-
           count by (cluster) (
@@ -214,6 +229,7 @@ groups:
           summary: "{{ $value }} unhealthy node(s) are not repaired, because others in their pool are unhealthy too"
           description: "The fencer cuts no power, because the nodes may share a cause that a reboot does not fix. Check recent changes to the container runtime, the kubelet and the network plugin."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletrepairsblocked"
+      # `for` is far above the default powerOffDelaySeconds, which an operator may raise to the boot time.
       - alert: SwimletFenceOverdue
         expr: |-
           sum by (cluster) (
@@ -227,6 +243,7 @@ groups:
           summary: "{{ $value }} fence(s) have not released their node's pods"
           description: "A node has been unreachable or unhealthy for 30 minutes and still has its pods. The fencer may be unable to reach the leading aggregator, or a pause, a hold or observe mode may block it."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfenceoverdue"
+      # `for` is longer than the range, so that the failures must span five minutes.
       - alert: SwimletFenceActionsFailing
         expr: |-
           sum by (cluster, action) (increase(swimlet_fencer_actions_total{outcome="failed"}[10m])) > 0
@@ -237,6 +254,7 @@ groups:
           summary: "The fencer's action {{ $labels.action }} keeps failing"
           description: "A fence device or the API server rejects the fencer's requests. A fence cannot finish, or a node that has returned keeps the out-of-service taint."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletfenceactionsfailing"
+      # The devices are checked every five minutes.
       - alert: SwimletFenceDeviceFailing
         expr: |-
           max by (cluster) (
@@ -293,6 +311,7 @@ groups:
           summary: "Node Leases are slow or off, and swimlet cannot ask every kubelet for a heartbeat"
           description: "Heartbeat requests fail, are off, or are not possible on some nodes. Some failures of these nodes take minutes to detect, and a healthy node that loses its peers can be marked. Fix the requests, or restore the default Leases."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletheartbeatrequestsunavailable"
+      # Aggregators count as members too, so they can hide a few missing agents.
       - alert: SwimletMembersMissing
         expr: |-
           max by (cluster) (
@@ -362,6 +381,7 @@ groups:
           summary: "swimlet cannot verify the failure of {{ $value }} unresponsive node(s)"
           description: "Too few peers had a working path to these nodes to confirm a failure. swimlet waits instead for their kubelets to stop answering through the API server, which is slower. Check these nodes, and the ports between the nodes."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletunverifiable"
+      # A new leader has checked every port long before this fires. A closed port counts as reached for 25 minutes.
       - alert: SwimletKubeletsOutOfReach
         expr: |-
           max by (cluster) (
@@ -379,6 +399,7 @@ groups:
           summary: "The leader reaches only {{ $value }} kubelets, fewer than 90% of the live nodes"
           description: "Failures of the other nodes may be detected late. Allow TCP 10250 from the nodes that run a swimlet aggregator to all nodes."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletkubeletsoutofreach"
+      # The counter also shows a shared cause that ended between two scrapes.
       - alert: SwimletManyCutOffFromApi
         expr: |-
           max by (cluster) (
@@ -392,6 +413,7 @@ groups:
           summary: "More than 10% of the nodes lack proof of life at once"
           description: "swimlet assumes a shared cause, such as the API server, its load balancer or failing heartbeat requests, and does not mark the nodes for it. Nodes that answer neither their peers nor a heartbeat request are still marked."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmanycutofffromapi"
+      # A join or a failure takes seconds to spread, and a new member starts with a partial list.
       - alert: SwimletViewsDiffer
         expr: |-
           max by (cluster) (swimlet_mesh_members{state="alive"})
@@ -404,6 +426,7 @@ groups:
           summary: "Mesh members disagree on the number of live members by {{ $value }}"
           description: "The mesh is partitioned, or some members are not receiving membership updates."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletviewsdiffer"
+      # The judge ignores a member's reports above 4 (verdict::constants::HEALTH_COUNTED_MAX).
       - alert: SwimletMembersStarved
         expr: |-
           count by (cluster) (swimlet_mesh_local_health > 4)
@@ -414,6 +437,8 @@ groups:
           summary: "{{ $value }} swimlet pod(s) degraded by CPU starvation or packet loss"
           description: "They often get no answer from peers that others reach. swimlet ignores their failure reports, so fewer peers can confirm a node failure. Check their nodes for CPU throttling and packet loss."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletmembersstarved"
+      # Renewal is due after a third of the lifetime, and a day is enough for a manual fix. Certificates that are
+      # issued for two days or less are always close to expiry.
       - alert: SwimletCertificateExpiresSoon
         expr: |-
           count by (cluster) (
@@ -458,6 +483,7 @@ groups:
           summary: "The {{ $labels.queue }} queue keeps overflowing"
           description: "A bounded internal queue has been dropping items for 15 minutes. The process is overloaded or the API server is slow."
           runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletqueueoverflow"
+      # `for` is longer than a rollout of 5% of the nodes at a time.
       - alert: SwimletVersionSkew
         expr: |-
           count by (cluster) (count by (cluster, version) (swimlet_build_info)) > 1

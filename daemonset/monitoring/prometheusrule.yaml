@@ -1,4 +1,4 @@
-# Generated from crates/monitoring/src/alerts.rs by `cargo run -p swimlet-monitoring`.
+# Generated from alerts.yaml by `cargo run -p swimlet-monitoring`.
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:

@@ -53,7 +53,10 @@ pub struct Firing {
 }
 
 /// The URL of the runbooks; each section is named after its alert.
-pub const RUNBOOKS: &str = "https://repository.example/swimlet/blob/main/docs/operate/alerts.md";
+pub const RUNBOOKS: &str = concat!(
+    env!("CARGO_PKG_REPOSITORY"),
+    "/blob/main/docs/operate/alerts.md"
+);
 
 impl Severity {
     /// The label's value.

@@ -1,7 +1,4 @@
-//! Prometheus' rules, their unit tests, and the object that the Prometheus operator reads.
-//!
-//! The YAML is written by hand: it has one shape, and a person who reads it at night
-//! should find expressions on lines of their own.
+//! Renders alerts as a Prometheus rules file, as its unit tests, or as a `PrometheusRule`.
 
 use std::fmt::{self, Write};
 
@@ -9,27 +6,35 @@ use serde_json::Value;
 
 use crate::alert::{Alert, Case, Firing};
 
-const MADE: &str =
-    "# Generated from crates/monitoring/src/alerts.rs by `cargo run -p swimlet-monitoring`.\n";
+const MADE: &str = "# Generated from alerts.yaml by `cargo run -p swimlet-monitoring`.\n";
 
 /// A rules file for Prometheus itself.
 #[must_use]
 pub fn plain(alerts: &[Alert]) -> String {
-    format!("{MADE}groups:\n{}", group(alerts, 2))
+    format!("{MADE}groups:\n{}", group(alerts))
 }
 
 /// A `PrometheusRule` for the Prometheus operator.
 #[must_use]
 pub fn object(alerts: &[Alert]) -> String {
+    wrap(&plain(alerts))
+}
+
+/// Wraps a rules file in a `PrometheusRule`, without its comments.
+pub(crate) fn wrap(rules: &str) -> String {
     const HEAD: &str = "apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: swimlet
   namespace: swimlet-system
 spec:
-  groups:
 ";
-    format!("{MADE}{HEAD}{}", group(alerts, 4))
+    let lines = rules
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'));
+    lines.fold(format!("{MADE}{HEAD}"), |out, line| {
+        out + "  " + line + "\n"
+    })
 }
 
 /// Unit tests of the rules, for `promtool test rules`.
@@ -44,13 +49,12 @@ pub fn tests(alerts: &[Alert]) -> String {
     out
 }
 
-fn group(alerts: &[Alert], indent: usize) -> String {
+fn group(alerts: &[Alert]) -> String {
     let mut text = "- name: swimlet\n  rules:\n".to_owned();
     for alert in alerts {
         infallible(rule(&mut text, alert));
     }
-    let pad = " ".repeat(indent);
-    let line = |line: &str| format!("{pad}{line}\n");
+    let line = |line: &str| format!("  {line}\n");
     text.lines().map(line).collect()
 }
 
@@ -103,7 +107,7 @@ fn test(out: &mut String, alert: &Alert, case: &Case) -> fmt::Result {
     }
 }
 
-/// A text as YAML takes it anywhere: JSON's strings are YAML's.
+/// Quotes a string as JSON, which is also valid YAML.
 fn quoted(text: &str) -> String {
     Value::from(text).to_string()
 }

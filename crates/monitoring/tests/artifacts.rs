@@ -57,6 +57,13 @@ fn the_object_holds_the_plain_rules() {
     assert_eq!(object["spec"]["groups"], plain["groups"]);
     let rules = plain["groups"][0]["rules"].as_array().unwrap();
     assert_eq!(rules.len(), alerts::ALL.len());
+    for (rule, alert) in rules.iter().zip(alerts::ALL) {
+        assert_eq!(rule["annotations"]["runbook_url"], alert.runbook());
+        assert_eq!(
+            rule["expr"].as_str().unwrap().trim_end(),
+            alert.expression()
+        );
+    }
 }
 
 #[test]
