@@ -65,7 +65,7 @@ impl Prover {
                 Ok(()) => info!("proof check passes: the kubelet reaches the API server"),
                 Err(error) => warn!(
                     error,
-                    "proof check fails; the leader requests heartbeats from the kubelet instead"
+                    "proof check fails; if it has never passed, this node must keep its default Lease"
                 ),
             }
         }

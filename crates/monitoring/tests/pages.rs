@@ -36,7 +36,8 @@ const ROOMS: [(&str, &str); 18] = [
 ];
 
 /// Names of others, and what stands for any name.
-const OTHERS: [&str; 9] = [
+const OTHERS: [&str; 10] = [
+    "ExternalNodeLivenessDetection",
     "ImagePullBackOff",
     "KubePodCrashLooping",
     "SWIMLET_KEY",

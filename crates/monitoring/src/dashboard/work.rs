@@ -189,7 +189,7 @@ pub(super) const API: Row = Row {
         },
         Panel {
             title: "Proof of life",
-            about: "Nodes by the state of their agent's proof check, which runs only while node Leases are slow or off. A node whose check does not pass is asked for a heartbeat every 10 s.",
+            about: "Nodes by the state of their agent's proof check, which runs only while node Leases are slow or off. A node whose check stops passing is asked for a heartbeat every 10 s. One whose check has never passed must keep its Lease.",
             kind: Kind::Stacked,
             unit: Unit::Count,
             width: 12,

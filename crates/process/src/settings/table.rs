@@ -164,7 +164,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         role: For::Agent,
         value: "FILE",
         default: None,
-        help: "ServiceAccount token (the API server's audience, no permissions) that the agent sends to its own kubelet while node Leases are slow or off; without it, the leader requests a heartbeat every 10 s instead",
+        help: "ServiceAccount token (the API server's audience, no permissions) that the agent sends to its own kubelet while node Leases are slow or off; without it, the node must keep its default Lease",
     },
     Setting {
         key: "seeds-file",
