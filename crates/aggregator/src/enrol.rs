@@ -2,7 +2,7 @@
 //! agent that presents its pod's ServiceAccount token.
 
 pub(crate) mod authority;
-pub(crate) mod pod_network;
+pub(crate) mod group;
 pub(crate) mod registrar;
 mod rotation;
 #[cfg(test)]

@@ -48,7 +48,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{AggregatorCertificate, AggregatorConfig};
 use crate::enrol::authority::CaManager;
-use crate::enrol::pod_network::NetworkTrust;
+use crate::enrol::group::{GroupTrust, PROBES};
 use crate::enrol::registrar::Registrar;
 use auth::Authorizer;
 #[cfg(feature = "test-hooks")]
@@ -169,7 +169,7 @@ pub async fn run(
 fn monitor_networks(
     aggregator: &Aggregator,
     config: &AggregatorConfig,
-    pod_network: Option<(NetworkTrust, PodNetwork)>,
+    pod_network: Option<(GroupTrust, PodNetwork)>,
     tasks: &mut Tasks,
 ) -> Networks {
     let (networks, publisher) = Networks::start(aggregator, config.host.clone(), tasks);
@@ -199,7 +199,7 @@ async fn member_spec(
 ) -> (
     start::Spec,
     watch::Receiver<Option<String>>,
-    Option<NetworkTrust>,
+    Option<GroupTrust>,
 ) {
     let member = &config.member;
     // Published before the CA, so that a kubelet that mounts the CA also finds the addresses.
@@ -227,15 +227,11 @@ async fn member_spec(
     let credentials = ca.obtain().await;
     let (registrar, enrolments) = Registrar::new(&ca, client.clone(), identity.cluster, namespace);
     tasks.spawn_until_stop("registrar", registrar.run());
-    let network_trust = config.pod_network.map(|_| {
-        NetworkTrust::start(
-            &ca,
-            &member.identity,
-            client.clone(),
-            (namespace, state_dir),
-            tasks,
-        )
-    });
+    let mut trust = |group| {
+        let place = (namespace.as_str(), state_dir.as_path());
+        GroupTrust::start(group, &ca, &member.identity, client.clone(), place, tasks)
+    };
+    let network_trust = config.pod_network.map(|_| trust(PROBES));
     let rotation = ca.rotation();
     tasks.spawn_until_stop("certificate authority", ca.renew_forever());
     let spec = start::Spec {

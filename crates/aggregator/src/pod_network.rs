@@ -24,17 +24,16 @@ use swimlet_verdict::NodeUid;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{info, warn};
 
-use crate::enrol::pod_network::NetworkTrust;
+use crate::enrol::group::{GroupTrust, RENEWAL_INTERVAL};
 use crate::network::{Publisher, Snapshot};
 
 /// How often the roster is read and the snapshot published.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const LEADERSHIP_POLL: Duration = Duration::from_millis(500);
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Monitor {
-    pub(crate) trust: NetworkTrust,
+    pub(crate) trust: GroupTrust,
     pub(crate) bind: Vec<SocketAddr>,
     pub(crate) revocations: Revocations,
     pub(crate) member: Handle,

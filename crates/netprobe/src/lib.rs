@@ -20,6 +20,9 @@ use swimlet_protocol::name::CLUSTER_ID_BYTES_MAX;
 use swimlet_protocol::{ClusterId, Identity, MemberKey, NodeName, Role};
 use swimlet_transport::Config;
 
+/// The prefix of the probes' trust domain.
+pub const GROUP: &str = "pod-network";
+
 /// The two consecutive UDP ports of pod-network monitoring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports(u16);
@@ -59,16 +62,20 @@ impl FromStr for Ports {
 /// Returns the trust domain of a cluster's probes. It differs from the cluster's own, so the host
 /// mesh of any release refuses a probe's certificate.
 #[must_use]
+pub fn trust_domain(cluster: &ClusterId) -> ClusterId {
+    trust_domain_of(GROUP, cluster)
+}
+
 #[expect(
     clippy::expect_used,
     reason = "the text is short, and has only valid characters"
 )]
-pub fn trust_domain(cluster: &ClusterId) -> ClusterId {
-    let mut domain = format!("pod-network.{cluster}");
+fn trust_domain_of(group: &str, cluster: &ClusterId) -> ClusterId {
+    let mut domain = format!("{group}.{cluster}");
     if domain.len() > CLUSTER_ID_BYTES_MAX {
-        let name: NodeName = "pod-network".parse().expect("a valid name");
+        let name: NodeName = group.parse().expect("a valid name");
         let hash = MemberKey::of(cluster, Role::Agent, &name).0;
-        domain = format!("pod-network.{hash:016x}");
+        domain = format!("{group}.{hash:016x}");
     }
     domain.parse().expect("a valid trust domain")
 }
@@ -76,8 +83,17 @@ pub fn trust_domain(cluster: &ClusterId) -> ClusterId {
 /// Returns the identity in the probes' trust domain that corresponds to one in the host mesh.
 #[must_use]
 pub fn identity_for(host: &Identity) -> Identity {
+    identity_in(GROUP, host)
+}
+
+/// Like [`identity_for`], for any group of pods outside the host mesh.
+///
+/// # Panics
+/// Unless `group` is a DNS label of at most 46 bytes.
+#[must_use]
+pub fn identity_in(group: &'static str, host: &Identity) -> Identity {
     Identity {
-        cluster: trust_domain(&host.cluster),
+        cluster: trust_domain_of(group, &host.cluster),
         ..host.clone()
     }
 }

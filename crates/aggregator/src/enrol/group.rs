@@ -1,4 +1,5 @@
-//! Certificates in the probes' trust domain: the leader's own, and enrolment for the probes.
+//! Certificates in the trust domain of a group of pods outside the host mesh: this aggregator's
+//! own, and enrolment for the pods.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,7 +8,7 @@ use anyhow::Context;
 use kube::Client;
 use swimlet_member::certificate::CertificateFile;
 use swimlet_member::start::Tasks;
-use swimlet_netprobe::identity_for;
+use swimlet_netprobe::identity_in;
 use swimlet_protocol::Identity;
 use swimlet_transport::{Credentials, Enrolment};
 use tokio::sync::mpsc;
@@ -15,11 +16,25 @@ use tokio::sync::mpsc;
 use super::authority::{CaManager, CurrentCa};
 use super::registrar::Registrar;
 
-/// The probes' ServiceAccount, in the aggregators' namespace.
-const PROBE_ACCOUNT: &str = "swimlet-network-probe";
+/// How often an endpoint calls [`GroupTrust::renew`].
+pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What the leader's endpoint for probes needs from the CA.
-pub(crate) struct NetworkTrust {
+/// The pods of an optional DaemonSet.
+#[derive(Clone, Copy)]
+pub(crate) struct Group {
+    /// The prefix of their trust domain.
+    name: &'static str,
+    /// Their ServiceAccount, in the aggregators' namespace.
+    account: &'static str,
+}
+
+pub(crate) const PROBES: Group = Group {
+    name: swimlet_netprobe::GROUP,
+    account: "swimlet-network-probe",
+};
+
+/// What the endpoint for a group needs from the CA.
+pub(crate) struct GroupTrust {
     pub(crate) identity: Identity,
     pub(crate) enrolments: mpsc::Sender<Enrolment>,
     ca: CurrentCa,
@@ -28,21 +43,22 @@ pub(crate) struct NetworkTrust {
     certificate: CertificateFile,
 }
 
-impl NetworkTrust {
-    /// Starts the registrar for probes. `host` is this aggregator's identity in the host mesh.
+impl GroupTrust {
+    /// Starts the group's registrar. `host` is this aggregator's identity in the host mesh.
     pub(crate) fn start(
+        group: Group,
         ca: &CaManager,
         host: &Identity,
         client: Client,
         (namespace, state_dir): (&str, &Path),
         tasks: &mut Tasks,
     ) -> Self {
-        let identity = identity_for(host);
+        let identity = identity_in(group.name, host);
         let cluster = identity.cluster.clone();
         let (registrar, enrolments) =
-            Registrar::for_account(ca, client, cluster, namespace, PROBE_ACCOUNT);
-        tasks.spawn_until_stop("probe registrar", registrar.run());
-        let dir = state_dir.join("pod-network");
+            Registrar::for_account(ca, client, cluster, namespace, group.account);
+        tasks.spawn_until_stop("group registrar", registrar.run());
+        let dir = state_dir.join(group.name);
         Self {
             certificate: CertificateFile::new(identity.clone(), &dir, ca.bundle_path()),
             ca: ca.current(),
@@ -53,7 +69,7 @@ impl NetworkTrust {
         }
     }
 
-    /// Renews the leader's certificate if that is due, and returns its files.
+    /// Renews the endpoint's certificate if that is due, and returns its files.
     pub(crate) fn renew(&mut self) -> anyhow::Result<Credentials> {
         if self.certificate.is_due() {
             let ca = self
