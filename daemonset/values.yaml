@@ -170,3 +170,37 @@ podNetwork:
   dnsConfig: {}
   podSecurityContext: {}
   securityContext: {}
+
+# Closes open connections to a dead node's pods: see docs/operate/connections.md. Its pods run as root, with NET_ADMIN
+# and SYS_ADMIN. Values without a comment work as for the agent.
+connectionCleaner:
+  enabled: false
+  # observe only counts connections; enforce closes them.
+  mode: observe
+  # Server ports whose connections stay open, such as [2049, "6800-7568"]. A list replaces the default storage ports.
+  sparedPorts: null
+  # Where the container runtime mounts the pods' network namespaces.
+  netnsDir: /run/netns
+  ports:
+    # UDP, on the aggregators' hosts.
+    orders: 10277
+    # TCP, on every host.
+    admin: 10277
+  resources: {}
+  maxUnavailable: 10%
+  priorityClassName: system-node-critical
+
+  nodeSelector: {}
+  affinity: {}
+  tolerations:
+    - operator: Exists
+
+  annotations: {}
+  podLabels: {}
+  podAnnotations: {}
+  extraEnv: []
+  extraVolumes: []
+  extraVolumeMounts: []
+  dnsConfig: {}
+  podSecurityContext: {}
+  securityContext: {}

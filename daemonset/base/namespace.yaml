@@ -3,5 +3,5 @@ kind: Namespace
 metadata:
   name: swimlet-system
   labels:
-    # hostNetwork requires "privileged". The pods run as non-root, with no capabilities and a read-only root filesystem.
+    # hostNetwork requires "privileged". Only the optional connection cleaner runs as root or has capabilities.
     pod-security.kubernetes.io/enforce: privileged

@@ -6,8 +6,8 @@ metadata:
   namespace: swimlet-system
 spec:
   hard:
-    # Above the limit of 20,000 nodes that an aggregator can watch.
-    pods: 25k
+    # Room for an agent and a connection cleaner on each of the 20,000 nodes that an aggregator can watch.
+    pods: 45k
   scopeSelector:
     matchExpressions:
       - scopeName: PriorityClass

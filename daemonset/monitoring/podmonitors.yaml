@@ -59,3 +59,24 @@ spec:
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_node_name]
           targetLabel: node
+---
+# Selects nothing unless the connection cleaner is enabled.
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: swimlet-connection-cleaner
+  namespace: swimlet-system
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: swimlet
+      app.kubernetes.io/component: connection-cleaner
+  podMetricsEndpoints:
+    - port: admin
+      path: /metrics
+      interval: 30s
+      relabelings:
+        - sourceLabels: [__meta_kubernetes_pod_node_name]
+          targetLabel: node
+        - regex: pod
+          action: labeldrop

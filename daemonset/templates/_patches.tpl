@@ -46,6 +46,9 @@ aggregator.yaml:
 network-probe.yaml:
   spec:
     template: {{- include "swimlet.pod" (list . .Values.clusterId) | nindent 6 }}
+connection-cleaner.yaml:
+  spec:
+    template: {{- include "swimlet.pod" (list . .Values.clusterId) | nindent 6 }}
 {{- $fencer := .Values.fencer | default dict }}
 fencer.yaml:
   spec:

@@ -1,5 +1,5 @@
 {{- /*
-Applies the values `agent`, `aggregator`, `fencer` or `podNetwork` (.role) to its workload (.object), in place. Any
+Applies the values of one .role, such as `agent` or `podNetwork`, to its workload (.object), in place. Any
 value can be missing, because `helm upgrade --reuse-values` from an older chart ignores the defaults in values.yaml.
 */ -}}
 {{- define "swimlet.workload" -}}
@@ -34,7 +34,8 @@ value can be missing, because `helm upgrade --reuse-values` from an older chart 
 
 {{- include "swimlet.tolerations" $context }}
 {{- if has .role (list "agent" "aggregator") }}{{ include "swimlet.ports" $context }}{{ end }}
-{{- if ne .role "fencer" }}{{ include "swimlet.podNetworkPort" $context }}{{ end }}
+{{- if has .role (list "agent" "aggregator" "podNetwork") }}{{ include "swimlet.podNetworkPort" $context }}{{ end }}
+{{- if has .role (list "aggregator" "connectionCleaner") }}{{ include "swimlet.cleaner" $context }}{{ end }}
 {{- include "swimlet.extraEnv" $context }}
 {{- if eq .role "aggregator" }}{{ include "swimlet.controlPlane" $context }}{{ end }}
 {{- end }}
@@ -151,6 +152,7 @@ manifest's keyless ones with the same effects, which can carry the requests inst
 {{- $managed := dict
   "SWIMLET_CLUSTER_ID" "clusterId" "SWIMLET_MODE" "mode" "SWIMLET_PROFILE" "profile"
   "SWIMLET_HEARTBEAT_REQUESTS" "heartbeatRequests" "SWIMLET_NODE_MARK_DELAY" "nodeMarkDelay"
+  "SWIMLET_CLEANER_MODE" "connectionCleaner.mode" "SWIMLET_CLEANER_PORT" "connectionCleaner.ports.orders"
   "SWIMLET_MESH_PORT" (printf "%s.ports.mesh" .role) "SWIMLET_ADMIN_PORT" (printf "%s.ports.admin" .role)
 }}
 {{- range $extra := .values.extraEnv }}

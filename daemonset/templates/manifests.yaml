@@ -19,11 +19,13 @@ user names, because Helm stores the release there before it creates any object.
   {{- $components = append $components "fencer" }}
   {{- if .Values.fencer.deleteNodes }}{{ $components = append $components "node-deletion" }}{{ end }}
 {{- end }}
-{{- if (.Values.podNetwork | default dict).enabled }}
-  {{- if ne .Values.certificates "enrolment" }}
-    {{- fail "podNetwork.enabled requires the built-in CA: set certificates to enrolment" }}
+{{- range $value, $component := dict "podNetwork" "pod-network" "connectionCleaner" "connection-cleaner" }}
+  {{- if (get $.Values $value | default dict).enabled }}
+    {{- if ne $.Values.certificates "enrolment" }}
+      {{- fail (printf "%s.enabled requires the built-in CA: set certificates to enrolment" $value) }}
+    {{- end }}
+    {{- $components = append $components $component }}
   {{- end }}
-  {{- $components = append $components "pod-network" }}
 {{- end }}
 {{- $values := include "swimlet.values" . | fromYaml }}
 {{- $namespace := include "swimlet.namespace" . }}
@@ -66,7 +68,7 @@ user names, because Helm stores the release there before it creates any object.
       {{- $_ := include "swimlet.patch" (dict "object" $object "patch" (deepCopy .)) }}
     {{- end }}
     {{- if has $object.kind (list "DaemonSet" "Deployment") }}
-      {{- $_ := include "swimlet.workload" (dict "root" $ "object" $object "role" (trimSuffix ".yaml" (base $path) | replace "network-probe" "podNetwork")) }}
+      {{- $_ := include "swimlet.workload" (dict "root" $ "object" $object "role" (trimSuffix ".yaml" (base $path) | replace "network-probe" "podNetwork" | replace "connection-cleaner" "connectionCleaner")) }}
     {{- end }}
 ---
 {{ toYaml $object }}

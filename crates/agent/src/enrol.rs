@@ -23,6 +23,8 @@ pub struct Enroller {
     who: Identity,
     seeds: Vec<Seed>,
     seeds_file: Option<PathBuf>,
+    /// Replaces the ports of the aggregators' addresses.
+    pub(crate) port: Option<u16>,
     files: EnrolmentFiles,
     certificate: CertificateFile,
     /// Whether an aggregator refused the certificate in use, because its Node was deleted.
@@ -45,6 +47,7 @@ impl Enroller {
             who,
             seeds,
             seeds_file: None,
+            port: None,
             files,
             disowned: false,
             lifetimes,
@@ -149,7 +152,8 @@ impl Enroller {
         let first = random_seed() as usize % aggregators.len().max(1);
         aggregators.rotate_left(first);
         let mut failures = Vec::new();
-        for aggregator in aggregators {
+        for mut aggregator in aggregators {
+            aggregator.set_port(self.port.unwrap_or(aggregator.port()));
             match self.ask_at(aggregator, authorities, token).await {
                 Ok(()) => return Ok(()),
                 Err(error) => failures.push(format!("{aggregator}: {error:#}")),

@@ -3,6 +3,8 @@
 
 mod checks;
 pub mod config;
+#[cfg(target_os = "linux")]
+pub mod connection_cleaner;
 pub mod enrol;
 pub mod network_probe;
 mod proof;
@@ -61,11 +63,7 @@ pub async fn run(mut config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Res
             return Ok(());
         }
     };
-    let listed_seeds = config.seeds_file.clone().map(|file| {
-        let (sender, listed) = watch::channel(Vec::new());
-        tasks.spawn_until_stop("seeds file", seeds::follow_file(file, sender));
-        listed
-    });
+    let listed_seeds = (config.seeds_file.clone()).map(|file| follow_seeds_file(file, &mut tasks));
     let spec = Spec {
         member: start::Spec {
             listed_seeds,
@@ -92,6 +90,12 @@ pub async fn run(mut config: AgentConfig, mut shutdown: Shutdown) -> anyhow::Res
         start::leave(&member, transport).await;
     })
     .await
+}
+
+fn follow_seeds_file(file: std::path::PathBuf, tasks: &mut Tasks) -> seeds::Listed {
+    let (sender, listed) = watch::channel(Vec::new());
+    tasks.spawn_until_stop("seeds file", seeds::follow_file(file, sender));
+    listed
 }
 
 /// The agent's certificate, as soon as there is one, and what keeps it fresh.

@@ -1,5 +1,6 @@
 //! An aggregator's settings.
 
+use std::num::NonZeroU16;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -34,6 +35,8 @@ pub struct AggregatorConfig {
     pub(crate) lease_name: String,
     /// Set if it evaluates the reports of network probes.
     pub(crate) pod_network: Option<Ports>,
+    /// Set if it serves connection cleaners.
+    pub(crate) cleaner_port: Option<NonZeroU16>,
 }
 
 /// The source of an aggregator's certificate.
@@ -84,9 +87,17 @@ impl AggregatorConfig {
         let lease_namespace = layers.required::<NodeName>("lease-namespace", &mut errors);
         let lease_name = layers.required::<NodeName>("lease-name", &mut errors);
         let pod_network = Ports::if_enabled(layers, &mut errors);
-        if pod_network.is_some() && CertificateFiles::are_set(layers) {
-            let error = "pod-network requires the built-in CA, and cannot be used with cert-file";
-            errors.add(error.into());
+        let has_cleaners = layers.required("connection-cleaner", &mut errors) == Some(true);
+        let cleaner_port = layers.required("cleaner-port", &mut errors);
+        for (key, is_on) in [
+            ("pod-network", pod_network.is_some()),
+            ("connection-cleaner", has_cleaners),
+        ] {
+            if is_on && CertificateFiles::are_set(layers) {
+                errors.add(format!(
+                    "{key} requires the built-in CA, and cannot be used with cert-file"
+                ));
+            }
         }
         match (
             member,
@@ -119,6 +130,7 @@ impl AggregatorConfig {
                 kubeconfig,
                 controllers,
                 pod_network,
+                cleaner_port: cleaner_port.filter(|_| has_cleaners),
                 lease_namespace: namespace.to_string(),
                 lease_name: name.to_string(),
             }),

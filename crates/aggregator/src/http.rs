@@ -28,6 +28,7 @@ use swimlet_verdict::{ApiHealth, Profile, WatchHealth};
 use tokio::sync::{mpsc, watch};
 
 use super::auth::{Authorizer, Refusal};
+use super::connections::SharedLedger;
 use super::live::{LiveCache, LiveError};
 use super::network::Networks;
 use super::query::{self, JudgeQuery};
@@ -54,6 +55,8 @@ pub(crate) struct Sources {
     pub(crate) settings: Value,
     pub(crate) live_cache: Arc<LiveCache>,
     pub(crate) networks: Networks,
+    /// `None` while the connection cleaners are off.
+    pub(crate) ledger: Option<SharedLedger>,
 }
 
 impl Sources {
@@ -77,6 +80,7 @@ impl Sources {
             settings: Value::Object(serde_json::Map::new()),
             live_cache: Arc::new(LiveCache::new(aggregator.member.clock())),
             networks,
+            ledger: None,
         }
     }
 }
@@ -88,7 +92,7 @@ struct LiveParams {
     after: Option<String>,
 }
 
-/// `/v1/status`, `/v1/verdicts`, `/v1/live`, `/v1/network` and `/v1/nodes/NAME`.
+/// All routes under `/v1`.
 pub(super) fn router(sources: Sources, auth: Authorizer) -> Router {
     let routes = Router::new()
         .route("/v1/status", get(status))
@@ -96,6 +100,7 @@ pub(super) fn router(sources: Sources, auth: Authorizer) -> Router {
         .route("/v1/verdicts", get(verdicts))
         .route("/v1/live", get(live))
         .route("/v1/network", get(network))
+        .route("/v1/connections", get(connections))
         .with_state(sources);
     with_auth(routes, auth)
 }
@@ -292,6 +297,12 @@ async fn network(State(sources): State<Sources>) -> Response {
     let name = sources.identity.name.to_string();
     let leads = sources.edge.leadership().leads();
     Json(sources.networks.report(name, leads, Timestamp::now())).into_response()
+}
+
+async fn connections(State(sources): State<Sources>) -> Response {
+    let now = sources.member.clock().now();
+    let view = sources.ledger.map(|it| it.lock().view(now));
+    Json(view.unwrap_or_default()).into_response()
 }
 
 async fn live(

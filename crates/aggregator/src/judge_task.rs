@@ -16,6 +16,7 @@ use tokio::time::{sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use super::connections::Suspect;
 use super::history::History;
 use super::query::JudgeQuery;
 use super::sample::Sample;
@@ -218,6 +219,13 @@ impl JudgeTask {
             JudgeQuery::Node(name, reply) => {
                 let judge = self.aggregator.judge();
                 let _ = reply.send(explain::report(judge, &self.history, &name, now));
+            }
+            JudgeQuery::Suspects(reply) => {
+                let _ = reply.send(Suspect::all(self.aggregator.judge()));
+            }
+            JudgeQuery::NodeAddresses(reply) => {
+                let addresses = self.aggregator.nodes().flat_map(|it| &it.addresses);
+                let _ = reply.send(addresses.copied().collect());
             }
             JudgeQuery::Zones(reply) => {
                 let nodes = self.aggregator.nodes();

@@ -6,6 +6,7 @@
 
 mod auth;
 pub mod config;
+mod connections;
 #[cfg(feature = "test-hooks")]
 mod embedded;
 mod enrol;
@@ -48,7 +49,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{AggregatorCertificate, AggregatorConfig};
 use crate::enrol::authority::CaManager;
-use crate::enrol::group::{GroupTrust, PROBES};
+use crate::enrol::group::{CLEANERS, GroupTrust, PROBES};
 use crate::enrol::registrar::Registrar;
 use auth::Authorizer;
 #[cfg(feature = "test-hooks")]
@@ -125,7 +126,7 @@ pub async fn run(
     // Serve the liveness probe while waiting for the certificate, or the kubelet restarts the pod.
     let early_listener = TcpListener::from_std(listener.try_clone()?)?;
     let router = admin::router(metrics.clone(), readiness.clone());
-    let (member, ca_rotation, network_trust) = tokio::select! {
+    let (member, ca_rotation, [network_trust, cleaner_trust]) = tokio::select! {
         member = member_spec(&config, &reviewer, &mut tasks) => member,
         () = supervisor::serve_admin(early_listener, router, shutdown.stop_token()) => {
             bail!("the admin endpoint stopped")
@@ -135,6 +136,7 @@ pub async fn run(
             return Ok(());
         }
     };
+    let client = clients.main.clone();
     let spec = Spec {
         member,
         host: config.host.clone(),
@@ -152,6 +154,9 @@ pub async fn run(
     let sources = http::Sources {
         ca_rotation,
         settings,
+        ledger: cleaner_trust.zip(config.cleaner_port).map(|(trust, port)| {
+            connections::start(&aggregator, trust, port.get(), client, &mut tasks)
+        }),
         ..http::Sources::new(&aggregator, identity, config.mode, config.profile, networks)
     };
     let auth = Authorizer::new(reviewer, config.lease_namespace.clone());
@@ -191,7 +196,7 @@ fn monitor_networks(
 
 /// Waits for this aggregator's certificate, and returns its member. With the built-in CA, it also
 /// starts the tasks that sign certificates, and returns the stage of a CA rotation and what the
-/// endpoint for network probes needs.
+/// endpoints for network probes and connection cleaners need.
 async fn member_spec(
     config: &AggregatorConfig,
     client: &kube::Client,
@@ -199,7 +204,7 @@ async fn member_spec(
 ) -> (
     start::Spec,
     watch::Receiver<Option<String>>,
-    Option<GroupTrust>,
+    [Option<GroupTrust>; 2],
 ) {
     let member = &config.member;
     // Published before the CA, so that a kubelet that mounts the CA also finds the addresses.
@@ -217,7 +222,7 @@ async fn member_spec(
     let (secret, state_dir) = match &config.certificate {
         AggregatorCertificate::Files(files) => {
             let spec = spec_with(files.credentials());
-            return (spec, watch::Sender::new(None).subscribe(), None);
+            return (spec, watch::Sender::new(None).subscribe(), [None, None]);
         }
         AggregatorCertificate::Authority { secret, state_dir } => (secret, state_dir),
     };
@@ -232,13 +237,14 @@ async fn member_spec(
         GroupTrust::start(group, &ca, &member.identity, client.clone(), place, tasks)
     };
     let network_trust = config.pod_network.map(|_| trust(PROBES));
+    let cleaner_trust = config.cleaner_port.map(|_| trust(CLEANERS));
     let rotation = ca.rotation();
     tasks.spawn_until_stop("certificate authority", ca.renew_forever());
     let spec = start::Spec {
         enrolments: Some(enrolments),
         ..spec_with(credentials)
     };
-    (spec, rotation, network_trust)
+    (spec, rotation, [network_trust, cleaner_trust])
 }
 
 /// Starts an aggregator's tasks.

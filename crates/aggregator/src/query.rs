@@ -1,11 +1,13 @@
-//! Queries from the HTTP handlers to the judge task.
+//! Queries from the HTTP handlers and other tasks to the judge task.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
+use std::net::IpAddr;
 
 use swimlet_api::v1;
 use swimlet_protocol::{NodeName, Zone};
 use tokio::sync::{mpsc, oneshot};
 
+use super::connections::Suspect;
 use super::sample::Sample;
 use super::view::Summary;
 
@@ -22,6 +24,10 @@ pub(crate) enum JudgeQuery {
     Node(NodeName, oneshot::Sender<v1::NodeReport>),
     /// Every Node's zone.
     Zones(oneshot::Sender<BTreeMap<NodeName, Zone>>),
+    /// The nodes that have an open case.
+    Suspects(oneshot::Sender<Vec<Suspect>>),
+    /// The addresses of all Nodes.
+    NodeAddresses(oneshot::Sender<HashSet<IpAddr>>),
 }
 
 /// Sends a query to the judge task and waits for the reply; `None` if the task has stopped.

@@ -10,9 +10,13 @@ const IN_TREE_REASON: &str = "NodeStatusUnknown";
 /// Returns whether the leader's current evidence shows the node as unreachable. Pauses and holds do
 /// not count here: the pod marker obeys them, and reports the pods as pending.
 pub(super) fn is_confirmed(judge: &Judge, node: &NodeRef) -> bool {
-    let restricted = is_tripped(&judge.brakes()) || judge.shared_cause().is_some();
+    let restricted = is_restricted(judge);
     let explanation = judge.explain(&node.name);
     explanation.is_some_and(|it| it.seen.node == *node && confirms(&it, restricted))
+}
+
+pub(super) fn is_restricted(judge: &Judge) -> bool {
+    is_tripped(&judge.brakes()) || judge.shared_cause().is_some()
 }
 
 /// Whether a circuit breaker restricts marking. `covered_by_none` only warns.
@@ -20,7 +24,7 @@ const fn is_tripped(brakes: &Brakes) -> bool {
     brakes.minority || brakes.share || brakes.graded
 }
 
-fn confirms(explanation: &Explanation, restricted: bool) -> bool {
+pub(super) fn confirms(explanation: &Explanation, restricted: bool) -> bool {
     let found = explanation.found.as_ref();
     let unreachable = found.is_some_and(|it| it.ripe && it.verdict == Verdict::Unreachable);
     // Stopped heartbeats show that the fault is not in the leader's own view of the network.
@@ -30,4 +34,4 @@ fn confirms(explanation: &Explanation, restricted: bool) -> bool {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -16,6 +16,7 @@ fn the_reference_page_describes_the_types() {
         generator.subschema_for::<v1::Verdicts>(),
         generator.subschema_for::<v1::NodeReport>(),
         generator.subschema_for::<v1::network::Network>(),
+        generator.subschema_for::<v1::connections::Connections>(),
     ];
     let mut page = Page {
         types: generator.definitions(),

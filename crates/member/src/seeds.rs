@@ -25,7 +25,8 @@ const ADDRESSES_MAX: usize = 64;
 pub type Listed = watch::Receiver<Vec<SocketAddr>>;
 
 /// Returns the seeds that are IP addresses, for the first join.
-pub(crate) fn literal(seeds: &[Seed]) -> Vec<SocketAddr> {
+#[must_use]
+pub fn literal(seeds: &[Seed]) -> Vec<SocketAddr> {
     let address = |seed: &Seed| {
         let ip: IpAddr = seed.host.parse().ok()?;
         Some(SocketAddr::new(ip, seed.port))
@@ -35,7 +36,7 @@ pub(crate) fn literal(seeds: &[Seed]) -> Vec<SocketAddr> {
 
 /// Sends the addresses of `seeds` and `listed` whenever they change. An unresponsive DNS server
 /// does not delay the listed ones. Returns when `found` is closed.
-pub(crate) async fn watch(
+pub async fn watch(
     seeds: Vec<Seed>,
     listed: Option<Listed>,
     needs_seeds: watch::Receiver<bool>,

@@ -4,6 +4,7 @@
 //! Prometheus adds no such label. What nodes are by verdict comes from the aggregator that
 //! leads, as in the alerts.
 
+mod connections;
 mod fencing;
 mod glance;
 mod members;
@@ -117,6 +118,7 @@ pub const SWIMLET: Dashboard = Dashboard {
         work::API,
         fencing::FENCING,
         pod_network::POD_NETWORK,
+        connections::CONNECTIONS,
     ],
 };
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use swimlet_telemetry::catalogue::{ALL, Kind, Label, Metric, On, fencer, pod_network};
+use swimlet_telemetry::catalogue::{ALL, Kind, Label, Metric, On, cleaner, fencer, pod_network};
 
 const HEAD: &str = "| name | kind | labels | on | meaning |\n| --- | --- | --- | --- | --- |\n";
 /// More values than this are listed under the table.
@@ -20,7 +20,9 @@ pub fn renewed(page: &str) -> Option<String> {
         On::Agents => (metric, "agents"),
         On::Aggregators => (metric, "aggregators"),
     });
-    for (metric, on) in members.chain(fencer::ALL.iter().map(|metric| (metric, "fencers"))) {
+    let fencers = fencer::ALL.iter().map(|metric| (metric, "fencers"));
+    let cleaners = cleaner::ALL.iter().map(|metric| (metric, "cleaners"));
+    for (metric, on) in members.chain(fencers).chain(cleaners) {
         // Writing to a String cannot fail.
         let _ = row(&mut table, metric, on);
     }

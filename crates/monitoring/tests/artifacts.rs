@@ -18,7 +18,7 @@ use swimlet_monitoring::dashboard::{self, SWIMLET};
 use swimlet_monitoring::query::{Selector, selectors};
 use swimlet_monitoring::{REFERENCE_PAGE, artifacts, grafana, reference};
 use swimlet_telemetry::catalogue::{
-    ALL, IN_MAINTENANCE, Kind, Metric, SUSPECT, fencer, pod_network,
+    ALL, IN_MAINTENANCE, Kind, Metric, SUSPECT, cleaner, fencer, pod_network,
 };
 use swimlet_verdict::{Brake, Rule, Verdict};
 
@@ -217,7 +217,11 @@ fn check(found: &[Selector<'_>], at: &str) {
 
 /// The metric of a series: a histogram has three.
 fn known(series: &str) -> Option<&'static Metric> {
-    let mut all = ALL.iter().chain(pod_network::ALL).chain(fencer::ALL);
+    let mut all = ALL
+        .iter()
+        .chain(pod_network::ALL)
+        .chain(fencer::ALL)
+        .chain(cleaner::ALL);
     all.find(|metric| {
         let rest = series.strip_prefix(metric.name);
         match metric.kind {

@@ -14,7 +14,7 @@ use std::path::Path;
 use common::{files, is_history, pages, read, root};
 
 /// Where the tests of a prefix are.
-const ROOMS: [(&str, &str); 18] = [
+const ROOMS: [(&str, &str); 19] = [
     ("mesh", "crates/mesh"),
     ("verdict", "crates/verdict"),
     ("roles", "crates/roles"),
@@ -29,6 +29,7 @@ const ROOMS: [(&str, &str); 18] = [
     ("member", "crates/member"),
     ("agent", "crates/agent"),
     ("aggregator", "crates/aggregator"),
+    ("cleaner", "crates/cleaner"),
     ("cli", "crates/cli"),
     ("fence", "crates/fence"),
     ("fencer", "crates/fencer"),

@@ -10,4 +10,4 @@ mod table;
 
 pub use layers::{Errors, Layers};
 pub use node_mark_delay::NodeMarkDelay;
-pub use table::{For, arguments, probe_arguments};
+pub use table::{For, arguments, cleaner_arguments, probe_arguments};

@@ -13,7 +13,9 @@ use swimlet_cli::Invocation;
 use swimlet_cli::config::ClientConfig;
 use swimlet_fencer::config::FencerConfig;
 use swimlet_process::os::raise_descriptor_limit;
-use swimlet_process::settings::{Errors, For, Layers, arguments, probe_arguments};
+use swimlet_process::settings::{
+    Errors, For, Layers, arguments, cleaner_arguments, probe_arguments,
+};
 use swimlet_process::supervisor::Shutdown;
 use swimlet_process::terminal::out;
 use swimlet_telemetry::logs;
@@ -56,6 +58,8 @@ pub(crate) fn run(args: impl IntoIterator<Item = OsString>) -> Result<ExitCode, 
         Some(("aggregator", flags)) => run_aggregator(flags),
         Some(("fencer", flags)) => run_fencer(flags),
         Some(("network-probe", flags)) => run_network_probe(flags),
+        #[cfg(target_os = "linux")]
+        Some(("connection-cleaner", flags)) => run_connection_cleaner(flags),
         #[cfg(feature = "demo")]
         Some(("demo", flags)) => run_demo(flags),
         Some(("completions", flags)) => {
@@ -121,6 +125,11 @@ pub(crate) fn command(by_kubectl: bool) -> Command {
                 .about("Run a network probe, which tests the pod network from inside a pod")
                 .args(probe_arguments()),
         )
+        .subcommand(
+            Command::new("connection-cleaner")
+                .about("Run a connection cleaner, which closes its node's connections to a dead node's pods")
+                .args(cleaner_arguments()),
+        )
         .subcommands(swimlet_cli::commands())
         .subcommand(swimlet_cli::network_command())
         .subcommands(cfg_select! { feature = "demo" => Some(swimlet_demo::command()), _ => None::<Command>, })
@@ -166,6 +175,17 @@ fn run_network_probe(flags: &ArgMatches) -> Result<(), Failure> {
     start(log, runtime, |shutdown| {
         network_probe::run(config, shutdown)
     })
+}
+
+#[cfg(target_os = "linux")]
+fn run_connection_cleaner(flags: &ArgMatches) -> Result<(), Failure> {
+    use swimlet_agent::connection_cleaner::{CleanerConfig, run};
+    let mut errors = Errors::default();
+    let layers = Layers::collect_for_cleaner(flags, |name| std::env::var(name).ok(), &mut errors);
+    let config = CleanerConfig::parse(&layers, errors).map_err(usage)?;
+    let runtime = single_threaded().map_err(|error| Failure::Run(error.into()))?;
+    let log = (config.log_format, config.log_level.clone());
+    start(log, runtime, |shutdown| run(config, shutdown))
 }
 
 fn run_client(invocation: Invocation, flags: &ArgMatches) -> Result<ExitCode, Failure> {
@@ -237,7 +257,7 @@ fn runtime() -> Result<Runtime, Failure> {
 fn supports(os: &str, subcommand: &str) -> Result<(), String> {
     let systems = match (subcommand, os) {
         (_, "linux") | ("demo", "macos") => return Ok(()),
-        ("agent" | "aggregator" | "fencer" | "network-probe", _) => "Linux",
+        ("agent" | "aggregator" | "fencer" | "network-probe" | "connection-cleaner", _) => "Linux",
         ("demo", _) => "Linux and macOS",
         _ => return Ok(()),
     };
@@ -260,13 +280,16 @@ mod tests {
             names.join(" ")
         };
         assert_eq!(refused("linux"), "");
-        assert_eq!(refused("macos"), "agent aggregator fencer network-probe");
+        assert_eq!(
+            refused("macos"),
+            "agent aggregator fencer network-probe connection-cleaner"
+        );
         assert_eq!(
             refused("windows"),
             if cfg!(feature = "demo") {
-                "agent aggregator fencer network-probe demo"
+                "agent aggregator fencer network-probe connection-cleaner demo"
             } else {
-                "agent aggregator fencer network-probe"
+                "agent aggregator fencer network-probe connection-cleaner"
             }
         );
         let message = supports("macos", "agent").unwrap_err();

@@ -212,7 +212,12 @@ fn accepted_keys(command: &[&str], mut keys: Vec<String>) -> Vec<String> {
 }
 
 fn monitoring(names: &mut Names) {
-    let optional = [catalogue::pod_network::ALL, catalogue::fencer::ALL].concat();
+    let optional = [
+        catalogue::pod_network::ALL,
+        catalogue::fencer::ALL,
+        catalogue::cleaner::ALL,
+    ]
+    .concat();
     for metric in catalogue::ALL.iter().chain(&optional) {
         names.add("metric", metric.name);
         for label in metric.labels {
@@ -265,6 +270,10 @@ fn api(names: &mut Names) {
         ("/v1/nodes/{name}", populated::<v1::NodeReport>()),
         ("/v1/live", populated::<v1::live::Live>()),
         ("/v1/network", populated::<v1::network::Network>()),
+        (
+            "/v1/connections",
+            populated::<v1::connections::Connections>(),
+        ),
     ];
     for (route, response) in &responses {
         fields(names, "v1-field", &format!("{route} "), response);

@@ -77,6 +77,17 @@ impl Metrics {
         Ok(Self(handle))
     }
 
+    /// Like [`install`](Self::install), for a connection cleaner.
+    ///
+    /// # Errors
+    /// If a recorder was installed before.
+    pub fn install_cleaner() -> Result<Self, BuildError> {
+        let handle = builder()?.install_recorder()?;
+        introduce_process("connection-cleaner");
+        catalogue::cleaner::start_at_zero();
+        Ok(Self(handle))
+    }
+
     /// All metrics, as Prometheus scrapes them.
     #[must_use]
     pub fn render(&self) -> String {

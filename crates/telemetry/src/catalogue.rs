@@ -128,7 +128,7 @@ macro_rules! catalogue {
 }
 
 catalogue! {
-    BUILD_INFO = All Gauge "swimlet_build_info" { "version": OPEN, "role": &["agent", "aggregator", "fencer"] } "Always 1. The labels give the version and role of this process.";
+    BUILD_INFO = All Gauge "swimlet_build_info" { "version": OPEN, "role": &["agent", "aggregator", "fencer", "connection-cleaner"] } "Always 1. The labels give the version and role of this process.";
     START_TIME = All Gauge "swimlet_start_time_seconds" {} "Start time of this process, as Unix time in seconds.";
     MEMBERS = All Gauge "swimlet_mesh_members" { "state": &["alive", "suspect", "down", "left"] } "Other mesh members known to this member, by state.";
     LOCAL_HEALTH = All Gauge "swimlet_mesh_local_health" {} "Lifeguard local health score, from 0 (healthy) to 8. Above 4, this member's failure reports are ignored.";
@@ -221,11 +221,12 @@ pub mod fencer {
     }
 }
 
+pub mod cleaner;
 pub mod pod_network;
 
 /// Describes every metric to the installed recorder.
 pub fn describe() {
-    for metric in ALL.iter().chain(pod_network::ALL).chain(fencer::ALL) {
+    for metric in [ALL, pod_network::ALL, fencer::ALL, cleaner::ALL].concat() {
         match metric.kind {
             Kind::Counter => describe_counter!(metric.name, metric.help),
             Kind::Gauge => describe_gauge!(metric.name, metric.help),

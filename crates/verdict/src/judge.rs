@@ -186,6 +186,12 @@ impl Judge {
             .map(|(_, node)| self.standing_of(node))
     }
 
+    /// Returns the names of the nodes that have an open case.
+    pub fn suspects(&self) -> impl Iterator<Item = &NodeName> {
+        let nodes = self.world.nodes.iter();
+        nodes.filter_map(|(name, node)| node.suspicion.as_ref().map(|_| name))
+    }
+
     /// Counts the Nodes whose Ready condition is not Unknown and has not been updated for
     /// [`UNREPORTED_AFTER`]. A dead node that no detector has noticed looks like this (KEP-6371).
     /// Time stops counting while the watch is stale.

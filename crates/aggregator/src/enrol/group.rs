@@ -33,6 +33,11 @@ pub(crate) const PROBES: Group = Group {
     account: "swimlet-network-probe",
 };
 
+pub(crate) const CLEANERS: Group = Group {
+    name: swimlet_cleaner::GROUP,
+    account: "swimlet-connection-cleaner",
+};
+
 /// What the endpoint for a group needs from the CA.
 pub(crate) struct GroupTrust {
     pub(crate) identity: Identity,

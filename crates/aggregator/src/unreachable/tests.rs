@@ -35,7 +35,7 @@ fn judge(reason: &str) -> (Judge, NodeRef) {
 }
 
 /// The leader's explanation of that Node once its evidence for `verdict` is complete.
-fn explained(reason: &str, verdict: Verdict) -> Explanation {
+pub(crate) fn explained(reason: &str, verdict: Verdict) -> Explanation {
     let (judge, node) = judge(reason);
     let mut explanation = judge.explain(&node.name).unwrap();
     let found = explanation.found.as_mut().unwrap();

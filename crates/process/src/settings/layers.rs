@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use clap::ArgMatches;
 
-use super::table::{For, Setting, of_probe, of_role};
+use super::table::{For, Setting, of_cleaner, of_probe, of_role};
 
 /// The text of every setting of a role, with where it was found.
 pub struct Layers {
@@ -45,6 +45,15 @@ impl Layers {
         errors: &mut Errors,
     ) -> Self {
         Self::collect_settings(For::Agent, &of_probe(), flags, environment, errors)
+    }
+
+    /// Like [`Self::collect_for_probe`], for a connection cleaner.
+    pub fn collect_for_cleaner(
+        flags: &ArgMatches,
+        environment: impl Fn(&str) -> Option<String>,
+        errors: &mut Errors,
+    ) -> Self {
+        Self::collect_settings(For::Agent, &of_cleaner(), flags, environment, errors)
     }
 
     fn collect_settings(

@@ -1,6 +1,10 @@
 //! The table of settings.
 
+mod optional;
+
 use clap::{Arg, ArgAction};
+
+pub(super) use self::optional::{of_cleaner, of_probe};
 
 /// Which role a setting is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -272,6 +276,20 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "Name of the leader election Lease",
     },
     Setting {
+        key: "connection-cleaner",
+        role: For::Aggregator,
+        value: "BOOL",
+        default: Some("false"),
+        help: "Send the addresses of dead nodes' pods to the connection cleaners",
+    },
+    Setting {
+        key: "cleaner-port",
+        role: For::Aggregator,
+        value: "PORT",
+        default: Some("10277"),
+        help: "UDP port on which aggregators serve the connection cleaners",
+    },
+    Setting {
         key: "admin-bind",
         role: For::Fencer,
         value: "ADDR",
@@ -385,48 +403,9 @@ pub(super) const SETTINGS: &[Setting] = &[
     },
 ];
 
-/// The settings that a network probe shares with an agent.
-const SHARED_WITH_PROBE: [&str; 9] = [
-    "cluster-id",
-    "name",
-    "seeds",
-    "state-dir",
-    "ca-file",
-    "log-format",
-    "log-level",
-    "pod-network-port",
-    "token-file",
-];
-
-/// The settings that only a network probe has.
-const PROBE_ONLY: &[Setting] = &[
-    Setting {
-        key: "pod-ip",
-        role: For::Agent,
-        value: "IP",
-        default: None,
-        help: "Address of the probe's pod [required]",
-    },
-    Setting {
-        key: "host-ips",
-        role: For::Agent,
-        value: "IP,…",
-        default: Some(""),
-        help: "Addresses of the probe's node, whose agent relays its reports if the pod network is down",
-    },
-];
-
 /// Returns the settings of a role.
 pub(super) fn of_role(role: For) -> Vec<&'static Setting> {
     SETTINGS.iter().filter(|it| it.is_for(role)).collect()
-}
-
-/// Returns the settings of a network probe.
-pub(super) fn of_probe() -> Vec<&'static Setting> {
-    let mut settings = of_role(For::Agent);
-    settings.retain(|it| SHARED_WITH_PROBE.contains(&it.key));
-    settings.extend(PROBE_ONLY);
-    settings
 }
 
 impl Setting {
@@ -467,6 +446,11 @@ pub fn probe_arguments() -> Vec<Arg> {
     arguments_of(of_probe())
 }
 
+/// The command-line arguments of a connection cleaner.
+pub fn cleaner_arguments() -> Vec<Arg> {
+    arguments_of(of_cleaner())
+}
+
 fn arguments_of(settings: Vec<&Setting>) -> Vec<Arg> {
     let config = Arg::new("config")
         .long("config")
@@ -503,7 +487,7 @@ mod tests {
     #[test]
     fn the_reference_page_has_every_setting() {
         let page = include_str!("../../../../docs/reference/configuration.md");
-        for setting in SETTINGS.iter().chain(PROBE_ONLY) {
+        for setting in SETTINGS.iter().chain(of_probe()).chain(of_cleaner()) {
             let row = format!("| `{}` | `{}` |", setting.key, setting.value);
             // Two roles may have a setting of one name, each with its own meaning.
             let mut rows = page.lines().filter(|line| line.starts_with(&row));

@@ -1,5 +1,5 @@
-//! Port checks and agents on a real kernel network: ICMP errors, local addresses, and addresses that
-//! change. Needs root, `unshare`, `ip` and `nft`.
+//! Port checks, agents and the connection cleaner on a real kernel network: ICMP errors, NAT, and
+//! addresses that change. Needs root, `unshare`, `ip` and `nft`.
 
 #![cfg(target_os = "linux")]
 #![expect(
@@ -9,6 +9,7 @@
 )]
 
 mod agents;
+mod cleaner;
 mod firewall;
 mod icmp;
 mod network;

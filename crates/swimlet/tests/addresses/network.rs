@@ -30,9 +30,13 @@ impl Host {
         host
     }
 
+    pub(crate) fn path(&self) -> String {
+        format!("/proc/{}/ns/net", self.0.0.id())
+    }
+
     /// Moves this thread to the host, with the sockets and processes that it creates from now on.
     pub(crate) fn enter(&self) {
-        let namespace = File::open(format!("/proc/{}/ns/net", self.0.0.id())).unwrap();
+        let namespace = File::open(self.path()).unwrap();
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
     }
 

@@ -107,6 +107,7 @@ fn the_manifests_are_what_they_say() {
             "PodMonitor",
             "PodMonitor",
             "PodMonitor",
+            "PodMonitor",
             "PrometheusRule"
         ]
     );
@@ -129,7 +130,10 @@ async fn none_holds(prometheus: &Prometheus) {
 
 async fn panels_have_data(prometheus: &Prometheus) {
     for (panel, query) in dashboard::queries(&SWIMLET) {
-        if fencing::is_about_fencing(query.expr) || pod_network::is_about_pod_network(query.expr) {
+        if fencing::is_about_fencing(query.expr)
+            || pod_network::is_about_pod_network(query.expr)
+            || query.expr.contains("swimlet_cleaner_")
+        {
             // These features are off in this mesh, so their series must not exist.
             let expr = filled_in(query.expr);
             assert!(prometheus.query(&expr).await.unwrap().is_empty(), "{expr}");

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use swimlet_packaging::{RELEASES, Schemas, kustomize, render, repository, template};
 
 /// Each installation, the chart's values for the same, and the oldest release that takes it.
-const INSTALLATIONS: [(&str, &str, &str); 10] = [
+const INSTALLATIONS: [(&str, &str, &str); 11] = [
     ("daemonset", "{}", "1.33"),
     (
         "daemonset/overlays/enforce",
@@ -37,6 +37,11 @@ const INSTALLATIONS: [(&str, &str, &str); 10] = [
     (
         "daemonset/overlays/pod-network",
         r#"{"podNetwork": {"enabled": true}}"#,
+        "1.33",
+    ),
+    (
+        "daemonset/overlays/connection-cleaner",
+        r#"{"connectionCleaner": {"enabled": true}}"#,
         "1.33",
     ),
     ("daemonset/overlays/small", r#"{"size": "small"}"#, "1.33"),
@@ -279,7 +284,13 @@ fn what_the_operator_reads_bears_the_labels_that_it_wants() {
     labelled.sort_unstable();
     assert_eq!(
         labelled,
-        ["PodMonitor", "PodMonitor", "PodMonitor", "PrometheusRule"]
+        [
+            "PodMonitor",
+            "PodMonitor",
+            "PodMonitor",
+            "PodMonitor",
+            "PrometheusRule"
+        ]
     );
 }
 
@@ -404,7 +415,7 @@ fn the_openshift_command_names_the_service_account_of_every_pod() {
         .lines()
         .find(|it| it.contains("add-scc-to-user"))
         .unwrap();
-    let values = r#"{"fencer": {"enabled": true}, "podNetwork": {"enabled": true}}"#;
+    let values = r#"{"fencer": {"enabled": true}, "podNetwork": {"enabled": true}, "connectionCleaner": {"enabled": true}}"#;
     let objects = template(values).unwrap();
     let pods = objects.iter().map(|it| &it["spec"]["template"]["spec"]);
     let accounts = Vec::from_iter(pods.filter_map(|pod| pod["serviceAccountName"].as_str()));

@@ -311,3 +311,38 @@ fn a_parent_chart_can_enable_and_disable_it() {
     assert_eq!(template(r#"{"enabled": false}"#).unwrap().len(), 0);
     fs::remove_dir_all(&parent).unwrap();
 }
+
+#[test]
+fn the_cleaner_gets_its_values_two_capabilities_and_no_role() {
+    let values = json!({"connectionCleaner": {
+        "enabled": true, "mode": "enforce", "sparedPorts": [2049, "7-9"], "netnsDir": "/ns",
+        "ports": {"orders": 7100, "admin": 7101},
+    }});
+    let objects = template(&values.to_string()).unwrap();
+    let variable =
+        |role, name| named(&pod(&objects, role)["containers"][0]["env"], name)["value"].clone();
+    assert_eq!(variable("aggregator", "SWIMLET_CLEANER_PORT"), "7100");
+    for (name, value) in [
+        ("SWIMLET_CLEANER_PORT", "7100"),
+        ("SWIMLET_ADMIN_PORT", "7101"),
+        ("SWIMLET_CLEANER_MODE", "enforce"),
+        ("SWIMLET_SPARED_PORTS", "2049,7-9"),
+    ] {
+        assert_eq!(variable("connection-cleaner", name), value);
+    }
+    let cleaner = pod(&objects, "connection-cleaner");
+    assert_eq!(
+        named(&cleaner["volumes"], "netns")["hostPath"]["path"],
+        "/ns"
+    );
+    let container = &cleaner["containers"][0];
+    assert_eq!(container["ports"][0]["containerPort"], 7101);
+    let confined = json!({
+        "readOnlyRootFilesystem": true, "allowPrivilegeEscalation": false,
+        "capabilities": {"drop": ["ALL"], "add": ["NET_ADMIN", "SYS_ADMIN"]},
+    });
+    assert_eq!(container["securityContext"], confined);
+    assert!(cleaner["hostPID"].is_null());
+    let is_bound = |it: &Value| it["subjects"].to_string().contains("cleaner");
+    assert!(!objects.iter().any(is_bound));
+}

@@ -1,0 +1,104 @@
+//! What the judge knows about a suspected node, as far as an order depends on it.
+
+use std::hash::Hasher;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use siphasher::sip::SipHasher24;
+use swimlet_protocol::Moment;
+use swimlet_verdict::constants::ROUNDS_MIN;
+use swimlet_verdict::table::Port;
+use swimlet_verdict::{Explanation, Judge, NodeRef, ReadyCondition, ReadyStatus, Verdict};
+
+use crate::unreachable;
+
+/// The leader hears a running agent every 10 s, so its host fell silent within this time of the
+/// last sign of life.
+const HEARD_WITHIN: Duration = Duration::from_secs(15);
+/// By default, Kubernetes marks a node at least this long after its failure.
+const MARKED_BY_OTHERS_AFTER: Duration = Duration::from_secs(30);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Suspect {
+    pub(super) node: NodeRef,
+    /// Its Ready condition, if that is Unknown.
+    pub(super) unknown: Option<ReadyCondition>,
+    /// When the silence began, if the current evidence points to `Unreachable`.
+    pub(super) silent_since: Option<Moment>,
+    /// Whether that is also the verdict.
+    pub(super) is_unreachable: bool,
+    pub(super) is_held: bool,
+    /// Whether its kernel answers on the kubelet's port.
+    pub(super) host_answers: bool,
+    /// When its agent was last heard.
+    pub(super) heard: Option<Moment>,
+}
+
+impl Suspect {
+    pub(crate) fn all(judge: &Judge) -> Vec<Self> {
+        let (restricted, minority) = (unreachable::is_restricted(judge), judge.brakes().minority);
+        let explanations = judge.suspects().filter_map(|name| judge.explain(name));
+        explanations
+            .map(|it| Self::new(it, restricted, minority))
+            .collect()
+    }
+
+    fn new(explanation: Explanation, restricted: bool, minority: bool) -> Self {
+        let found = explanation.found.as_ref();
+        let silence = found.filter(|it| it.verdict == Verdict::Unreachable);
+        let unknown =
+            (explanation.seen.ready.clone()).filter(|it| it.status == ReadyStatus::Unknown);
+        let reason = unknown.as_ref().map(|it| it.reason.as_str());
+        let is_unreachable = if reason == Verdict::Unreachable.reason() {
+            // The mark has passed the circuit breakers. A new leader needs witnesses of its own.
+            explanation.standing.verdict == Verdict::Unreachable
+                && silence.is_some_and(|it| it.evidence.rounds >= ROUNDS_MIN)
+        } else {
+            // Any other mark shows only that the kubelet has failed.
+            !minority && unreachable::confirms(&explanation, restricted)
+        };
+        Self {
+            unknown,
+            silent_since: silence.map(|it| it.evidence.began),
+            is_unreachable,
+            is_held: explanation.seen.hold,
+            host_answers: found
+                .is_some_and(|it| !matches!(it.evidence.port, Port::Silent | Port::NeverReachable)),
+            heard: explanation.standing.heard,
+            node: explanation.seen.node,
+        }
+    }
+
+    /// Returns the ID of its order. All aggregators of consecutive releases must agree on it.
+    pub(super) fn order_id(&self) -> Option<u64> {
+        let mut hasher = SipHasher24::new();
+        hasher.write(self.node.uid.as_str().as_bytes());
+        hasher.write(&self.unknown.as_ref()?.transition?.to_le_bytes());
+        Some(hasher.finish())
+    }
+
+    /// Returns for how long the host has been silent. `answered` is when it was last seen to answer.
+    ///
+    /// The judge's evidence starts again after a restart or a stall. A live pod may have taken an
+    /// address over long before that, so the last sign of life and the mark limit the start too.
+    pub(super) fn silent_for(
+        &self,
+        answered: Option<Moment>,
+        now: Moment,
+        wall: Timestamp,
+    ) -> Option<Duration> {
+        let unknown = self.unknown.as_ref()?;
+        let marked_us_ago = wall.as_microsecond().saturating_sub(unknown.transition?);
+        let mut at_least = Duration::from_micros(marked_us_ago.try_into().unwrap_or(0));
+        if !unknown.ours {
+            at_least += MARKED_BY_OTHERS_AFTER;
+        }
+        if let Some(alive) = self.heard.max(answered) {
+            at_least = at_least.min(now.since(alive + HEARD_WITHIN));
+        }
+        Some(now.since(self.silent_since?).max(at_least))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,66 @@
+use super::*;
+use crate::unreachable::tests::explained;
+
+const OURS: &str = "NodeUnreachableFromPeers";
+const KUBERNETES: &str = "NodeStatusUnknown";
+
+fn at(seconds: u64) -> Moment {
+    Moment::ORIGIN + Duration::from_secs(seconds)
+}
+
+/// A Node that was marked at second 100, with witnesses for `verdict`.
+fn marked(reason: &str, verdict: Verdict) -> Explanation {
+    let mut explanation = explained(reason, verdict);
+    explanation.standing.verdict = Verdict::Unreachable;
+    explanation.found.as_mut().unwrap().evidence.rounds = ROUNDS_MIN;
+    let ready = explanation.seen.ready.as_mut().unwrap();
+    (ready.ours, ready.transition) = (reason != KUBERNETES, Some(100_000_000));
+    explanation
+}
+
+#[test]
+fn any_mark_needs_current_evidence_of_an_unreachable_host() {
+    for reason in [OURS, KUBERNETES, "KubeletUnresponsive"] {
+        for verdict in Verdict::ALL {
+            let suspect = Suspect::new(marked(reason, verdict), false, false);
+            assert_eq!(suspect.is_unreachable, verdict == Verdict::Unreachable);
+        }
+    }
+    let mut inherited = marked(OURS, Verdict::Unreachable);
+    inherited.found.as_mut().unwrap().evidence.rounds = 1;
+    assert!(!Suspect::new(inherited, false, false).is_unreachable);
+    let in_a_minority = Suspect::new(marked(KUBERNETES, Verdict::Unreachable), true, true);
+    assert!(!in_a_minority.is_unreachable);
+}
+
+#[test]
+fn each_unknown_condition_has_its_own_order_and_a_ready_node_has_none() {
+    let id = |change: fn(&mut ReadyCondition)| {
+        let mut explanation = marked(OURS, Verdict::Unreachable);
+        change(explanation.seen.ready.as_mut().unwrap());
+        Suspect::new(explanation, false, false).order_id()
+    };
+    // Consecutive releases must agree on it.
+    assert_eq!(id(|_| {}), Some(8_454_048_128_088_538_448));
+    assert_ne!(id(|_| {}), id(|it| it.transition = Some(1)));
+    assert_eq!(id(|it| it.status = ReadyStatus::True), None);
+}
+
+#[test]
+fn a_silence_that_was_noticed_late_starts_at_the_mark_or_the_last_sign_of_life() {
+    let start = |reason, noticed, heard: Option<u64>, answered: Option<u64>| {
+        let mut suspect = Suspect::new(marked(reason, Verdict::Unreachable), false, false);
+        (suspect.silent_since, suspect.heard) = (Some(at(noticed)), heard.map(at));
+        let wall = Timestamp::from_second(600).unwrap();
+        let silent_for = suspect.silent_for(answered.map(at), at(600), wall);
+        600 - silent_for.unwrap().as_secs()
+    };
+    assert_eq!(start(OURS, 96, Some(90), None), 96);
+    // The leader has just started.
+    assert_eq!(start(OURS, 590, None, None), 100);
+    assert_eq!(start(KUBERNETES, 590, None, None), 70);
+    // The kubelet died first, and the host much later.
+    assert_eq!(start(KUBERNETES, 590, Some(585), None), 590);
+    assert_eq!(start(KUBERNETES, 590, Some(50), Some(589)), 590);
+    assert_eq!(start(KUBERNETES, 590, Some(300), None), 315);
+}

@@ -1,0 +1,47 @@
+//! `/v1/connections`: the connection cleaners, and what they have closed.
+
+use serde::{Deserialize, Serialize};
+
+/// `/v1/connections`: what one aggregator knows about the connection cleaners. It is empty while
+/// they are off.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Connections {
+    /// The cleaners that are connected to it, by node name.
+    pub cleaners: Vec<Cleaner>,
+    /// The orders that it has issued as the leader in the last 24 hours.
+    pub orders: Vec<Order>,
+}
+
+/// One node's connection cleaner.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Cleaner {
+    /// The node that it runs on.
+    pub node: String,
+    /// Whether it is in enforce mode.
+    pub enforces: bool,
+    /// Whether it finds the network namespace of any pod.
+    pub sees_pods: bool,
+    /// Why it cannot close connections; null if it can.
+    pub problem: Option<String>,
+}
+
+/// An order to close the connections to one node's pods.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Order {
+    /// The dead node.
+    pub node: String,
+    /// The time since the order was issued.
+    pub ago_ms: u64,
+    /// Whether cleaners still act on it.
+    pub active: bool,
+    /// The connections that cleaners have closed.
+    pub closed: u64,
+    /// The connections that they would have closed, but for observe mode.
+    pub would_close: u64,
+}

@@ -1,0 +1,166 @@
+//! The cleaner's task: it follows the orders, and sweeps while there is one.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use swimlet_protocol::Moment;
+use swimlet_telemetry::Clock;
+use swimlet_telemetry::catalogue::cleaner::{ADDRESSES, SWEEPS, WORKING};
+use swimlet_transport::{OpaqueReceiver, Transport};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use crate::links::Links;
+use crate::orders::Targets;
+use crate::rules::Settings;
+use crate::sweep::{Counted, Sweep};
+use crate::wire::{PROBLEM_BYTES_MAX, Status};
+use crate::{kernel, lock};
+
+/// Sweeps follow each other quickly at first, since clients reconnect to the dead pods until
+/// kube-proxy has caught up.
+const QUICK_FOR: Duration = Duration::from_secs(5);
+const QUICK_PAUSE: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_secs(1);
+/// After that, a pause is at least this many times as long as its sweep, up to [`PAUSE_MAX`].
+const PAUSE_PER_SWEEP: u32 = 3;
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How often an idle cleaner repeats a failed kernel test. A module may be loaded after its start.
+const RETEST_INTERVAL: Duration = Duration::from_secs(20);
+
+/// A connection cleaner.
+pub struct Cleaner {
+    /// What it may close.
+    pub settings: Settings,
+    /// Its endpoint, bound in one IP family.
+    pub transport: Transport,
+    /// The endpoint's events.
+    pub events: OpaqueReceiver,
+    /// Each new list of the aggregators' addresses.
+    pub aggregators: mpsc::Receiver<Vec<SocketAddr>>,
+    /// Replaces the ports in those addresses.
+    pub port: u16,
+    /// Set while an aggregator cannot be reached, so that the list may be out of date.
+    pub lacks_link: watch::Sender<bool>,
+}
+
+struct Sweeper<'a> {
+    settings: Settings,
+    links: &'a Links,
+    clock: Clock,
+    counted: Counted,
+    /// The failure of the kernel test. The cleaner does not sweep while there is one.
+    test_failure: Option<String>,
+    /// The first error of the latest sweep.
+    sweep_failure: Option<String>,
+}
+
+impl Cleaner {
+    /// Runs the cleaner, and calls `answered` whenever an aggregator answers. Returns only if its
+    /// transport fails.
+    pub async fn run(self, answered: impl Fn()) {
+        let clock = Clock::start();
+        let links = Links::new(self.transport, clock);
+        let mut sweeper = Sweeper {
+            settings: self.settings,
+            links: &links,
+            clock,
+            counted: Counted::default(),
+            test_failure: None,
+            sweep_failure: None,
+        };
+        sweeper.test_kernel().await;
+        tokio::select! {
+            () = links.follow(self.events, answered) => {}
+            never = links.dial(self.port, self.aggregators, self.lacks_link) => match never {},
+            never = sweeper.run() => match never {},
+        }
+    }
+}
+
+impl Sweeper<'_> {
+    async fn run(mut self) -> Infallible {
+        loop {
+            let targets = lock(&self.links.orders).targets(self.clock.now());
+            metrics::gauge!(ADDRESSES).set(targets.len() as f64);
+            let newest = targets.values().map(|it| it.received).max();
+            match newest {
+                _ if self.test_failure.is_some() => {
+                    sleep(RETEST_INTERVAL).await;
+                    self.test_kernel().await;
+                }
+                Some(newest) => sleep(self.sweep(targets, newest).await).await,
+                None if self.sweep_failure.take().is_some() => self.test_kernel().await,
+                None => {
+                    self.publish_status();
+                    let _ = timeout(RETEST_INTERVAL, self.links.confirmed.notified()).await;
+                }
+            }
+        }
+    }
+
+    /// Returns the pause before the next sweep.
+    async fn sweep(&mut self, targets: Targets, newest: Moment) -> Duration {
+        let (began, counted) = (self.clock.now(), std::mem::take(&mut self.counted));
+        let sweep = Sweep::new(self.settings.clone(), targets, counted, self.clock);
+        let error = match on_new_thread(|| sweep.run()).await {
+            Ok(outcome) => {
+                for (id, tally) in outcome.tallies {
+                    lock(&self.links.orders).record(id, tally);
+                }
+                self.counted = outcome.counted;
+                outcome.error
+            }
+            Err(error) => Some(error),
+        };
+        metrics::counter!(SWEEPS).increment(1);
+        self.sweep_failure = error.map(|it| format!("{it:#}"));
+        self.publish_status();
+        let now = self.clock.now();
+        if now.since(newest) < QUICK_FOR {
+            QUICK_PAUSE
+        } else {
+            (now.since(began) * PAUSE_PER_SWEEP).clamp(PAUSE, PAUSE_MAX)
+        }
+    }
+
+    async fn test_kernel(&mut self) {
+        let netns_dir = self.settings.netns_dir.clone();
+        let result = on_new_thread(move || kernel::test(&netns_dir)).await;
+        self.test_failure = result.flatten().err().map(|it| format!("{it:#}"));
+        if self.test_failure.is_none() {
+            info!("the kernel test has passed");
+        }
+        self.publish_status();
+    }
+
+    fn publish_status(&self) {
+        let problem = self.test_failure.as_ref().or(self.sweep_failure.as_ref());
+        let namespaces = kernel::namespaces(&self.settings.netns_dir);
+        let status = Status {
+            enforces: self.settings.enforces,
+            sees_pods: namespaces.is_ok_and(|it| !it.is_empty()),
+            problem: problem.map(|it| it[..it.floor_char_boundary(PROBLEM_BYTES_MAX)].to_owned()),
+        };
+        metrics::gauge!(WORKING).set(f64::from(u8::from(problem.is_none())));
+        let mut orders = lock(&self.links.orders);
+        if let Some(error) = problem.filter(|_| orders.status.problem != status.problem) {
+            warn!(error, "cannot close connections on this node");
+        }
+        orders.status = status;
+    }
+}
+
+/// Runs work that enters pods' network namespaces. A thread that stayed in one would keep it alive.
+async fn on_new_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> anyhow::Result<T> {
+    let (sender, result) = oneshot::channel();
+    let thread = std::thread::Builder::new().name("sweep".to_owned());
+    let started = thread.spawn(move || drop(sender.send(work())));
+    started.context("cannot start a thread")?;
+    result.await.map_err(|_| anyhow!("a sweep panicked"))
+}

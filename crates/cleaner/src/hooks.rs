@@ -1,0 +1,74 @@
+//! Sweeps without a leader, for tests. Each starts in the caller's network namespace.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use swimlet_telemetry::Clock;
+
+use crate::orders::Orders;
+use crate::sweep::{Counted, Sweep};
+use crate::wire::{Cursor, Order, Page, Tally};
+use crate::{NodeState, Settings, kernel};
+
+/// A cleaner with one order.
+pub struct Sweeper {
+    orders: Orders,
+    counted: Counted,
+    clock: Clock,
+}
+
+impl Sweeper {
+    /// Takes an order for `addresses`, whose host has been silent for at least a second.
+    #[must_use]
+    pub fn new(addresses: Vec<IpAddr>, silent_for: Duration) -> Self {
+        let mut sweeper = Self {
+            orders: Orders::new(0),
+            counted: Counted::default(),
+            clock: Clock::start(),
+        };
+        sweeper.confirm(vec![Order {
+            id: 0,
+            state: NodeState::DEAD,
+            silent_ms: silent_for.as_millis() as u32,
+            expires_in_ms: u32::MAX,
+            addresses,
+        }]);
+        sweeper
+    }
+
+    fn confirm(&mut self, orders: Vec<Order>) {
+        let page = Page {
+            after: Cursor::default(),
+            next: Cursor::default(),
+            is_last: true,
+            acknowledged: 0,
+            orders,
+        };
+        let now = self.clock.now();
+        self.orders.apply(now, now, page);
+    }
+
+    /// Sweeps once. Returns how many connections it closed, and how many more it would have closed.
+    pub fn sweep(&mut self, settings: &Settings) -> Result<(u32, u32)> {
+        self.confirm(Vec::new());
+        let targets = self.orders.targets(self.clock.now());
+        let counted = std::mem::take(&mut self.counted);
+        let sweep = Sweep::new(settings.clone(), targets, counted, self.clock);
+        let outcome = on_new_thread(|| sweep.run());
+        self.counted = outcome.counted;
+        let Tally { closed, observed } = outcome.tallies.get(&0).copied().unwrap_or_default();
+        outcome.error.map_or(Ok((closed, observed)), Err)
+    }
+}
+
+/// Runs the test with which a cleaner starts.
+pub fn test_kernel(netns_dir: &Path) -> Result<()> {
+    on_new_thread(|| kernel::test(netns_dir))
+}
+
+fn on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    let result = std::thread::scope(|scope| scope.spawn(work).join());
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}

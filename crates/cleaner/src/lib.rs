@@ -1,0 +1,51 @@
+//! Closes TCP connections to a dead node's pods (docs/adr/0045). Nothing here depends on Kubernetes.
+//!
+//! The leader enters an *order* for each dead node in its [`Ledger`], and [`serve`]s the ledger to
+//! the cleaners. A cleaner keeps a copy of the orders. While it has one, it *sweeps*: it reads its
+//! node's sockets and conntrack entries, and closes those that `rules::decide` selects.
+//!
+//! `rules`, `ledger`, `orders` and `wire` do no I/O.
+
+#![cfg_attr(
+    not(target_os = "linux"),
+    allow(dead_code, reason = "the cleaner itself runs only on Linux")
+)]
+
+#[cfg(target_os = "linux")]
+mod cleaner;
+#[cfg(all(target_os = "linux", feature = "test-hooks"))]
+pub mod hooks;
+#[cfg(target_os = "linux")]
+mod kernel;
+mod ledger;
+mod links;
+mod orders;
+mod rules;
+mod server;
+#[cfg(target_os = "linux")]
+mod sweep;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+#[cfg(target_os = "linux")]
+pub use cleaner::Cleaner;
+pub use ledger::{Failure, Ledger};
+pub use rules::{NodeState, PortRange, Settings};
+pub use server::serve;
+
+/// The prefix of the cleaners' trust domain. The host mesh refuses their certificates.
+pub const GROUP: &str = "connection-cleaner";
+
+/// Counts input or work that was dropped.
+fn count_drops(reason: &'static str, count: usize) {
+    let name = swimlet_telemetry::catalogue::cleaner::DROPS;
+    metrics::counter!(name, "reason" => reason).increment(count as u64);
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // Orders are independent of each other and expire, so a poisoned table is still usable.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,202 @@
+//! A cleaner's copy of the orders, and its reports about them.
+//!
+//! An order counts only while a leader keeps confirming it. Its addresses stay until it expires,
+//! because a new leader cannot list pods that were deleted in the meantime.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use swimlet_protocol::Moment;
+
+use crate::count_drops;
+use crate::rules::{NodeState, PeerNode, is_pod_address};
+use crate::wire::{
+    ADDRESSES_MAX, Cursor, ORDER_LIFETIME, ORDERS_MAX, Order, Page, Poll, Report, Status,
+    TALLIES_PER_POLL, Tally,
+};
+
+/// How long the leader's answer permits closing. It spans two polls, so that one may be lost.
+const CONFIRMED_FOR: Duration = Duration::from_secs(5);
+/// An answer's delay makes the host's silence seem shorter by as much, so a later one is dropped.
+const ANSWER_DELAY_MAX: Duration = Duration::from_secs(1);
+/// No profile finds a host unreachable sooner. With less, busy connections would seem silent.
+const SILENCE_MIN: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+pub(crate) struct Orders {
+    pub(crate) status: Status,
+    cursor: Cursor,
+    held: BTreeMap<u64, Held>,
+    /// The number of addresses in `held`.
+    addresses: usize,
+    report: Report,
+}
+
+#[derive(Debug)]
+struct Held {
+    target: Target,
+    /// The ledger that sent it last; `None` once the cleaner follows another.
+    ledger: Option<u64>,
+    expires: Moment,
+    addresses: BTreeSet<IpAddr>,
+    unreported: Tally,
+}
+
+/// What a sweep needs to know about an order.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Target {
+    pub(crate) id: u64,
+    state: NodeState,
+    confirmed_until: Moment,
+    pub(crate) received: Moment,
+    /// For how long the host had been silent at `received`.
+    silent_for: Duration,
+}
+
+/// The orders in force, by pod address.
+pub(crate) type Targets = HashMap<IpAddr, Target>;
+
+impl Orders {
+    /// `seed` must be random, so that a restarted cleaner repeats no report's number.
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            status: Status::default(),
+            cursor: Cursor::default(),
+            held: BTreeMap::new(),
+            addresses: 0,
+            report: Report {
+                number: seed,
+                tallies: Vec::new(),
+            },
+        }
+    }
+
+    pub(crate) fn poll(&mut self, now: Moment) -> Poll {
+        if self.report.tallies.is_empty() {
+            let held = self.held.iter_mut();
+            let unreported = held.filter(|it| it.1.unreported != Tally::default());
+            let tallies = unreported.map(|(id, it)| (*id, std::mem::take(&mut it.unreported)));
+            self.report = Report {
+                number: self.report.number.wrapping_add(1),
+                tallies: tallies.take(TALLIES_PER_POLL).collect(),
+            };
+        }
+        self.held.retain(|_, it| {
+            let stays = now < it.expires || it.unreported != Tally::default();
+            self.addresses -= if stays { 0 } else { it.addresses.len() };
+            stays
+        });
+        Poll {
+            sent_us: now.as_micros(),
+            cursor: self.cursor,
+            status: self.status.clone(),
+            report: self.report.clone(),
+        }
+    }
+
+    /// Applies the leader's answer to the poll that was sent at `sent`. Returns whether the cursor
+    /// has moved.
+    pub(crate) fn apply(&mut self, now: Moment, sent: Moment, page: Page) -> bool {
+        if sent > now || now.since(sent) > ANSWER_DELAY_MAX {
+            count_drops("late", 1);
+            return false;
+        }
+        if page.acknowledged == self.report.number {
+            self.report.tallies.clear();
+        }
+        if page.after != self.cursor {
+            // Two polls were under way, and the other's answer came first.
+            return false;
+        }
+        self.cursor = page.next;
+        let confirmed_until = sent + CONFIRMED_FOR;
+        for order in page.orders {
+            if let Err(reason) = self.insert(now, order, confirmed_until) {
+                count_drops(reason, 1);
+            }
+        }
+        for held in self.held.values_mut() {
+            if held.ledger != Some(page.next.ledger) {
+                (held.ledger, held.target.confirmed_until) = (None, now);
+            } else if page.is_last {
+                held.target.confirmed_until = confirmed_until.min(held.expires);
+            }
+        }
+        page.next != page.after
+    }
+
+    fn insert(&mut self, now: Moment, order: Order, until: Moment) -> Result<(), &'static str> {
+        let silent_for = Duration::from_millis(order.silent_ms.into());
+        let lifetime = Duration::from_millis(order.expires_in_ms.into());
+        let is_valid = silent_for >= SILENCE_MIN && order.addresses.iter().all(is_pod_address);
+        if !is_valid && order.state.is_dead() {
+            return Err("invalid_order");
+        }
+        if self.held.len() >= ORDERS_MAX && !self.held.contains_key(&order.id) {
+            return Err("overflow");
+        }
+        let expires = now + lifetime.min(ORDER_LIFETIME);
+        let mut target = Target {
+            id: order.id,
+            state: order.state,
+            confirmed_until: until.min(expires),
+            received: now,
+            silent_for,
+        };
+        let held = self.held.entry(order.id).or_insert_with(|| Held {
+            target,
+            ledger: None,
+            expires,
+            addresses: BTreeSet::new(),
+            unreported: Tally::default(),
+        });
+        // A new leader may have noticed the silence later. The longer one closes less.
+        target.silent_for = silent_for.max(held.target.silent_for(now));
+        (held.target, held.ledger, held.expires) = (target, Some(self.cursor.ledger), expires);
+        for address in order.addresses {
+            if self.addresses >= ADDRESSES_MAX {
+                return Err("overflow");
+            }
+            self.addresses += usize::from(held.addresses.insert(address));
+        }
+        Ok(())
+    }
+
+    /// Whether an order needs confirmations, or a report is due.
+    pub(crate) fn is_busy(&self) -> bool {
+        let is_busy = |it: &Held| it.target.state.is_dead() || it.unreported != Tally::default();
+        !self.report.tallies.is_empty() || self.held.values().any(is_busy)
+    }
+
+    pub(crate) fn targets(&self, now: Moment) -> Targets {
+        let mut targets = Targets::new();
+        for held in self.held.values() {
+            if now < held.target.confirmed_until && held.target.state.is_dead() {
+                targets.extend(held.addresses.iter().map(|it| (*it, held.target)));
+            }
+        }
+        targets
+    }
+
+    pub(crate) fn record(&mut self, id: u64, tally: Tally) {
+        self.held
+            .entry(id)
+            .and_modify(|it| it.unreported.add(tally));
+    }
+}
+
+impl Target {
+    fn silent_for(&self, now: Moment) -> Duration {
+        self.silent_for + now.since(self.received)
+    }
+
+    /// Returns the facts for a decision at `now` about a connection that was read at `read`.
+    pub(crate) fn node(&self, read: Moment, now: Moment) -> PeerNode {
+        PeerNode {
+            state: self.state,
+            is_confirmed: now < self.confirmed_until,
+            silent_for: self.silent_for(read),
+        }
+    }
+}

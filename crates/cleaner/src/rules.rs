@@ -1,0 +1,249 @@
+//! Decides whether to close a connection. Closing cannot be undone, so every doubt keeps it open.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use bincode::{Decode, Encode};
+
+/// How long a request for a connection must have gone unanswered. It is TCP's first timeout.
+pub(crate) const UNANSWERED_MIN: Duration = Duration::from_secs(1);
+/// Allows for the dead host's last packets in flight, and for the kernel's coarse timestamps.
+const IN_FLIGHT: Duration = Duration::from_millis(100);
+
+/// An address and a port. An IPv4 address is never in its IPv6-mapped form.
+pub(crate) type Endpoint = (IpAddr, u16);
+
+/// What a cleaner may close, and where it looks.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Whether it closes connections, or only counts them.
+    pub enforces: bool,
+    /// The server ports whose connections stay open.
+    pub spared_ports: Vec<PortRange>,
+    /// The directory in which the container runtime mounts the pods' network namespaces.
+    pub netns_dir: PathBuf,
+}
+
+/// One port, or a range such as `6800-7568`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PortRange(RangeInclusive<u16>);
+
+/// The leader's current view of a node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct NodeState {
+    /// Its Ready condition is Unknown.
+    pub is_unknown: bool,
+    /// Its verdict is `Unreachable`, and the current evidence agrees.
+    pub is_unreachable: bool,
+    /// A hold or a pause applies.
+    pub is_suppressed: bool,
+    /// It is in enforce mode.
+    pub is_enforced: bool,
+}
+
+/// The node that had a pod with the peer's address.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PeerNode {
+    pub(crate) state: NodeState,
+    /// Whether the leader has confirmed `state` in the last few seconds.
+    pub(crate) is_confirmed: bool,
+    pub(crate) silent_for: Duration,
+}
+
+/// A local socket, or a conntrack entry without one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Connection {
+    /// The peer after NAT.
+    pub(crate) peer: Endpoint,
+    /// The peer's port before NAT.
+    pub(crate) dialled_port: u16,
+    pub(crate) origin: Origin,
+    /// For how long it has received nothing; `None` if it is still connecting.
+    pub(crate) quiet_for: Option<Duration>,
+    /// For how long the peer has owed an answer, where `quiet_for` cannot show that.
+    pub(crate) unanswered_for: Duration,
+}
+
+/// The evidence for which side opened a connection. The kernel does not record that in a socket.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Origin {
+    /// A local socket listens on its local port.
+    pub(crate) has_listener: bool,
+    /// Conntrack saw the peer send the first packet.
+    pub(crate) is_inbound: bool,
+    /// Its destination was translated, which happens only to the side that connects.
+    pub(crate) is_translated: bool,
+    /// Its local port is one that the kernel gives to clients.
+    pub(crate) has_ephemeral_port: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Keep,
+    /// It would be closed, but the cleaner or the dead node is in observe mode.
+    Count,
+    Close,
+}
+
+/// Decides about one connection. `node_of` looks an address up among the pods in the orders.
+pub(crate) fn decide(
+    connection: &Connection,
+    node_of: impl FnOnce(IpAddr) -> Option<PeerNode>,
+    settings: &Settings,
+) -> Action {
+    let (address, port) = connection.peer;
+    let Some(node) = node_of(address) else {
+        return Action::Keep;
+    };
+    let is_dead = node.is_confirmed && node.state.is_dead();
+
+    // An accepted connection may hold a lock for a client that still runs.
+    let origin = connection.origin;
+    let was_opened_here = (origin.is_translated || origin.has_ephemeral_port)
+        && !origin.has_listener
+        && !origin.is_inbound;
+
+    // A later packet came from a live pod that has taken the address over.
+    let is_quiet = |quiet_for| quiet_for + IN_FLIGHT >= node.silent_for;
+    let is_silent =
+        connection.quiet_for.is_some_and(is_quiet) || connection.unanswered_for >= UNANSWERED_MIN;
+
+    let is_spared = settings.spares(port) || settings.spares(connection.dialled_port);
+    if !(is_dead && was_opened_here && is_silent) || is_spared {
+        Action::Keep
+    } else if settings.enforces && node.state.is_enforced {
+        Action::Close
+    } else {
+        Action::Count
+    }
+}
+
+/// Whether a pod can have this address. A kubelet can report any.
+pub(crate) fn is_pod_address(address: &IpAddr) -> bool {
+    let is_local = match address {
+        IpAddr::V4(it) => it.is_link_local() || it.is_broadcast(),
+        IpAddr::V6(it) => it.is_unicast_link_local() || it.to_ipv4_mapped().is_some(),
+    };
+    !(is_local || address.is_loopback() || address.is_unspecified() || address.is_multicast())
+}
+
+impl NodeState {
+    /// A dead node in enforce mode.
+    #[cfg(any(test, feature = "test-hooks"))]
+    pub const DEAD: Self = Self {
+        is_unknown: true,
+        is_unreachable: true,
+        is_suppressed: false,
+        is_enforced: true,
+    };
+
+    /// Whether connections to the node's pods are closed, or counted in observe mode.
+    #[must_use]
+    pub const fn is_dead(self) -> bool {
+        self.is_unknown && self.is_unreachable && !self.is_suppressed
+    }
+}
+
+impl Settings {
+    fn spares(&self, port: u16) -> bool {
+        self.spared_ports.iter().any(|it| it.0.contains(&port))
+    }
+}
+
+impl FromStr for PortRange {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (first, last) = text.split_once('-').unwrap_or((text, text));
+        match (first.trim().parse(), last.trim().parse()) {
+            (Ok(first @ 1..), Ok(last)) if first <= last => Ok(Self(first..=last)),
+            _ => Err("expected a port from 1 to 65535, or a range such as 6800-7568"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Change = fn(&mut Connection, &mut PeerNode, &mut Settings);
+    const POD: [u8; 4] = [10, 244, 3, 7];
+
+    /// A client whose server died 5 s ago, after `change`.
+    fn action(change: Change) -> Action {
+        let mut connection = Connection {
+            peer: (POD.into(), 8080),
+            dialled_port: 80,
+            origin: Origin {
+                has_ephemeral_port: true,
+                ..Origin::default()
+            },
+            quiet_for: Some(Duration::from_secs(5)),
+            unanswered_for: Duration::ZERO,
+        };
+        let mut node = PeerNode {
+            state: NodeState::DEAD,
+            is_confirmed: true,
+            silent_for: Duration::from_secs(5),
+        };
+        let mut settings = Settings {
+            enforces: true,
+            spared_ports: vec!["2049".parse().unwrap(), "6800-7568".parse().unwrap()],
+            netns_dir: PathBuf::new(),
+        };
+        change(&mut connection, &mut node, &mut settings);
+        let node_of = |address| (address == IpAddr::from(POD)).then_some(node);
+        decide(&connection, node_of, &settings)
+    }
+
+    #[test]
+    fn each_condition_alone_keeps_a_connection_open() {
+        assert_eq!(action(|_, _, _| {}), Action::Close);
+        let changes: [Change; 13] = [
+            |_, node, _| node.state.is_unknown = false,
+            |_, node, _| node.state.is_unreachable = false,
+            |_, node, _| node.state.is_suppressed = true,
+            |_, node, _| node.is_confirmed = false,
+            |it, _, _| it.peer.0 = [10, 244, 3, 8].into(),
+            |it, _, _| it.origin.has_listener = true,
+            |it, _, _| it.origin.is_inbound = true,
+            |it, _, _| it.origin.has_ephemeral_port = false,
+            |it, _, _| it.quiet_for = Some(Duration::from_millis(4_800)),
+            |it, _, _| (it.quiet_for, it.unanswered_for) = (None, Duration::from_millis(999)),
+            |it, _, _| it.peer.1 = 2049,
+            |it, _, _| it.peer.1 = 7568,
+            |it, _, _| it.dialled_port = 6800,
+        ];
+        for (index, change) in changes.into_iter().enumerate() {
+            assert_eq!(action(change), Action::Keep, "change {index}");
+        }
+    }
+
+    #[test]
+    fn a_connecting_socket_and_a_services_client_with_a_fixed_port_are_closed() {
+        let changes: [Change; 2] = [
+            |it, _, _| (it.quiet_for, it.unanswered_for) = (None, Duration::from_secs(1)),
+            |it, _, _| (it.origin.has_ephemeral_port, it.origin.is_translated) = (false, true),
+        ];
+        assert_eq!(changes.map(action), [Action::Close; 2]);
+    }
+
+    #[test]
+    fn either_observe_mode_only_counts() {
+        let changes: [Change; 2] = [
+            |_, _, settings| settings.enforces = false,
+            |_, node, _| node.state.is_enforced = false,
+        ];
+        assert_eq!(changes.map(action), [Action::Count; 2]);
+    }
+
+    #[test]
+    fn invalid_port_ranges_are_errors() {
+        for text in ["0", "65536", "9-8", "1-", "-1", "1-2-3", "nfs"] {
+            assert!(text.parse::<PortRange>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! One pass over the node's connections. It gathers the facts for [`decide`] and acts on the result.
+//!
+//! Behind kube-proxy, only a socket's conntrack entry names the pod that it leads to. So the entries
+//! are read first, and an entry is never deleted while its socket stays.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use netlink_socket2::NetlinkSocket;
+use swimlet_protocol::Moment;
+use swimlet_telemetry::Clock;
+use swimlet_telemetry::catalogue::cleaner::CLOSED;
+use tracing::info;
+
+use crate::count_drops;
+use crate::kernel::conntrack::{self, Entry};
+use crate::kernel::{self, Flow, sockets};
+use crate::orders::Targets;
+use crate::rules::{Action, Connection, Origin, Settings, decide};
+use crate::wire::Tally;
+
+/// The most conntrack entries, and sockets of one namespace, that a sweep holds: about 15 MB each.
+/// Only those with a dead pod's address count. Later sweeps take the rest.
+const HELD_MAX: usize = 100_000;
+/// The most connections that one sweep logs.
+const LOGGED_MAX: usize = 20;
+
+/// The connections that observe mode has counted, by their IDs in the kernel.
+pub(crate) type Counted = HashSet<(Kind, u64)>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Kind {
+    Socket,
+    /// A connection that has only a conntrack entry on this node.
+    Conntrack,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    /// By the order's ID.
+    pub(crate) tallies: BTreeMap<u64, Tally>,
+    pub(crate) counted: Counted,
+    /// The first error. All are counted, and the next sweep tries again.
+    pub(crate) error: Option<anyhow::Error>,
+}
+
+pub(crate) struct Sweep {
+    settings: Settings,
+    targets: Targets,
+    counted_before: Counted,
+    clock: Clock,
+    /// Opened in the host's namespace, where it stays while the thread moves on.
+    host: NetlinkSocket,
+    /// The entries that lead to dead pods, by their flow before NAT.
+    outbound: HashMap<Flow, Tracked>,
+    /// The flows of the sockets that dead pods have connected to.
+    inbound: HashSet<Flow>,
+    has_all_entries: bool,
+    has_all_sockets: bool,
+    logged: usize,
+    outcome: Outcome,
+}
+
+struct Tracked {
+    entry: Entry,
+    has_socket: bool,
+}
+
+impl Sweep {
+    /// `counted_before` is the previous sweep's [`Outcome::counted`].
+    pub(crate) fn new(
+        settings: Settings,
+        targets: Targets,
+        counted_before: Counted,
+        clock: Clock,
+    ) -> Self {
+        Self {
+            settings,
+            targets,
+            counted_before,
+            clock,
+            host: NetlinkSocket::new(),
+            outbound: HashMap::new(),
+            inbound: HashSet::new(),
+            has_all_entries: true,
+            has_all_sockets: true,
+            logged: 0,
+            outcome: Outcome::default(),
+        }
+    }
+
+    /// The thread must start in the host's network namespace, and ends in a pod's.
+    pub(crate) fn run(mut self) -> Outcome {
+        if let Err(error) = self.sweep() {
+            self.fail(error);
+        }
+        self.outcome
+    }
+
+    fn sweep(&mut self) -> Result<()> {
+        let pods = kernel::namespaces(&self.settings.netns_dir)?;
+        self.read_entries()?;
+        let read = self.clock.now();
+        for pod in std::iter::once(None).chain(pods.iter().map(|it| Some(it.as_path()))) {
+            if let Err(error) = self.sweep_namespace(pod) {
+                self.has_all_sockets = false;
+                self.fail(error);
+            }
+        }
+        if self.has_all_sockets {
+            self.sweep_entries(read);
+        }
+        Ok(())
+    }
+
+    fn read_entries(&mut self) -> Result<()> {
+        let is_dead = |address| self.targets.contains_key(&address);
+        let is_wanted = |flow: &Flow, reply: &Flow| {
+            is_dead(reply.from.0) || is_dead(flow.to.0) || is_dead(flow.from.0)
+        };
+        let mut dropped = 0;
+        conntrack::dump(&mut self.host, is_wanted, |flow, reply, entry| {
+            if self.outbound.len() + self.inbound.len() >= HELD_MAX {
+                dropped += 1;
+            } else if is_dead(flow.from.0) {
+                self.inbound.insert(reply);
+            } else {
+                let has_socket = false;
+                self.outbound.insert(flow, Tracked { entry, has_socket });
+            }
+        })?;
+        count_drops("overflow", dropped);
+        self.has_all_entries = dropped == 0;
+        Ok(())
+    }
+
+    /// Sweeps a pod's sockets, or without one those of the current namespace.
+    fn sweep_namespace(&mut self, pod: Option<&Path>) -> Result<()> {
+        if !pod.map_or(Ok(true), kernel::enter)? {
+            return Ok(());
+        }
+        let mut netlink = NetlinkSocket::new();
+        // With socket load balancing there is no entry, and the socket's peer is the pod.
+        let is_wanted = |flow: &Flow| {
+            self.outbound.contains_key(flow)
+                || (self.has_all_entries && self.targets.contains_key(&flow.to.0))
+        };
+        let table = sockets::dump(&mut netlink, is_wanted, HELD_MAX)?;
+        let read = self.clock.now();
+        count_drops("overflow", table.dropped);
+        self.has_all_sockets &= table.dropped == 0;
+        for socket in &table.sockets {
+            let flow = socket.flow;
+            let entry = self.outbound.get_mut(&flow).map(|tracked| {
+                tracked.has_socket = true;
+                tracked.entry
+            });
+            let peer = entry.map_or(flow.to, |it| it.peer);
+            let connection = Connection {
+                peer,
+                dialled_port: flow.to.1,
+                origin: Origin {
+                    has_listener: table.listeners.contains(&flow.from.1),
+                    is_inbound: self.inbound.contains(&flow),
+                    is_translated: peer != flow.to,
+                    has_ephemeral_port: table.ephemeral_ports.contains(&flow.from.1),
+                },
+                quiet_for: socket.quiet_for,
+                unanswered_for: socket.unanswered_for,
+            };
+            let id = (Kind::Socket, socket.cookie());
+            let is_closed = self.act(id, &flow, &connection, read, |_| {
+                sockets::destroy(&mut netlink, socket)
+            });
+            if let Some(entry) = entry.filter(|_| is_closed) {
+                let deleted = conntrack::delete(&mut self.host, &flow, &entry);
+                self.succeeded(deleted);
+            }
+        }
+        Ok(())
+    }
+
+    /// Sweeps the entries without a socket: those of outside clients, and of clients that gave up.
+    fn sweep_entries(&mut self, read: Moment) {
+        for (flow, Tracked { entry, has_socket }) in std::mem::take(&mut self.outbound) {
+            if has_socket {
+                continue;
+            }
+            let connection = Connection {
+                peer: entry.peer,
+                dialled_port: flow.to.1,
+                origin: Origin {
+                    is_translated: entry.peer != flow.to,
+                    ..Origin::default()
+                },
+                quiet_for: entry.quiet_for(),
+                unanswered_for: entry.unanswered_for(),
+            };
+            let id = (Kind::Conntrack, entry.id.into());
+            self.act(id, &flow, &connection, read, |host| {
+                conntrack::delete(host, &flow, &entry)
+            });
+        }
+    }
+
+    /// Decides about a connection that was read at `read`. Returns whether `close` has closed it.
+    fn act(
+        &mut self,
+        id: (Kind, u64),
+        flow: &Flow,
+        connection: &Connection,
+        read: Moment,
+        close: impl FnOnce(&mut NetlinkSocket) -> io::Result<bool>,
+    ) -> bool {
+        let node_of = |address| Some(self.targets.get(&address)?.node(read, self.clock.now()));
+        let action = decide(connection, node_of, &self.settings);
+        let is_new = match action {
+            Action::Close => {
+                let closed = close(&mut self.host);
+                self.succeeded(closed)
+            }
+            Action::Count if self.outcome.counted.len() >= 2 * HELD_MAX => {
+                count_drops("overflow", 1);
+                false
+            }
+            Action::Count => self.outcome.counted.insert(id) && !self.counted_before.contains(&id),
+            Action::Keep => {
+                // An entry seems alive for a moment after each retransmission.
+                self.outcome.counted.extend(self.counted_before.get(&id));
+                false
+            }
+        };
+        if is_new {
+            self.record(id.0, flow, connection, action);
+        }
+        is_new && action == Action::Close
+    }
+
+    fn record(&mut self, kind: Kind, flow: &Flow, connection: &Connection, action: Action) {
+        let order = self.targets[&connection.peer.0].id;
+        let tally = self.outcome.tallies.entry(order).or_default();
+        let (count, mode, verb) = match action {
+            Action::Close => (&mut tally.closed, "enforce", "closed"),
+            _ => (&mut tally.observed, "observe", "would have closed"),
+        };
+        *count += 1;
+        let kind = match kind {
+            Kind::Socket => "socket",
+            Kind::Conntrack => "conntrack",
+        };
+        metrics::counter!(CLOSED, "kind" => kind, "mode" => mode).increment(1);
+        self.logged += 1;
+        if self.logged <= LOGGED_MAX {
+            let [client, dialled, pod] =
+                [flow.from, flow.to, connection.peer].map(SocketAddr::from);
+            info!(kind, %client, %dialled, %pod, "{verb} a connection to a dead node's pod");
+        }
+    }
+
+    fn succeeded(&mut self, result: io::Result<bool>) -> bool {
+        let result = result.context("the kernel refused to close a connection");
+        result.map_err(|error| self.fail(error)) == Ok(true)
+    }
+
+    fn fail(&mut self, error: anyhow::Error) {
+        count_drops("netlink", 1);
+        self.outcome.error.get_or_insert(error);
+    }
+}

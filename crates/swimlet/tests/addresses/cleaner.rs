@@ -1,0 +1,247 @@
+//! The connection cleaner's sweeps. The router is the cleaner's node, host 1 is a client, and host 2
+//! has the address of a pod that dies and of one that lives.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::thread::sleep;
+use std::time::Duration;
+
+use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
+use swimlet_cleaner::Settings;
+use swimlet_cleaner::hooks::{Sweeper, test_kernel};
+
+use crate::SOON;
+use crate::network::{Host, Network};
+
+const DEAD: [&str; 2] = ["10.0.2.2", "fd00:2::2"];
+/// The dead pod behind a Service and directly, in both families, and from a dual-stack socket.
+const TO_THE_DEAD: [&str; 5] = [
+    "10.96.0.2:80",
+    "[fd96::2]:80",
+    "[::ffff:10.96.0.2]:80",
+    "10.0.2.2:8080",
+    "[fd00:2::2]:8080",
+];
+/// The live pod likewise, and behind a translation of the dead pod's address.
+const TO_THE_LIVING: [&str; 3] = ["10.96.0.3:80", "10.0.2.3:8080", "10.0.2.2:81"];
+
+struct Lab {
+    network: Network,
+    server: TcpListener,
+    settings: Settings,
+}
+
+/// The end that connected, and the end that accepted.
+type Pair = (TcpStream, TcpStream);
+
+impl Lab {
+    /// Unless `is_pod`, the client is outside the node, and the cleaner cannot see its sockets.
+    fn new(name: &str, is_pod: bool) -> Self {
+        let network = Network::new();
+        network.node.run("ip address add 10.0.2.3/24 dev eth0");
+        let server = TcpListener::bind("[::]:8080").unwrap();
+        network.router.run(
+            "ip route add 10.96.0.0/16 dev port2; ip route add fd96::/64 dev port2
+             nft add table inet services
+             for hook in prerouting output; do nft \"add chain inet services $hook {
+                 type nat hook $hook priority -100;
+                 ip daddr 10.96.0.2 tcp dport { 80, 2049 } dnat ip to 10.0.2.2:8080;
+                 ip6 daddr fd96::2 tcp dport 80 dnat ip6 to [fd00:2::2]:8080;
+                 ip daddr 10.96.0.3 tcp dport 80 dnat ip to 10.0.2.3:8080;
+                 ip daddr 10.0.2.2 tcp dport 81 dnat ip to 10.0.2.3:8080; }\"
+             done",
+        );
+        let netns_dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        let _ = std::fs::remove_dir_all(&netns_dir);
+        std::fs::create_dir_all(&netns_dir).unwrap();
+        std::fs::write(netns_dir.join("not-mounted-yet"), "").unwrap();
+        if is_pod {
+            std::os::unix::fs::symlink(network.verifier.path(), netns_dir.join("pod")).unwrap();
+        }
+        let settings = Settings {
+            enforces: true,
+            spared_ports: vec!["2049".parse().unwrap()],
+            netns_dir,
+        };
+        Self {
+            network,
+            server,
+            settings,
+        }
+    }
+
+    fn connect(&self, address: &str) -> Pair {
+        connect(&self.network.verifier, address, &self.server)
+    }
+
+    /// Silences the dead pod, and returns a cleaner with the order for it.
+    fn crash(&self) -> Sweeper {
+        let rule = format!(
+            "ip daddr {} drop; add rule inet t c ip6 daddr {} meta l4proto tcp drop",
+            DEAD[0], DEAD[1]
+        );
+        self.network.node.filter("input", &rule);
+        // The kernel's timestamps must age.
+        sleep(Duration::from_millis(2_500));
+        Sweeper::new(
+            DEAD.map(|it| it.parse().unwrap()).into(),
+            Duration::from_secs(2),
+        )
+    }
+
+    fn sweep(&self, sweeper: &mut Sweeper) -> (u32, u32) {
+        self.network.router.enter();
+        sweeper.sweep(&self.settings).unwrap()
+    }
+
+    fn sweep_until_one_is_closed(&self, sweeper: &mut Sweeper) {
+        let mut sweeps = (0..100).map(|_| {
+            sleep(Duration::from_millis(200));
+            self.sweep(sweeper)
+        });
+        assert_eq!(sweeps.find(|it| *it != (0, 0)), Some((1, 0)));
+    }
+
+    fn has_entry(&self, (client, _): &Pair) -> bool {
+        self.network.router.enter();
+        let local = client.local_addr().unwrap();
+        let filter = format!(
+            "-L -p tcp --src {} --sport {}",
+            local.ip().to_canonical(),
+            local.port()
+        );
+        let mut conntrack = std::process::Command::new("conntrack");
+        let output = conntrack.args(filter.split(' ')).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        !output.stdout.is_empty()
+    }
+}
+
+fn connect(from: &Host, address: &str, server: &TcpListener) -> Pair {
+    from.enter();
+    (
+        TcpStream::connect(address).unwrap(),
+        server.accept().unwrap().0,
+    )
+}
+
+fn was_aborted(socket: &TcpStream) -> bool {
+    socket.take_error().unwrap().map(|it| it.kind()) == Some(ErrorKind::ConnectionAborted)
+}
+
+fn assert_works((client, server): &mut Pair) {
+    server.set_read_timeout(Some(SOON)).unwrap();
+    client.write_all(b"x").unwrap();
+    server.read_exact(&mut [0]).unwrap();
+}
+
+#[test]
+fn only_connections_to_the_dead_pod_are_counted_once_and_then_closed() {
+    let mut lab = Lab::new("netns-closed", true);
+    let mut dead = Vec::from(TO_THE_DEAD.map(|it| lab.connect(it)));
+    dead.extend(TO_THE_DEAD.map(|it| connect(&lab.network.router, it, &lab.server)));
+    let mut living = TO_THE_LIVING.map(|it| lab.connect(it));
+    let storage = lab.connect("10.96.0.2:2049");
+    let mut sweeper = lab.crash();
+    dead[0].0.write_all(b"unanswered").unwrap();
+
+    lab.settings.enforces = false;
+    assert_eq!([(); 2].map(|()| lab.sweep(&mut sweeper)), [(0, 10), (0, 0)]);
+    assert!(
+        dead.iter()
+            .all(|it| !was_aborted(&it.0) && lab.has_entry(it))
+    );
+
+    lab.settings.enforces = true;
+    assert_eq!([(); 2].map(|()| lab.sweep(&mut sweeper)), [(10, 0), (0, 0)]);
+    assert!(dead.iter().all(|it| was_aborted(&it.0)));
+    lab.network
+        .router
+        .run("test $(conntrack -L -p tcp | wc -l) = 4");
+    assert!(!was_aborted(&storage.0) && lab.has_entry(&storage));
+    living.iter_mut().for_each(assert_works);
+}
+
+#[test]
+fn an_accepted_connection_stays_without_its_listener_or_its_conntrack_entry() {
+    let lab = Lab::new("netns-accepted", true);
+    let accept = |port: u16| {
+        lab.network.verifier.enter();
+        let listener = TcpListener::bind(("::", port)).unwrap();
+        (
+            connect(&lab.network.node, &format!("10.0.1.2:{port}"), &listener),
+            listener,
+        )
+    };
+    // Each has one sign that it was accepted: its listener, its port, or its entry.
+    let (with_listener, _listener) = accept(50_051);
+    let with_server_port = accept(5_432).0;
+    lab.network.router.run("conntrack -F");
+    let with_entry = accept(50_052).0;
+    assert_eq!(lab.sweep(&mut lab.crash()), (0, 0));
+    for (_, accepted) in [with_listener, with_server_port, with_entry] {
+        assert!(!was_aborted(&accepted));
+    }
+}
+
+#[test]
+fn idle_connections_to_a_reused_address_stay_open() {
+    for is_pod in [true, false] {
+        let lab = Lab::new("netns-reused", is_pod);
+        let mut sweeper = lab.crash();
+        lab.network.node.run("nft flush ruleset");
+        let mut reused = TO_THE_DEAD.map(|it| lab.connect(it));
+        reused.iter_mut().for_each(assert_works);
+        assert_eq!(lab.sweep(&mut sweeper), (0, 0));
+        sleep(Duration::from_secs(3));
+        assert_eq!(lab.sweep(&mut sweeper), (0, 0));
+        reused.iter_mut().for_each(assert_works);
+    }
+}
+
+#[test]
+fn a_client_that_reconnects_to_the_dead_pod_is_closed_by_a_later_sweep() {
+    let lab = Lab::new("netns-connecting", true);
+    let mut sweeper = lab.crash();
+    lab.network.verifier.enter();
+    let service: SocketAddr = TO_THE_DEAD[0].parse().unwrap();
+    let client = std::thread::spawn(move || TcpStream::connect(service));
+    lab.sweep_until_one_is_closed(&mut sweeper);
+    let error = client.join().unwrap().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::ConnectionAborted);
+}
+
+#[test]
+fn idle_and_sending_outside_clients_lose_their_entries() {
+    let lab = Lab::new("netns-outside", false);
+    let (mut sending, living) = (lab.connect(TO_THE_DEAD[0]), lab.connect(TO_THE_LIVING[0]));
+    let mut sweeper = lab.crash();
+    sending.0.write_all(b"unanswered").unwrap();
+    lab.sweep_until_one_is_closed(&mut sweeper);
+    assert!(lab.has_entry(&living));
+
+    let lab = Lab::new("netns-outside", false);
+    let idle = lab.connect(TO_THE_DEAD[1]);
+    assert_eq!(lab.sweep(&mut lab.crash()), (1, 0));
+    assert!(!lab.has_entry(&idle));
+}
+
+#[test]
+fn the_kernel_test_needs_two_capabilities_and_names_what_is_missing() {
+    let lab = Lab::new("netns-capabilities", false);
+    let test = |effective, dir| {
+        let mut sets = capabilities(None).unwrap();
+        sets.effective = effective;
+        set_capabilities(None, sets).unwrap();
+        test_kernel(dir).map_err(|it| format!("{it:#}"))
+    };
+    let (net, sys) = (CapabilitySet::NET_ADMIN, CapabilitySet::SYS_ADMIN);
+    // Without the other capabilities, root may be unable to enter the checkout.
+    let dir = std::path::Path::new("/proc/sys/fs/inotify");
+    lab.network.router.enter();
+    assert_eq!(test(net | sys, dir), Ok(()));
+    assert!(test(net, dir).unwrap_err().contains("SYS_ADMIN"));
+    assert!(test(sys, dir).unwrap_err().contains("NET_ADMIN"));
+    let missing = std::path::Path::new("/nonexistent");
+    assert!(test(net | sys, missing).unwrap_err().contains("netns-dir"));
+}

@@ -1,0 +1,7 @@
+# swimlet with the connection cleaner.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - ../../base
+components:
+  - ../../components/connection-cleaner
