@@ -5,6 +5,7 @@
 
 mod admission;
 mod checks;
+mod cleaners;
 mod enforcement;
 mod facts;
 mod fencing;

@@ -15,6 +15,7 @@ use swimlet_verdict::Verdict;
 
 use super::aggregators::Discovery;
 use super::cluster::Cluster;
+use super::connections::NodeConnections;
 use super::fencing::{self, NodeFencing};
 use super::network::node::NodeNetwork;
 use super::requests::{self, is_suspect};
@@ -43,6 +44,9 @@ struct Explanation {
     /// Absent unless pod-network monitoring is on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pod_network: Option<NodeNetwork>,
+    /// Absent unless the connection cleaners are on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    connections: Option<NodeConnections>,
     #[serde(rename = "sight")]
     discovery: Discovery,
 }
@@ -141,6 +145,7 @@ async fn gather(cluster: &Cluster, name: &str) -> Explanation {
         discovery.missing_rights.extend(missing);
     }
     explanation.pod_network = NodeNetwork::gather(cluster, &mut discovery, name).await;
+    explanation.connections = NodeConnections::gather(cluster, &mut discovery, name).await;
     explanation.discovery = discovery;
     explanation
 }
@@ -261,6 +266,9 @@ fn page(explanation: &Explanation) -> Page {
         None => page.row("Verdict", "unknown: no aggregator responds", Tone::Bad),
     }
     explanation.fencing.show_fence(&mut page);
+    if let Some(connections) = &explanation.connections {
+        connections.show(&mut page);
+    }
     if let Some(network) = &explanation.pod_network {
         network.show(&mut page);
     }

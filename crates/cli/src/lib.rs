@@ -8,6 +8,7 @@
 mod aggregators;
 mod cluster;
 pub mod config;
+mod connections;
 mod dashboard;
 mod doctor;
 mod down;

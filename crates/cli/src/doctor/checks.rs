@@ -2,6 +2,7 @@
 //! ones.
 
 mod admission;
+mod cleaners;
 mod fencing;
 mod impact;
 mod leases;
@@ -90,6 +91,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.extend(admission::checks(facts));
     checks.extend(proof::checks(facts, status));
     checks.extend(pod_network::checks(facts));
+    checks.extend(cleaners::check(facts));
     checks.push(mode(status, may_enforce));
     checks
 }

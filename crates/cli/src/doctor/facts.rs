@@ -18,6 +18,7 @@ use super::super::aggregators::Discovery;
 use super::super::cluster::{Cluster, LEASE_RECHECK_DELAY};
 use super::super::mark_pods;
 use super::admission::Admission;
+use super::cleaners::Cleaners;
 use super::fencing::{FencingFacts, is_fencers};
 use super::impact::{Impact, needs_impact};
 use super::{node_leases, pages};
@@ -53,6 +54,8 @@ pub(super) struct Facts {
     pub(super) warnings: Vec<String>,
     /// The leader's results, or why there are none; `None` if pod-network monitoring is off.
     pub(super) pod_network: Option<Result<v1::network::PodNetwork, String>>,
+    /// `None` if the connection cleaners are off.
+    pub(super) cleaners: Option<Result<Cleaners, String>>,
     /// What a mark would hurt; `None` if the pods were not read.
     pub(super) impact: Option<Impact>,
     /// What admission does to heartbeat requests; `None` if no agent pod runs.
@@ -129,6 +132,7 @@ impl Facts {
             now: cluster.now(),
             ahead_s: cluster.ahead_s,
             pod_network: crate::network::pod_network(cluster, &discovery).await,
+            cleaners: Cleaners::gather(cluster, &discovery).await,
             default_leases: default_leases(cluster, &discovery).await,
             discovery,
             renewed,

@@ -11,6 +11,7 @@ use super::*;
 use swimlet_api::v1;
 
 mod admission;
+mod cleaners;
 mod fencing;
 mod impact;
 mod network;

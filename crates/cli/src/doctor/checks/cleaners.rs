@@ -1,0 +1,69 @@
+//! Whether every node's connection cleaner can work.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::super::Check;
+use super::super::cleaners::Cleaners;
+use super::super::facts::Facts;
+use super::{NAMES_MAX, name_list};
+use crate::text::{as_u64, count};
+
+const NAME: &str = "connection cleaner";
+
+/// Returns no check if the cleaners are off.
+pub(super) fn check(facts: &Facts) -> Option<Check> {
+    let cleaners = match facts.cleaners.as_ref()? {
+        Ok(cleaners) => cleaners,
+        Err(why) => return Some(Check::unknown(NAME, why)),
+    };
+    let (problems, connected) = (problems(facts, cleaners), &cleaners.connected);
+    let reason = if !problems.is_empty() {
+        let problems = problems.iter().take(NAMES_MAX);
+        let texts = problems.map(|(cause, nodes)| format!("on {}: {cause}", name_list(nodes)));
+        format!("it cannot work {}", texts.collect::<Vec<_>>().join("; "))
+    } else if connected.is_empty() {
+        "it is enabled, but no cleaner pod runs".to_owned()
+    } else if !connected.iter().any(|it| it.sees_pods) {
+        "no cleaner finds a pod's network namespace; set connectionCleaner.netnsDir to the \
+         container runtime's directory for them"
+            .to_owned()
+    } else {
+        let nodes = count(as_u64(connected.len()), "node");
+        let text = match connected.iter().filter(|it| !it.enforces).count() {
+            0 => format!("works on {nodes}"),
+            observing => format!("works on {nodes}; on {observing} it only observes"),
+        };
+        return Some(Check::ok(NAME, text));
+    };
+    Some(Check::warning(NAME, reason).next(format!(
+        "kubectl -n {} get pods -l app.kubernetes.io/component=connection-cleaner -o wide",
+        facts.namespace
+    )))
+}
+
+/// Returns the affected nodes by cause. Another check reports the nodes that are down.
+fn problems(facts: &Facts, cleaners: &Cleaners) -> BTreeMap<String, Vec<String>> {
+    let mut problems = BTreeMap::<_, Vec<_>>::new();
+    let down = facts.nodes.iter().flatten().filter(|it| !it.ready);
+    let mut handled: BTreeSet<_> = down.map(|it| &it.name).collect();
+    let status = facts.discovery.best();
+    let port = status.and_then(|it| it.settings["cleaner-port"]["value"].as_str());
+    let port = port.unwrap_or("10277");
+    let reported = cleaners
+        .connected
+        .iter()
+        .map(|it| (&it.node, it.problem.clone()));
+    let missing = cleaners.pods.iter().map(|(node, cause)| {
+        let cause = match cause {
+            Some(cause) => format!("its pod does not run ({cause})"),
+            None => format!("it has not reached the leader; allow UDP {port} to the aggregators"),
+        };
+        (node, Some(cause))
+    });
+    for (node, cause) in reported.chain(missing) {
+        if let (true, Some(cause)) = (handled.insert(node), cause) {
+            problems.entry(cause).or_default().push(node.clone());
+        }
+    }
+    problems
+}

@@ -1,0 +1,48 @@
+//! The check of the connection cleaners.
+
+use swimlet_api::v1::connections::Cleaner;
+
+use super::*;
+use crate::doctor::cleaners::Cleaners;
+
+/// Working cleaners on three nodes, after `change`.
+fn enabled(change: impl FnOnce(&mut Cleaners)) -> impl FnOnce(&mut Facts) {
+    let mut cleaners = Cleaners::default();
+    for node in (1..=3).map(|index| node(index).name) {
+        cleaners.pods.push((node.clone(), None));
+        cleaners.connected.push(Cleaner {
+            node,
+            sees_pods: true,
+            ..Cleaner::default()
+        });
+    }
+    change(&mut cleaners);
+    move |facts| facts.cleaners = Some(Ok(cleaners))
+}
+
+#[test]
+fn a_cleaner_that_cannot_work_is_named_with_its_cause() {
+    assert_eq!(findings(enabled(|_| {})), []);
+    let warns = |words: &[&str], change: fn(&mut Cleaners)| {
+        finds(
+            "connection cleaner",
+            Health::Warning,
+            words,
+            enabled(change),
+        );
+    };
+    let causes = [
+        "on node-1: no CONFIG_INET_DIAG_DESTROY",
+        "on node-2: its pod does not run (not a shared mount)",
+        "on node-3: it has not reached the leader; allow UDP 10277",
+    ];
+    warns(&causes, |it| {
+        it.connected.truncate(1);
+        it.connected[0].problem = Some("no CONFIG_INET_DIAG_DESTROY".to_owned());
+        it.pods[1].1 = Some("not a shared mount".to_owned());
+    });
+    warns(&["no cleaner pod runs"], |it| *it = Cleaners::default());
+    warns(&["netnsDir"], |it| {
+        it.connected.iter_mut().for_each(|it| it.sees_pods = false);
+    });
+}
