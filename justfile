@@ -78,6 +78,11 @@ playground mode="enforce":
 mass-report:
     cargo bench --workspace --bench mass_report
 
+# The connection cleaner's CPU time and memory on a busy node; needs root, two minutes.
+cleaner-report:
+    tests/run --prepare
+    cargo test --workspace --bench cleaner_report
+
 # What enrolments and a flood of handshakes cost; JSON under target/reports/.
 hostile-report:
     cargo bench --workspace --bench hostile_report
