@@ -24,6 +24,9 @@ use crate::wire::{
 const SILENCE_MAX: Duration = Duration::from_mins(20);
 /// How long `explain` shows what an order has closed.
 const KEPT_FOR: Duration = Duration::from_hours(24);
+/// A node that has just returned gets no orders for this long. Its connections to its own pods, and
+/// to nodes that were cut off with it, never broke. The leader notices each return within 10 s.
+const EXCLUDED_FOR: Duration = Duration::from_secs(15);
 /// The most that an answer takes without its orders.
 const HEADER_BYTES: usize = 64;
 
@@ -53,6 +56,8 @@ pub struct Ledger {
     revisions: BTreeMap<u64, u64>,
     /// One for each link, and the transport limits those.
     cleaners: HashMap<MemberKey, Peer>,
+    /// When each recently failed node was last among the failures.
+    excluded: HashMap<NodeName, Moment>,
 }
 
 #[derive(Debug)]
@@ -86,6 +91,7 @@ impl Ledger {
             entries: BTreeMap::new(),
             revisions: BTreeMap::new(),
             cleaners: HashMap::new(),
+            excluded: HashMap::new(),
         }
     }
 
@@ -93,6 +99,9 @@ impl Ledger {
     /// then serves its orders for `valid_for`, which is zero on a standby.
     pub fn update(&mut self, now: Moment, failures: Vec<Failure>, valid_for: Duration) {
         self.valid_until = now + valid_for;
+        self.excluded.retain(|_, at| now.since(*at) < EXCLUDED_FOR);
+        self.excluded
+            .extend(failures.iter().map(|it| (it.node.clone(), now)));
         let mut states = HashMap::new();
         for failure in failures.into_iter().filter(|it| it.state.is_dead()) {
             states.insert(failure.id, failure.state);
@@ -197,7 +206,8 @@ impl Ledger {
         if now >= self.valid_until || self.revisions.is_empty() {
             return Vec::new();
         }
-        let lagging = self.cleaners.iter().filter(|it| it.1.cursor != self.head);
+        let lags = |it: &Peer| it.cursor != self.head && !self.excluded.contains_key(&it.node);
+        let lagging = self.cleaners.iter().filter(|it| lags(it.1));
         lagging.map(|(key, _)| *key).collect()
     }
 
@@ -205,15 +215,16 @@ impl Ledger {
     pub(crate) fn answer(&mut self, now: Moment, from: MemberKey, poll: Poll) -> Option<Message> {
         let peer = self.cleaners.get_mut(&from)?;
         (peer.status, peer.cursor) = (Some(poll.status), poll.cursor);
-        let (leads, number) = (now < self.valid_until, poll.report.number);
-        if leads && peer.last_report.replace(number) != Some(number) {
+        let is_served = now < self.valid_until && !self.excluded.contains_key(&peer.node);
+        let number = poll.report.number;
+        if is_served && peer.last_report.replace(number) != Some(number) {
             for (id, tally) in poll.report.tallies {
                 self.entries.entry(id).and_modify(|it| it.tally.add(tally));
             }
         }
         Some(Message::Answer {
             sent_us: poll.sent_us,
-            page: leads.then(|| self.page(now, poll.cursor, number)),
+            page: is_served.then(|| self.page(now, poll.cursor, number)),
         })
     }
 

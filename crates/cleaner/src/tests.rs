@@ -111,6 +111,16 @@ fn a_hold_suspends_an_order_and_an_expired_one_never_restarts() {
 }
 
 #[test]
+fn a_returning_node_gets_no_order_about_itself_or_the_nodes_that_return_with_it() {
+    let (mut ledger, mut orders) = (ledger(1), Orders::new(0));
+    let mut zone = [failure(1, 2), failure(2, 3)];
+    zone[0].node = "client".parse().unwrap();
+    assert_eq!(sync(&mut ledger, &mut orders, 1, &zone), 0);
+    assert_eq!(sync(&mut ledger, &mut orders, 15, &zone[1..]), 0);
+    assert_eq!(sync(&mut ledger, &mut orders, 16, &zone[1..]), 3);
+}
+
+#[test]
 fn only_a_current_leader_keeps_an_order_in_force() {
     let (mut ledger, mut orders) = (ledger(1), Orders::new(0));
     assert_eq!(ask(&mut ledger, &mut orders, at(0)), None);
@@ -235,7 +245,7 @@ async fn a_cleaner_takes_orders_from_an_aggregator_and_not_from_another_cleaner(
         Clock::start(),
     );
     let (leader, leader_events) = endpoint(&ca, "aggregator/a").await;
-    let (cleaner, cleaner_events) = endpoint(&ca, "node/n1").await;
+    let (cleaner, cleaner_events) = endpoint(&ca, "node/client").await;
     let (other, mut other_events) = endpoint(&ca, "node/n2").await;
     let (ledger, links) = (
         Mutex::new(Ledger::new(1)),

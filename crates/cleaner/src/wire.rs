@@ -34,7 +34,7 @@ pub(crate) enum Message {
     Answer {
         /// [`Poll::sent_us`].
         sent_us: u64,
-        /// `None` unless the aggregator leads.
+        /// `None` from a standby, and for a cleaner whose own node has just failed.
         page: Option<Page>,
     },
     /// Asks a cleaner to poll, because the orders have changed.
