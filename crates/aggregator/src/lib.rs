@@ -104,6 +104,8 @@ pub struct Aggregator {
     edge_stop: CancellationToken,
     edge_done: CancellationToken,
     queries: mpsc::Sender<JudgeQuery>,
+    /// That of nodes without a policy.
+    node_mark_delay: Duration,
 }
 
 /// Runs an aggregator until shutdown. `/v1/status` reports `settings` as its configuration.
@@ -296,6 +298,7 @@ async fn assemble_with(
         edge_stop,
         edge_done,
         queries,
+        node_mark_delay: spec.node_mark_delay,
     };
     Ok((aggregator, pod_network))
 }

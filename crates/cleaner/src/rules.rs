@@ -38,7 +38,7 @@ pub struct NodeState {
     pub is_unknown: bool,
     /// Its verdict is `Unreachable`, and the current evidence agrees.
     pub is_unreachable: bool,
-    /// A hold or a pause applies.
+    /// A hold, a pause or the node mark delay applies.
     pub is_suppressed: bool,
     /// It is in enforce mode.
     pub is_enforced: bool,

@@ -49,6 +49,7 @@ pub(super) struct Issuer {
     queries: mpsc::Sender<JudgeQuery>,
     edge: EdgeHandle,
     clock: Clock,
+    default_delay: Duration,
     pods: Api<Pod>,
     ledger: SharedLedger,
     /// The judge limits the number of suspects.
@@ -84,6 +85,7 @@ impl Issuer {
             queries: aggregator.queries.clone(),
             edge: aggregator.edge.clone(),
             clock: aggregator.member.clock(),
+            default_delay: aggregator.node_mark_delay,
             pods: Api::all(client),
             ledger,
             cases: BTreeMap::new(),
@@ -148,20 +150,35 @@ impl Issuer {
             .count()
     }
 
+    fn node_mark_delay(&self, node: &NodeRef) -> Duration {
+        let policy = self.edge.policy(node);
+        policy.map_or(self.default_delay, |it| it.node_mark_delay)
+    }
+
+    /// Returns `None` unless the Node is Unknown and its host is silent.
+    fn silent_for(&self, case: &Case, now: Moment) -> Option<Duration> {
+        let delay = self.node_mark_delay(&case.suspect.node);
+        case.suspect
+            .silent_for(case.answered, delay, now, Timestamp::now())
+    }
+
     fn failure(&self, case: &Case, now: Moment) -> Option<Failure> {
         let (suspect, Addresses::Listed(addresses)) = (&case.suspect, &case.addresses) else {
             return None;
         };
+        let silent_for = self.silent_for(case, now)?;
+        // Kubernetes marks the Node before a long delay has ended.
+        let is_delayed = silent_for < self.node_mark_delay(&suspect.node);
         Some(Failure {
             id: suspect.order_id()?,
             node: suspect.node.name.clone(),
             state: NodeState {
                 is_unknown: suspect.unknown.is_some(),
                 is_unreachable: suspect.is_unreachable,
-                is_suppressed: suspect.is_held || self.edge.pause().is_some(),
+                is_suppressed: is_delayed || suspect.is_held || self.edge.pause().is_some(),
                 is_enforced: self.edge.mode(&suspect.node.name) == Mode::Enforce,
             },
-            silent_for: suspect.silent_for(case.answered, now, Timestamp::now())?,
+            silent_for,
             addresses: Arc::clone(addresses),
         })
     }

@@ -17,6 +17,8 @@ use crate::unreachable;
 const HEARD_WITHIN: Duration = Duration::from_secs(15);
 /// By default, Kubernetes marks a node at least this long after its failure.
 const MARKED_BY_OTHERS_AFTER: Duration = Duration::from_secs(30);
+/// A mark's time is in whole seconds, and from another host's clock.
+const MARK_TIME_ERROR: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Suspect {
@@ -84,15 +86,18 @@ impl Suspect {
     pub(super) fn silent_for(
         &self,
         answered: Option<Moment>,
+        node_mark_delay: Duration,
         now: Moment,
         wall: Timestamp,
     ) -> Option<Duration> {
         let unknown = self.unknown.as_ref()?;
         let marked_us_ago = wall.as_microsecond().saturating_sub(unknown.transition?);
         let mut at_least = Duration::from_micros(marked_us_ago.try_into().unwrap_or(0));
-        if !unknown.ours {
-            at_least += MARKED_BY_OTHERS_AFTER;
-        }
+        at_least += if unknown.ours {
+            node_mark_delay.saturating_sub(MARK_TIME_ERROR)
+        } else {
+            MARKED_BY_OTHERS_AFTER
+        };
         if let Some(alive) = self.heard.max(answered) {
             at_least = at_least.min(now.since(alive + HEARD_WITHIN));
         }

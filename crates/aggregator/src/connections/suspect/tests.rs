@@ -52,7 +52,7 @@ fn a_silence_that_was_noticed_late_starts_at_the_mark_or_the_last_sign_of_life()
         let mut suspect = Suspect::new(marked(reason, Verdict::Unreachable), false, false);
         (suspect.silent_since, suspect.heard) = (Some(at(noticed)), heard.map(at));
         let wall = Timestamp::from_second(600).unwrap();
-        let silent_for = suspect.silent_for(answered.map(at), at(600), wall);
+        let silent_for = suspect.silent_for(answered.map(at), Duration::ZERO, at(600), wall);
         600 - silent_for.unwrap().as_secs()
     };
     assert_eq!(start(OURS, 96, Some(90), None), 96);
@@ -63,4 +63,18 @@ fn a_silence_that_was_noticed_late_starts_at_the_mark_or_the_last_sign_of_life()
     assert_eq!(start(KUBERNETES, 590, Some(585), None), 590);
     assert_eq!(start(KUBERNETES, 590, Some(50), Some(589)), 590);
     assert_eq!(start(KUBERNETES, 590, Some(300), None), 315);
+}
+
+#[test]
+fn a_new_leader_dates_a_delayed_marks_silence_from_before_the_delay() {
+    let mut suspect = Suspect::new(marked(OURS, Verdict::Unreachable), false, false);
+    suspect.silent_since = Some(at(590));
+    let (delay, wall) = (
+        Duration::from_secs(40),
+        Timestamp::from_second(600).unwrap(),
+    );
+    assert_eq!(
+        suspect.silent_for(None, delay, at(600), wall),
+        Some(at(600) - at(62))
+    );
 }
