@@ -116,8 +116,8 @@ impl Ledger {
             for revision in std::mem::take(&mut entry.revisions) {
                 self.revisions.remove(&revision);
             }
+            entry.failure.state = state;
             if !has_expired {
-                entry.failure.state = state;
                 let parts = entry.addresses().len().div_ceil(ADDRESSES_PER_ORDER);
                 let first = self.head.revision + 1;
                 self.head.revision += parts.max(1) as u64;
@@ -132,9 +132,12 @@ impl Ledger {
         self.entries.retain(|_, it| now.since(it.issued) < kept_for);
     }
 
-    /// Adds an entry for a new failure, as a withdrawn order.
+    /// Adds an entry for a new failure, as a withdrawn order. An expired order starts again only
+    /// after a withdrawal, such as by a long hold.
     fn admit(&mut self, now: Moment, mut failure: Failure) {
-        if self.entries.contains_key(&failure.id) || failure.silent_for >= SILENCE_MAX {
+        let known = self.entries.get(&failure.id);
+        let may_start = |it: &Entry| it.revisions.is_empty() && !it.failure.state.is_dead();
+        if !known.is_none_or(may_start) || failure.silent_for >= SILENCE_MAX {
             return;
         }
         if self.entries.len() >= ORDERS_MAX {
@@ -152,7 +155,7 @@ impl Ledger {
             failure,
             issued: now,
             revisions: 0..0,
-            tally: Tally::default(),
+            tally: known.map(|it| it.tally).unwrap_or_default(),
         };
         self.entries.insert(entry.failure.id, entry);
     }

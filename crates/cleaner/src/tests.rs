@@ -90,7 +90,7 @@ fn a_lost_zone_arrives_whole_and_a_returning_node_ends_only_its_order() {
 }
 
 #[test]
-fn a_hold_suspends_an_order_and_an_expired_one_never_restarts() {
+fn a_hold_suspends_an_order_and_an_expired_one_restarts_only_after_a_withdrawal() {
     let (mut ledger, mut orders) = (ledger(1), Orders::new(0));
     let (dead, mut held) = ([failure(1, 2)], [failure(1, 2)]);
     held[0].state.is_suppressed = true;
@@ -105,6 +105,8 @@ fn a_hold_suspends_an_order_and_an_expired_one_never_restarts() {
     let in_force = steps.map(|(second, it)| sync(&mut ledger, &mut orders, second, it));
     assert_eq!(in_force, [0, 2, 0, 2, 0, 0]);
     assert!(!orders.is_busy());
+    sync(&mut ledger, &mut orders, 500, &held);
+    assert_eq!(sync(&mut ledger, &mut orders, 501, &dead), 2);
     let mut old = failure(2, 2);
     old.silent_for = Duration::from_mins(20);
     assert_eq!(sync(&mut ledger, &mut orders, 501, &[old]), 0);

@@ -113,7 +113,9 @@ impl Issuer {
         let now = self.clock.now();
         let term = self.edge.leadership().remaining();
         let Some(term) = term.filter(|_| self.edge.readiness().is_ready()) else {
-            self.cases.clear();
+            // The pods of a marked node may be gone by the end of an API outage.
+            self.cases
+                .retain(|_, it| term.is_some() && it.suspect.unknown.is_some());
             self.ledger.lock().update(now, Vec::new(), Duration::ZERO);
             return Ok(now + IDLE_REFRESH);
         };
@@ -122,7 +124,9 @@ impl Issuer {
         for suspect in suspects.context("the judge has stopped")? {
             let former = former.remove(&suspect.node.uid);
             let answered = former.as_ref().and_then(|it| it.answered);
-            let former = former.filter(|_| suspect.silent_since.is_some());
+            // Pods may start and end once the node shows life.
+            let stays_marked = suspect.unknown.is_some() && !suspect.host_answers;
+            let former = former.filter(|_| suspect.silent_since.is_some() || stays_marked);
             let case = Case {
                 answered: suspect.host_answers.then_some(now).or(answered),
                 addresses: former.map_or(Addresses::Unlisted { failures: 0 }, |it| it.addresses),
