@@ -92,7 +92,11 @@ impl Sweeper<'_> {
                     sleep(RETEST_INTERVAL).await;
                     self.test_kernel().await;
                 }
-                Some(newest) => sleep(self.sweep(targets, newest).await).await,
+                Some(newest) => {
+                    let pause = self.sweep(targets, newest).await;
+                    sleep(QUICK_PAUSE).await;
+                    let _ = timeout(pause - QUICK_PAUSE, self.links.changed.notified()).await;
+                }
                 None if self.sweep_failure.take().is_some() => self.test_kernel().await,
                 None => {
                     self.publish_status();
@@ -102,7 +106,7 @@ impl Sweeper<'_> {
         }
     }
 
-    /// Returns the pause before the next sweep.
+    /// Returns the pause before the next sweep, at least [`QUICK_PAUSE`].
     async fn sweep(&mut self, targets: Targets, newest: Moment) -> Duration {
         let (began, counted) = (self.clock.now(), std::mem::take(&mut self.counted));
         let sweep = Sweep::new(self.settings.clone(), targets, counted, self.clock);

@@ -21,7 +21,7 @@ use crate::wire::{
 
 /// No order starts after this much silence. TCP has given up by then, and the addresses may have
 /// been in use elsewhere for a long time.
-const SILENCE_MAX: Duration = Duration::from_mins(20);
+pub const SILENCE_MAX: Duration = Duration::from_mins(20);
 /// How long `explain` shows what an order has closed.
 const KEPT_FOR: Duration = Duration::from_hours(24);
 /// A node that has just returned gets no orders for this long. Its connections to its own pods, and

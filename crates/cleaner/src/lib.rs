@@ -32,7 +32,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[cfg(target_os = "linux")]
 pub use cleaner::Cleaner;
-pub use ledger::{Failure, Ledger};
+pub use ledger::{Failure, Ledger, SILENCE_MAX};
 pub use rules::{NodeState, PortRange, Settings};
 pub use server::serve;
 

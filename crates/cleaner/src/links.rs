@@ -35,6 +35,8 @@ pub(crate) struct Links {
     pub(crate) orders: Mutex<Orders>,
     /// Notified after each answer of the leader.
     pub(crate) confirmed: Notify,
+    /// Notified when the last page of changes has arrived.
+    pub(crate) changed: Notify,
 }
 
 struct Link {
@@ -53,6 +55,7 @@ impl Links {
             aggregators: Mutex::default(),
             orders: Mutex::new(Orders::new(random_seed())),
             confirmed: Notify::new(),
+            changed: Notify::new(),
         }
     }
 
@@ -166,8 +169,12 @@ impl Links {
                 let (mut orders, mut has_moved) = (lock(&self.orders), false);
                 if let Some(page) = page {
                     link.has_led = true;
+                    let is_last = page.is_last;
                     has_moved = orders.apply(now, Moment::from_micros(sent_us), page);
                     self.confirmed.notify_one();
+                    if has_moved && is_last {
+                        self.changed.notify_one();
+                    }
                 }
                 link.next_poll = if has_moved {
                     // This fetches the next page, or shows the leader that the last has arrived.

@@ -170,11 +170,14 @@ impl Orders {
     }
 
     pub(crate) fn targets(&self, now: Moment) -> Targets {
-        let mut targets = Targets::new();
-        for held in self.held.values() {
-            if now < held.target.confirmed_until && held.target.state.is_dead() {
-                targets.extend(held.addresses.iter().map(|it| (*it, held.target)));
-            }
+        let is_in_force = |it: &&Held| now < it.target.confirmed_until && it.target.state.is_dead();
+        let mut in_force: Vec<_> = self.held.values().filter(is_in_force).collect();
+        // An address in two orders has moved to the node that died last.
+        in_force.sort_by_key(|it| std::cmp::Reverse(it.target.silent_for(now)));
+        let mut targets =
+            Targets::with_capacity(in_force.iter().map(|it| it.addresses.len()).sum());
+        for held in in_force {
+            targets.extend(held.addresses.iter().map(|it| (*it, held.target)));
         }
         targets
     }

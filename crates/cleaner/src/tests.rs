@@ -123,6 +123,14 @@ fn a_returning_node_gets_no_order_about_itself_or_the_nodes_that_return_with_it(
 }
 
 #[test]
+fn an_address_in_two_orders_belongs_to_the_node_that_died_last() {
+    let (mut first, mut last, mut orders) = (failure(1, 1), failure(2, 0), Orders::new(0));
+    (first.silent_for, last.addresses) = (Duration::from_secs(60), first.addresses.clone());
+    sync(&mut ledger(1), &mut orders, 1, &[first, last.clone()]);
+    assert_eq!(orders.targets(at(1))[&pod(1, 0)].id, last.id);
+}
+
+#[test]
 fn only_a_current_leader_keeps_an_order_in_force() {
     let (mut ledger, mut orders) = (ledger(1), Orders::new(0));
     assert_eq!(ask(&mut ledger, &mut orders, at(0)), None);

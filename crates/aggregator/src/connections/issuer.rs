@@ -1,5 +1,6 @@
 //! Keeps the ledger current: reads the judge's suspects, and lists the pods of the silent ones.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, ListParams, VersionMatch};
-use swimlet_cleaner::{Failure, NodeState};
+use swimlet_cleaner::{Failure, NodeState, SILENCE_MAX};
 use swimlet_cluster::fault::timed;
 use swimlet_cluster::{EdgeHandle, Fault, Mode};
 use swimlet_protocol::Moment;
@@ -121,7 +122,9 @@ impl Issuer {
         };
         let suspects = query::send(&self.queries, JudgeQuery::Suspects).await;
         let mut former = std::mem::take(&mut self.cases);
-        for suspect in suspects.context("the judge has stopped")? {
+        let suspects = suspects.context("the judge has stopped")?;
+        let spacing = REFRESH_PER_SUSPECT * suspects.len() as u32;
+        for suspect in suspects {
             let former = former.remove(&suspect.node.uid);
             let answered = former.as_ref().and_then(|it| it.answered);
             // Pods may start and end once the node shows life.
@@ -132,7 +135,12 @@ impl Issuer {
                 addresses: former.map_or(Addresses::Unlisted { failures: 0 }, |it| it.addresses),
                 suspect,
             };
-            self.cases.insert(case.suspect.node.uid.clone(), case);
+            if self
+                .silent_for(&case, now)
+                .is_none_or(|it| it < SILENCE_MAX)
+            {
+                self.cases.insert(case.suspect.node.uid.clone(), case);
+            }
         }
         self.node_addresses = None;
         let base = if self.silent_hosts() > 0 {
@@ -140,7 +148,7 @@ impl Issuer {
         } else {
             IDLE_REFRESH
         };
-        let interval = base + REFRESH_PER_SUSPECT * self.cases.len() as u32;
+        let interval = base + spacing;
         let failures = self.cases.values().filter_map(|it| self.failure(it, now));
         let (failures, valid_for) = (failures.collect(), term.min(interval + REFRESH_SLACK));
         self.ledger.lock().update(now, failures, valid_for);
@@ -198,7 +206,7 @@ impl Issuer {
             Addresses::Unlisted { failures } if is_due(&it.suspect) => Some((failures, it)),
             _ => None,
         });
-        let (failures, case) = due.min_by_key(|it| it.0)?;
+        let (failures, case) = due.min_by_key(|it| (it.0, Reverse(it.1.suspect.silent_since)))?;
         case.addresses = Addresses::Listing { failures };
         let (pods, node) = (self.pods.clone(), case.suspect.node.clone());
         // From the watch cache, as the pod marker does. A finished pod has released its address.
