@@ -29,10 +29,19 @@ pub(super) fn check(facts: &Facts) -> Option<Check> {
             .to_owned()
     } else {
         let nodes = count(as_u64(connected.len()), "node");
-        let text = match connected.iter().filter(|it| !it.enforces).count() {
+        let mut text = match connected.iter().filter(|it| !it.enforces).count() {
             0 => format!("works on {nodes}"),
             observing => format!("works on {nodes}; on {observing} it only observes"),
         };
+        let empty = connected.iter().filter(|it| !it.sees_pods);
+        let empty: Vec<_> = empty.map(|it| it.node.clone()).collect();
+        if !empty.is_empty() {
+            // That is right for a node that has only host-network pods.
+            text += &format!(
+                "; it finds no pod's network namespace on {}",
+                name_list(&empty)
+            );
+        }
         return Some(Check::ok(NAME, text));
     };
     Some(Check::warning(NAME, reason).next(format!(
