@@ -50,7 +50,7 @@ pub(crate) fn start(
     let mut issuer = Issuer::new(aggregator, client, ledger.clone());
     tasks.spawn_until_stop("cleaner orders", async move {
         loop {
-            outlive(issuer.run()).await;
+            run_and_log_failure(issuer.run()).await;
         }
     });
     let mesh = aggregator.transport.local_addresses().iter();
@@ -63,7 +63,7 @@ pub(crate) fn start(
     let (served, clock) = (ledger.clone(), aggregator.member.clock());
     tasks.spawn_until_stop("cleaner endpoint", async move {
         loop {
-            outlive(run_endpoint(config.clone(), &mut trust, &served, clock)).await;
+            run_and_log_failure(run_endpoint(config.clone(), &mut trust, &served, clock)).await;
         }
     });
     ledger
@@ -86,7 +86,7 @@ async fn run_endpoint(
 }
 
 /// Runs `work`. After an error or a panic, it logs that and waits before it returns.
-async fn outlive(work: impl Future<Output = Result<()>>) {
+async fn run_and_log_failure(work: impl Future<Output = Result<()>>) {
     let result = AssertUnwindSafe(work).catch_unwind().await;
     if let Err(error) = result.unwrap_or_else(|_| Err(anyhow!("a task panicked"))) {
         let error = format!("{error:#}");

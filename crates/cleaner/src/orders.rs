@@ -27,14 +27,14 @@ const SILENCE_MIN: Duration = Duration::from_secs(1);
 pub(crate) struct Orders {
     pub(crate) status: Status,
     cursor: Cursor,
-    held: BTreeMap<u64, Held>,
-    /// The number of addresses in `held`.
+    stored: BTreeMap<u64, Stored>,
+    /// The number of addresses in `stored`.
     addresses: usize,
     report: Report,
 }
 
 #[derive(Debug)]
-struct Held {
+struct Stored {
     target: Target,
     /// The ledger that sent it last; `None` once the cleaner follows another.
     ledger: Option<u64>,
@@ -63,7 +63,7 @@ impl Orders {
         Self {
             status: Status::default(),
             cursor: Cursor::default(),
-            held: BTreeMap::new(),
+            stored: BTreeMap::new(),
             addresses: 0,
             report: Report {
                 number: seed,
@@ -74,15 +74,15 @@ impl Orders {
 
     pub(crate) fn poll(&mut self, now: Moment) -> Poll {
         if self.report.tallies.is_empty() {
-            let held = self.held.iter_mut();
-            let unreported = held.filter(|it| it.1.unreported != Tally::default());
+            let stored = self.stored.iter_mut();
+            let unreported = stored.filter(|it| it.1.unreported != Tally::default());
             let tallies = unreported.map(|(id, it)| (*id, std::mem::take(&mut it.unreported)));
             self.report = Report {
                 number: self.report.number.wrapping_add(1),
                 tallies: tallies.take(TALLIES_PER_POLL).collect(),
             };
         }
-        self.held.retain(|_, it| {
+        self.stored.retain(|_, it| {
             let stays = now < it.expires || it.unreported != Tally::default();
             self.addresses -= if stays { 0 } else { it.addresses.len() };
             stays
@@ -116,11 +116,11 @@ impl Orders {
                 count_drops(reason, 1);
             }
         }
-        for held in self.held.values_mut() {
-            if held.ledger != Some(page.next.ledger) {
-                (held.ledger, held.target.confirmed_until) = (None, now);
+        for stored in self.stored.values_mut() {
+            if stored.ledger != Some(page.next.ledger) {
+                (stored.ledger, stored.target.confirmed_until) = (None, now);
             } else if page.is_last {
-                held.target.confirmed_until = confirmed_until.min(held.expires);
+                stored.target.confirmed_until = confirmed_until.min(stored.expires);
             }
         }
         page.next != page.after
@@ -133,7 +133,7 @@ impl Orders {
         if !is_valid && order.state.is_dead() {
             return Err("invalid_order");
         }
-        if self.held.len() >= ORDERS_MAX && !self.held.contains_key(&order.id) {
+        if self.stored.len() >= ORDERS_MAX && !self.stored.contains_key(&order.id) {
             return Err("overflow");
         }
         let expires = now + lifetime.min(ORDER_LIFETIME);
@@ -144,7 +144,7 @@ impl Orders {
             received: now,
             silent_for,
         };
-        let held = self.held.entry(order.id).or_insert_with(|| Held {
+        let stored = self.stored.entry(order.id).or_insert_with(|| Stored {
             target,
             ledger: None,
             expires,
@@ -152,38 +152,40 @@ impl Orders {
             unreported: Tally::default(),
         });
         // A new leader may have noticed the silence later. The longer one closes less.
-        target.silent_for = silent_for.max(held.target.silent_for(now));
-        (held.target, held.ledger, held.expires) = (target, Some(self.cursor.ledger), expires);
+        target.silent_for = silent_for.max(stored.target.silent_for(now));
+        (stored.target, stored.ledger, stored.expires) =
+            (target, Some(self.cursor.ledger), expires);
         for address in order.addresses {
             if self.addresses >= ADDRESSES_MAX {
                 return Err("overflow");
             }
-            self.addresses += usize::from(held.addresses.insert(address));
+            self.addresses += usize::from(stored.addresses.insert(address));
         }
         Ok(())
     }
 
     /// Whether an order needs confirmations, or a report is due.
     pub(crate) fn is_busy(&self) -> bool {
-        let is_busy = |it: &Held| it.target.state.is_dead() || it.unreported != Tally::default();
-        !self.report.tallies.is_empty() || self.held.values().any(is_busy)
+        let is_busy = |it: &Stored| it.target.state.is_dead() || it.unreported != Tally::default();
+        !self.report.tallies.is_empty() || self.stored.values().any(is_busy)
     }
 
     pub(crate) fn targets(&self, now: Moment) -> Targets {
-        let is_in_force = |it: &&Held| now < it.target.confirmed_until && it.target.state.is_dead();
-        let mut in_force: Vec<_> = self.held.values().filter(is_in_force).collect();
+        let is_in_force =
+            |it: &&Stored| now < it.target.confirmed_until && it.target.state.is_dead();
+        let mut in_force: Vec<_> = self.stored.values().filter(is_in_force).collect();
         // An address in two orders has moved to the node that died last.
         in_force.sort_by_key(|it| std::cmp::Reverse(it.target.silent_for(now)));
         let mut targets =
             Targets::with_capacity(in_force.iter().map(|it| it.addresses.len()).sum());
-        for held in in_force {
-            targets.extend(held.addresses.iter().map(|it| (*it, held.target)));
+        for stored in in_force {
+            targets.extend(stored.addresses.iter().map(|it| (*it, stored.target)));
         }
         targets
     }
 
     pub(crate) fn record(&mut self, id: u64, tally: Tally) {
-        self.held
+        self.stored
             .entry(id)
             .and_modify(|it| it.unreported.add(tally));
     }

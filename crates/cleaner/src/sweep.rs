@@ -22,9 +22,9 @@ use crate::orders::Targets;
 use crate::rules::{Action, Connection, Origin, Settings, decide};
 use crate::wire::Tally;
 
-/// The most conntrack entries, and sockets of one namespace, that a sweep holds: about 15 MB each.
+/// The most conntrack entries, and sockets of one namespace, that a sweep stores: about 15 MB each.
 /// Only those with a dead pod's address count. Later sweeps take the rest.
-const HELD_MAX: usize = 100_000;
+const STORED_MAX: usize = 100_000;
 /// The most connections that one sweep logs.
 const LOGGED_MAX: usize = 20;
 
@@ -123,7 +123,7 @@ impl Sweep {
         };
         let mut dropped = 0;
         conntrack::dump(&mut self.host, is_wanted, |flow, reply, entry| {
-            if self.outbound.len() + self.inbound.len() >= HELD_MAX {
+            if self.outbound.len() + self.inbound.len() >= STORED_MAX {
                 dropped += 1;
             } else if is_dead(flow.from.0) {
                 self.inbound.insert(reply);
@@ -148,7 +148,7 @@ impl Sweep {
             self.outbound.contains_key(flow)
                 || (self.has_all_entries && self.targets.contains_key(&flow.to.0))
         };
-        let table = sockets::dump(&mut netlink, is_wanted, HELD_MAX)?;
+        let table = sockets::dump(&mut netlink, is_wanted, STORED_MAX)?;
         let read = self.clock.now();
         count_drops("overflow", table.dropped);
         self.has_all_sockets &= table.dropped == 0;
@@ -222,7 +222,7 @@ impl Sweep {
                 let closed = close(&mut self.host);
                 self.succeeded(closed)
             }
-            Action::Count if self.outcome.counted.len() >= 2 * HELD_MAX => {
+            Action::Count if self.outcome.counted.len() >= 2 * STORED_MAX => {
                 count_drops("overflow", 1);
                 false
             }

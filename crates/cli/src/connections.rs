@@ -62,7 +62,7 @@ fn describe(order: &Order) -> String {
         _ => format!("{closed} and {observed}"),
     };
     let rest = if order.active {
-        ", and keep looking for more"
+        ", and keep checking for more"
     } else {
         ""
     };
