@@ -252,7 +252,7 @@ impl ControlPlane {
                 (None, host, ports)
             }
             NetworkMode::Namespaces => {
-                let (network, leg) = Network::create(&workdir)?;
+                let (network, leg) = Network::create(&workdir, options.dual_stack)?;
                 let host = Host::in_namespace("control-plane", leg, &workdir)?;
                 (Some(network), host, Ports::USUAL)
             }

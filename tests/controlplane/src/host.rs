@@ -1,7 +1,8 @@
 //! A machine of the rig: its processes, its power and its cable.
 
+use std::fmt::Display;
 use std::fs::File;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::process::Command;
@@ -88,6 +89,21 @@ impl Host {
         match &self.0.place {
             Place::Machine(address) => *address,
             Place::Namespace(leg) => leg.address,
+        }
+    }
+
+    /// Its IPv6 address in a dual-stack cluster. Only the cluster's hosts reach it.
+    #[must_use]
+    pub fn address_v6(&self) -> Option<Ipv6Addr> {
+        let leg = self.leg().ok()?;
+        leg.dual_stack.then(|| netns::address_v6(leg.address))
+    }
+
+    /// The value of a flag that takes one item for each of the host's address families.
+    pub(crate) fn per_family(&self, v4: impl Display, v6: impl Display) -> String {
+        match self.address_v6() {
+            Some(_) => format!("{v4},{v6}"),
+            None => v4.to_string(),
         }
     }
 

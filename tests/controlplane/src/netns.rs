@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Write;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -24,6 +24,8 @@ const CONTROL_PLANE: u8 = 1;
 const TEST_LEG: u8 = 254;
 /// The pod network. Each host has the /24 whose third byte is its host number.
 pub(crate) const POD_NETWORK: &str = "10.244.0.0/16";
+/// The IPv6 pod network. Each host has the /64 whose third group is its host number.
+pub(crate) const POD_NETWORK_V6: &str = "fd00:244::/32";
 
 /// The network of one rig: a bridge in the control plane's namespace, one leg
 /// for the test process, one for each host. Its subnet is a 10.x.y.0/24 that no
@@ -32,6 +34,7 @@ pub(crate) const POD_NETWORK: &str = "10.244.0.0/16";
 pub(crate) struct Network {
     bridge_namespace: String,
     subnet: [u8; 2],
+    dual_stack: bool,
     /// The last host number given out.
     last: AtomicU8,
 }
@@ -41,6 +44,7 @@ pub(crate) struct Network {
 pub(crate) struct Leg {
     pub(crate) namespace: String,
     pub(crate) address: Ipv4Addr,
+    pub(crate) dual_stack: bool,
     /// The end of its cable at the bridge; the bridge's own host has none.
     pub(crate) cable: Option<Cable>,
 }
@@ -54,7 +58,7 @@ pub(crate) struct Cable {
 
 impl Network {
     /// Makes the control plane's namespace, its bridge and the test's leg.
-    pub(crate) fn create(workdir: &Workdir) -> Result<(Self, Leg)> {
+    pub(crate) fn create(workdir: &Workdir, dual_stack: bool) -> Result<(Self, Leg)> {
         ensure_root()?;
         let namespace = format!("swimlet-{}-control-plane", workdir.id());
         workdir.note_namespace(&namespace)?;
@@ -73,6 +77,7 @@ impl Network {
             let network = Self {
                 bridge_namespace: namespace.clone(),
                 subnet: free_subnet()?,
+                dual_stack,
                 last: AtomicU8::new(CONTROL_PLANE),
             };
             ip(&format!(
@@ -95,8 +100,10 @@ impl Network {
         let leg = Leg {
             namespace,
             address,
+            dual_stack,
             cable: None,
         };
+        leg.add_ipv6(BRIDGE)?;
         Ok((network, leg))
     }
 
@@ -112,6 +119,7 @@ impl Network {
         let leg = Leg {
             namespace,
             address,
+            dual_stack: self.dual_stack,
             cable: Some(Cable {
                 bridge_namespace: self.bridge_namespace.clone(),
                 port: format!("port{number}"),
@@ -149,8 +157,33 @@ impl Leg {
         ip(&format!("-n {namespace} link set eth0 up"))?;
         let gateway = Ipv4Addr::new(a, b, c, CONTROL_PLANE);
         ip(&format!("-n {namespace} route add default via {gateway}"))?;
+        self.add_ipv6("eth0")?;
         add_pod_routes(namespace, *address)
     }
+
+    /// In a dual-stack cluster, adds the host's IPv6 address and routes to `device`.
+    fn add_ipv6(&self, device: &str) -> Result<()> {
+        if !self.dual_stack {
+            return Ok(());
+        }
+        let own = address_v6(self.address);
+        // kube-proxy translates a Service's address only if the host has some route to it.
+        let mut script =
+            format!("address add {own}/64 dev {device} nodad\nroute add ::/0 dev {device}\n");
+        let route = |it| format!("route add {} via {}\n", pod_subnet_v6(it), address_v6(it));
+        script.extend(other_hosts(self.address).map(route));
+        feed(&self.namespace, &["ip", "-batch", "-"], &script)
+    }
+}
+
+/// The IPv6 address of the host at `address`. All rigs use one subnet, to which the machine has no route.
+pub(crate) fn address_v6(address: Ipv4Addr) -> Ipv6Addr {
+    Ipv6Addr::new(0xfd00, 0x10, 0, 0, 0, 0, 0, address.octets()[3].into())
+}
+
+/// The IPv6 subnet for the pods of the host at `address`.
+pub(crate) fn pod_subnet_v6(address: Ipv4Addr) -> String {
+    format!("fd00:244:{:x}::/64", address.octets()[3])
 }
 
 /// The subnet for the pods of the host at `address`.
@@ -160,13 +193,16 @@ pub(crate) fn pod_subnet(address: Ipv4Addr) -> String {
 
 /// Routes to the pods of every other host, also of those that are added later.
 fn add_pod_routes(namespace: &str, own: Ipv4Addr) -> Result<()> {
-    let [a, b, c, _] = own.octets();
-    let hosts = (CONTROL_PLANE + 1..TEST_LEG).map(|number| Ipv4Addr::new(a, b, c, number));
-    let routes = hosts
-        .filter(|host| *host != own)
-        .map(|host| format!("route add {} via {host}\n", pod_subnet(host)));
+    let routes =
+        other_hosts(own).map(|host| format!("route add {} via {host}\n", pod_subnet(host)));
     let batch = ["ip", "-batch", "-"];
     feed(namespace, &batch, &routes.collect::<String>())
+}
+
+fn other_hosts(own: Ipv4Addr) -> impl Iterator<Item = Ipv4Addr> {
+    let [a, b, c, _] = own.octets();
+    let hosts = (CONTROL_PLANE + 1..TEST_LEG).map(move |number| Ipv4Addr::new(a, b, c, number));
+    hosts.filter(move |host| *host != own)
 }
 
 impl Cable {

@@ -21,6 +21,15 @@ pub(crate) use services::{Access, DNS_ADDRESS, require_tools};
 /// How long an orderly shutdown leaves processes between SIGTERM and the loss of power.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);
 
+/// How a node's kube-proxy implements Services.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProxyMode {
+    /// kube-proxy's default.
+    Iptables,
+    /// It needs Kubernetes 1.31 or later.
+    Nftables,
+}
+
 /// What a node is to be like. The defaults are those of a kubelet.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
@@ -35,6 +44,8 @@ pub struct NodeSpec {
     pub lease_duration: Duration,
     /// `nodeStatusReportFrequency`; 5 min by default.
     pub status_report_frequency: Duration,
+    /// The mode of its kube-proxy. The nodes of one cluster may differ.
+    pub proxy_mode: ProxyMode,
 }
 
 impl NodeSpec {
@@ -47,6 +58,7 @@ impl NodeSpec {
             labels: BTreeMap::new(),
             lease_duration: Duration::from_secs(40),
             status_report_frequency: Duration::from_mins(5),
+            proxy_mode: ProxyMode::Iptables,
         }
     }
 
@@ -93,7 +105,8 @@ impl Node {
         }
         let kubelet = services::kubelet(&node, spec, access)?;
         node.start_service(Component::Kubelet.name(), kubelet)?;
-        node.start_service(Component::Proxy.name(), services::proxy(access)?)?;
+        let proxy = services::proxy(&node, spec, access)?;
+        node.start_service(Component::Proxy.name(), proxy)?;
         Ok(node)
     }
 

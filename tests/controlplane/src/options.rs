@@ -33,6 +33,8 @@ pub struct Options {
     pub control_plane_nodes: Vec<NodeSpec>,
     /// How that load balancer treats a dead API server. It does not check a single one.
     pub dead_connections: DeadConnections,
+    /// Whether hosts, pods and Services have IPv6 addresses too. IPv4 stays the primary family.
+    pub dual_stack: bool,
     /// The controllers to run, as `--controllers` names them. None: no
     /// controller manager at all.
     pub controllers: Vec<String>,
@@ -61,6 +63,7 @@ impl Options {
             network: NetworkMode::Machine,
             control_plane_nodes: Vec::new(),
             dead_connections: DeadConnections::Closed,
+            dual_stack: false,
             controllers: Vec::new(),
             node_monitor_grace_period: Duration::from_secs(50),
             node_startup_grace_period: Duration::from_mins(1),

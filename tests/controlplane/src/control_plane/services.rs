@@ -19,6 +19,7 @@ use crate::wait::eventually;
 
 /// Outside the subnets of hosts and pods.
 const SERVICE_NETWORK: &str = "10.255.0.0/24";
+const SERVICE_NETWORK_V6: &str = "fd00:255::/112";
 /// The address of the Service `kubernetes`.
 const KUBERNETES_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 255, 0, 1);
 /// Ready in 4 s on an idle machine of 2 cores; this is for a busy one.
@@ -68,6 +69,7 @@ impl ControlPlane {
         let (certificate, key) = self.write_credential(&stem("serving"), &serving)?;
         let audit_log = host.folder().join("audit.log");
         locked(&self.audit_logs).push(audit::Log::new(audit_log.clone()));
+        let services = host.per_family(SERVICE_NETWORK, SERVICE_NETWORK_V6);
         let mut command = Component::ApiServer.command()?;
         command
             .arg(format!(
@@ -92,7 +94,7 @@ impl ControlPlane {
                 "service-account-signing-key-file",
                 &file("service-accounts.key"),
             ))
-            .arg(format!("--service-cluster-ip-range={SERVICE_NETWORK}"))
+            .arg(format!("--service-cluster-ip-range={services}"))
             .arg("--allow-privileged")
             .arg(flag("audit-policy-file", &file("audit-policy.json")))
             .arg(flag("audit-log-path", &audit_log))

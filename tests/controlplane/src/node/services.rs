@@ -7,12 +7,12 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::json;
 
-use super::{Node, NodeSpec};
+use super::{Node, NodeSpec, ProxyMode};
 use crate::binary::{Component, kubelet_minor_version};
 use crate::control_plane::flag;
 use crate::host::Host;
 use crate::image::BUSYBOX_IMAGE;
-use crate::netns::{POD_NETWORK, pod_subnet};
+use crate::netns::{POD_NETWORK, POD_NETWORK_V6, address_v6, pod_subnet, pod_subnet_v6};
 use crate::process::{append, run};
 
 /// The address of the cluster's DNS Service.
@@ -36,6 +36,8 @@ pub(crate) fn require_tools() -> Result<()> {
 }
 
 pub(super) fn containerd(host: &Host) -> Result<Command> {
+    let subnets = host.per_family(pod_subnet(host.address()), pod_subnet_v6(host.address()));
+    let ranges = Vec::from_iter(subnets.split(',').map(|it| json!([{ "subnet": it }])));
     let network = json!({
         "cniVersion": "0.4.0",
         "name": "rig",
@@ -45,7 +47,7 @@ pub(super) fn containerd(host: &Host) -> Result<Command> {
             "isDefaultGateway": true,
             "hairpinMode": true,
             // Under /run, so that a boot frees the addresses.
-            "ipam": { "type": "host-local", "subnet": pod_subnet(host.address()), "dataDir": "/run/cni-ipam" },
+            "ipam": { "type": "host-local", "ranges": ranges, "dataDir": "/run/cni-ipam" },
         }],
     });
     write(host, "cni/rig.conflist", &network.to_string())?;
@@ -104,24 +106,29 @@ pub(super) fn kubelet(host: &Host, spec: &NodeSpec, access: &Access) -> Result<C
         .map(|(key, value)| format!("{key}={value}"))
         .chain(zone)
         .collect();
+    let addresses = host.per_family(host.address(), address_v6(host.address()));
     let mut command = Component::Kubelet.command()?;
     command
         .arg(flag("config", &config))
         .arg(flag("kubeconfig", &access.kubelet))
-        .arg(format!("--node-ip={}", host.address()))
+        .arg(format!("--node-ip={addresses}"))
         .arg(format!("--node-labels={}", labels.join(",")));
     Ok(after_containerd(&command))
 }
 
-pub(super) fn proxy(access: &Access) -> Result<Command> {
+pub(super) fn proxy(host: &Host, spec: &NodeSpec, access: &Access) -> Result<Command> {
     // It exits when its Node's addresses change, as they do if the kubelet registers more than 30 s
     // after its start. A real one is then restarted as a pod.
     const RESTART: &str = r#"while :; do "$@"; sleep 1; done"#;
+    let pods = host.per_family(POD_NETWORK, POD_NETWORK_V6);
     let mut command = Component::Proxy.command()?;
     command
         .arg(flag("kubeconfig", &access.proxy))
-        .arg(format!("--cluster-cidr={POD_NETWORK}"))
-        .arg("--proxy-mode=iptables")
+        .arg(format!("--cluster-cidr={pods}"))
+        .arg(match spec.proxy_mode {
+            ProxyMode::Iptables => "--proxy-mode=iptables",
+            ProxyMode::Nftables => "--proxy-mode=nftables",
+        })
         // The size of the conntrack table is a setting of the whole machine.
         .args(["--conntrack-max-per-core=0", "--oom-score-adj=0"]);
     let mut outer = Command::new("sh");
