@@ -116,6 +116,14 @@ pub fn csi_binary() -> Result<PathBuf> {
     built("csi", "./csi", "")
 }
 
+/// The clients and servers that keep connections open, built if they are not there yet.
+///
+/// # Errors
+/// When Go is missing or the build fails.
+pub fn apps_binary() -> Result<PathBuf> {
+    built("apps", "./apps", "")
+}
+
 /// All programs come from one module, so that they share the compiled Kubernetes libraries.
 fn built(name: &str, package: &str, link_flags: &str) -> Result<PathBuf> {
     let program = GoProgram {

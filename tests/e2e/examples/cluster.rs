@@ -17,7 +17,7 @@ use swimlet_rig::User;
 const USAGE: &str = "usage: cluster COMMAND
   playground enforce|observe   start a cluster with swimlet, and read faults from the input
   chaos [--help] [OPTIONS]     inject random faults into a cluster, and check the history
-  prepare                      build Kubernetes, Helm, CoreDNS, the CSI driver and swimlet's image
+  prepare                      build Kubernetes, Helm, CoreDNS, the test workloads and swimlet's image
   former                       build the last release, or SWIMLET_FORMER_COMMIT, and print the binary's path
   clean                        remove what killed tests left on the machine";
 
@@ -37,6 +37,7 @@ async fn main() -> Result<ExitCode> {
         ["prepare"] => {
             swimlet_rig::controlplane_binary()?;
             swimlet_rig::coredns_binary()?;
+            swimlet_rig::apps_binary()?;
             swimlet_rig::csi_binary()?;
             swimlet_rig::helm_binary()?;
             Release::current();

@@ -8,6 +8,7 @@
 )]
 
 pub mod chaos;
+pub mod connections;
 pub mod fencing;
 mod ledger;
 mod person;
