@@ -298,3 +298,34 @@ metadata:
 spec:
   policyName: swimlet-ca
   validationActions: [Deny]
+---
+# In status.fencing, the fencer records which devices it must not believe, and its last Node deletion.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: swimlet-policies
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [swimlet.dev]
+        apiVersions: ["*"]
+        operations: [UPDATE]
+        resources: [nodelivenesspolicies/status]
+  matchConditions:
+    - name: by-an-aggregator
+      expression: |-
+        has(request.userInfo.username) &&
+        request.userInfo.username.matches('^system:serviceaccount:[^:]+:swimlet-aggregator$')
+  validations:
+    - message: an aggregator may not change status.fencing
+      reason: Forbidden
+      expression: dyn(object).?status.?fencing == dyn(oldObject).?status.?fencing
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: swimlet-policies
+spec:
+  policyName: swimlet-policies
+  validationActions: [Deny]

@@ -13,6 +13,7 @@
 mod agent_pods;
 mod ca;
 mod pod_network;
+mod policies;
 mod seeds;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
