@@ -38,11 +38,6 @@ const AGENTLESS_TAINT: &str = "virtual-kubelet.io/provider";
 /// The taint that the cluster autoscaler sets before it removes a Node (its `taints` package).
 const DELETION_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-/// kubeadm's labels for control-plane Nodes. Older clusters still have the second.
-const CONTROL_PLANE_LABELS: [&str; 2] = [
-    "node-role.kubernetes.io/control-plane",
-    "node-role.kubernetes.io/master",
-];
 
 /// A Node with the fields that are used.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -185,8 +180,7 @@ impl NodeView {
     }
 
     pub(crate) fn is_control_plane(&self) -> bool {
-        let has = |label: &&str| self.labels().contains_key(*label);
-        CONTROL_PLANE_LABELS.iter().any(has)
+        swimlet_policy::is_control_plane(self.labels())
     }
 
     fn label(&self, key: &str) -> &str {

@@ -13,6 +13,7 @@
 )]
 
 mod condition;
+mod control_plane;
 mod fence;
 mod fencing;
 mod http;
@@ -24,6 +25,7 @@ mod resolve;
 mod selector;
 
 pub use condition::{Condition, ConditionStatus};
+pub use control_plane::{CONTROL_PLANE_LABELS, is_control_plane};
 pub use fence::{Confirmation, NodeFence, NodeFenceSpec, NodeFenceStatus, Phase, Unfence};
 pub use fencing::{
     AgentDevice, AgentTarget, DeviceProblem, FenceAgent, Fencing, FencingStatus, Method,

@@ -200,7 +200,10 @@ spec:
     - message: the fencer may not delete a control-plane Node
       reason: Forbidden
       expression: |-
-        !['control-plane', 'master', 'etcd'].exists(role, ('node-role.kubernetes.io/' + role) in variables.labels)
+        ![
+          'node-role.kubernetes.io/control-plane', 'node-role.kubernetes.io/master', 'node-role.kubernetes.io/etcd',
+          'node.kubernetes.io/microk8s-controlplane'
+        ].exists(label, label in variables.labels)
     - message: the fencer may delete only a Node that has its out-of-service taint
       reason: Forbidden
       expression: |-
