@@ -1,16 +1,17 @@
 //! The next action of one fence.
 //!
-//! `repair` adds when the power of a host that answers may be cut, and `deletion` when a released
-//! Node is deleted.
+//! `delay` adds how long a silent machine stays on, `repair` when the power of a host that answers
+//! may be cut, and `deletion` when a released Node is deleted.
 
+mod delay;
 mod deletion;
 pub(crate) mod repair;
 
 use std::time::Duration;
 
 use crate::{
-    Device, Facts, Fence, OFF_MUST_LAST, OPERATOR, Other, Phase, Policy, Power, PowerOn, Ready,
-    Reason, Repair, Verdict, budget,
+    Circumstances, Device, Facts, Fence, OFF_MUST_LAST, OPERATOR, Other, Phase, Policy, Power,
+    PowerOn, Ready, Reason, Repair, Verdict, budget,
 };
 
 /// How long a power reading is proof, counted from its request. A machine that is powered on right
@@ -56,9 +57,16 @@ pub enum Action {
     DeleteNode,
 }
 
-/// Returns the next action for a node. `fence` is `None` if the node has no stored fence.
+/// Like [`decide_in`], for a node that failed without notice.
 #[must_use]
 pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
+    decide_in(&Circumstances::default(), fence, facts)
+}
+
+/// Returns the next action for a node. `fence` is `None` if the node has no stored fence. Store
+/// [`Circumstances::record_for`] with each [`Action::Save`].
+#[must_use]
+pub fn decide_in(circumstances: &Circumstances, fence: Option<&Fence>, facts: &Facts) -> Action {
     // One rule removes the taint, however the fence ended and even if its object was deleted.
     if facts.node.taint.ours && !fence.is_some_and(|fence| fence.phase.allows_taint()) {
         return Action::Untaint;
@@ -66,7 +74,11 @@ pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
     let Some(fence) = fence.filter(|fence| !fence.phase.has_ended()) else {
         return begin(fence, facts);
     };
-    let step = Step { fence, facts };
+    let step = Step {
+        fence,
+        facts,
+        circumstances,
+    };
     let released = matches!(fence.phase, Phase::Released | Phase::Returning);
     if facts.unfence == Some(fence.episode) {
         return step.unfence(if released {
@@ -83,6 +95,9 @@ pub fn decide(fence: Option<&Fence>, facts: &Facts) -> Action {
     }
     if let Some(action) = step.on_sign_of_life() {
         return action;
+    }
+    if !fence.phase.is_acting() && circumstances.has_nothing_to_release() && !step.is_confirmed() {
+        return step.wait(Reason::NothingToRelease);
     }
     let next = step.permission().and_then(|policy| match fence.phase {
         Phase::PoweringOff => step.power_off(policy),
@@ -164,6 +179,7 @@ enum Proof<'a> {
 struct Step<'a> {
     fence: &'a Fence,
     facts: &'a Facts,
+    circumstances: &'a Circumstances,
 }
 
 impl<'a> Step<'a> {
@@ -221,6 +237,10 @@ impl<'a> Step<'a> {
             (next.phase, next.reason) = (phase, reason);
             next.method = Some(method.to_owned());
         })
+    }
+
+    fn is_planned(&self) -> bool {
+        self.circumstances.is_planned(Some(self.fence), self.fence)
     }
 
     fn is_running(&self) -> bool {
@@ -316,6 +336,7 @@ impl<'a> Step<'a> {
         let reporting = |power| devices.iter().find(|device| device.power == power);
         // `On` wins: a machine with two power supplies runs while one outlet is off.
         match (reporting(Power::On), reporting(Power::Off)) {
+            (Some(_), _) if self.delay_ended_after_reading() => Proof::Unread,
             (Some(_), _) => Proof::On(devices),
             (None, Some(device)) => Proof::Off(&device.method),
             (None, None) if self.is_confirmed() => Proof::Off(OPERATOR),
@@ -343,13 +364,7 @@ impl<'a> Step<'a> {
         if repairing {
             return self.may_cut_running_host(policy).map(|()| device);
         }
-        // The delay counts from the first reading of `On`, so that a machine that an operator has
-        // just powered on gets the time to boot.
-        let on_for = self.facts.readings.as_ref().map(|it| it.on_for);
-        if on_for.unwrap_or_default() < policy.power_off_delay {
-            return Err(Reason::PowerOffDelay);
-        }
-        Ok(device)
+        self.check_delay(policy).map(|()| device)
     }
 
     fn command(&self, command: Action) -> Action {
@@ -364,6 +379,12 @@ impl<'a> Step<'a> {
     /// The phases `Pending` and `Admitted`.
     fn admit(&self, policy: &Policy) -> Result<Action, Reason> {
         let (fence, facts) = (self.fence, self.facts);
+        // A reboot needs no place in the budget and no switch, so their lack must not stall it.
+        match self.proof() {
+            Proof::Unread if self.is_planned() => return Ok(Action::ReadPower),
+            Proof::On(_) if self.is_planned() => self.check_delay(policy)?,
+            _ => {}
+        }
         let recent = |start: &&i64| facts.now - **start < policy.repeat_window_s;
         let repeats = fence.start_times.iter().filter(recent).count();
         if repeats >= policy.repeat_limit && !self.is_confirmed() {
@@ -502,6 +523,9 @@ impl<'a> Step<'a> {
     }
 
     fn power_on(&self) -> Result<Action, Reason> {
+        if self.is_planned() || self.circumstances.being_removed {
+            return Err(Reason::LeftOff);
+        }
         self.permission()?;
         if self.facts.node.has_pods || self.facts.node.has_attachments {
             return Err(Reason::AwaitingDetach);

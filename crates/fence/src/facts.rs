@@ -154,8 +154,22 @@ pub struct Leader {
     pub last_answer: Option<Duration>,
     /// Whether an operator has paused swimlet.
     pub paused: bool,
-    /// Whether a circuit breaker has tripped.
+    /// Whether a circuit breaker has tripped that [concerns the fence](Self::breaker_blocks).
     pub circuit_breaker: bool,
+}
+
+impl Leader {
+    /// Returns whether the tripped circuit breaker with this label blocks a fence. `pool_is_limited`
+    /// is whether `maxMarked` suppresses a mark in the node's own pool. An unknown label blocks.
+    #[must_use]
+    pub fn breaker_blocks(label: &str, pool_is_limited: bool) -> bool {
+        match label {
+            // A pause has its own reason, and agents that have left cast no doubt on a verdict.
+            "paused" | "covered-by-none" => false,
+            "share" => pool_is_limited,
+            _ => true,
+        }
+    }
 }
 
 /// The leader's verdict, as far as fencing depends on it.
@@ -189,7 +203,7 @@ pub struct Other {
 pub struct Readings {
     /// The time since the first request was sent.
     pub age: Duration,
-    /// The time since the machine was first read as on in this episode, and not as off since.
+    /// The time since the machine was first read as on in an unbroken series of such readings.
     pub on_for: Duration,
     /// The results, in the policy's order.
     pub devices: Vec<Device>,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::decide::repair::{is_exempt, is_pool_unhealthy};
-use crate::{Facts, Fence, Ready};
+use crate::{Facts, Fence, Phase, Ready};
 
 /// A node that was not read for this long may have recovered in between.
 const GAP_MAX: Duration = Duration::from_secs(30);
@@ -47,6 +47,22 @@ pub struct Peer {
     pub ready: bool,
     /// Its latest fence.
     pub fence: Option<Fence>,
+}
+
+impl Peer {
+    /// Returns a peer that is on hold, in maintenance or gone on purpose. Its conditions say nothing
+    /// about the pool, so only a repair that has acted on it counts.
+    #[must_use]
+    pub fn excused(mut fence: Option<Fence>) -> Self {
+        if let Some(fence) = fence.as_mut().filter(|it| it.phase == Phase::Pending) {
+            fence.repair = None;
+        }
+        Self {
+            matches: false,
+            ready: true,
+            fence,
+        }
+    }
 }
 
 /// What the leading aggregator knows about a host that is not silent.

@@ -12,8 +12,10 @@
 //!
 //! Silence, or an unhealthy condition, only starts a fence. Only a fresh reading of `Off`, or an
 //! operator's confirmation, releases anything. [`Memory::assess`] decides which readings count.
+//! [`decide_in`] also takes the node's [`Circumstances`], which tell routine work from a failure.
 
 mod budget;
+mod circumstances;
 mod decide;
 mod facts;
 mod fence;
@@ -23,8 +25,11 @@ pub mod names;
 mod proof;
 mod reason;
 
+pub use circumstances::{Circumstances, Record};
 pub use decide::repair::RECOVERY_S;
-pub use decide::{Action, COMMAND_INTERVAL, CONFIRMATION_MAX_AGE_S, PROOF_MAX_AGE, decide};
+pub use decide::{
+    Action, COMMAND_INTERVAL, CONFIRMATION_MAX_AGE_S, PROOF_MAX_AGE, decide, decide_in,
+};
 pub use facts::{
     Deletion, Device, Facts, Leader, Node, Other, Policy, Power, PowerOn, Readings, Ready,
     Reservation, Taint, Verdict,

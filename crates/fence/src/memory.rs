@@ -10,6 +10,9 @@ use crate::{Action, Device, Doubt, Evidence, Facts, Fence, OFF_MUST_LAST, Phase,
 /// command. Later it serves until it expires. Many BMCs log every request as a login.
 const READ_INTERVAL: Duration = Duration::from_secs(5);
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
+/// A machine that was not read for this long may have been off in between. A waiting fence reads
+/// three times as often.
+const UNREAD_MAX: Duration = Duration::from_secs(60);
 
 /// The times and readings of one fence that are not stored. Losing them is safe: the delays start
 /// again, and the power is read again.
@@ -22,6 +25,7 @@ pub struct Memory {
     since: Duration,
     last_command: Option<Duration>,
     on_since: Option<Duration>,
+    last_read: Duration,
     readings: Option<(Duration, Vec<Device>)>,
     /// Whether the fence has waited since the readings.
     waited: bool,
@@ -92,7 +96,7 @@ impl Memory {
         fence: &Fence,
         mut readings: Vec<(Device, Evidence)>,
     ) -> Vec<(String, Doubt)> {
-        // The power-off delay starts again after any `Off`, whether or not it is proof.
+        // The power-off delay starts again unless a method reports `On`.
         self.record(began, readings.iter().map(|it| it.0.clone()).collect());
         let doubts = self.history.assess(began, fence, &mut readings);
         let expires = |(device, evidence): &(Device, Evidence)| {
@@ -104,6 +108,12 @@ impl Memory {
         doubts
     }
 
+    /// Records the start time that a device reported with the latest reading. A restart between two
+    /// readings starts the power-off delay again.
+    pub fn started(&mut self, at: Duration) {
+        self.on_since = self.on_since.map(|since| since.max(at.min(self.last_read)));
+    }
+
     /// Records that this method found the machine running, and cut its power.
     pub fn cut(&mut self, method: &str) {
         self.history.cut(method);
@@ -111,12 +121,12 @@ impl Memory {
 
     /// Like [`assess`](Self::assess), for readings in which every `Off` is proof.
     pub fn record(&mut self, began: Duration, devices: Vec<Device>) {
-        let reports = |power| devices.iter().any(|device| device.power == power);
-        if reports(Power::On) {
-            self.on_since.get_or_insert(began);
-        } else if reports(Power::Off) {
-            self.on_since = None;
-        }
+        let is_on = devices.iter().any(|device| device.power == Power::On);
+        // A slow command is no gap, or each method would have to wait for the delay again.
+        let last_contact = self.last_read.max(self.last_command.unwrap_or_default());
+        let is_unbroken = began.saturating_sub(last_contact) < UNREAD_MAX;
+        let since = self.on_since.filter(|_| is_unbroken).unwrap_or(began);
+        (self.on_since, self.last_read) = (is_on.then_some(since), began);
         self.readings = Some((began, devices));
         (self.waited, self.expiring) = (false, false);
     }

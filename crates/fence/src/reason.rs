@@ -62,6 +62,8 @@ reasons! {
     QuorumAtRisk, AT_ONCE, "the other Ready control-plane nodes are not a majority, so the power stays on";
     RepeatLimit, AT_ONCE, "the node has reached repeatLimit; repair it, and delete this NodeFence to reset the count";
     PowerOffDelay, NEVER, "the machine is on; waiting for powerOffDelaySeconds";
+    PlannedPowerOffDelay, NEVER, "the machine is on; waiting for plannedPowerOffDelaySeconds";
+    NothingToRelease, NEVER, "no pod or volume waits for the node, so the fencer leaves it alone";
     StillOn, AT_ONCE, "the machine is on, and no method that reports this may cut its power";
     NoProof, AT_ONCE, "no method proves that the machine is off; if you know that it is, run kubectl swimlet fence";
     WouldPowerOff, NEVER, "observe mode: the fencer would cut the power";
@@ -72,6 +74,7 @@ reasons! {
     ProvenOff, SHORTLY, "the machine is off; releasing its pods";
     AwaitingDetach, EVENTUALLY, "the pods are released; waiting for them and their volume attachments to go";
     AwaitingReturn, NEVER, "the pods are released; the taint stays until the node is Ready with a new boot ID";
+    LeftOff, NEVER, "the pods are released; powerOn does not apply to a node that left on purpose or is being removed";
     CannotPowerOn, AT_ONCE, "the pods are released, but no method can power the machine on";
     NotRebooted, AT_ONCE, "the node is back without a reboot, so it was not off; check the method, then run kubectl swimlet unfence";
     Unhealthy, NEVER, "the node matches an unhealthy condition; waiting for its duration";

@@ -116,7 +116,11 @@ pub(super) const fn next_after(reason: Reason) -> Option<&'static str> {
         Reason::NotRebooted => {
             "check the data and the method, then run: kubectl swimlet unfence NODE"
         }
-        Reason::PowerOffDelay => "the fencer cuts the power, unless the node recovers",
+        Reason::PowerOffDelay | Reason::PlannedPowerOffDelay => {
+            "the fencer cuts the power, unless the node recovers"
+        }
+        Reason::NothingToRelease => "the fence ends when the node returns or is deleted",
+        Reason::LeftOff => "power the machine on when you need it again, or delete the Node",
         Reason::NodeAlive => "the fence ends once the power-off command can no longer take effect",
         Reason::Observing => {
             "set the fencing mode to Enforce, or run: kubectl swimlet unfence NODE"

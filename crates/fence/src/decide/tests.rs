@@ -235,6 +235,34 @@ fn a_machine_that_is_powered_on_again_gets_the_whole_delay() {
     assert_eq!(read_at(100, Power::On), Reason::PowerOffDelay);
     assert_eq!(read_at(159, Power::On), Reason::PowerOffDelay);
     assert_eq!(read_at(160, Power::On), Reason::Admitted);
+    // It may have restarted while its device failed, or while it was not read.
+    assert_eq!(read_at(165, Power::Unknown), Reason::NoProof);
+    assert_eq!(read_at(170, Power::On), Reason::PowerOffDelay);
+    assert_eq!(read_at(230, Power::On), Reason::PowerOffDelay);
+}
+
+#[test]
+fn a_reboot_with_pods_is_not_stalled_by_what_only_a_power_cut_needs() {
+    let circumstances = Circumstances {
+        shut_down: true,
+        planned_power_off_delay: Duration::from_secs(61),
+        ..Circumstances::default()
+    };
+    let waiting = fence(Phase::Pending, Reason::PlannedPowerOffDelay);
+    let lacks: [fn(&mut Facts); 3] = [
+        |it| it.policy.as_mut().unwrap().max_fenced = 0,
+        |it| it.readings.as_mut().unwrap().devices[0].can_switch = false,
+        |it| (it.node.control_plane, it.node.quorum_without_it) = (true, false),
+    ];
+    for lack in lacks {
+        let mut facts = facts(&[Power::On]);
+        lack(&mut facts);
+        assert_eq!(
+            decide_in(&circumstances, Some(&waiting), &facts),
+            Action::Wait
+        );
+        assert!(saved(&waiting, &facts).reason.is_stalled());
+    }
 }
 
 #[test]

@@ -76,6 +76,7 @@ impl World {
         let begins = host.fault.is_none() && host.runs(now) && host.last_answer == now;
         host.fault = begins.then_some((fault, now));
         host.fault_survives_reboot = random.one_in(4);
+        host.keeps_condition = self.has_routine_work && fault == Fault::Problem;
         // The kubelet reports the end of a fault before the fencer reads the Node again.
         let api = &mut self.api[index];
         if !begins && host.last_answer == now && host.runs(now) {
@@ -112,7 +113,7 @@ impl World {
         let problem = api.problem.map(|at| ("KernelDeadlock=True", Some(at)));
         let symptom = |(condition, onset): (&str, Option<i64>)| Symptom {
             condition: condition.to_owned(),
-            onset: format!("{onset:?}"),
+            onset: format!("{condition}/{onset:?}"),
             duration: seconds(DURATION_S),
         };
         ready.into_iter().chain(problem).map(symptom).collect()
@@ -129,10 +130,16 @@ impl World {
         if symptoms.is_empty() {
             return Health::default();
         }
-        let peer = |other: usize| Peer {
-            matches: !self.symptoms(other).is_empty(),
-            ready: self.api[other].node.ready == Ready::True,
-            fence: self.api[other].fence.clone(),
+        let peer = |other: usize| {
+            if self.is_excused(other) {
+                Peer::excused(self.api[other].fence.clone())
+            } else {
+                Peer {
+                    matches: !self.symptoms(other).is_empty(),
+                    ready: self.api[other].node.ready == Ready::True,
+                    fence: self.api[other].fence.clone(),
+                }
+            }
         };
         let fault = self.hosts[index].fault.map(|it| it.0);
         Health {

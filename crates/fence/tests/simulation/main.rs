@@ -6,12 +6,15 @@
 
 mod faults;
 mod repair;
+mod routine;
 mod world;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use swimlet_fence::{Action, Evidence, Fence, Memory, Phase, PowerOn, Ready, Reason, decide};
+use swimlet_fence::{
+    Action, Evidence, Fence, Memory, Phase, PowerOn, Ready, Reason, Record, decide_in,
+};
 use world::{Bmc, World};
 
 /// The longest patience of a reason, and time for the steps before it.
@@ -23,11 +26,14 @@ struct Worker {
     busy_until: i64,
     memory: Memory,
     next: Option<Decided>,
+    /// From when until when its readings show that the machine was on.
+    known_on: Option<(i64, i64)>,
 }
 
 /// An action, and the versions of the objects that it was decided on.
 struct Decided {
     action: Action,
+    record: Record,
     node_uid: u64,
     node_version: u64,
     fence_version: u64,
@@ -98,6 +104,9 @@ impl Run<'_> {
                     .extend(phase.filter(|_| api.uid != uid));
             }
         }
+        if self.faulty && self.world.has_routine_work && self.world.random.one_in(20 + calm_s) {
+            self.world.do_routine_work();
+        }
         for fencer in 0..2 {
             let killed = self.faulty && self.world.random.one_in(50 * calm_s);
             let back_at = self.world.now + self.world.random.below(60);
@@ -130,15 +139,23 @@ impl Run<'_> {
         let api = &self.world.api[node];
         let episode = (api.fence.as_ref()).map(|it| (api.fence_uid.to_string(), it.episode));
         let mut facts = self.world.facts(node);
+        let mut circumstances = self.world.circumstances(node);
+        circumstances.drop_repaired_symptoms(&mut facts);
         worker.memory.recall(seconds(now), episode, &mut facts);
         (worker.memory).recall_repair(seconds(now), api.fence.as_ref(), &mut facts);
         facts.health.runs_this_fencer = node == faults::FENCER_HOSTS[fencer];
         facts.deletion.released_for_s = now - self.phase_times[node];
-        let action = decide(api.fence.as_ref(), &facts);
+        let action = decide_in(&circumstances, api.fence.as_ref(), &facts);
+        let record = match &action {
+            Action::Save(next) => circumstances.record_for(api.fence.as_ref(), next, &facts),
+            _ => Record::default(),
+        };
+        self.check_routine_decision(worker, node, &action);
         self.check_repair_decision(fencer, node, &action);
         self.check_decision(node, &action);
         worker.next = Some(Decided {
             action,
+            record,
             node_uid: api.uid,
             node_version: api.node_version,
             fence_version: api.fence_version,
@@ -213,10 +230,7 @@ impl Run<'_> {
         let lost = self.faulty && self.world.random.one_in(10);
         worker.memory.attempted(seconds(now), &decided.action);
         if decided.action == Action::ReadPower {
-            if let Some(fence) = &self.world.api[node].fence {
-                let readings = self.world.read_power(node);
-                worker.memory.assess(seconds(now), fence, readings);
-            }
+            worker.read_power(&self.world, node);
             return;
         }
         if !lost {
@@ -231,7 +245,8 @@ impl Run<'_> {
         match decided.action {
             _ if lost => {}
             Action::Save(fence) if api.fence_version == decided.fence_version => {
-                self.save(node, fence)
+                self.world.api[node].record = decided.record;
+                self.save(node, fence);
             }
             Action::PowerOff(_) if is_hypervisor && !(obeys && is_up) => {}
             Action::PowerOff(method) if is_hypervisor => {
@@ -342,9 +357,10 @@ impl Run<'_> {
         let released = world.api[node].pod.is_none()
             && matches!(self.phase(node), Some(Phase::Released | Phase::Returning));
         let unfenced = fence.is_some_and(|it| it.reason == Reason::Unfenced);
+        let is_idle = fence.is_some_and(|it| it.reason == Reason::NothingToRelease);
         self.coverage.stalled.extend(stalled.map(|it| it.reason));
         self.require(
-            released || unfenced || stalled.is_some(),
+            released || unfenced || (is_idle && world.is_empty(node)) || stalled.is_some(),
             node,
             "a dead node is released, or its fence is stalled",
         );
@@ -362,6 +378,7 @@ impl Run<'_> {
         let explained = match fence.phase {
             _ if fence.is_repairing() && !fence.phase.has_ended() => return,
             _ if fence.reason == Reason::NoProof => host.suspended || maybe_suspended,
+            Phase::Pending if fence.reason == Reason::NothingToRelease => self.world.is_empty(node),
             Phase::Pending => matches!(
                 fence.reason,
                 Reason::BudgetExhausted

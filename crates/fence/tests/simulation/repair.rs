@@ -3,7 +3,7 @@
 use swimlet_fence::{Action, Fence, Phase, Power, PowerOn, Reason};
 
 use crate::faults::{DELETE_AFTER_S, DELETE_INTERVAL_S, DURATION_S, FENCER_HOSTS, Fault};
-use crate::world::World;
+use crate::world::{Bmc, World};
 use crate::{Coverage, Decided, Run, seconds, simulate};
 
 /// The reasons that only repairs and deletions have.
@@ -49,7 +49,8 @@ impl Run<'_> {
         require(node != FENCER_HOSTS[fencer], "no fencer cuts its own power");
         let recent = |at: Option<i64>| at.is_some_and(|at| world.now - at < 500);
         for other in world.peers(node) {
-            require(world.symptoms(other).is_empty(), "no other node matches");
+            let matches = !world.symptoms(other).is_empty() && !world.is_excused(other);
+            require(!matches, "no other node in service matches");
             let repaired = recent(world.api[other].repaired_at);
             require(!repaired, "no other node was just repaired");
         }
@@ -85,11 +86,16 @@ impl Run<'_> {
 
     pub(crate) fn perform_repair(&mut self, node: usize, decided: &Decided) {
         let (now, pool, is_repairing) = (self.world.now, node % 2, self.is_repairing(node));
+        let host = &self.world.hosts[node];
+        let onset = (self.world.stale_onset(node)).filter(|_| host.bmc == Bmc::Working);
+        let cut_for = onset.map(|onset| (onset, host.boots));
         let (Some(repairs), api) = (&mut self.world.repairs, &mut self.world.api[node]) else {
             return;
         };
         match decided.action {
-            Action::PowerOff(_) if is_repairing => api.repaired_at = Some(now),
+            Action::PowerOff(_) if is_repairing => {
+                (api.repaired_at, api.cut_for) = (Some(now), cut_for.or(api.cut_for));
+            }
             Action::ReserveDeletion if repairs.policy_versions[pool] == decided.policy_version => {
                 repairs.reserved[pool] = Some((now, node, decided.node_uid));
                 repairs.policy_versions[pool] += 1;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use swimlet_fence::{
-    Device, Evidence, Facts, Fence, Leader, Node, Other, Policy, Power, PowerOn, Ready, Taint,
-    Verdict,
+    Device, Evidence, Facts, Fence, Leader, Node, Other, Policy, Power, PowerOn, Ready, Record,
+    Taint, Verdict,
 };
 
 use crate::faults::{Fault, Repairs};
@@ -49,8 +49,10 @@ pub(crate) enum Bmc {
 #[derive(Debug, Default)]
 pub(crate) struct Host {
     pub(crate) on_since: Option<i64>,
-    boots: u32,
-    cut_off: bool,
+    pub(crate) boots: u32,
+    pub(crate) cut_off: bool,
+    /// When it was shut down on purpose, unless it has answered since.
+    pub(crate) shut_down_at: Option<i64>,
     pub(crate) bmc: Bmc,
     /// The outlet of one of its two power supplies is off, and the other's PDU is silent.
     outlet_off: bool,
@@ -64,6 +66,8 @@ pub(crate) struct Host {
     /// What is wrong with it while it answers, and since when.
     pub(crate) fault: Option<(Fault, i64)>,
     pub(crate) fault_survives_reboot: bool,
+    /// node-problem-detector does not start again after a reboot, so its condition stays as it is.
+    pub(crate) keeps_condition: bool,
 }
 
 /// A node's objects in the API server.
@@ -76,7 +80,13 @@ pub(crate) struct Objects {
     /// Stands for the fence's UID.
     pub(crate) fence_uid: u64,
     pub(crate) fence_version: u64,
-    confirmed_off: Option<(i64, i64)>,
+    pub(crate) record: Record,
+    /// A node is cordoned and drained only while it is in service.
+    pub(crate) cordoned: bool,
+    pub(crate) being_removed: bool,
+    /// The onset of the stale condition for which the power was cut, and the boots until then.
+    pub(crate) cut_for: Option<(i64, u32)>,
+    pub(crate) confirmed_off: Option<(i64, i64)>,
     unfence: Option<i64>,
     pub(crate) pod: Option<u64>,
     pub(crate) attached_until: i64,
@@ -107,6 +117,7 @@ pub(crate) struct World {
     pub(crate) undecided: bool,
     /// `None` if the policies neither repair nor delete nodes.
     pub(crate) repairs: Option<Repairs>,
+    pub(crate) has_routine_work: bool,
 }
 
 impl Host {
@@ -119,8 +130,10 @@ impl Host {
         if self.on_since.is_none() {
             self.on_since = Some(now);
             self.boots += 1;
-            let fault = self.fault.filter(|_| self.fault_survives_reboot);
-            self.fault = fault.map(|(fault, _)| (fault, now));
+            if !self.keeps_condition {
+                let fault = self.fault.filter(|_| self.fault_survives_reboot);
+                self.fault = fault.map(|(fault, _)| (fault, now));
+            }
         }
     }
 
@@ -151,6 +164,10 @@ impl Objects {
             fence: None,
             fence_uid: 0,
             fence_version: 0,
+            record: Record::default(),
+            cordoned: false,
+            being_removed: false,
+            cut_for: None,
             confirmed_off: None,
             unfence: None,
             pod: None,
@@ -164,6 +181,7 @@ impl Objects {
     fn delete_fence(&mut self) {
         (self.fence, self.confirmed_off, self.unfence) = (None, None, None);
         self.repaired_at = None;
+        (self.record, self.cut_for) = (Record::default(), None);
         self.fence_uid += 1;
         self.fence_version += 1;
     }
@@ -173,6 +191,7 @@ impl Objects {
         self.delete_fence();
         (self.uid, self.pod) = (self.uid + 1, None);
         (self.problem, self.deleted_at) = (None, None);
+        (self.cordoned, self.being_removed) = (false, false);
         self.node = Node {
             ready: Ready::False,
             ..Self::new(index).node
@@ -217,6 +236,7 @@ impl World {
             leader_down: false,
             undecided: false,
             repairs: None,
+            has_routine_work: seed % 2 == 1,
             random,
         }
     }
@@ -230,8 +250,10 @@ impl World {
                 host.power_off();
             }
             if host.runs(now + REGISTER_S) && !host.cut_off && !host.suspended {
-                host.last_answer = now;
-                let fault = host.fault.filter(|_| host.runs(now));
+                (host.last_answer, host.shut_down_at) = (now, None);
+                let fault = host
+                    .fault
+                    .filter(|_| host.runs(now) || host.keeps_condition);
                 if let Some((Fault::DeadKubelet | Fault::NoApiServer, since)) = fault {
                     if now - since >= 40 && matches!(api.node.ready, Ready::True | Ready::False) {
                         api.node.ready = self.random.pick(&[Ready::Unknown, Ready::Marked]);
@@ -252,7 +274,8 @@ impl World {
                     api.node.boot_id = host.boots.to_string();
                     api.node_version += 1;
                 }
-                if api.node.ready == Ready::True && !api.node.taint.ours && api.pod.is_none() {
+                let is_schedulable = !api.node.taint.ours && !api.cordoned;
+                if api.node.ready == Ready::True && is_schedulable && api.pod.is_none() {
                     api.pod = Some(now as u64);
                 }
                 host.runs_pod = api.pod.filter(|_| host.runs(now));
@@ -385,7 +408,7 @@ impl World {
             host: self.diagnose(index),
             last_answer: Some(Duration::from_secs(silent as u64)),
             paused: self.paused,
-            circuit_breaker: self.circuit_breaker,
+            circuit_breaker: self.breaker_blocks(),
         };
         let others = self.api.iter().enumerate().filter_map(|(n, other)| {
             let fence = other.fence.as_ref().filter(|_| n != index)?;

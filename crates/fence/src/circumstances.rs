@@ -1,0 +1,94 @@
+//! What tells routine work from a failure, and a new fault from one that has had its repair.
+
+use std::time::Duration;
+
+use crate::{Facts, Fence, Phase, Reason};
+
+/// The facts that show whether touching a machine's power would help. The default is a node that
+/// failed without notice and has never been repaired.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Circumstances {
+    /// Whether the kubelet announced a shutdown, or the agent left just before the silence.
+    pub shut_down: bool,
+    /// Whether the Node is cordoned.
+    pub cordoned: bool,
+    /// Whether the Node is deleted, or an autoscaler is about to remove it.
+    pub being_removed: bool,
+    /// Whether the node is known to have no pods to release, apart from those of DaemonSets. It
+    /// matters only before a fence acts, and only if [`may_be_planned`](Self::may_be_planned).
+    pub without_workload: bool,
+    /// Whether the Node's status lists attached volumes.
+    pub has_volumes: bool,
+    /// How long a node that left on purpose must be silent and on before its power is cut.
+    pub planned_power_off_delay: Duration,
+    /// What was stored with the node's fence.
+    pub record: Record,
+}
+
+/// What is stored with a [`Fence`] because it cannot be read again later.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Record {
+    /// Whether the node was shut down or drained before this silence.
+    pub planned: bool,
+    /// The [onsets](crate::Symptom::onset) that have had their repair; at most one per condition.
+    pub repaired_onsets: Vec<String>,
+}
+
+impl Circumstances {
+    /// Returns whether anything suggests routine work.
+    #[must_use]
+    pub const fn may_be_planned(&self) -> bool {
+        self.shut_down || self.cordoned || self.being_removed || self.record.planned
+    }
+
+    /// Removes the symptoms that have had their repair, and forgets onsets that have ended. Call it
+    /// before [`Memory::recall_repair`](crate::Memory::recall_repair).
+    pub fn drop_repaired_symptoms(&mut self, facts: &mut Facts) {
+        let (repaired, symptoms) = (&mut self.record.repaired_onsets, &mut facts.health.symptoms);
+        // Without a policy, no condition is read.
+        if facts.policy.is_ok() {
+            repaired.retain(|onset| symptoms.iter().any(|it| it.onset == *onset));
+        }
+        symptoms.retain(|it| !repaired.contains(&it.onset));
+    }
+
+    /// Returns the record to store when `next` replaces the `stored` fence.
+    #[must_use]
+    pub fn record_for(&self, stored: Option<&Fence>, next: &Fence, facts: &Facts) -> Record {
+        let mut repaired_onsets = self.record.repaired_onsets.clone();
+        let was_cutting = |it: &Fence| it.is_repairing() && it.phase == Phase::PoweringOff;
+        // A repair whose command had no effect may be tried again.
+        let may_be_cut = !next.is_repairing()
+            || facts.node.boot_id != next.boot_id
+            || next.reason == Reason::Unfenced;
+        if stored.is_some_and(was_cutting) && may_be_cut {
+            repaired_onsets.extend(facts.health.symptoms.iter().map(|it| it.onset.clone()));
+        }
+        Record {
+            planned: self.is_planned(stored, next),
+            repaired_onsets,
+        }
+    }
+
+    /// A planned absence lasts until the kubelet's next heartbeat, even if the host answers between
+    /// two reboots. A drain counts only if it came first, because a release empties a node too.
+    pub(crate) fn is_planned(&self, stored: Option<&Fence>, next: &Fence) -> bool {
+        let was_planned = if stored.is_some_and(|it| it.heartbeat == next.heartbeat) {
+            self.record.planned
+        } else {
+            self.is_drained()
+        };
+        next.repair.is_none() && (was_planned || self.shut_down)
+    }
+
+    const fn is_drained(&self) -> bool {
+        (self.cordoned || self.being_removed) && self.without_workload
+    }
+
+    /// Returns whether the node is out of use on purpose, and no workload waits for it.
+    pub(crate) const fn has_nothing_to_release(&self) -> bool {
+        self.may_be_planned() && self.without_workload && !self.has_volumes
+    }
+}
