@@ -183,6 +183,9 @@ spec:
                 format: date-time
                 nullable: true
                 type: string
+              planned:
+                description: "True if the node left on purpose: it announced a shutdown, its agent left just before the silence, or it was drained."
+                type: boolean
               policy:
                 description: The NodeLivenessPolicy whose budget the fence uses.
                 nullable: true
@@ -219,6 +222,15 @@ spec:
                 required:
                 - condition
                 type: object
+              repairedOnsets:
+                description: >-
+                  The onsets of unhealthy conditions that have had their repair, and start no
+                  other. The values are opaque.
+                items:
+                  type: string
+                maxItems: 16
+                type: array
+                x-kubernetes-list-type: atomic
               startTimes:
                 description: When the latest fences of this node started, oldest first.
                 items:

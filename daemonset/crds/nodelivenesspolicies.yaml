@@ -326,6 +326,15 @@ spec:
                                   maxLength: 128
                                   pattern: ^/
                                   type: string
+                                wattsField:
+                                  description: >-
+                                    A JSON Pointer to the measured load in watts, such as /switch:0/apower. If it
+                                    is set, the machine is off only below 1 W, because a welded relay reports off
+                                    while its load runs.
+                                  maxLength: 128
+                                  nullable: true
+                                  pattern: ^/
+                                  type: string
                               required:
                               - identityField
                               - offValue
@@ -558,19 +567,26 @@ spec:
                     - Observe
                     - Enforce
                     type: string
+                  plannedPowerOffDelaySeconds:
+                    default: 1800
+                    description: "The power-off delay of a node that left on purpose: it announced a shutdown, its agent left just before the silence, or it was drained. powerOffDelaySeconds applies if it is longer."
+                    format: int32
+                    maximum: 86400.0
+                    minimum: 0.0
+                    type: integer
                   powerOffDelaySeconds:
                     default: 60
                     description: >-
-                      How long a node must stay unreachable before its power is cut. A machine that
-                      is off already is released without this delay. A repair waits this long after its
-                      condition's duration.
+                      How long a node must stay unreachable, and be read as on, before its power is
+                      cut. A machine that is off already is released without this delay. A repair waits
+                      this long after its condition's duration.
                     format: int32
                     maximum: 86400.0
                     minimum: 0.0
                     type: integer
                   powerOn:
                     default: Never
-                    description: "Whether to power a machine on once its pods and volume attachments are gone: Never, AfterPowerOff (only if the fencer cut its power) or Always."
+                    description: "Whether to power a machine on once its pods and volume attachments are gone: Never, AfterPowerOff (only if the fencer cut its power) or Always. A node that left on purpose or is being removed is never powered on."
                     enum:
                     - Never
                     - AfterPowerOff

@@ -124,6 +124,15 @@ pub struct NodeFenceStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>", extend("format" = "date-time"))]
     pub last_repair_time: Option<Time>,
+    /// The onsets of unhealthy conditions that have had their repair, and start no other. The values
+    /// are opaque.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16), extend("x-kubernetes-list-type" = "atomic"))]
+    pub repaired_onsets: Vec<String>,
+    /// True if the node left on purpose: it announced a shutdown, its agent left just before the
+    /// silence, or it was drained.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub planned: bool,
     /// The pods that stay on the node because they tolerate the taint, as NAMESPACE/NAME. At most
     /// 64 are listed, those of DaemonSets last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -28,13 +28,20 @@ pub struct Fencing {
     #[serde(default = "number::<60>")]
     #[schemars(with = "i32", range(min = 0, max = 86400))]
     pub cooldown_seconds: u32,
-    /// How long a node must stay unreachable before its power is cut. A machine that is off already
-    /// is released without this delay. A repair waits this long after its condition's duration.
+    /// How long a node must stay unreachable, and be read as on, before its power is cut. A machine
+    /// that is off already is released without this delay. A repair waits this long after its
+    /// condition's duration.
     #[serde(default = "number::<60>")]
     #[schemars(with = "i32", range(min = 0, max = 86400))]
     pub power_off_delay_seconds: u32,
+    /// The power-off delay of a node that left on purpose: it announced a shutdown, its agent left
+    /// just before the silence, or it was drained. powerOffDelaySeconds applies if it is longer.
+    #[serde(default = "number::<1800>")]
+    #[schemars(with = "i32", range(min = 0, max = 86400))]
+    pub planned_power_off_delay_seconds: u32,
     /// Whether to power a machine on once its pods and volume attachments are gone: Never,
-    /// AfterPowerOff (only if the fencer cut its power) or Always.
+    /// AfterPowerOff (only if the fencer cut its power) or Always. A node that left on purpose or is
+    /// being removed is never powered on.
     #[serde(default)]
     pub power_on: PowerOn,
     /// How often one node may be fenced within repeatWindowSeconds. Further fences need an

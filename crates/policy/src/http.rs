@@ -83,6 +83,11 @@ pub struct HttpStatus {
     /// number or boolean means on.
     #[schemars(length(min = 1, max = 128))]
     pub off_value: String,
+    /// A JSON Pointer to the measured load in watts, such as /switch:0/apower. If it is set, the
+    /// machine is off only below 1 W, because a welded relay reports off while its load runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 128), pattern(FIELD))]
+    pub watts_field: Option<String>,
 }
 
 /// A value that a device must report.
