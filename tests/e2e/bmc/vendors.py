@@ -67,8 +67,9 @@ class Shelly(Handler):
         expected = sha256(sha256("admin", realm, password), NONCE, *counts, "auth", sha256("GET", self.path))
         if login.get("response") != expected:
             return self.reply(401, None, f'Digest qop="auth", realm="{realm}", nonce="{NONCE}", algorithm=SHA-256')
+        switch = {"id": 0, "output": is_on(machine), "apower": 45.0 if is_on(machine) else 0.0}
         found = {
-            "/rpc/Shelly.GetStatus": {"switch:0": {"id": 0, "output": is_on(machine)}, "sys": {"mac": machine[-12:]}},
+            "/rpc/Shelly.GetStatus": {"switch:0": switch, "sys": {"mac": machine[-12:]}},
             "/rpc/Switch.GetConfig?id=0": {"id": 0, "initial_state": "restore_last", "auto_on": False},
         }.get(self.path)
         self.reply(404 if found is None else 200, found)

@@ -18,6 +18,8 @@ use super::endpoint::{self, Endpoint, Peer, Url};
 use super::{Credentials, Device, Problem, READ_TIMEOUT, State, within};
 
 const DEVICE: Peer = Peer("the device");
+/// The smallest load that may be a running machine. Meters show tenths of a watt without any load.
+const LOAD_MIN_WATTS: f64 = 1.0;
 
 /// One device. Every reading and every command first checks its identity. It follows no redirect,
 /// because that could lead to another outlet.
@@ -121,8 +123,20 @@ impl<'a> Http<'a> {
         Ok((if is_off { State::Off } else { State::On }, answer))
     }
 
-    /// Requests each path once, because plugs are slow.
+    /// Returns whether the device's meter, if it has one, measures a load.
+    fn has_load(&self, status: &Value) -> Result<bool, Problem> {
+        let Some(field) = &self.settings.status.watts_field else {
+            return Ok(false);
+        };
+        let watts = status.pointer(field).and_then(Value::as_f64);
+        let watts = watts.ok_or_else(|| DEVICE.bad_answer(&format!("no number at {field}")))?;
+        // A meter that is wired in reverse reports a negative load.
+        Ok(watts.abs() >= LOAD_MIN_WATTS)
+    }
+
+    /// Fails if an off would be no proof. Requests each path once, because plugs are slow.
     async fn check_settings(&self, status: Value) -> Result<(), Problem> {
+        self.has_load(&status)?;
         let mut answers = BTreeMap::from([(&self.settings.status.path, status)]);
         for setting in &self.settings.required_settings {
             let (path, field, value) = (&setting.path, &setting.field, &setting.value);
@@ -157,6 +171,9 @@ impl Device for Http<'_> {
         Box::pin(async {
             let (state, answer) = self.status().await?;
             if state == State::Off {
+                if self.has_load(&answer)? {
+                    return Ok(State::On);
+                }
                 self.check_settings(answer).await?;
             }
             Ok(state)
@@ -166,6 +183,10 @@ impl Device for Http<'_> {
     fn check(&self, _switches: bool) -> BoxFuture<'_, Result<State, Problem>> {
         Box::pin(within(READ_TIMEOUT, async {
             let (state, answer) = self.status().await?;
+            if state == State::Off && self.has_load(&answer) == Ok(true) {
+                let message = "the device reports off, but measures a load; replace it";
+                return Err(Problem::new("RelayStuck", message));
+            }
             // A setting must not hide that the device is off while its node runs.
             if state == State::On {
                 self.check_settings(answer).await?;

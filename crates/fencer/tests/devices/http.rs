@@ -23,6 +23,11 @@ struct Plug {
     is_another: bool,
     starts_on: bool,
     has_timer: bool,
+    /// Its relay conducts whatever it reports.
+    is_welded: bool,
+    /// Tasmota's `SetOption21 0` and `SaveData 0`.
+    measures_only_while_on: bool,
+    never_saves: bool,
     /// Replaces every answer.
     fault: Option<Answer>,
     requests: usize,
@@ -52,6 +57,14 @@ fn sha256(text: &str) -> String {
 }
 
 impl Plug {
+    fn watts(&self) -> f64 {
+        if self.is_on || (self.is_welded && !self.measures_only_while_on) {
+            45.0
+        } else {
+            0.2
+        }
+    }
+
     fn identity(&self, own: &str) -> String {
         own.replace('4', if self.is_another { "5" } else { "4" })
     }
@@ -87,7 +100,7 @@ impl Plug {
     fn shelly(&mut self, request: &Request) -> Answer {
         let answer = match &*request.line {
             "GET /rpc/Shelly.GetStatus" => json!({
-                "switch:0": {"id": 0, "source": "init", "output": self.is_on, "apower": 0.0},
+                "switch:0": {"id": 0, "source": "init", "output": self.is_on, "apower": self.watts()},
                 "sys": {"mac": self.identity("A8032ABE54DC"), "restart_required": false},
             }),
             "GET /rpc/Switch.GetConfig?id=0" => json!({
@@ -111,6 +124,7 @@ impl Plug {
             "GET /status" => json!({
                 "mac": self.identity("A4CF12F45431"),
                 "relays": [{"ison": self.is_on, "has_timer": false, "source": "http"}],
+                "meters": [{"power": self.watts(), "is_valid": true}],
             }),
             "GET /settings/relay/0" => json!({
                 "ison": self.is_on,
@@ -140,10 +154,17 @@ impl Plug {
         };
         let answer = match &*request.line {
             "GET /cm?cmnd=Status%200" => json!({
-                "Status": {"Power": u8::from(self.is_on), "PowerOnState": state, "SaveState": 1},
+                "Status": {
+                    "Power": u8::from(self.is_on), "PowerOnState": state,
+                    "SaveData": u8::from(!self.never_saves), "SaveState": 1,
+                },
+                "StatusSNS": {"ENERGY": {"Power": self.watts() as u32}},
                 "StatusNET": {"Hostname": "tasmota", "Mac": self.identity("A4:CF:12:C6:58:CC")},
                 "StatusSTS": power(self.is_on),
             }),
+            "GET /cm?cmnd=SetOption21" => {
+                json!({"SetOption21": if self.measures_only_while_on { "OFF" } else { "ON" }})
+            }
             "GET /cm?cmnd=Power1%20Off" | "GET /cm?cmnd=Power1%20On" => {
                 self.is_on = request.line.ends_with("On");
                 power(self.is_on)
@@ -269,6 +290,37 @@ async fn a_plug_that_would_switch_on_by_itself_is_no_proof_and_fails_its_check()
             assert!(setup.server.with(|it| it.is_on));
         }
     }
+}
+
+#[tokio::test]
+async fn a_welded_relay_is_on_and_fails_its_check() {
+    for kind in PLUGS {
+        let setup = Setup::start(kind).await;
+        setup.server.with(|it| it.is_welded = true);
+        assert_eq!(setup.read().await, Ok(State::On), "{kind}");
+        let problem = setup.device().check(true).await.unwrap_err();
+        assert_eq!(problem.reason, "RelayStuck");
+    }
+}
+
+#[tokio::test]
+async fn a_tasmota_plug_must_measure_while_off_and_save_its_state() {
+    let setup = Setup::start("tasmota").await;
+    for settings in [(true, false), (false, true)] {
+        (setup.server).with(|it| (it.measures_only_while_on, it.never_saves) = settings);
+        assert_eq!(setup.read().await, Err("UnsafeSetting"));
+    }
+}
+
+#[tokio::test]
+async fn a_missing_meter_is_no_proof_and_the_check_finds_it() {
+    let mut setup = Setup::start("shelly").await;
+    setup.method.http.as_mut().unwrap().status.watts_field = Some("/pm1:0/apower".to_owned());
+    assert_eq!(setup.read().await, Err("BadAnswer"));
+    setup.server.with(|it| it.is_on = true);
+    assert_eq!(setup.read().await, Ok(State::On));
+    assert!(setup.device().check(true).await.is_err());
+    assert!(setup.device().switch(State::Off).await.is_err());
 }
 
 #[tokio::test]
