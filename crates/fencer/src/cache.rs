@@ -7,8 +7,11 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeSpec, NodeStatus, Node
 use kube::Resource;
 use kube::api::ObjectMeta;
 use serde::Deserialize;
+use swimlet_cluster::HOLD_ANNOTATION;
 
-/// A Node with only its identity, labels, taints, provider ID, conditions, boot ID and system
+use crate::node_status::SHUTTING_DOWN;
+
+/// A Node with only its identity, labels, hold, taints, provider ID, conditions, boot ID and system
 /// UUID. Managed fields and the image list make up most of a whole one.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(from = "Node")]
@@ -19,16 +22,19 @@ impl From<Node> for CachedNode {
         let status = node.status.unwrap_or_default();
         let brief = |condition: NodeCondition| NodeCondition {
             reason: condition.reason.filter(|_| condition.type_ == "Ready"),
+            message: condition.message.filter(|it| it.contains(SHUTTING_DOWN)),
             type_: condition.type_,
             status: condition.status,
             ..NodeCondition::default()
         };
+        let hold = (node.metadata.annotations).and_then(|mut it| it.remove_entry(HOLD_ANNOTATION));
         Self(Node {
             metadata: ObjectMeta {
                 name: node.metadata.name,
                 uid: node.metadata.uid,
                 resource_version: node.metadata.resource_version,
                 labels: node.metadata.labels,
+                annotations: hold.map(|entry| [entry].into()),
                 ..ObjectMeta::default()
             },
             spec: node.spec.map(|spec| NodeSpec {

@@ -12,7 +12,7 @@ use kube::runtime::controller::{self, Action as Next};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use swimlet_cluster::Fault;
-use swimlet_fence::{Action, Evidence, Fence, Memory, Phase, Power, Ready, Reason, decide};
+use swimlet_fence::{Action, Evidence, Fence, Memory, Phase, Power, Ready, Reason, decide_in};
 use swimlet_policy::{Method, NodeFence};
 use swimlet_telemetry::catalogue::fencer::ACTIONS;
 use tokio::time::Instant;
@@ -35,7 +35,7 @@ const SOON: Duration = Duration::from_secs(1);
 const LATER: Duration = Duration::from_secs(5);
 /// The polling interval around the power cut of a host that was serving.
 const AT_ONCE: Duration = Duration::from_millis(500);
-/// The polling interval of an unready node that has no fence, in case a policy appears.
+/// The polling interval of an unready node that has no fence or nothing to release.
 const RARELY: Duration = Duration::from_secs(30);
 
 struct Reconciler {
@@ -116,6 +116,7 @@ impl Reconciler {
         if node_status::ready(node) == Ready::True {
             lock(&self.context.seen_ready).extend(node.uid());
         }
+        lock(&self.context.shutdowns).update(node);
         let is_up = matches!(node_status::ready(node), Ready::True | Ready::False)
             && !self.context.watched.borrow().matches(node);
         if is_up && known.is_none() && !release::taint(node).ours {
@@ -156,7 +157,7 @@ impl Reconciler {
                 continue;
             }
             progress.recall(self.origin.elapsed(), &mut seen);
-            let action = decide(seen.fence.as_ref(), &seen.facts);
+            let action = decide_in(&seen.circumstances, seen.fence.as_ref(), &seen.facts);
             if Instant::now() >= deadline {
                 return Err(Fault::Timeout(FACTS_MAX_AGE));
             }
@@ -209,6 +210,7 @@ impl Reconciler {
             fence.phase == Phase::Pending && seen.object.as_ref().is_some_and(status::is_stalled);
         Ok(match fence.reason {
             Reason::PoweringOff | Reason::PowerOffDelay if fence.repair.is_some() => AT_ONCE,
+            Reason::NothingToRelease => RARELY,
             _ if urgent && !has_given_up => SOON,
             _ => LATER,
         })
@@ -233,13 +235,14 @@ impl Reconciler {
         methods.retain(|method| method::applies(method, &name));
         let reads: Vec<_> = methods.iter().map(|method| read(method)).collect();
         let results = join_all(reads).await;
+        let uptime = results.iter().flatten().filter_map(|it| it.uptime).min();
         let (mut readings, mut errors) = (Vec::new(), Vec::new());
         for (method, result) in methods.into_iter().zip(results) {
             let evidence = match &result {
                 Err(problem) if problem.power_remains() => Evidence::PowerRemains,
                 _ => method::evidence(method),
             };
-            let power = match result {
+            let power = match result.map(|it| it.state) {
                 Ok(State::Off) => Power::Off,
                 Ok(State::On) => Power::On,
                 Err(problem) => {
@@ -257,6 +260,9 @@ impl Reconciler {
         }
         for (method, doubt) in progress.memory.assess(began, fence, readings) {
             errors.push(format!("{method}: {}", doubt.message()));
+        }
+        if let Some(uptime) = uptime {
+            (progress.memory).started(self.origin.elapsed().saturating_sub(uptime));
         }
         progress.read_errors = errors;
     }
@@ -365,6 +371,7 @@ fn episode(seen: &Observed) -> Episode {
 
 impl Progress {
     fn recall(&mut self, now: Duration, seen: &mut Observed) {
+        seen.circumstances.drop_repaired_symptoms(&mut seen.facts);
         self.memory.recall(now, episode(seen), &mut seen.facts);
         (self.memory).recall_repair(now, seen.fence.as_ref(), &mut seen.facts);
         if !release::has_shutdown_taint(&seen.node) {
@@ -399,6 +406,8 @@ impl Progress {
         };
         let remaining = release::describe_remaining(seen.remaining_pods(fence));
         let cause = (fence.repair.as_ref()).map(|it| format!("repair of {}", it.condition));
+        let planned = seen.record_for(fence).planned;
+        let cause = cause.or_else(|| planned.then(|| "the node left on purpose".to_owned()));
         let errors = cause.iter().chain(errors).chain(&remaining);
         let errors = errors.map(|error| format!(" ({error})"));
         fence.reason.message().to_owned() + &errors.collect::<String>()

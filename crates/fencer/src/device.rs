@@ -41,6 +41,25 @@ pub enum State {
     On,
 }
 
+/// A power state, and what else the device reported with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Reading {
+    /// The power state.
+    pub state: State,
+    /// How long the machine has been on; `None` if it is off, or the device does not say.
+    pub uptime: Option<Duration>,
+}
+
+impl From<State> for Reading {
+    fn from(state: State) -> Self {
+        Self {
+            state,
+            uptime: None,
+        }
+    }
+}
+
 /// Why a device gave no result. The message never contains a credential.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -77,6 +96,11 @@ impl Problem {
 pub trait Device: Send + Sync {
     /// Reads the power state.
     fn read(&self) -> BoxFuture<'_, Result<State, Problem>>;
+
+    /// Reads the power state, and the uptime if the device has one.
+    fn read_with_uptime(&self) -> BoxFuture<'_, Result<Reading, Problem>> {
+        Box::pin(async { self.read().await.map(Reading::from) })
+    }
 
     /// Reads the power state of a machine that is known to run, to find a fault before a fence does.
     /// Any outlet that is off makes it `Off`. If `switches`, the device must allow commands too, as

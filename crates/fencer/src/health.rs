@@ -25,7 +25,7 @@ use swimlet_telemetry::catalogue::fencer::{DEVICES, FENCES, PHASES, REPAIRS_BLOC
 
 use crate::cache::CachedNode;
 use crate::device::{Problem, State, method};
-use crate::observe::list;
+use crate::observe::{enforces_fencing, list};
 use crate::{CALL_TIMEOUT, Context, deletion, leader, lock, node_status, repair, status};
 
 /// The readiness condition: the fencer can read both of its resources.
@@ -86,6 +86,19 @@ pub(crate) fn wrong_machine(
     Some(Problem::new(WRONG_MACHINE, found.message.clone()))
 }
 
+/// Returns whether the fence has acted, or a policy would let it. Only such a fence may page.
+fn is_enforced(context: &Context, object: &NodeFence, policies: &[NodeLivenessPolicy]) -> bool {
+    let Some(fence) = status::fence(object) else {
+        return false;
+    };
+    let node = context.nodes.get(&ObjectRef::new(&object.name_any()));
+    let applies = |policy: &&NodeLivenessPolicy| {
+        fence.policy == policy.metadata.name
+            || (node.as_ref()).is_some_and(|it| policy.spec.node_selector.matches(it.labels()))
+    };
+    fence.phase.is_acting() || policies.iter().filter(applies).any(enforces_fencing)
+}
+
 async fn count(context: &Context) -> Result<(), Fault> {
     let (fences, policies) = tokio::try_join!(list::<NodeFence>(context), list(context))?;
     let watched = repair::Watched::of(&policies);
@@ -96,12 +109,15 @@ async fn count(context: &Context) -> Result<(), Fault> {
         .filter_map(|it| it.uid())
         .collect();
     lock(&context.seen_ready).retain(|uid| uids.contains(uid));
+    lock(&context.shutdowns).retain(&uids);
     let with_uid = |it: &NodeFence| Some((it.spec.node_uid.clone(), status::fence(it)?));
     let now = Timestamp::now().as_second();
     lock(&context.recent_repairs).update(now, fences.iter().filter_map(with_uid));
     let stalled = fences.iter().filter(|fence| status::is_stalled(fence));
+    let stalled = stalled.filter(|fence| is_enforced(context, fence, &policies));
     metrics::gauge!(STALLED).set(stalled.count() as f64);
-    let fences: Vec<_> = fences.iter().filter_map(status::fence).collect();
+    let mut fences: Vec<_> = fences.iter().filter_map(status::fence).collect();
+    fences.retain(|it| it.reason != Reason::NothingToRelease);
     let blocked = (fences.iter()).filter(|it| it.reason == Reason::OthersUnhealthy);
     metrics::gauge!(REPAIRS_BLOCKED).set(blocked.count() as f64);
     for phase in PHASES {
@@ -163,9 +179,11 @@ async fn still_runs(context: &Context, before: &Node) -> bool {
             && node_status::boot_id(now) == node_status::boot_id(before)
     };
     now.is_some_and(|now| same(&now))
-        && leader::ask(context, before)
-            .await
-            .is_ok_and(|(leader, _)| leader.is_some_and(|it| it.verdict == Verdict::Running))
+        && leader::ask(context, before, &[]).await.is_ok_and(|answer| {
+            answer
+                .leader
+                .is_some_and(|it| it.verdict == Verdict::Running)
+        })
 }
 
 /// Returns the policy's unhealthy nodes that keep answering although a device reports `Off`. That

@@ -13,12 +13,14 @@ use http_body_util::Full;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::ListParams;
+use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
 use serde::de::DeserializeOwned;
 use swimlet_api::v1;
 use swimlet_cluster::fault::timed;
 use swimlet_cluster::{Fault, PAUSE_ANNOTATION};
 use swimlet_fence::{Host, Leader, Verdict};
+use swimlet_policy::NodeLivenessPolicy;
 use tokio::net::TcpStream;
 
 use crate::{CALL_TIMEOUT, Context};
@@ -34,24 +36,41 @@ const RUNNING: [&str; 5] = [
     "MeshCutOff",
     "AgentMissing",
 ];
+/// How long before the silence an agent may have left as part of a shutdown, in milliseconds.
+/// systemd gives each service that hangs 90 s, and stops the network last.
+const SHUTDOWN_WITHIN_MS: u64 = 300_000;
+
+/// The leader's view of one Node.
+pub(crate) struct Answer {
+    pub(crate) leader: Option<Leader>,
+    /// Whether the node's agent left gracefully just before the silence.
+    pub(crate) agent_left: bool,
+    /// Why the leader gave no answer.
+    pub(crate) error: Option<String>,
+}
 
 /// Returns the leader's current view of this Node object, and why it gave none. A pause is reported
 /// even then, because it also stops a release that an operator has confirmed.
 pub(crate) async fn ask(
     context: &Context,
     node: &Node,
-) -> Result<(Option<Leader>, Option<String>), Fault> {
+    policies: &[NodeLivenessPolicy],
+) -> Result<Answer, Fault> {
     let leases = Api::<Lease>::namespaced(context.client.clone(), &context.config.namespace);
     let lease = timed(CALL_TIMEOUT, leases.get_opt(&context.config.lease_name)).await?;
     let lease = lease.unwrap_or_default();
     let pause = lease.annotations().get(PAUSE_ANNOTATION);
     let paused = pause.is_some_and(|value| value != "false");
-    let answer = tokio::time::timeout(TIMEOUT, query(context, &lease, node)).await;
+    let answer = tokio::time::timeout(TIMEOUT, query(context, &lease, node, policies)).await;
     let answer = answer.context("the leading aggregator did not answer");
     Ok(match answer.flatten() {
-        Ok(mut leader) => {
+        Ok((mut leader, agent_left)) => {
             leader.paused |= paused;
-            (Some(leader), None)
+            Answer {
+                leader: Some(leader),
+                agent_left,
+                error: None,
+            }
         }
         Err(error) => {
             let only_paused = Leader {
@@ -61,12 +80,21 @@ pub(crate) async fn ask(
                 paused,
                 circuit_breaker: false,
             };
-            (paused.then_some(only_paused), Some(format!("{error:#}")))
+            Answer {
+                leader: paused.then_some(only_paused),
+                agent_left: false,
+                error: Some(format!("{error:#}")),
+            }
         }
     })
 }
 
-async fn query(context: &Context, lease: &Lease, node: &Node) -> anyhow::Result<Leader> {
+async fn query(
+    context: &Context,
+    lease: &Lease,
+    node: &Node,
+    policies: &[NodeLivenessPolicy],
+) -> anyhow::Result<(Leader, bool)> {
     let config = &context.config;
     let holder = lease
         .spec
@@ -89,6 +117,7 @@ async fn query(context: &Context, lease: &Lease, node: &Node) -> anyhow::Result<
     let current = status.edge.api_answers && status.edge.nodes_fresh;
     ensure!(current, "the leading aggregator has lost the API server");
     let host = host(&report, status.shared_cause.is_some());
+    let agent_left = host == Host::Leaving && was_heard_just_before_silence(&report);
     let standing = report
         .standing
         .filter(|it| Some(&it.uid) == node.metadata.uid.as_ref());
@@ -102,13 +131,48 @@ async fn query(context: &Context, lease: &Lease, node: &Node) -> anyhow::Result<
     } else {
         Verdict::Undecided
     };
-    Ok(Leader {
+    let limits = |it: &&NodeLivenessPolicy| {
+        it.spec.max_marked.is_some() && it.spec.node_selector.matches(node.labels())
+    };
+    let pool_is_limited = match policies.iter().find(limits) {
+        Some(pool) if status.brakes.iter().any(|it| it == "share") => {
+            // If the verdicts cannot be read, as in a very large cluster, it may be this pool.
+            let verdicts = get(address, token.trim(), "verdicts").await.ok();
+            verdicts.is_none_or(|it| suppresses_mark_in(context, &it, pool))
+        }
+        _ => false,
+    };
+    let blocks = |label: &String| Leader::breaker_blocks(label, pool_is_limited);
+    let leader = Leader {
         verdict,
         host,
         last_answer: standing.heard_ms_ago.map(Duration::from_millis),
         paused: status.paused.is_some(),
-        circuit_breaker: status.brakes.iter().any(|name| name != "paused"),
-    })
+        circuit_breaker: status.brakes.iter().any(blocks),
+    };
+    Ok((leader, agent_left))
+}
+
+/// Returns whether `maxMarked` keeps a node of the pool from being marked.
+fn suppresses_mark_in(
+    context: &Context,
+    verdicts: &v1::Verdicts,
+    pool: &NodeLivenessPolicy,
+) -> bool {
+    let suppressed = verdicts.nodes.iter().filter(|it| it.rule == "PoolLimit");
+    let mut nodes = suppressed.filter_map(|it| context.nodes.get(&ObjectRef::new(&it.name)));
+    nodes.any(|it| pool.spec.node_selector.matches(it.labels()))
+}
+
+/// An agent that was removed long ago says nothing about a crash. A leader that started after the
+/// agent had left cannot tell, and then the longer delay is the safe one.
+fn was_heard_just_before_silence(report: &v1::NodeReport) -> bool {
+    let (standing, found) = (report.standing.as_ref(), report.found.as_ref());
+    let concluded = standing.filter(|it| it.verdict == "Unreachable");
+    let observed = found.filter(|it| it.verdict == "Unreachable");
+    let silent_ms = (concluded.map(|it| it.since_ms)).max(observed.map(|it| it.stood_ms));
+    let heard = standing.and_then(|it| it.heard_ms_ago);
+    heard.is_none_or(|ago| ago.saturating_sub(silent_ms.unwrap_or(0)) <= SHUTDOWN_WITHIN_MS)
 }
 
 /// Returns what the leader knows about the host. Its verdict rests on the agent's checks and on the

@@ -7,6 +7,7 @@
 //! | `controller` | the loop for each node: read, decide, act |
 //! | `observe`, `leader`, `observed` | the facts, from the API server and the leading aggregator |
 //! | `repair` | the facts about unhealthy conditions |
+//! | `routine` | the signs of shutdowns, drains and removals |
 //! | `cache` | what the Node watch keeps of each Node |
 //! | [`device`] | Redfish, Proxmox VE, HTTP, fence agents and the cloud shutdown taint, and what each proves |
 //! | `status`, `release` | writes to the `NodeFence`, and to the Node and its pods |
@@ -26,6 +27,7 @@ mod observe;
 mod observed;
 mod release;
 mod repair;
+mod routine;
 mod status;
 
 use std::collections::HashSet;
@@ -69,6 +71,8 @@ struct Context {
     seen_ready: Mutex<HashSet<String>>,
     /// The recent repairs, as of at most ten seconds ago.
     recent_repairs: Mutex<repair::Recent>,
+    /// The shutdowns that this process has seen announced, as a follower too.
+    shutdowns: Mutex<routine::Shutdowns>,
     events: Recorder,
     logins: device::Logins,
 }
@@ -115,6 +119,7 @@ pub async fn run(config: FencerConfig, shutdown: Shutdown) -> anyhow::Result<()>
         watched: watch::Sender::default(),
         seen_ready: Mutex::default(),
         recent_repairs: Mutex::default(),
+        shutdowns: Mutex::default(),
         events: Recorder::new(clients.main.clone(), reporter),
         logins: device::Logins::default(),
         client: clients.main,

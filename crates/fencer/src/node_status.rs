@@ -1,8 +1,14 @@
-//! Reads a Node's conditions and boot ID.
+//! Reads a Node's conditions, hold and boot ID.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use kube::ResourceExt;
+use swimlet_cluster::Hold;
 use swimlet_fence::Ready;
-use swimlet_verdict::Verdict;
+use swimlet_verdict::{Lifecycle, Verdict};
+
+/// What a kubelet writes into its Ready condition during a graceful node shutdown.
+pub(crate) const SHUTTING_DOWN: &str = "node is shutting down";
 
 pub(crate) fn conditions(node: &Node) -> impl Iterator<Item = &NodeCondition> {
     node.status
@@ -18,6 +24,25 @@ pub(crate) fn ready(node: &Node) -> Ready {
         Some(("Unknown", _)) => Ready::Unknown,
         _ => Ready::False,
     }
+}
+
+pub(crate) fn has_condition(node: &Node, kind: Lifecycle) -> bool {
+    conditions(node).any(|it| it.type_ == kind.as_str() && it.status == "True")
+}
+
+pub(crate) fn is_in_maintenance(node: &Node) -> bool {
+    Lifecycle::ALL.iter().any(|kind| has_condition(node, *kind))
+}
+
+pub(crate) fn is_held(node: &Node) -> bool {
+    Hold::among(node.annotations()).is_some_and(|hold| hold.stands(Timestamp::now()))
+}
+
+pub(crate) fn announces_shutdown(node: &Node) -> bool {
+    let ready = conditions(node).find(|it| it.type_ == "Ready");
+    let message = ready.and_then(|it| it.message.as_deref());
+    message.is_some_and(|it| it.contains(SHUTTING_DOWN))
+        || has_condition(node, Lifecycle::GracefulNodeShutdownInProgress)
 }
 
 pub(crate) fn boot_id(node: &Node) -> String {

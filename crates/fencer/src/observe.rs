@@ -1,33 +1,27 @@
 //! Reads the facts about one node. Everything about the node itself is a live read.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{Node, NodeCondition};
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::api::ListParams;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, ResourceExt};
+use swimlet_cluster::Fault;
 use swimlet_cluster::fault::timed;
-use swimlet_cluster::{Fault, Hold};
-use swimlet_fence::{self as rules, Facts, Other, Phase, Policy, Ready, Reason};
-use swimlet_policy::{Mode, NodeFence, NodeLivenessPolicy, PowerOn, resolve};
-use swimlet_verdict::Lifecycle;
+use swimlet_fence::{self as rules, Circumstances, Facts, Other, Phase, Policy, Ready, Reason};
+use swimlet_policy::{
+    CONTROL_PLANE_LABELS, Mode, NodeFence, NodeLivenessPolicy, PowerOn, Resolved, is_control_plane,
+    resolve,
+};
 
 use crate::cache::CachedNode;
-use crate::node_status::{boot_id, conditions, ready};
+use crate::node_status::{boot_id, conditions, is_held, is_in_maintenance, ready};
 use crate::observed::Observed;
-use crate::{CALL_TIMEOUT, Context, deletion, leader, release, repair, status};
-
-/// NodeRestriction keeps a kubelet from adding or removing these labels.
-const CONTROL_PLANE_LABELS: [&str; 3] = [
-    "node-role.kubernetes.io/control-plane",
-    "node-role.kubernetes.io/master",
-    "node-role.kubernetes.io/etcd",
-];
+use crate::{CALL_TIMEOUT, Context, deletion, leader, release, repair, routine, status};
 
 /// Reads the facts; `None` if the Node is gone.
 pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<Observed>, Fault> {
@@ -45,7 +39,7 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
     let has_attachments = released && has_attachments(context, &name, &policies).await?;
     let may_delete = released && !deletion::is_forbidden(context, &policies).await;
     // The signs of life come last, so that they are the newest facts.
-    let (leader, leader_error) = leader::ask(context, cached).await?;
+    let answer = leader::ask(context, cached, &policies).await?;
     let nodes = Api::<Node>::all(client.clone());
     let leases = Api::<Lease>::namespaced(client.clone(), "kube-node-lease");
     let (node, lease) = tokio::try_join!(
@@ -59,7 +53,6 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
     let all = context.nodes.state();
     let resolved = resolve(&policies, node.labels());
     let policy = resolved.fencing().map(|(policy, _)| policy.clone());
-    let wants_fencing = (resolved.policies().iter()).any(|it| it.spec.fencing.is_some());
     let spec = object.as_ref().map(|object| &object.spec);
     let facts = Facts {
         now: Timestamp::now().as_second(),
@@ -70,15 +63,8 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
             has_attachments,
             ..node_facts(&node, lease, &all)
         },
-        policy: policy
-            .as_ref()
-            .and_then(|policy| settings(policy, &all))
-            .ok_or(if resolved.overlaps() && wants_fencing {
-                Reason::OverlappingPolicies
-            } else {
-                Reason::NoPolicy
-            }),
-        leader,
+        policy: (policy.as_ref().and_then(|it| settings(it, &all))).ok_or(why_no_policy(&resolved)),
+        leader: answer.leader,
         others: others(context, &name, &fences, policy.as_ref()),
         readings: None,
         confirmed_off: spec
@@ -88,16 +74,33 @@ pub(crate) async fn observe(context: &Context, cached: &Node) -> Result<Option<O
         health: repair::health(context, &node, policy.as_ref(), &fences, &all),
         deletion: deletion::facts(&node, object.as_ref(), policy.as_ref(), may_delete),
     };
-    Ok(Some(Observed {
+    let mut seen = Observed {
         node,
         object,
         fence,
         policy,
         pods,
         tolerating_pods,
-        leader_error,
+        leader_error: answer.error,
         facts,
-    }))
+        circumstances: Circumstances::default(),
+    };
+    seen.circumstances = routine::circumstances(context, &seen, answer.agent_left).await?;
+    Ok(Some(seen))
+}
+
+fn why_no_policy(resolved: &Resolved<'_>) -> Reason {
+    let wants_fencing = (resolved.policies().iter()).any(|it| it.spec.fencing.is_some());
+    if resolved.overlaps() && wants_fencing {
+        Reason::OverlappingPolicies
+    } else {
+        Reason::NoPolicy
+    }
+}
+
+pub(crate) fn enforces_fencing(policy: &NodeLivenessPolicy) -> bool {
+    let fencing = policy.spec.fencing.as_ref();
+    policy.spec.mode == Mode::Enforce && fencing.is_some_and(|it| it.mode == Mode::Enforce)
 }
 
 /// Lists all objects of a cluster-scoped kind.
@@ -128,12 +131,6 @@ async fn has_attachments(
     Ok(attachments.iter().any(|it| it.spec.node_name == node))
 }
 
-fn is_control_plane(labels: &BTreeMap<String, String>) -> bool {
-    CONTROL_PLANE_LABELS
-        .iter()
-        .any(|label| labels.contains_key(*label))
-}
-
 /// Returns whether the node's Ready peers are a majority in each of its control-plane roles. Some
 /// distributions run etcd and the API server on different nodes.
 fn quorum_without(node: &Node, all: &[Arc<CachedNode>]) -> bool {
@@ -159,8 +156,6 @@ fn node_facts(node: &Node, lease: Option<Lease>, all: &[Arc<CachedNode>]) -> rul
         condition.and_then(|it| Some(it.last_transition_time.as_ref()?.0)),
         lease.and_then(|lease| Some(lease.spec?.renew_time?.0)),
     ];
-    let is_lifecycle =
-        |it: &NodeCondition| Lifecycle::ALL.iter().any(|kind| kind.as_str() == it.type_);
     rules::Node {
         name: node.name_any(),
         ready: ready(node),
@@ -169,8 +164,8 @@ fn node_facts(node: &Node, lease: Option<Lease>, all: &[Arc<CachedNode>]) -> rul
             .join("/"),
         boot_id: boot_id(node),
         taint: release::taint(node),
-        held: Hold::among(node.annotations()).is_some_and(|hold| hold.stands(Timestamp::now())),
-        in_maintenance: conditions(node).any(|it| it.status == "True" && is_lifecycle(it)),
+        held: is_held(node),
+        in_maintenance: is_in_maintenance(node),
         control_plane: is_control_plane(node.labels()),
         quorum_without_it: quorum_without(node, all),
         has_pods: false,
@@ -186,7 +181,7 @@ fn settings(policy: &NodeLivenessPolicy, all: &[Arc<CachedNode>]) -> Option<Poli
     let timeouts = fencing.methods.iter().map(|method| method.timeout_seconds);
     Some(Policy {
         name: policy.name_any(),
-        enforce: policy.spec.mode == Mode::Enforce && fencing.mode == Mode::Enforce,
+        enforce: enforces_fencing(policy),
         max_fenced: fencing.max_fenced.of(pool.count()),
         cooldown_s: fencing.cooldown_seconds.into(),
         power_off_delay: Duration::from_secs(fencing.power_off_delay_seconds.into()),

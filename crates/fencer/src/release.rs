@@ -83,11 +83,7 @@ pub(crate) async fn pods(context: &Context, node: &str) -> Result<(Vec<Pod>, Vec
     let pods = Api::<Pod>::all(context.client.clone());
     let on_node = ListParams::default().fields(&format!("spec.nodeName={node}"));
     let mut pods = timed(CALL_TIMEOUT, pods.list(&on_node)).await?.items;
-    pods.sort_by_key(|pod| {
-        pod.owner_references()
-            .iter()
-            .any(|it| it.kind == "DaemonSet")
-    });
+    pods.sort_by_key(is_daemon);
     let remaining = pods
         .iter()
         .filter(|pod| tolerates_taint(pod) && !has_ended(pod));
@@ -95,6 +91,11 @@ pub(crate) async fn pods(context: &Context, node: &str) -> Result<(Vec<Pod>, Vec
     let remaining = remaining.map(name).collect();
     pods.retain(needs_release);
     Ok((pods, remaining))
+}
+
+pub(crate) fn is_daemon(pod: &Pod) -> bool {
+    let mut owners = pod.owner_references().iter();
+    owners.any(|it| it.kind == "DaemonSet")
 }
 
 /// Names the first pods that stay, for a fence's message; `None` if none does.

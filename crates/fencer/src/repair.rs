@@ -10,19 +10,15 @@ use swimlet_fence::{Fence, Health, Peer, RECOVERY_S, Ready, Symptom};
 use swimlet_policy::{LabelSelector, NodeFence, NodeLivenessPolicy, UnhealthyCondition};
 
 use crate::cache::CachedNode;
-use crate::node_status::{conditions, ready};
-use crate::{Context, lock, release, status};
+use crate::node_status::{announces_shutdown, conditions, is_held, is_in_maintenance, ready};
+use crate::{Context, lock, release, routine, status};
 
-/// The taints of a node that is joining, stopped or about to be removed.
-const TRANSITION_TAINTS: [&str; 5] = [
+/// The taints of a node that is joining or stopped.
+const TRANSITION_TAINTS: [&str; 3] = [
     "node.cloudprovider.kubernetes.io/uninitialized",
     release::SHUTDOWN_TAINT,
-    "ToBeDeletedByClusterAutoscaler",
-    "karpenter.sh/disrupted",
     "karpenter.sh/unregistered",
 ];
-/// What a kubelet writes into its Ready condition during a graceful node shutdown.
-const SHUTTING_DOWN: &str = "node is shutting down";
 /// A Ready condition that last changed this soon after the Node's creation is still its first.
 const REGISTRATION: SignedDuration = SignedDuration::from_secs(30);
 /// Provisioning may reboot a new node, which changes its Ready condition before it was ever True.
@@ -91,10 +87,9 @@ fn is_joining_or_leaving(node: &Node) -> bool {
     let Some(ready) = conditions(node).find(|it| it.type_ == "Ready") else {
         return true;
     };
-    let message = ready.message.as_deref().unwrap_or_default();
-    node.metadata.deletion_timestamp.is_some()
+    routine::is_being_removed(node)
         || release::taints(node).any(|it| TRANSITION_TAINTS.contains(&&*it.key))
-        || message.contains(SHUTTING_DOWN)
+        || announces_shutdown(node)
         || has_never_been_ready(node, ready)
 }
 
@@ -128,6 +123,11 @@ pub(crate) fn health(
         // As in the budget, a new label does not hide a fence.
         let same_pool = policy.spec.node_selector.matches(other.labels())
             || (fence.as_ref()).is_some_and(|it| it.policy == policy.metadata.name);
+        let is_away = fence.as_ref().is_some_and(|it| !it.phase.has_ended())
+            && object.is_some_and(|it| status::record(it).planned);
+        if is_away || is_held(other) || is_in_maintenance(other) {
+            return same_pool.then(|| Peer::excused(fence));
+        }
         let matches = symptoms(listed, other).next().is_some();
         (same_pool && (matches || fence.is_some())).then(|| Peer {
             matches,

@@ -10,7 +10,7 @@ use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource, ResourceExt};
 use swimlet_cluster::Fault;
 use swimlet_cluster::fault::timed;
-use swimlet_fence::{Fence, Phase, Reason, Repair};
+use swimlet_fence::{Fence, Phase, Reason, Record, Repair};
 use swimlet_policy::{self as api, Condition, NodeFence, NodeFenceSpec, NodeFenceStatus};
 
 use crate::observed::Observed;
@@ -60,6 +60,15 @@ pub(crate) fn fence(object: &NodeFence) -> Option<Fence> {
         }),
         last_repair_time: (status.last_repair_time.as_ref()).map(|time| time.0.as_second()),
     })
+}
+
+pub(crate) fn record(object: &NodeFence) -> Record {
+    let mut record = Record::default();
+    if let Some(status) = &object.status {
+        record.planned = status.planned;
+        record.repaired_onsets.clone_from(&status.repaired_onsets);
+    }
+    record
 }
 
 /// Returns whether the stored reason, after the time in its phase, stalls the fence now.
@@ -142,6 +151,8 @@ pub(crate) async fn save(
     let summary = |it: &NodeFenceStatus| (it.phase, it.reason.clone(), has_stalled_condition(it));
     let before = summary(status);
     update(status, fence, message);
+    let record = seen.record_for(fence);
+    (status.planned, status.repaired_onsets) = (record.planned, record.repaired_onsets);
     let remaining = seen.remaining_pods(fence).iter().take(REMAINING_PODS_MAX);
     status.remaining_pods = remaining.cloned().collect();
     let (changed, stalled) = (summary(status) != before, has_stalled_condition(status));

@@ -213,8 +213,8 @@ pub mod fencer {
 
     catalogue! {
         LEADER = All Gauge "swimlet_fencer_leader" {} "1 if this fencer is the leader, otherwise 0.";
-        FENCES = All Gauge "swimlet_fences" { "phase": PHASES } "NodeFence objects, by phase. Every fencer reports the same number.";
-        STALLED = All Gauge "swimlet_fences_stalled" {} "Fences that are unlikely to continue without an operator.";
+        FENCES = All Gauge "swimlet_fences" { "phase": PHASES } "NodeFence objects by phase, except those with nothing to release. Every fencer reports the same number.";
+        STALLED = All Gauge "swimlet_fences_stalled" {} "Fences that are unlikely to continue without an operator, except those that only observe.";
         REPAIRS_BLOCKED = All Gauge "swimlet_fence_repairs_blocked" {} "Repairs that wait because another node of their pool is unhealthy, or has not recovered.";
         DEVICES = All Gauge "swimlet_fence_devices" { "state": &["healthy", "failing"] } "Fence devices, by the result of their latest check.";
         ACTIONS = All Counter "swimlet_fencer_actions_total" { "action": ACTION_NAMES, "outcome": OUTCOMES } "Power commands, taint changes, pod releases and Node deletions, by outcome.";

@@ -16,8 +16,8 @@ use swimlet_policy::{
 use super::agent::ADDRESS_PARAMETERS;
 use super::agent::table::{self, Off};
 use super::{
-    Agent, Credentials, Device, Http, Identity, Problem, Proxmox, READ_TIMEOUT, Redfish, State,
-    cloud, within,
+    Agent, Credentials, Device, Http, Identity, Problem, Proxmox, READ_TIMEOUT, Reading, Redfish,
+    State, cloud, within,
 };
 use crate::cache::CachedNode;
 use crate::{CALL_TIMEOUT, Context};
@@ -112,9 +112,9 @@ pub(crate) async fn read(
     method: &Method,
     node: &Node,
     new_shutdown_taint: bool,
-) -> Result<State, Problem> {
+) -> Result<Reading, Problem> {
     if method.type_ == MethodType::CloudShutdownTaint {
-        return cloud::read(method, node, new_shutdown_taint);
+        return cloud::read(method, node, new_shutdown_taint).map(Reading::from);
     }
     let results = request_all(context, method, node, Request::Read).await;
     combine(results, State::On)
@@ -127,7 +127,7 @@ pub(crate) async fn check(
     node: &Node,
 ) -> Result<State, Problem> {
     let results = request_all(context, method, node, Request::Check).await;
-    combine(results, State::Off)
+    combine(results, State::Off).map(|it| it.state)
 }
 
 /// Switches every device, even if one fails.
@@ -142,9 +142,9 @@ pub(crate) async fn switch(
 }
 
 /// Returns `dominant` if one device reports it, or else the first problem, or else the other state.
-fn combine(results: Vec<Result<State, Problem>>, dominant: State) -> Result<State, Problem> {
-    if results.contains(&Ok(dominant)) {
-        return Ok(dominant);
+fn combine(results: Vec<Result<Reading, Problem>>, dominant: State) -> Result<Reading, Problem> {
+    if let Some(reading) = results.iter().flatten().find(|it| it.state == dominant) {
+        return Ok(*reading);
     }
     let merged = results.into_iter().reduce(|first, next| first.and(next));
     merged.unwrap_or_else(|| Err(no_target()))
@@ -212,7 +212,7 @@ async fn request_all(
     method: &Method,
     node: &Node,
     request: Request,
-) -> Vec<Result<State, Problem>> {
+) -> Vec<Result<Reading, Problem>> {
     let limit = match request {
         Request::Read => READ_TIMEOUT,
         Request::Check => CHECK_TIMEOUT,
@@ -244,7 +244,7 @@ async fn send(
     node: &Node,
     (target, secret): (Target<'_>, Option<&String>),
     request: Request,
-) -> Result<State, Problem> {
+) -> Result<Reading, Problem> {
     let (credentials, version) = credentials(context, secret).await?;
     let (device, address): (Box<dyn Device>, _) = match target {
         Target::Bmc(target) => {
@@ -283,9 +283,9 @@ async fn send(
     let account = format!("{address} {version}");
     context.logins.permit(&account)?;
     let result = match request {
-        Request::Read => device.read().await,
-        Request::Check => device.check(can_switch(method)).await,
-        Request::Switch(to) => device.switch(to).await.map(|()| to),
+        Request::Read => device.read_with_uptime().await,
+        Request::Check => device.check(can_switch(method)).await.map(Reading::from),
+        Request::Switch(to) => device.switch(to).await.map(|()| to.into()),
     };
     result.map_err(|problem| context.logins.failed(account, problem))
 }

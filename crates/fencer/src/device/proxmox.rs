@@ -12,7 +12,7 @@ use http::{HeaderValue, Method, StatusCode};
 use serde_json::Value;
 
 use super::endpoint::{self, Endpoint, Peer, Url};
-use super::{Credentials, Device, Problem, READ_TIMEOUT, State, uuid, within};
+use super::{Credentials, Device, Problem, READ_TIMEOUT, Reading, State, uuid, within};
 
 const PROXMOX: Peer = Peer("Proxmox VE");
 const TASK_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -98,12 +98,21 @@ impl Proxmox {
         Ok(Machine { host, path, config })
     }
 
-    async fn state(&self, api: &Api) -> Result<State, Problem> {
+    async fn state(&self, api: &Api) -> Result<Reading, Problem> {
         let machine = self.find(api).await?;
         let status = api.get(&format!("{}/status/current", machine.path)).await?;
         match status["status"].as_str() {
+            // A backup starts QEMU for a stopped machine without booting it, and ends it afterwards.
+            Some("running") if status["lock"] == "backup" && status["qmpstatus"] == "prelaunch" => {
+            }
             // That includes a paused machine, and one that sleeps in RAM.
-            Some("running") => return Ok(State::On),
+            Some("running") => {
+                let uptime = status["uptime"].as_u64().map(Duration::from_secs);
+                return Ok(Reading {
+                    state: State::On,
+                    uptime,
+                });
+            }
             Some("stopped") => {}
             _ => return Err(PROXMOX.bad_answer("an unknown status")),
         }
@@ -114,7 +123,7 @@ impl Proxmox {
             let message = "the VM moved or changed during the reading";
             return Err(Problem::new("Changed", message));
         }
-        Ok(State::Off)
+        Ok(State::Off.into())
     }
 }
 
@@ -212,6 +221,10 @@ impl Api {
 
 impl Device for Proxmox {
     fn read(&self) -> BoxFuture<'_, Result<State, Problem>> {
+        Box::pin(async { Ok(self.read_with_uptime().await?.state) })
+    }
+
+    fn read_with_uptime(&self) -> BoxFuture<'_, Result<Reading, Problem>> {
         Box::pin(async { self.state(self.quorate_api().await?).await })
     }
 

@@ -24,6 +24,8 @@ struct Cluster {
     is_owner_dead: bool,
     config: Value,
     status: &'static str,
+    /// QEMU's run state, while its process exists.
+    run_state: &'static str,
     privileges: Value,
     exit_status: &'static str,
     /// How often the task is still reported as running.
@@ -64,6 +66,10 @@ impl Cluster {
             "GET owner/qemu/101/config?current=1" => self.config.clone(),
             "GET owner/qemu/101/status/current" => {
                 let mut status = json!({"vmid": 101, "status": self.status, "ha": {"managed": 0}});
+                (status["qmpstatus"], status["uptime"]) = match self.status {
+                    "running" => (json!(self.run_state), json!(11)),
+                    other => (json!(other), json!(0)),
+                };
                 if let Some(lock) = self.config.get("lock") {
                     status["lock"] = lock.clone();
                 }
@@ -104,6 +110,7 @@ async fn start() -> Server<Cluster> {
         is_owner_dead: false,
         config: json!({"name": "db-1", "smbios1": format!("base64=1,serial=eA==,uuid={UUID}")}),
         status: "stopped",
+        run_state: "running",
         privileges: json!({"VM.Audit": 1, "VM.PowerMgmt": 0}),
         exit_status: "OK",
         task_polls: 0,
@@ -194,6 +201,18 @@ async fn a_hibernated_or_locked_vm_is_neither_off_nor_started() {
         assert_eq!(read(&vm(&host)).await, Ok(State::On));
         assert_eq!(switch(&vm(&host), State::Off).await, Err(reason));
         host.with(|it| assert!(it.commands.is_empty()));
+    }
+}
+
+#[tokio::test]
+async fn a_running_vm_has_an_uptime_and_a_backup_does_not_make_a_stopped_one_run() {
+    let host = start().await;
+    host.with(|it| (it.status, it.config["lock"]) = ("running", json!("backup")));
+    let reading = vm(&host).read_with_uptime().await.unwrap();
+    assert_eq!(reading.uptime.map(|it| it.as_secs()), Some(11));
+    for (run_state, expected) in [("paused", Ok(State::On)), ("prelaunch", Err("Locked"))] {
+        host.with(|it| it.run_state = run_state);
+        assert_eq!(read(&vm(&host)).await, expected);
     }
 }
 

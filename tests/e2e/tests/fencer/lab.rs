@@ -1,6 +1,7 @@
 //! An API server, a fencer, BMCs, and a fake aggregator that lets the machines act.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use swimlet_fixtures::control_plane::{self, base, make_running};
 use swimlet_policy::NodeLivenessPolicy;
 use swimlet_rig::{ControlPlane, Options, Process, User, eventually, http_get, metric};
 use tokio::net::TcpListener;
-use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc, oneshot};
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc, oneshot, watch};
 
 use crate::machine::{Machine, Script};
 
@@ -42,6 +43,8 @@ pub(crate) struct Lab {
     pub(crate) machines: BTreeMap<String, Mutex<Machine>>,
     /// Every fencer so far. The last one runs.
     pub(crate) fencers: Mutex<Vec<Process>>,
+    /// The aggregator's `/v1/verdicts`, whose `brakes` are also those of its status.
+    pub(crate) verdicts: watch::Sender<Value>,
     _cpu: SemaphorePermit<'static>,
 }
 
@@ -90,6 +93,7 @@ impl Lab {
             bmcs,
             machines,
             fencers: Mutex::default(),
+            verdicts: watch::Sender::new(json!({"brakes": []})),
             _cpu: cpu,
         }
     }
@@ -196,16 +200,28 @@ impl Lab {
             .await;
         self.restart_fencer().await;
         let (sender, mut queries) = mpsc::channel::<Query>(64);
-        let status = json!({"edge": {"api_answers": true, "nodes_fresh": true}});
+        let (verdicts, breakers) = (self.verdicts.subscribe(), self.verdicts.subscribe());
+        let status = move || {
+            let edge = json!({"api_answers": true, "nodes_fresh": true});
+            json!({"edge": edge, "brakes": breakers.borrow()["brakes"]})
+        };
         let router = Router::new()
-            .route("/v1/status", get(async move || Json(status)))
+            .route("/v1/status", get(move || ready(Json(status()))))
+            .route(
+                "/v1/verdicts",
+                get(move || ready(Json(verdicts.borrow().clone()))),
+            )
             .route("/v1/nodes/{name}", get(report))
             .with_state(sender);
         // Not in the handler, which is cancelled when the fencer is killed.
         let queries = stream::poll_fn(|context| queries.poll_recv(context));
         let answers = queries.for_each_concurrent(None, |(name, reply)| async move {
-            let standing = self.machines[&name].lock().await.on_query(self).await;
-            let _ = reply.send(json!({"told_by": LEADER, "leads": true, "standing": standing}));
+            let mut machine = self.machines[&name].lock().await;
+            let standing = machine.on_query(self).await;
+            let member = machine.agent_left_ms.map(|_| json!({"state": "left"}));
+            let report =
+                json!({"told_by": LEADER, "leads": true, "standing": standing, "member": member});
+            let _ = reply.send(report);
         });
         let power = async {
             loop {

@@ -15,6 +15,8 @@ use crate::lab::Lab;
 
 /// A taint of the user's, which must stay.
 const OTHER_TAINT: &str = "example.test/other";
+/// How long the aggregator has had its verdict: since before the test.
+const SILENT_MS: u64 = 3_600_000;
 
 /// How far a fence has got: its phase, and the writes within it. The fencer asks the aggregator
 /// before every write, so the test sees each step.
@@ -61,6 +63,8 @@ pub(crate) struct Machine {
     runs_pod: bool,
     boots: u32,
     pub(crate) power_cuts: u32,
+    /// How long before the silence its agent left gracefully, if it did.
+    pub(crate) agent_left_ms: Option<u64>,
 }
 
 impl Machine {
@@ -75,6 +79,7 @@ impl Machine {
             runs_pod: true,
             boots: 0,
             power_cuts: 0,
+            agent_left_ms: None,
         };
         machine.create_node(machine.new_node()).await;
         // The pod never becomes Ready, so no admission policy hides a wrong deletion.
@@ -127,6 +132,13 @@ impl Machine {
     pub(crate) async fn has_pod(&self) -> bool {
         let pod = self.pods.get_opt(&self.name).await.unwrap();
         pod.is_some_and(|pod| pod.status.unwrap().phase.unwrap() == "Running")
+    }
+
+    /// As in a drain: the kubelet stops the pod, and then deletes its object.
+    pub(crate) async fn evict_pod(&mut self) {
+        self.runs_pod = false;
+        let at_once = DeleteParams::default().grace_period(0);
+        self.pods.delete(&self.name, &at_once).await.unwrap();
     }
 
     pub(crate) async fn assert_no_double_run(&self) {
@@ -184,7 +196,12 @@ impl Machine {
         } else {
             "Unreachable"
         };
-        Some(json!({"uid": self.node().await?.metadata.uid, "verdict": verdict}))
+        Some(json!({
+            "uid": self.node().await?.metadata.uid,
+            "verdict": verdict,
+            "since_ms": SILENT_MS,
+            "heard_ms_ago": self.agent_left_ms.map(|before| SILENT_MS + before),
+        }))
     }
 
     /// The kubelet reaches the API server again, and runs the pod if it is still there.

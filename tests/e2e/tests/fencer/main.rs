@@ -11,3 +11,4 @@ mod machine;
 mod proofs;
 mod releases;
 mod repairs;
+mod routine;

@@ -1,20 +1,23 @@
 //! Unhealthy conditions and Node deletions, as far as they need no waiting.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 use swimlet_e2e::fencing::{TAINT, kubectl, wait_fence};
 use swimlet_e2e::{NAMESPACE, SOON};
 use swimlet_fixtures::control_plane::{self, base};
+use swimlet_policy::CONTROL_PLANE_LABELS;
 use swimlet_policy::Phase::{Aborted, Pending, Released};
-use swimlet_rig::{User, eventually};
+use swimlet_rig::{User, eventually, holds};
 
 use crate::lab::Lab;
 use crate::machine::{Event, Script, Step};
 
-async fn run(lab: &Lab, command: &str) -> String {
+pub(crate) async fn run(lab: &Lab, command: &str) -> String {
     kubectl(&lab.cluster, command).await.unwrap()
 }
 
-async fn set_fencing(lab: &Lab, fencing: Value) -> anyhow::Result<String> {
+pub(crate) async fn set_fencing(lab: &Lab, fencing: Value) -> anyhow::Result<String> {
     let patch = json!({"spec": {"fencing": fencing}});
     let command = format!("patch nodelivenesspolicy workers --type=merge -p {patch}");
     kubectl(&lab.cluster, &command).await
@@ -55,12 +58,37 @@ async fn unhealthy_nodes_block_each_other_and_a_recovery_ends_the_fence() {
             .await
             .unwrap();
         lab.wait_metric("swimlet_fence_repairs_blocked", 2).await;
+        let words = "its duration (repair of Deadlock=True)";
+        run(&lab, "annotate node b swimlet.dev/hold=true").await;
+        wait_fence(&lab.client, "a", Pending, words).await;
+        run(&lab, "annotate node b swimlet.dev/hold-").await;
+        wait_fence(&lab.client, "a", Pending, "OthersUnhealthy").await;
         report("b", "False").await;
         wait_fence(&lab.client, "b", Aborted, "Recovered").await;
-        let words = "its duration (repair of Deadlock=True)";
         wait_fence(&lab.client, "a", Pending, words).await;
+        only_a_new_onset_gets_another_repair(&lab).await;
     })
     .await;
+}
+
+/// Skips the condition's duration by storing a repair whose node has rebooted since the command.
+async fn only_a_new_onset_gets_another_repair(lab: &Lab) {
+    let cut = json!({"status": {"phase": "PoweringOff", "bootID": "earlier"}});
+    let patch = format!("patch nodefence a --subresource=status --type=merge -p {cut}");
+    run(lab, &patch).await;
+    let ended = wait_fence(&lab.client, "a", Aborted, "Recovered").await;
+    let stays = async || Ok(wait_fence(&lab.client, "a", Aborted, "").await == ended);
+    holds(Duration::from_secs(2), "no second repair", stays)
+        .await
+        .unwrap();
+    let again = json!({"type": "Deadlock", "lastTransitionTime": "2026-01-02T03:04:05Z"});
+    let again = json!({"status": {"conditions": [again]}});
+    run(
+        lab,
+        &format!("patch node a --subresource=status -p {again}"),
+    )
+    .await;
+    wait_fence(&lab.client, "a", Pending, "its duration").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -69,7 +97,7 @@ async fn released_workers_are_deleted_one_at_a_time_and_only_with_the_permission
     let lab = Lab::start(names.map(|it| (it.to_owned(), Script::new())).into()).await;
     run(
         &lab,
-        "label node master node-role.kubernetes.io/control-plane=",
+        "label node master node.kubernetes.io/microk8s-controlplane=",
     )
     .await;
     lab.set_policy(json!([lab.bmcs.redfish_method(0)]), "Never")
@@ -124,13 +152,17 @@ async fn admission_confines_deletions(lab: &Lab) {
             .await
             .unwrap();
     }
-    for (name, words) in [
-        ("master", "control-plane Node"),
-        ("foreign", "its out-of-service taint"),
-        ("ready", "Ready=Unknown"),
-    ] {
+    let is_refused = async |name: &str, words: &str| {
         let delete = format!("--as={fencer} delete node {name}");
         let error = format!("{:#}", kubectl(&lab.cluster, &delete).await.unwrap_err());
         assert!(error.contains(words), "{name}: {error}");
+    };
+    is_refused("master", "control-plane Node").await;
+    is_refused("foreign", "its out-of-service taint").await;
+    is_refused("ready", "Ready=Unknown").await;
+    for label in CONTROL_PLANE_LABELS {
+        run(lab, &format!("label node ready {label}=")).await;
+        is_refused("ready", "control-plane Node").await;
+        run(lab, &format!("label node ready {label}-")).await;
     }
 }

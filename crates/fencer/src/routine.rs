@@ -1,0 +1,108 @@
+//! Reads the signs of routine work: shutdowns, drains and removals.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt;
+use swimlet_cluster::Fault;
+use swimlet_fence::{Circumstances, Ready};
+use swimlet_verdict::Lifecycle;
+
+use crate::node_status::{announces_shutdown, boot_id, has_condition, ready};
+use crate::observed::Observed;
+use crate::{Context, lock, release, status};
+
+/// The taints with which the cluster autoscaler and Karpenter begin to remove a node.
+const REMOVAL_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
+
+/// The boot ID of each Node, by UID, whose kubelet last reported a shutdown. The mark overwrites
+/// that report before a fence opens.
+#[derive(Debug, Default)]
+pub(crate) struct Shutdowns(HashMap<String, String>);
+
+impl Shutdowns {
+    pub(crate) fn update(&mut self, node: &Node) {
+        let uid = node.uid().unwrap_or_default();
+        if announces_shutdown(node) {
+            self.0.insert(uid, boot_id(node));
+        } else if matches!(ready(node), Ready::True | Ready::False) {
+            self.0.remove(&uid);
+        }
+    }
+
+    pub(crate) fn retain(&mut self, uids: &HashSet<String>) {
+        self.0.retain(|uid, _| uids.contains(uid));
+    }
+
+    fn contains(&self, node: &Node) -> bool {
+        node.uid().and_then(|uid| self.0.get(&uid)) == Some(&boot_id(node))
+    }
+}
+
+pub(crate) fn is_being_removed(node: &Node) -> bool {
+    node.metadata.deletion_timestamp.is_some()
+        || release::taints(node).any(|it| REMOVAL_TAINTS.contains(&&*it.key))
+}
+
+/// Reads the node's circumstances. After a plain crash this sends no request.
+pub(crate) async fn circumstances(
+    context: &Context,
+    seen: &Observed,
+    agent_left: bool,
+) -> Result<Circumstances, Fault> {
+    let node = &seen.node;
+    let fencing = seen.policy.as_ref().and_then(|it| it.spec.fencing.as_ref());
+    let delay = fencing.map_or(0, |it| it.planned_power_off_delay_seconds);
+    let volumes = node
+        .status
+        .as_ref()
+        .and_then(|it| it.volumes_attached.as_ref());
+    let mut found = Circumstances::default();
+    found.shut_down = agent_left || lock(&context.shutdowns).contains(node);
+    found.cordoned = node.spec.as_ref().and_then(|it| it.unschedulable) == Some(true)
+        || has_condition(node, Lifecycle::Drained);
+    found.being_removed = is_being_removed(node);
+    found.has_volumes = volumes.is_some_and(|it| !it.is_empty());
+    found.planned_power_off_delay = Duration::from_secs(delay.into());
+    found.record = seen.object.as_ref().map(status::record).unwrap_or_default();
+    let is_unknown = matches!(ready(node), Ready::Marked | Ready::Unknown);
+    let is_released = seen
+        .fence
+        .as_ref()
+        .is_some_and(|it| it.phase.allows_taint());
+    if found.may_be_planned() && is_unknown && !is_released {
+        let (pods, _) = release::pods(context, &node.name_any()).await?;
+        found.without_workload = pods.iter().all(release::is_daemon);
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::cache::CachedNode;
+
+    #[test]
+    fn an_announcement_outlasts_the_mark_but_not_a_cancellation_or_a_boot() {
+        let mut shutdowns = Shutdowns::default();
+        for (status, message, boot, expected) in [
+            ("False", "container runtime is down", "1", false),
+            ("False", "[x, node is shutting down]", "1", true),
+            ("Unknown", "", "1", true),
+            ("Unknown", "", "2", false),
+            ("False", "node is shutting down", "2", true),
+            ("True", "", "2", false),
+            ("Unknown", "", "2", false),
+        ] {
+            let ready = json!({"type": "Ready", "status": status, "message": message});
+            let status = json!({"conditions": [ready], "nodeInfo": {"bootID": boot}});
+            let node = json!({"metadata": {"uid": "u"}, "status": status});
+            let node: CachedNode = from_value(node).unwrap();
+            shutdowns.update(&node);
+            assert_eq!(shutdowns.contains(&node), expected, "{status}");
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! Reboots, drains and removals, observe mode, and circuit breakers that concern other nodes.
+
+use serde_json::json;
+use swimlet_e2e::fencing::wait_fence;
+use swimlet_policy::Phase::{Aborted, Completed, Pending, Released};
+
+use crate::lab::Lab;
+use crate::machine::Script;
+use crate::repairs::{run, set_fencing};
+
+/// The machines that run, and have pods or volumes.
+const WAITING: [&str; 3] = ["announced", "agent-left", "attached"];
+const EMPTY: [&str; 2] = ["drained", "deleted"];
+/// The machines that are off. The last two crashed.
+const OFF: [&str; 3] = ["scaled-down", "cordoned", "no-agent"];
+const PLANNED: &str = "PlannedPowerOffDelay";
+const STALLED: &str = "swimlet_fences_stalled";
+
+async fn report_ready(lab: &Lab, status: &str, message: &str) {
+    let ready = json!({"type": "Ready", "status": status, "message": message});
+    let patch = json!({"status": {"conditions": [ready]}}).to_string();
+    let command = [
+        "patch",
+        "node/announced",
+        "--subresource=status",
+        "-p",
+        &patch,
+    ];
+    lab.cluster.kubectl(&command).await.unwrap();
+}
+
+async fn do_routine_work(lab: &Lab) {
+    let owner =
+        json!({"apiVersion": "example.test/v1", "kind": "DaemonSet", "name": "d", "uid": "u"});
+    let daemon = json!({"metadata": {"ownerReferences": [owner]}});
+    let volume = json!({"status": {"volumesAttached": [{"name": "v", "devicePath": ""}]}});
+    for command in [
+        "cordon drained attached cordoned",
+        &format!("patch pod drained -p {daemon}"),
+        &format!("patch node attached --subresource=status -p {volume}"),
+        r#"patch node deleted -p {"metadata":{"finalizers":["example.test/termination"]}}"#,
+        "delete node deleted --wait=false",
+        "taint node scaled-down ToBeDeletedByClusterAutoscaler:NoSchedule",
+        // The hold keeps it on until its kubelet's report.
+        "annotate node announced swimlet.dev/hold=true",
+    ] {
+        run(lab, command).await;
+    }
+    for name in ["deleted", "attached"] {
+        lab.machines[name].lock().await.evict_pod().await;
+    }
+    lab.machines["agent-left"].lock().await.agent_left_ms = Some(20_000);
+    lab.machines["no-agent"].lock().await.agent_left_ms = Some(3_600_000);
+    lab.bmcs.set_fault("deleted", "GET 503");
+    OFF.iter().for_each(|name| lab.bmcs.request_power_off(name));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_left_on_purpose_is_neither_cut_early_nor_powered_on() {
+    let names = WAITING.into_iter().chain(EMPTY).chain(OFF);
+    let lab = Lab::start(names.map(|it| (it.to_owned(), Script::new())).collect()).await;
+    let client = &lab.client;
+    do_routine_work(&lab).await;
+    lab.set_policy(json!([lab.bmcs.redfish_method(0)]), "Always")
+        .await;
+    lab.run(async {
+        wait_fence(client, "announced", Pending, "Held").await;
+        report_ready(&lab, "False", "node is shutting down").await;
+        wait_fence(client, "announced", Aborted, "NodeAlive").await;
+        report_ready(&lab, "Unknown", "").await;
+        run(&lab, "annotate node announced swimlet.dev/hold-").await;
+        for name in WAITING {
+            assert!(wait_fence(client, name, Pending, PLANNED).await.planned);
+        }
+        wait_fence(client, "scaled-down", Released, "LeftOff").await;
+        for crashed in &OFF[1..] {
+            wait_fence(client, crashed, Completed, "Returned").await;
+        }
+
+        // The next fencer has only the stored fences to go by.
+        lab.machines["agent-left"].lock().await.agent_left_ms = None;
+        lab.restart_fencer().await;
+        lab.wait_metric(r#"swimlet_fences{phase="Pending"}"#, WAITING.len())
+            .await;
+        lab.bmcs.request_power_off("announced");
+        let status = wait_fence(client, "announced", Released, "LeftOff").await;
+        assert_eq!(status.power_off_time, None);
+        wait_fence(client, "agent-left", Pending, PLANNED).await;
+
+        let expired = json!({"plannedPowerOffDelaySeconds": 1});
+        set_fencing(&lab, expired).await.unwrap();
+        for name in WAITING {
+            wait_fence(client, name, Released, "LeftOff").await;
+            assert!(!lab.bmcs.is_on(name), "{name}");
+        }
+        for name in EMPTY {
+            wait_fence(client, name, Pending, "NothingToRelease").await;
+            assert!(lab.bmcs.is_on(name), "{name}");
+        }
+        lab.wait_metric(STALLED, 0).await;
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_its_own_breakers_block_a_fence_and_observe_mode_never_pages() {
+    let lab = Lab::start(["a", "b"].map(|it| (it.to_owned(), Script::new())).into()).await;
+    lab.set_policy(json!([]), "Never").await;
+    let limit = r#"patch nodelivenesspolicy workers --type=merge -p {"spec":{"maxMarked":1}}"#;
+    run(&lab, limit).await;
+    let outside = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "elsewhere"}});
+    swimlet_e2e::fencing::apply(&lab.cluster, &outside)
+        .await
+        .unwrap();
+    lab.run(async {
+        for (breaker, suppressed, reason) in [
+            ("minority", "", "CircuitBreaker"),
+            ("covered-by-none", "", "NoProof"),
+            ("share", "b", "CircuitBreaker"),
+            ("share", "elsewhere", "NoProof"),
+        ] {
+            let nodes = [json!({"name": suppressed, "rule": "PoolLimit"})];
+            (lab.verdicts).send_replace(json!({"brakes": [breaker], "nodes": nodes}));
+            wait_fence(&lab.client, "a", Pending, reason).await;
+        }
+        lab.wait_metric(STALLED, 2).await;
+        set_fencing(&lab, json!({"mode": "Observe"})).await.unwrap();
+        lab.wait_metric(STALLED, 0).await;
+        wait_fence(&lab.client, "a", Pending, "NoProof").await;
+    })
+    .await;
+}
