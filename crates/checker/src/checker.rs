@@ -32,6 +32,8 @@ struct History {
     is_intermittent: bool,
     /// When it last echoed while it was cut off from the leader's side, alone or in a group.
     echoed_as_suspect: Option<Duration>,
+    /// Whether its kubelet has announced a shutdown.
+    is_shutting_down: bool,
     outage: Option<Outage>,
 }
 
@@ -60,10 +62,22 @@ impl Checker {
         let mut violations = Vec::new();
         for (index, node) in cluster.nodes.iter().enumerate() {
             self.nodes[index].record(before, now, node);
-            let exemption = clock_stops(cluster, node, shared_cause);
+            let has_shut_down = self.nodes[index].has_shut_down(node);
+            let exemption = clock_stops(cluster, node, shared_cause).filter(|why| {
+                !has_shut_down || matches!(why, Exemption::Paused | Exemption::NoWriter)
+            });
             violations.extend(self.not_later(index, node, exemption));
         }
         violations
+    }
+
+    /// Sets whether a node's kubelet has announced a graceful shutdown in its latest status report.
+    /// Once its host is visibly silent, the node must be marked, although it has no agent pod left
+    /// and cannot be asked.
+    pub fn set_shutting_down(&mut self, node: usize, is_shutting_down: bool) {
+        if let Some(history) = self.nodes.get_mut(node) {
+            history.is_shutting_down = is_shutting_down;
+        }
     }
 
     /// Checks a mark that swimlet made at the time of the latest observation.
@@ -172,6 +186,10 @@ impl Checker {
 }
 
 impl History {
+    fn has_shut_down(&self, node: &Node) -> bool {
+        self.is_shutting_down && node.answers == Held::Never && node.fails_visibly
+    }
+
     fn record(&mut self, before: Duration, now: Duration, node: &Node) {
         let since =
             |known: Option<Duration>, held| (held == Held::Always).then(|| known.unwrap_or(before));
@@ -192,7 +210,8 @@ impl History {
         if node.echoed && !node.has_peers && node.answers != Held::Always {
             self.echoed_as_suspect = Some(before);
         }
-        if node.can_renew != Held::Never || !node.exists || !node.has_agent_pod {
+        let is_covered = node.exists && (node.has_agent_pod || self.has_shut_down(node));
+        if node.can_renew != Held::Never || !is_covered {
             self.outage = None;
         } else if !node.is_unknown {
             self.outage.get_or_insert(Outage {

@@ -152,6 +152,26 @@ fn a_visible_failure_needs_no_request() {
 }
 
 #[test]
+fn nodes_that_announced_their_shutdown_need_neither_an_agent_pod_nor_a_request() {
+    for (announced, paused, overdue) in [(true, false, 3), (false, false, 0), (true, true, 0)] {
+        let mut run = Run::new();
+        run.cluster.paused = paused;
+        // Three such nodes would otherwise be a shared cause.
+        for node in 0..3 {
+            run.checker.set_shutting_down(node, announced);
+            run.cluster.nodes[node] = Node {
+                has_agent_pod: false,
+                can_echo: false,
+                can_be_asked: false,
+                fails_visibly: true,
+                ..CRASHED
+            };
+        }
+        assert_eq!(run.pass(86), vec![Rule::NotLater; overdue]);
+    }
+}
+
+#[test]
 fn a_live_node_may_be_marked_only_without_peers_and_without_an_echo() {
     let deaf = |node| Node {
         can_echo: false,

@@ -33,6 +33,8 @@ const AGENTLESS_LABELS: [(&str, &str); 4] = [
     ("eks.amazonaws.com/compute-type", "fargate"),
     ("kubernetes.io/os", "windows"),
 ];
+/// One of the errors in a kubelet's `Ready=False` message during a graceful node shutdown.
+const SHUTTING_DOWN: &str = "node is shutting down";
 /// The default taint of the `virtual-kubelet` project.
 const AGENTLESS_TAINT: &str = "virtual-kubelet.io/provider";
 /// The taint that the cluster autoscaler sets before it removes a Node (its `taints` package).
@@ -218,8 +220,18 @@ impl NodeView {
             .conditions
             .iter()
             .filter(|condition| condition.status == "True");
-        on.filter_map(|condition| Lifecycle::from_condition(&condition.kind))
-            .collect()
+        let mut lifecycle: Vec<_> = on
+            .filter_map(|condition| Lifecycle::from_condition(&condition.kind))
+            .collect();
+        // No kubelet sets this condition yet. It announces a shutdown in its Ready condition.
+        let shutdown = Lifecycle::GracefulNodeShutdownInProgress;
+        let announces = |ready: &ConditionView| {
+            ready.status == "False" && ready.message.contains(SHUTTING_DOWN)
+        };
+        if self.ready().is_some_and(announces) && !lifecycle.contains(&shutdown) {
+            lifecycle.push(shutdown);
+        }
+        lifecycle
     }
 
     fn is_agentless(&self) -> bool {

@@ -123,13 +123,16 @@ impl ApiServer {
         self.store.renew(node, now, env.hosts.wall_clock(node, now));
     }
 
-    /// Stores a kubelet's `Ready=True`.
-    pub(crate) fn report_status(&mut self, env: &mut Env, node: NodeId) {
+    /// Stores a kubelet's Ready condition.
+    pub(crate) fn report_status(&mut self, env: &mut Env, node: NodeId, shutting_down: bool) {
         self.status_delivery
             .insert(node, env.now() + self.watch_lag);
         let (now, address) = (env.now(), env.hosts.address(node));
         let clock_us = env.hosts.wall_clock(node, now);
-        if let Reported::Stored { reverted } = self.store.report(node, now, address, clock_us) {
+        if let Reported::Stored { reverted } =
+            self.store
+                .report(node, now, address, clock_us, shutting_down)
+        {
             if let Some(ours) = reverted {
                 env.record(What::TakenBack { node, ours });
             }

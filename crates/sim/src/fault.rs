@@ -312,6 +312,18 @@ pub enum Fault {
         /// The nodes whose proof check fails.
         target: Target,
     },
+    /// A graceful node shutdown. The kubelet reports `Ready=False`, ends its pods and rejects new
+    /// ones. When the fault ends, the host boots, or the shutdown is cancelled if it still has power.
+    Shutdown {
+        /// The nodes that shut down. One whose kubelet does not work ignores the fault.
+        target: Target,
+        /// The time from the announcement until swimlet's pods end.
+        grace: Span,
+        /// The time from then until the power goes. The kubelet exits halfway through it. Without
+        /// it the shutdown is stuck, and the kubelet keeps running.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        halt: Option<Span>,
+    },
 }
 
 impl Fault {
@@ -332,6 +344,7 @@ impl Fault {
             | Self::Partition { target, .. }
             | Self::Mtu { target, .. }
             | Self::Remove { target, .. }
+            | Self::Shutdown { target, .. }
             | Self::Liar { target }
             | Self::DeafWatch { target }
             | Self::TokenRejected { target }

@@ -1,6 +1,7 @@
 //! The fault injector: it begins, advances and ends faults.
 
 mod paths;
+mod shutdown;
 mod targets;
 
 use std::time::Duration;
@@ -104,7 +105,10 @@ impl Injector {
         let env = &mut *machines.env;
         match &fault {
             Fault::Crash { .. } => nodes.iter().for_each(|node| machines.power_off(*node)),
-            Fault::Sick { .. } | Fault::RestartLoop { .. } | Fault::Roll { .. } => {
+            Fault::Sick { .. }
+            | Fault::RestartLoop { .. }
+            | Fault::Roll { .. }
+            | Fault::Shutdown { .. } => {
                 self.step(machines, id);
             }
             Fault::Kubelet { state, .. } => {
@@ -146,6 +150,7 @@ impl Injector {
             Fault::Crash { returns, .. } => {
                 nodes.iter().for_each(|node| machines.boot(*node, returns));
             }
+            Fault::Shutdown { .. } => shutdown::end(machines, &nodes, steps),
             Fault::Sick { .. } if steps % 2 == 1 => set_stalled(machines, &nodes, false),
             Fault::RestartLoop { .. } => machines.start_on(&nodes, Part::Agent),
             Fault::Kubelet { drops_healthz, .. } => {
@@ -218,6 +223,7 @@ impl Injector {
             | Fault::Sick { .. }
             | Fault::Kubelet { .. }
             | Fault::Stop { .. }
+            | Fault::Shutdown { .. }
             | Fault::RestartLoop { .. }
             | Fault::Cut { .. }
             | Fault::Partition { .. }
@@ -282,6 +288,12 @@ impl Injector {
                     return self.end(machines, id);
                 }
                 down
+            }
+            Fault::Shutdown { grace, halt, .. } => {
+                match shutdown::step(machines, nodes, step, grace, halt) {
+                    Some(wait) => wait,
+                    None => return machines.update_ground_truth(),
+                }
             }
             Fault::Remove { .. } => {
                 for node in nodes {

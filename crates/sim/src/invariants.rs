@@ -176,6 +176,10 @@ pub trait Facts {
     fn loses_api_packets(&self, _node: NodeId) -> bool {
         false
     }
+    /// Returns whether the Node's Ready condition announces a graceful shutdown.
+    fn announces_shutdown(&self, _node: NodeId) -> bool {
+        false
+    }
     /// Returns whether a firewall may answer a check of the node's kubelet port in its place.
     fn rejects_checks_of(&self, _node: NodeId) -> bool {
         false

@@ -62,6 +62,8 @@ struct Kubelet {
     /// When its cached denial of the agent's token expires.
     denied_until: Cell<Moment>,
     token_rejected: FaultCount,
+    /// Whether it reports `Ready=False` and starts no pod, because its node is shutting down.
+    shutting_down: bool,
 }
 
 // State and faults.
@@ -80,6 +82,7 @@ impl Kubelets {
             watch: PodWatch::default(),
             denied_until: Cell::default(),
             token_rejected: FaultCount::default(),
+            shutting_down: false,
         });
     }
 
@@ -113,7 +116,24 @@ impl Kubelets {
         self.get_mut(node).frozen.set(on);
     }
 
-    fn works(&self, env: &Env, node: NodeId) -> bool {
+    pub(crate) fn is_shutting_down(&self, node: NodeId) -> bool {
+        self.get(node).shutting_down
+    }
+
+    /// A working kubelet announces the shutdown at once.
+    pub(crate) fn begin_shutdown(&mut self, env: &mut Env, api: &ApiServer, node: NodeId) {
+        if self.works(env, node) {
+            self.get_mut(node).shutting_down = true;
+            Self::send(env, api, self.job(node, KubeletTask::ReportStatus));
+        }
+    }
+
+    /// The Node shows a cancellation only with the next periodic status report.
+    pub(crate) fn cancel_shutdown(&mut self, node: NodeId) {
+        self.get_mut(node).shutting_down = false;
+    }
+
+    pub(crate) fn works(&self, env: &Env, node: NodeId) -> bool {
         self.state(node) == KubeletState::Running && !self.is_frozen(node) && env.hosts.runs(node)
     }
 
@@ -199,6 +219,7 @@ impl Kubelets {
     pub(crate) fn start(&mut self, env: &mut Env, api: &ApiServer, node: NodeId) {
         let kubelet = self.get_mut(node);
         kubelet.start += 1;
+        kubelet.shutting_down = false;
         kubelet.denied_until.take();
         kubelet.state = KubeletState::Running;
         kubelet.report_due = env.now();
@@ -271,7 +292,9 @@ impl Kubelets {
         let kubelet = self.get(node);
         kubelet.needs_registration
             || kubelet.report_due <= env.now()
-            || api.store().differs(node, env.hosts.address(node))
+            || api
+                .store()
+                .differs(node, env.hosts.address(node), kubelet.shutting_down)
     }
 
     /// Reports the agent pod's generation, and retries until the API server has stored it.
@@ -327,7 +350,7 @@ impl Kubelets {
         }
         let period = env.topology().status_report.duration();
         kubelet.report_due = env.now() + period / 2 + env.net.random(period);
-        api.report_status(env, node);
+        api.report_status(env, node, kubelet.shutting_down);
         registers
     }
 }

@@ -216,6 +216,12 @@ impl Machines<'_> {
     }
 
     pub(crate) fn start(&mut self, member: MemberId) {
+        if self
+            .kubelets
+            .is_shutting_down(self.env.members.host(member))
+        {
+            return;
+        }
         let (processes, mut io) = self.processes();
         if processes.start(&mut io, member) {
             self.update_truth(self.env.members.host(member));

@@ -162,6 +162,8 @@ pub enum Guard {
     SharedCause,
     /// A hold or a pause stops marks.
     Operator,
+    /// A host that falls silent after it announced a shutdown is marked without a silent kubelet.
+    Shutdown,
 }
 
 /// The network between hosts.

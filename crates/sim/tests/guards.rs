@@ -163,11 +163,12 @@ what.cut = { from = "all", to = { nodes = [9] }, ports = ["mesh"], both = true }
 "#;
 
 /// Each rule of the judge, and the scenario that fails without it under the given Lease setting.
-const RULES: [(Guard, &str, Option<Span>); 15] = [
+const RULES: [(Guard, &str, Option<Span>); 16] = [
     (Guard::Unreachable, "crash-of-20", None),
     (Guard::NoProof, "kubelet-loses-api", None),
     (Guard::NoWitness, "no-witness-left", Some(Span::ZERO)),
     (Guard::SilentHost, "shutdown-behind-a-webhook", None),
+    (Guard::Shutdown, "shutdown-announced", Some(Span::ZERO)),
     (Guard::DeadPort, "hung-host-behind-a-webhook", None),
     (Guard::HeartbeatsExpired, "agentless-dies-relaxed", None),
     (Guard::OnePath, "only-path-fails", None),

@@ -34,9 +34,12 @@ pub const WITNESSES_MIN: usize = 2;
 pub const BEGAN_CONFIRMED_BY: usize = 2;
 /// The interval between direct checks of a node whose kubelet answers but whose agent does not.
 pub const DIRECT_CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval between direct checks after an agent left although its pod still runs, as in a
-/// shutdown. In a rollout or an uninstall the pod is deleted first.
+/// The interval between direct checks during an announced shutdown, or after an agent left although
+/// its pod still runs. In a rollout or an uninstall the pod is deleted first.
 pub const LEFT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a kubelet or its agent may keep running after it announced a shutdown. The announcement
+/// is then stale. This is far longer than a usual `shutdownGracePeriod`.
+pub(crate) const SHUTDOWN_STALE_AFTER: Duration = Duration::from_secs(15 * 60);
 /// How long after an agent's crash its host is checked at [`LEFT_CHECK_INTERVAL`] too. A host that
 /// runs out of memory or loses its disk often loses its agent first.
 pub const HOST_MAY_FOLLOW_FOR: Duration = Duration::from_secs(60);

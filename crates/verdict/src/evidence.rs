@@ -131,7 +131,12 @@ impl Evidence {
             Heartbeats::Silent => text.push_str(" No kubelet heartbeat has been seen since then."),
             Heartbeats::None => {}
         }
-        if let Some(lifecycle) = self.lifecycle.first() {
+        if self
+            .lifecycle
+            .contains(&Lifecycle::GracefulNodeShutdownInProgress)
+        {
+            text.push_str(" Its status said that the node is shutting down.");
+        } else if let Some(lifecycle) = self.lifecycle.first() {
             let _ = write!(text, " The Node has the condition {}.", lifecycle.as_str());
         }
         text

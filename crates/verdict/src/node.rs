@@ -43,7 +43,8 @@ pub struct NodeSeen {
     pub hold: bool,
     /// Whether it is being removed: a deletion timestamp, or an autoscaler's deletion taint.
     pub deleting: bool,
-    /// The KEP-5683 conditions that are True on it.
+    /// The KEP-5683 conditions that are True on it. A kubelet's `Ready=False` that announces a
+    /// shutdown counts as [`Lifecycle::GracefulNodeShutdownInProgress`].
     pub lifecycle: Vec<Lifecycle>,
     /// Whether labels or taints say that it runs no agent (virtual kubelets, opt-outs).
     pub agentless: bool,
@@ -76,8 +77,8 @@ pub enum ReadyStatus {
     Unknown,
 }
 
-/// The Node lifecycle conditions of KEP-5683. They can explain a silence but do not change a
-/// verdict.
+/// The Node lifecycle conditions of KEP-5683. They can explain a silence. Only a shutdown is also
+/// evidence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lifecycle {
     /// The `GracefulNodeShutdownInProgress` condition: the kubelet is shutting the node down.

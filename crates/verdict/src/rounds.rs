@@ -386,7 +386,8 @@ fn round_interval(view: &View<'_>, node: &Node, case: &Suspicion) -> Duration {
     let only_left = node.agent.left.is_some() && case.accusers_len() == 0;
     let waits = case.awaits_majority(now);
     let left_recently = |left| now.since(left) <= ALL_LEFT_WITHIN;
-    let may_shut_down = node.agent.left.is_some_and(left_recently) && node.requests.is_askable();
+    let may_shut_down = node.is_shutting_down()
+        || (node.agent.left.is_some_and(left_recently) && node.requests.is_askable());
     let heard_recently = |at| now.since(at) <= HOST_MAY_FOLLOW_FOR;
     let host_may_follow = node.agent.left.is_none()
         && view.census.open <= FEW_CASES_MAX

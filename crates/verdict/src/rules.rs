@@ -12,7 +12,8 @@ use swimlet_protocol::Moment;
 use crate::assess::{Assessment, Doubt, Support, View, is_unchecked};
 use crate::constants::{
     ASKED_WITHIN, CAME_BACK_WITHIN, ECHO_FLOOR, IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS,
-    NO_ECHO_ALONE, NO_ECHO_LONG, REPORT_DELAY_MAX, SHARED_CAUSE_AFTER, UNVERIFIABLE_AFTER,
+    NO_ECHO_ALONE, NO_ECHO_BREAKER, NO_ECHO_LONG, REPORT_DELAY_MAX, SHARED_CAUSE_AFTER,
+    UNVERIFIABLE_AFTER,
 };
 use crate::evidence::{Evidence, Weakness};
 use crate::state::Node;
@@ -58,7 +59,8 @@ fn apply_rules(view: &View<'_>, node: &Node, doubt: Option<Doubt>) -> Option<Ass
 /// **Silent host:** if requests do not work, silence to peers for the grace period replaces the
 /// silent kubelet.
 fn unreachable(view: &View<'_>, node: &Node, found: &mut Assessment) {
-    found.evidence.weakness = weakness(view, node, found);
+    found.evidence.weakness =
+        weakness(view, node, found).filter(|_| !has_shut_down(view, node, found));
     found.needs_silence = found.evidence.weakness.is_some();
     let stood = found.evidence.stood;
     if !found.is_witnessed || stood < node.threshold(view.now) || view.is_off(Off::Unreachable) {
@@ -81,6 +83,17 @@ fn unreachable(view: &View<'_>, node: &Node, found: &mut Assessment) {
     };
     found.is_due = rule.is_some();
     found.rule = rule.unwrap_or(found.rule);
+}
+
+/// **Announced shutdown:** the kubelet said that the node is shutting down, and witnesses now get no
+/// packet from its port. The announcement replaces the silent kubelet, which cannot be asked once it
+/// has ended the agent's pod. A silent agent is not enough, because the kubelet outlives it.
+fn has_shut_down(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
+    node.is_shutting_down()
+        && found.verdict == Verdict::Unreachable
+        && found.evidence.port == Port::Silent
+        && !view.echoes.deaf_watches_are_likely(view.now)
+        && !view.is_off(Off::Shutdown)
 }
 
 /// Whether requests have brought no echo for longer than a deaf watch can last. They may have
@@ -330,10 +343,14 @@ pub(crate) fn has_its_own_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> b
 }
 
 /// A silent kubelet lifts the circuit breakers, because its silence does not depend on this
-/// aggregator's view of the mesh. Heartbeats that are the only evidence lift nothing.
+/// aggregator's view of the mesh. So does an announced shutdown, after the same wait, unless the
+/// leader knows of a partition. Heartbeats that are the only evidence lift nothing.
 fn needs_no_witness(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
+    let is_off = has_shut_down(view, node, found)
+        && found.evidence.stood >= NO_ECHO_BREAKER
+        && !view.echoes.is_partitioned(view.now);
     found.rule != Rule::HeartbeatExpired
-        && view.kubelet_is_silent(node, Support::DistrustedWitnesses)
+        && (is_off || view.kubelet_is_silent(node, Support::DistrustedWitnesses))
 }
 
 /// **Quorum:** a leader that sees half of the nodes or fewer may be the one that is cut off.

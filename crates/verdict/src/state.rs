@@ -8,11 +8,11 @@ use swimlet_protocol::{MemberKey, Moment};
 use crate::config::Profile;
 use crate::constants::{
     AGENT_MEMORY, DAMPING_FROM, DAMPING_POWER_MAX, DAMPING_WINDOW, ECHO_WITHIN, HEARD_WITHIN,
-    LEASE_READ_INTERVAL, NO_ECHO_LONG, UNDER_WAY_MAX,
+    LEASE_READ_INTERVAL, NO_ECHO_LONG, SHUTDOWN_STALE_AFTER, UNDER_WAY_MAX,
 };
 use crate::echo::EchoTrack;
 use crate::heartbeat::HeartbeatTrack;
-use crate::node::{NodeSeen, ReadyStatus};
+use crate::node::{Lifecycle, NodeSeen, ReadyStatus};
 use crate::policy::{Policy, Pool};
 use crate::self_checks::{ProofCheck, SelfChecks};
 use crate::suspicion::Suspicion;
@@ -48,6 +48,8 @@ pub(crate) struct Node {
     pub(crate) cut_off: Option<CutOff>,
     /// When the kubelet last reverted a mark.
     pub(crate) reverted_at: Option<Moment>,
+    /// When the Node first showed the shutdown that it still announces, or did until it was marked.
+    shutdown_announced: Option<Moment>,
     pub(crate) writing: Option<Writing>,
     pub(crate) pod_mark: Option<PodMark>,
     /// When the node was marked in past episodes, oldest first; at most [`EPISODES_KEPT`].
@@ -157,6 +159,7 @@ impl Node {
             doubted_since: None,
             cut_off: None,
             reverted_at: None,
+            shutdown_announced: None,
             writing: None,
             pod_mark: None,
             episodes: VecDeque::new(),
@@ -285,6 +288,33 @@ impl Node {
         ready.is_some_and(|ready| ready.status == ReadyStatus::Unknown)
     }
 
+    /// Notes whether the Node announces a shutdown. Call it after each change of `seen`.
+    pub(crate) fn track_shutdown(&mut self, now: Moment) {
+        let shutdown = Lifecycle::GracefulNodeShutdownInProgress;
+        if self.seen.lifecycle.contains(&shutdown) {
+            if let (None, Some(case)) = (self.shutdown_announced, &mut self.suspicion) {
+                case.next_round = case.next_round.min(now);
+            }
+            self.shutdown_announced.get_or_insert(now);
+        } else if !self.is_unknown() {
+            self.shutdown_announced = None;
+        }
+    }
+
+    /// Whether the node has announced a shutdown, and nothing contradicts that. A kubelet does so by
+    /// reporting Ready, by reverting a mark, or by running on for [`SHUTDOWN_STALE_AFTER`].
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        self.shutdown_announced.is_some_and(|announced| {
+            let answered = self.suspicion.as_ref().and_then(|case| case.tls);
+            let ran = answered
+                .max(self.agent.heard)
+                .max(self.heartbeats.last_heartbeat());
+            !self.is_ready()
+                && self.reverted_at <= Some(announced)
+                && ran < Some(announced + SHUTDOWN_STALE_AFTER)
+        })
+    }
+
     pub(crate) fn is_marked_as(&self, verdict: Verdict) -> bool {
         self.is_marked() && self.writing.is_some_and(|it| it.verdict == verdict)
     }
@@ -375,6 +405,10 @@ impl Node {
     }
 
     fn damping(&self, now: Moment) -> u32 {
+        if self.is_shutting_down() {
+            // A node that is rebooted several times does not flap.
+            return 1;
+        }
         let recent = self
             .episodes
             .iter()

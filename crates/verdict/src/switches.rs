@@ -54,6 +54,8 @@ pub enum Off {
     Operator,
     /// A pool's limit on marked nodes.
     PoolLimit,
+    /// A host that falls silent after it announced a shutdown is marked without a silent kubelet.
+    Shutdown,
 }
 
 impl Switches {

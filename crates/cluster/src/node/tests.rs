@@ -69,6 +69,25 @@ fn a_node_is_summarized_for_the_judge() {
     assert!(seen.lifecycle.is_empty());
 }
 
+#[test]
+fn only_a_kubelets_own_message_announces_a_shutdown() {
+    for (status, message, announces) in [
+        ("False", "node is shutting down", true),
+        (
+            "False",
+            "[PLEG is not healthy, node is shutting down]",
+            true,
+        ),
+        ("False", "container runtime is down", false),
+        ("Unknown", "node is shutting down", false),
+    ] {
+        let ready = json!({"type": "Ready", "status": status, "message": message});
+        let lifecycle = seen(&json!({"status": {"conditions": [ready]}})).lifecycle;
+        let expected = announces.then_some(Lifecycle::GracefulNodeShutdownInProgress);
+        assert_eq!(lifecycle, expected.as_slice(), "{status}: {message}");
+    }
+}
+
 /// A node must be checked at the address on which its agent listens.
 #[test]
 fn the_kubelets_host_ips_come_first_and_then_other_internal_ips() {

@@ -8,15 +8,14 @@ use swimlet_cluster::election::state::{Action, Record, Seen, Timing};
 use swimlet_cluster::regime::Look;
 use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
 use swimlet_verdict::{
-    Decision, LeaseRead, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus, WriteOutcome,
+    Decision, LeaseRead, Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus,
+    WriteOutcome,
 };
 
 use crate::fault::FaultCount;
 use crate::host::{KUBELET_PORT, wall_clock, zone_name};
 use crate::record::NodeId;
 
-/// The reason in a kubelet's Ready condition.
-const KUBELET_READY: &str = "KubeletReady";
 /// The reason that the node lifecycle controller sets with `Ready=Unknown`.
 const IN_TREE_REASON: &str = "NodeStatusUnknown";
 
@@ -71,9 +70,26 @@ fn uid(name: &NodeName, instance: u32) -> NodeUid {
     NodeUid::from(format!("{name}-{instance}"))
 }
 
+/// The status and reason in a kubelet's Ready condition.
+const fn kubelet_status(shutting_down: bool) -> (ReadyStatus, &'static str) {
+    if shutting_down {
+        (ReadyStatus::False, "KubeletNotReady")
+    } else {
+        (ReadyStatus::True, "KubeletReady")
+    }
+}
+
 impl StoredNode {
+    /// Only a shutdown makes a simulated kubelet NotReady.
+    fn announces_shutdown(&self) -> bool {
+        self.ready
+            .as_ref()
+            .is_some_and(|it| it.status == ReadyStatus::False)
+    }
+
     /// Returns the Node as a watch or a read returns it.
     fn seen(&self) -> NodeSeen {
+        let shutdown = Lifecycle::GracefulNodeShutdownInProgress;
         NodeSeen {
             node: self.node.clone(),
             key: self.key,
@@ -87,7 +103,7 @@ impl StoredNode {
             ready: self.ready.clone(),
             hold: self.holds.is_active(),
             deleting: self.deleting,
-            lifecycle: Vec::new(),
+            lifecycle: Vec::from_iter(self.announces_shutdown().then_some(shutdown)),
             agentless: self.agentless,
         }
     }
@@ -135,6 +151,11 @@ impl Store {
 
     pub(crate) fn ready(&self, node: NodeId) -> Option<&ReadyCondition> {
         self.object(node)?.ready.as_ref()
+    }
+
+    pub(crate) fn announces_shutdown(&self, node: NodeId) -> bool {
+        self.object(node)
+            .is_some_and(StoredNode::announces_shutdown)
     }
 
     /// When the kubelet last wrote the Node's status.
@@ -188,30 +209,30 @@ impl Store {
         });
     }
 
-    /// Replaces the Ready condition with a kubelet's `Ready=True`, without a precondition.
+    /// Replaces the Ready condition with a kubelet's, without a precondition.
     pub(crate) fn report(
         &mut self,
         node: NodeId,
         now: Moment,
         address: IpAddr,
         clock_us: i64,
+        shutting_down: bool,
     ) -> Reported {
+        let (status, reason) = kubelet_status(shutting_down);
         let version = self.next_version();
         let Some(object) = self.object_mut(node) else {
             return Reported::Gone;
         };
         let before = object.ready.take();
         let second = clock_us - clock_us.rem_euclid(1_000_000);
-        let changed = before
-            .as_ref()
-            .is_none_or(|ready| ready.status != ReadyStatus::True);
+        let changed = before.as_ref().is_none_or(|ready| ready.status != status);
         let transition = match &before {
             Some(ready) if !changed => ready.transition,
             _ => Some(second),
         };
         object.ready = Some(ReadyCondition {
-            status: ReadyStatus::True,
-            reason: KUBELET_READY.to_owned(),
+            status,
+            reason: reason.to_owned(),
             heartbeat: Some(second),
             transition,
             ours: false,
@@ -231,11 +252,12 @@ impl Store {
         Some(self.object(node)?.address)
     }
 
-    /// Whether the stored status differs from what a healthy kubelet at `address` reports.
-    pub(crate) fn differs(&self, node: NodeId, address: IpAddr) -> bool {
+    /// Whether the stored status differs from what a kubelet at `address` reports.
+    pub(crate) fn differs(&self, node: NodeId, address: IpAddr, shutting_down: bool) -> bool {
+        let (status, _) = kubelet_status(shutting_down);
         self.object(node).is_some_and(|object| {
             let ready = object.ready.as_ref();
-            object.address != address || ready.is_none_or(|ready| ready.status != ReadyStatus::True)
+            object.address != address || ready.is_none_or(|ready| ready.status != status)
         })
     }
 
@@ -447,18 +469,24 @@ mod tests {
         let mut api = api();
         let stored = |reverted| Reported::Stored { reverted };
         let at = IpAddr::from([10, 0, 0, 1]);
-        assert!(api.differs(NODE, at));
-        assert_eq!(api.report(NODE, NOW, at, wall_clock(NOW, 0)), stored(None));
-        assert!(!api.differs(NODE, at));
+        assert!(api.differs(NODE, at, false));
+        assert_eq!(
+            api.report(NODE, NOW, at, wall_clock(NOW, 0), false),
+            stored(None)
+        );
+        assert!(!api.differs(NODE, at, false));
         let later = NOW + Duration::from_secs(60);
         assert!(api.mark_if_expired(NODE, later, Duration::from_secs(50)));
         assert!(
             !api.mark_if_expired(NODE, later, Duration::from_secs(50)),
             "already marked"
         );
-        assert!(api.differs(NODE, at));
+        assert!(api.differs(NODE, at, false));
         let reverted = stored(Some(false));
-        assert_eq!(api.report(NODE, later, at, wall_clock(later, 0)), reverted);
-        assert_eq!(api.report(NodeId(7), later, at, 0), Reported::Gone);
+        assert_eq!(
+            api.report(NODE, later, at, wall_clock(later, 0), false),
+            reverted
+        );
+        assert_eq!(api.report(NodeId(7), later, at, 0, false), Reported::Gone);
     }
 }

@@ -123,7 +123,8 @@ pub fn generate(seed: u64) -> Scenario {
         .extend(network_policy(&mut rng, &scenario.topology));
     let mut at = rng.between(2, plan.latest);
     for _ in 0..plan.faults {
-        let event = event(&mut rng, &scenario.topology, &plan, at);
+        let what = fault(&mut rng, &scenario.topology);
+        let event = event(&mut rng, what, &plan, at);
         scenario
             .faults
             .extend(address_reuse(&mut rng, &event, &plan));
@@ -135,16 +136,20 @@ pub fn generate(seed: u64) -> Scenario {
             rng.between(2, plan.latest)
         };
     }
-    scenario.faults.sort_by_key(|event| event.at);
     if rng.one_in(4) {
         scenario.topology.node_mark_delay = Span::from_secs(rng.pick(&[10, 40, 40]));
     }
+    // Drawn last, so that the rest of each seed's schedule is the same with or without it.
+    if rng.one_in(5) {
+        let what = shutdown(&mut rng, &scenario.topology);
+        scenario.faults.push(event(&mut rng, what, &plan, at));
+    }
+    scenario.faults.sort_by_key(|event| event.at);
     scenario
 }
 
-/// Draws a fault that begins within the second `at`.
-fn event(rng: &mut Rng, topology: &Topology, plan: &Plan, at: u64) -> Event {
-    let what = fault(rng, topology);
+/// Draws the schedule of a fault that begins within the second `at`.
+fn event(rng: &mut Rng, what: Fault, plan: &Plan, at: u64) -> Event {
     let ends = plan.heals || !rng.one_in(6);
     let remaining_s = if plan.heals {
         plan.latest + 1 - at
@@ -419,6 +424,14 @@ fn crash(rng: &mut Rng, target: Target) -> Fault {
         Return::Replaced,
     ]);
     Fault::Crash { target, returns }
+}
+
+fn shutdown(rng: &mut Rng, topology: &Topology) -> Fault {
+    Fault::Shutdown {
+        target: target(rng, topology),
+        grace: rng.secs(1, 30),
+        halt: (!rng.one_in(5)).then(|| rng.secs(0, 20)),
+    }
 }
 
 fn process_fault(rng: &mut Rng, topology: &Topology) -> Fault {

@@ -19,7 +19,7 @@ fn generated_scenarios_are_deterministic_round_trip_and_cover_every_fault() {
         kinds.extend(scenario.faults.iter().filter_map(kind));
     }
     // The number of `Fault` variants. The generator must draw any new one too.
-    assert_eq!(kinds.len(), 26, "{kinds:?}");
+    assert_eq!(kinds.len(), 27, "{kinds:?}");
 }
 
 #[test]

@@ -260,6 +260,10 @@ impl Rules {
             // A struggling leader may miss a failure, but may also have asked a working kubelet.
             node.can_be_asked &= sees_echoes || node.can_renew != Held::Never;
             let index = id.0 as usize;
+            let is_shutting_down = facts.announces_shutdown(id);
+            if !node.is_unknown {
+                self.checker.set_shutting_down(index, is_shutting_down);
+            }
             if node.can_renew == Held::Never {
                 node.fails_visibly = self.was_reached[index]
                     && self.shows_failure(interval, id, node, has_witnesses);
@@ -267,10 +271,12 @@ impl Rules {
                 // A failure may have begun in this interval.
                 let is_sound = node.can_renew == Held::Always;
                 let until = if is_sound { facts.now() } else { interval.from };
+                // A shutdown ends the agent, and peers then check only the kubelet's port.
+                let needs_no_agent = is_shutting_down && self.was_reached[index];
                 self.was_reached[index] =
                     held_throughout(facts.history(id), until.before(RENEWAL), until, |it| {
                         is_host_healthy(it)
-                            && interval.agent_answers(it)
+                            && (needs_no_agent || interval.agent_answers(it))
                             && interval.reaches(it, port)
                     });
             }

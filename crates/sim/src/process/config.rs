@@ -37,6 +37,7 @@ const fn rule(guard: Guard) -> Option<Off> {
         Guard::NoProof => Off::NoProof,
         Guard::NoWitness => Off::NoWitness,
         Guard::SilentHost => Off::SilentHost,
+        Guard::Shutdown => Off::Shutdown,
         Guard::DeadPort => Off::DeadPort,
         Guard::HeartbeatsExpired => Off::HeartbeatsExpired,
         Guard::OnePath => Off::OnePath,

@@ -130,6 +130,10 @@ impl Facts for World {
         self.env.net.api_loss(node).is_some()
     }
 
+    fn announces_shutdown(&self, node: NodeId) -> bool {
+        self.api.store().announces_shutdown(node)
+    }
+
     fn rejects_checks_of(&self, node: NodeId) -> bool {
         self.env.net.rejects_checks_of(node)
     }

@@ -56,6 +56,7 @@ impl Judge {
         let name = seen.node.name.clone();
         let mut node = Node::new(self.now, seen, agent, self.config.profile);
         node.writing = existing_mark(node.seen.ready.as_ref(), self.now);
+        node.track_shutdown(self.now);
         let left = agent.left.is_some() && agent.known.is_some();
         if left {
             // The agent left before its Node was listed, so the kubelet is checked directly.
@@ -77,6 +78,7 @@ impl Judge {
         };
         let change = ready_change(node.seen.ready.as_ref(), seen.ready.as_ref());
         let before = std::mem::replace(&mut node.seen, seen);
+        node.track_shutdown(now);
         let kubelets: Vec<_> = node.seen.kubelets().collect();
         match change {
             ReadyChange::Same => {}
