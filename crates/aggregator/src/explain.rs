@@ -63,11 +63,39 @@ pub(super) fn report(
 /// Explains the verdict in one sentence.
 fn because(explanation: &Explanation) -> String {
     let standing = &explanation.standing;
-    if explanation.withheld.is_none() && standing.verdict == Verdict::Alive && standing.suspected {
+    if explanation.withheld.is_none() && seems_to_hang(explanation) {
+        return "The host seems to hang: its kernel accepts connections, but neither the kubelet \
+                nor the agent responds. Check it for exhausted memory or a stalled disk."
+            .to_owned();
+    }
+    if explanation.withheld.is_none() && is_unconfirmed(explanation) {
         return "Peers reported a failure, which is not confirmed yet.".to_owned();
     }
     let rule = explanation.withheld.unwrap_or(standing.rule);
     rule.sentence().to_owned()
+}
+
+/// Whether the host's kernel answers, and nothing that runs on it does. An agent that left gracefully
+/// says nothing about its host.
+fn seems_to_hang(explanation: &Explanation) -> bool {
+    explanation.found.as_ref().is_some_and(|found| {
+        let evidence = &found.evidence;
+        (evidence.agent, evidence.port) == (Agent::Silent, Port::AcceptsOnly)
+            && evidence.heartbeats != Heartbeats::Moving
+    })
+}
+
+/// Whether a failure is still being verified. A verdict stays until the next one is due, so it may
+/// say that verifiers are missing, or that the kubelet answers, when that is no longer so.
+fn is_unconfirmed(explanation: &Explanation) -> bool {
+    let (standing, found) = (&explanation.standing, explanation.found.as_ref());
+    match standing.verdict {
+        Verdict::Alive => standing.suspected,
+        Verdict::Unverifiable | Verdict::AgentMissing => {
+            found.is_some_and(|it| it.verdict.reason().is_some() && !it.ripe)
+        }
+        _ => false,
+    }
 }
 
 /// Lists what would change the verdict.
@@ -79,7 +107,7 @@ fn changed_by(explanation: &Explanation, request: RequestStatus) -> Vec<String> 
             "Its kubelet has never reported a status, so Kubernetes' startup grace period applies.",
         ),
         Verdict::Withheld => condition_to_resume(explanation.withheld.unwrap_or(standing.rule)),
-        Verdict::Alive if standing.suspected => {
+        _ if is_unconfirmed(explanation) => {
             Some("Any response from its agent clears the suspicion.")
         }
         // The Node is not marked: in observe mode, or while the write is pending.
@@ -398,6 +426,38 @@ fn witness_name(witness: &Witness) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::unreachable::tests::explained;
+
+    #[test]
+    fn a_host_that_only_accepts_connections_seems_to_hang_whatever_its_last_verdict() {
+        let text = |last, verdict, port| {
+            let mut explanation = explained("Any", verdict);
+            let standing = &mut explanation.standing;
+            ((standing.verdict, standing.rule), standing.suspected) = (last, true);
+            let found = explanation.found.as_mut().unwrap();
+            (found.ripe, found.evidence.agent, found.evidence.port) = (false, Agent::Silent, port);
+            let changes = changed_by(&explanation, RequestStatus::NotRequested);
+            format!("{} {}", because(&explanation), changes.join(" "))
+        };
+        let too_few = (Verdict::Unverifiable, Rule::TooFewVerifiers);
+        for last in [
+            too_few,
+            (Verdict::Alive, Rule::AgentAnswers),
+            (Verdict::AgentMissing, Rule::PortAnswers),
+            (Verdict::KubeletDown, Rule::PortDeadAndHeartbeatsSilent),
+        ] {
+            for (port, hangs) in [(Port::AcceptsOnly, true), (Port::Refuses, false)] {
+                let text = text(last, Verdict::KubeletDown, port);
+                assert_eq!(text.contains("host seems to hang"), hangs, "{text}");
+                assert!(
+                    !text.contains("firewalls") && !text.contains("Too few"),
+                    "{text}"
+                );
+            }
+        }
+        let unreached = text(too_few, Verdict::Unverifiable, Port::NeverReachable);
+        assert!(unreached.contains("check the firewalls"), "{unreached}");
+    }
 
     /// An operator must not wait for a request that swimlet cannot send.
     #[test]

@@ -213,6 +213,8 @@ impl View<'_> {
     /// Decides whether a verdict that marks no node is due.
     fn apply_thresholds(&self, node: &Node, case: &Suspicion, found: &mut Assessment) {
         let threshold = node.threshold(self.now);
+        // Each packet voids the earlier rounds, so witnesses need their time again after it.
+        let verified_since = case.fast_since.max(node.packet.unwrap_or(Moment::ORIGIN));
         match found.verdict {
             Verdict::AgentMissing => {
                 let since = case.opened.max(self.resumed);
@@ -225,7 +227,7 @@ impl View<'_> {
             Verdict::Unreachable if node.cut_off.is_some() => Self::keep_cut_off(node, found),
             Verdict::Unreachable
                 if found.evidence.rounds < ROUNDS_MIN
-                    && self.now.since(case.fast_since) >= threshold + UNVERIFIABLE_AFTER =>
+                    && self.now.since(verified_since) >= threshold + UNVERIFIABLE_AFTER =>
             {
                 found.verdict = Verdict::Unverifiable;
                 found.rule = Rule::TooFewVerifiers;

@@ -253,3 +253,19 @@ fn a_failing_api_self_check_alone_causes_no_mark() {
     cluster.run_until(secs(3_600), |cluster| !cluster.marks("n5").is_empty());
     assert_eq!(cluster.marks("n5"), [Verdict::ApiCutOff]);
 }
+
+/// A host that is out of memory accepts some connections and drops others.
+#[test]
+fn a_host_that_hangs_and_answers_only_at_times_does_not_lack_verifiers() {
+    let mut cluster = FakeCluster::of(6, &["a"], Profile::Default);
+    let host = cluster.host("n5");
+    (host.agent, host.kubelet) = (AgentState::Killed, Kubelet::Hung);
+    for _ in 0..10 {
+        for (drops, seconds) in [(false, 4), (true, 3)] {
+            cluster.host("n5").port_blocked = drops;
+            cluster.run(secs(seconds));
+        }
+    }
+    let hung = (Verdict::KubeletDown, Rule::PortDeadAndHeartbeatsSilent);
+    assert_eq!(cluster.verdicts("n5"), [hung]);
+}
