@@ -1,10 +1,14 @@
 //! The three rules.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::report::{Exemption, Failure, Rule, Tally, Violation};
 use crate::truth::{Cluster, Held, Node};
-use crate::{GRACE, MARKED_WITHIN, RENEWAL};
+use crate::{GRACE, MARKED_WITHIN, MARKED_WITHIN_OVERLAP, RENEWAL};
+
+/// A failure that begins within this time of another fault's end counts as overlapping with it.
+const FOLLOWS_WITHIN: Duration = Duration::from_secs(60);
 
 /// Checks one history. Times count from any fixed moment, and must not go backwards.
 #[derive(Clone, Debug, Default)]
@@ -13,6 +17,8 @@ pub struct Checker {
     now: Duration,
     nodes: Vec<History>,
     api_server_lost: Option<Duration>,
+    /// When each fault of the history was last in effect, by its ID.
+    faults: BTreeMap<u64, Duration>,
     failures: Vec<Failure>,
     tally: Tally,
 }
@@ -71,6 +77,12 @@ impl Checker {
         violations
     }
 
+    /// Records that a fault is in effect, anywhere in the cluster. Call it before each observation,
+    /// with an ID of its own for each fault. Without these calls, every failure is a single fault.
+    pub fn fault_in_effect(&mut self, now: Duration, id: u64) {
+        self.faults.insert(id, now);
+    }
+
     /// Sets whether a node's kubelet has announced a graceful shutdown in its latest status report.
     /// Once its host is visibly silent, the node must be marked, although it has no agent pod left
     /// and cannot be asked.
@@ -113,8 +125,15 @@ impl Checker {
         let lasted = now.saturating_sub(outage.began);
         outage.stopped = exemption.map(|why| (why, now)).or(outage.stopped);
         let since = outage.stopped.map_or(outage.began, |(_, at)| at);
-        let overdue = !node.is_unknown && now.saturating_sub(since) > MARKED_WITHIN;
-        let late = lasted > MARKED_WITHIN;
+        let overlaps = |until: &&Duration| **until + FOLLOWS_WITHIN >= outage.began;
+        // One of them is the failure itself.
+        let deadline = if self.faults.values().filter(overlaps).count() > 1 {
+            MARKED_WITHIN_OVERLAP
+        } else {
+            MARKED_WITHIN
+        };
+        let overdue = !node.is_unknown && now.saturating_sub(since) > deadline;
+        let late = lasted > deadline;
         if (node.is_unknown || late) && !std::mem::replace(&mut outage.counted, true) {
             let excuse = outage.stopped.filter(|_| late).map(|(why, _)| why);
             self.tally.not_later.record(excuse);

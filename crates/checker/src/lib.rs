@@ -5,7 +5,7 @@
 //!
 //! | rule | says |
 //! | --- | --- |
-//! | [`Rule::NotLater`] | a node with an agent pod is marked once its kubelet has been unable to renew a Lease for [`MARKED_WITHIN`] |
+//! | [`Rule::NotLater`] | a node with an agent pod is marked once its kubelet has been unable to renew a Lease for [`MARKED_WITHIN`], or [`MARKED_WITHIN_OVERLAP`] if faults overlap |
 //! | [`Rule::NotWrong`] | a node whose kubelet could have renewed a Lease is not marked |
 //! | [`Rule::NotHasty`] | a host that still answers is not marked within [`GRACE`] of the last possible renewal |
 //!
@@ -24,8 +24,11 @@ pub use checker::Checker;
 pub use report::{Count, Exemption, Failure, Rule, Tally, Violation};
 pub use truth::{Cluster, Held, Node};
 
-/// How long a failure may go unmarked: a kubelet caches a denial for 30 s, then [`GRACE`] follows.
+/// How long a single fault may go unmarked: a kubelet caches a denial for 30 s, then [`GRACE`] follows.
 pub const MARKED_WITHIN: Duration = Duration::from_secs(85);
+/// How long a failure may go unmarked if another fault is in effect during it, or was in the minute
+/// before it. See [`Checker::fault_in_effect`].
+pub const MARKED_WITHIN_OVERLAP: Duration = Duration::from_secs(120);
 /// Kubernetes' default `--node-monitor-grace-period`.
 pub const GRACE: Duration = Duration::from_secs(50);
 /// The time that a working kubelet needs to be sure of one renewal: 10 s, and 4% of jitter.

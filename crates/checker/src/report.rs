@@ -10,7 +10,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rule {
-    /// A failure is marked within [`crate::MARKED_WITHIN`].
+    /// A failure is marked within [`crate::MARKED_WITHIN`], or [`crate::MARKED_WITHIN_OVERLAP`].
     NotLater,
     /// A node whose kubelet could have renewed a Lease is not marked.
     NotWrong,
@@ -68,7 +68,7 @@ pub struct Count {
 /// The counts of all rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Tally {
-    /// Failures that were marked, or lasted for [`crate::MARKED_WITHIN`].
+    /// Failures that were marked, or outlasted their deadline.
     pub not_later: Count,
     /// All of swimlet's marks.
     pub not_wrong: Count,

@@ -76,6 +76,22 @@ fn a_failure_is_overdue_after_85_s_and_reported_once() {
 }
 
 #[test]
+fn the_deadline_is_120_s_only_if_another_fault_overlaps_or_ended_within_a_minute() {
+    // The failure begins at 120 s.
+    for (other_ends, deadline) in [(59, 85), (60, 120), (150, 120)] {
+        let mut run = Run::new();
+        run.pass(60);
+        run.cluster.nodes[0] = KUBELET_DEAD;
+        run.pass(30);
+        for (id, at) in [(0, other_ends), (1, 149), (1, 150)] {
+            run.checker.fault_in_effect(Duration::from_secs(at), id);
+        }
+        assert_eq!(run.pass(deadline - 30), [], "{other_ends}");
+        assert_eq!(run.pass(1), [Rule::NotLater], "{other_ends}");
+    }
+}
+
+#[test]
 fn an_unknown_ends_the_deadline_and_gives_the_detection_time() {
     let mut run = Run::with(CRASHED);
     assert_eq!(run.mark_after(5), []);

@@ -6,7 +6,7 @@
 //!
 //! | Invariant | Requirement |
 //! | --- | --- |
-//! | [`Name::NotLater`] | a node whose kubelet cannot renew a Lease is marked within 85 s |
+//! | [`Name::NotLater`] | a node whose kubelet cannot renew a Lease is marked within 85 s, or 120 s if faults overlap |
 //! | [`Name::NotWrong`] | a node whose kubelet could renew a Lease is not marked |
 //! | [`Name::NotHasty`] | a host that still answers is not marked within 50 s of its failure |
 //! | [`Name::Fresh`] | the evidence of every mark began after the kubelet's last status update |

@@ -52,6 +52,12 @@ struct Active {
 }
 
 impl Active {
+    /// Whether it is a join or a removal that is complete. Those never end as faults.
+    fn is_complete(&self, at: Moment) -> bool {
+        matches!(self.fault, Fault::Join { over: takes, .. } | Fault::Remove { grace: takes, .. }
+            if at.since(self.began) > takes.duration())
+    }
+
     /// Whether a new host answers at the node's address, and no Node may show that yet.
     fn just_took_address_of(&self, node: NodeId, now: Moment) -> bool {
         matches!(self.fault, Fault::Join { address_of, .. } if address_of == Some(node.0))
@@ -111,6 +117,12 @@ impl Checker for Rules {
     fn check_state(&mut self, facts: &dyn Facts, found: &mut Reporter<'_>) {
         let now = facts.now();
         let cluster = self.cluster(facts);
+        for (id, active) in &self.faults {
+            if !active.is_complete(self.observed) {
+                self.checker
+                    .fault_in_effect(now.since(Moment::ORIGIN), id.0.into());
+            }
+        }
         report(
             self.checker.observe(now.since(Moment::ORIGIN), &cluster),
             found,

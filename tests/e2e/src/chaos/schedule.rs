@@ -24,7 +24,7 @@ pub(super) const AGGREGATORS: usize = 3;
 const LONGEST_DELAY: u64 = 30;
 /// When a failure that waits for its mark ends without one. The checker's deadline has passed by
 /// then, even if the other fault of a pair has restarted it.
-pub(super) const LONGEST_FAILURE: Duration = Duration::from_mins(3);
+pub(super) const LONGEST_FAILURE: Duration = Duration::from_secs(215);
 
 /// One fault of a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -183,7 +183,7 @@ impl fmt::Display for Round {
 mod tests {
     use std::collections::BTreeSet;
 
-    use swimlet_checker::{GRACE, MARKED_WITHIN, RENEWAL};
+    use swimlet_checker::{GRACE, MARKED_WITHIN_OVERLAP, RENEWAL};
 
     use super::*;
 
@@ -262,7 +262,7 @@ mod tests {
         assert!(short.iter().all(|it| it.lasts + RENEWAL < GRACE));
         for (first, delay, second) in pairs() {
             if first.until_marked && second.kind == Kind::EtcdStalled {
-                assert!(delay + second.lasts + MARKED_WITHIN < LONGEST_FAILURE);
+                assert!(delay + second.lasts + MARKED_WITHIN_OVERLAP < LONGEST_FAILURE);
             }
         }
     }

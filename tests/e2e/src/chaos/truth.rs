@@ -54,6 +54,11 @@ impl Replay {
 
     fn observe(&mut self, now: Duration) {
         let cluster = self.truth.until(now);
+        for (_, began) in self.truth.faults.values() {
+            // No two faults begin in the same nanosecond.
+            let id = u64::try_from(began.as_nanos()).unwrap_or(u64::MAX);
+            self.checker.fault_in_effect(now, id);
+        }
         let violations = self.checker.observe(now, &cluster).into_iter();
         self.violations.extend(violations.map(|it| (now, it)));
     }

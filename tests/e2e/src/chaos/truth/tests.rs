@@ -147,6 +147,17 @@ fn every_node_failure_is_held_to_the_deadline() {
 }
 
 #[test]
+fn a_failure_that_overlaps_another_fault_has_120_s() {
+    let marked_at = |at| {
+        let script = Script::new().fault(Kind::KubeletHung, WORKER, 20, 200);
+        let script = script.fault(Kind::PeersBlocked, WORKER, 30, 40);
+        script.unknown(at, WORKER, "Any").check().0
+    };
+    assert_eq!(marked_at(139), []);
+    assert_eq!(marked_at(142), [Rule::NotLater]);
+}
+
+#[test]
 fn an_election_that_never_ends_is_no_excuse() {
     let (rules, _) = Script::new().fault(Kind::Power, LEADER, 20, 200).check();
     assert_eq!(rules, [Rule::NotLater]);
