@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use swimlet_sim::measure::{Times, detection};
-use swimlet_sim::record::What;
+use swimlet_sim::record::{NodeId, What};
 use swimlet_sim::scenario::{parse, run_with};
 use swimlet_sim::{Profile, Span};
 
@@ -67,5 +67,22 @@ fn in_small_clusters_99_percent_of_crashes_are_marked_within_7_s() {
         let times = Times::of_all(&worlds);
         assert!(worlds.iter().all(|world| world.micros.len() == 1));
         assert!(times.p99_ms <= 7_000, "{nodes} nodes: {times:?}");
+    }
+}
+
+/// Exploration found these late. Each needs its own seed, which a scenario file cannot name. The
+/// invariants check the time, but would also pass if the fault merely ended first.
+#[test]
+fn failures_among_overlapping_faults_are_marked_within_their_bound() {
+    for (seed, text, failed) in [
+        (9_002_083, include_str!("explored/9002083.toml"), NodeId(0)),
+        (9_004_014, include_str!("explored/9004014.toml"), NodeId(7)),
+        (9_004_476, include_str!("explored/9004476.toml"), NodeId(15)),
+    ] {
+        let mut is_marked = false;
+        let outcome = run_with(&parse(text).unwrap(), seed, |record| {
+            is_marked |= matches!(record.what, What::Written { node, .. } if node == failed);
+        });
+        assert!(outcome.unwrap().holds() && is_marked, "seed {seed}");
     }
 }

@@ -30,7 +30,7 @@ pub enum ProofStatus {
 pub(crate) struct SelfChecks {
     /// The time of the latest report.
     pub(crate) at: Option<Moment>,
-    /// The time of the latest report in which nothing failed.
+    /// The time of the latest report in which nothing failed, unless the agent never reached its kubelet.
     pub(crate) passed: Option<Moment>,
     /// Since when the agent has reported that the kubelet fails.
     pub(crate) kubelet_fails_since: Option<Moment>,
@@ -64,7 +64,9 @@ impl SelfChecks {
         let keep = |since: Option<Moment>, fails: bool| fails.then(|| since.unwrap_or(at));
         self.kubelet_fails_since = keep(self.kubelet_fails_since, kubelet_fails);
         self.api_fails_since = keep(self.api_fails_since, api == Check::Failing);
-        if !self.is_failing() {
+        // The kubelet may have failed before the agent started. That is no evidence, but no proof either.
+        let is_unreached = port == Check::NeverWorked && healthz != Check::Passing;
+        if !self.is_failing() && !is_unreached {
             self.passed = Some(at);
         }
     }
