@@ -8,7 +8,8 @@ use swimlet_verdict::constants::{IN_TREE_GRACE, ROUNDS_MIN};
 use swimlet_verdict::explain::{Accusation, Found, OwnWord, Word};
 use swimlet_verdict::table::{Agent, Heartbeats, Port};
 use swimlet_verdict::{
-    Explanation, Judge, ReadyStatus, RequestStatus, Rule, Verdict, Weakness, Witness, WriteOutcome,
+    Explanation, Judge, ReadyStatus, RequestStatus, Rule, Verdict, Wait, Weakness, Witness,
+    WriteOutcome,
 };
 
 use super::history::{Entry, History};
@@ -159,19 +160,22 @@ fn fill_silence(text: &str, request: RequestStatus) -> String {
         request,
         RequestStatus::NoPod | RequestStatus::Unsupported | RequestStatus::Failed { .. }
     );
-    let silence = |time: &str| {
+    let silence = |wait: Wait| {
         if cannot_request {
             intervals.to_owned()
         } else {
             format!(
-                "{time} without an answer to a heartbeat request that other kubelets answer (or \
-                 {intervals})"
+                "the {}: at least {} s without an answer to a heartbeat request that other \
+                 kubelets answer (or {intervals})",
+                wait.name(),
+                wait.duration().as_secs()
             )
         }
     };
-    text.replace("LONG_SILENCE", &silence("at least 46 s"))
-        .replace("BREAKER_SILENCE", &silence("at least 15 s"))
-        .replace("SILENCE", &silence("at least 4 s"))
+    text.replace("LONG_SILENCE", &silence(Wait::Full))
+        .replace("BREAKER_SILENCE", &silence(Wait::Breaker))
+        .replace("CUT_OFF_SILENCE", &silence(Wait::CutOff))
+        .replace("SILENCE", &silence(Wait::Witness))
 }
 
 /// Describes what ends a verdict, whichever rule produced it.
@@ -186,7 +190,7 @@ const fn condition_to_change(verdict: Verdict) -> &'static str {
         Verdict::AgentMissing | Verdict::Left => {
             "Its agent responds again, or its kubelet port and heartbeats stop too."
         }
-        Verdict::MeshCutOff => "A peer reaches it again. It is marked after SILENCE.",
+        Verdict::MeshCutOff => "A peer reaches it again. It is marked after CUT_OFF_SILENCE.",
         Verdict::Unverifiable => {
             "More hosts can reach its UDP port 10270 or TCP port 10250; check the firewalls \
              between the nodes."
@@ -214,14 +218,16 @@ fn missing_evidence(found: &Found, persistence: Duration) -> Vec<String> {
             evidence.witnesses.len()
         ));
     }
-    let threshold = match evidence.port {
-        Port::Refuses | Port::AcceptsOnly => IN_TREE_GRACE,
-        _ if evidence.agent == Agent::Answers => IN_TREE_GRACE,
-        _ => persistence,
+    let host_answers = matches!(evidence.port, Port::Refuses | Port::AcceptsOnly)
+        || evidence.agent == Agent::Answers;
+    let (wait, threshold) = if host_answers {
+        ("grace period", IN_TREE_GRACE)
+    } else {
+        ("failure threshold", persistence)
     };
     if evidence.stood < threshold {
         missing.push(format!(
-            "{} s of continuous failure ({} s so far)",
+            "{} s of continuous failure (the {wait}; {} s so far)",
             threshold.as_secs(),
             evidence.stood.as_secs()
         ));
@@ -243,8 +249,8 @@ const fn condition_to_resume(rule: Rule) -> Option<&'static str> {
             "The circuit breaker resets. A node that runs an agent is exempt after BREAKER_SILENCE."
         }
         Rule::BrakeGraded => {
-            "A host in every other reachable zone confirms the failure. An unanswered heartbeat \
-             request exempts the node after at least 15 s."
+            "A host in every other reachable zone confirms the failure. The node is exempt after \
+             BREAKER_SILENCE."
         }
         Rule::PoolLimit => {
             "A marked node of its pool recovers or is deleted. The node is marked beyond the limit \
@@ -465,7 +471,10 @@ mod tests {
         let text =
             |request| fill_silence(condition_to_resume(Rule::BrakeMinority).unwrap(), request);
         let supported = text(RequestStatus::NotRequested);
-        assert!(supported.contains("15 s without an answer"), "{supported}");
+        assert!(
+            supported.contains("breaker wait: at least 15 s without an answer"),
+            "{supported}"
+        );
         let old = text(RequestStatus::Unsupported);
         assert!(old.contains("after two heartbeat intervals"), "{old}");
         assert!(

@@ -68,6 +68,7 @@ pub mod table;
 mod takeover;
 pub mod verdict;
 mod verifiers;
+mod wait;
 mod world;
 
 pub use config::{Config, Percent, Profile};
@@ -90,6 +91,7 @@ pub use standing::{Standing, Stats};
 #[cfg(any(test, feature = "test-hooks"))]
 pub use switches::{Off, Switches};
 pub use verdict::{Rule, Verdict};
+pub use wait::Wait;
 
 #[cfg(test)]
 mod tests;

@@ -12,8 +12,7 @@ use swimlet_protocol::Moment;
 use crate::assess::{Assessment, Doubt, Support, View, is_unchecked};
 use crate::constants::{
     ASKED_WITHIN, CAME_BACK_WITHIN, ECHO_FLOOR, IN_TREE_GRACE, LEASE_WATCHED_CAUTIOUS,
-    NO_ECHO_ALONE, NO_ECHO_BREAKER, NO_ECHO_LONG, REPORT_DELAY_MAX, SHARED_CAUSE_AFTER,
-    UNVERIFIABLE_AFTER,
+    REPORT_DELAY_MAX, SHARED_CAUSE_AFTER, UNVERIFIABLE_AFTER,
 };
 use crate::evidence::{Evidence, Weakness};
 use crate::state::Node;
@@ -21,6 +20,7 @@ use crate::switches::Off;
 use crate::table::{Agent, Port};
 use crate::verdict::{Rule, Verdict};
 use crate::verifiers;
+use crate::wait::Wait;
 
 /// Returns the first mark whose conditions are met. Otherwise it returns the mark that is being
 /// waited for, or the peers' assessment. `None` while a case is too new to assess.
@@ -103,7 +103,7 @@ fn requests_are_ineffective(view: &View<'_>, node: &Node, since: Option<Moment>)
     since.is_some_and(|it| {
         view.now
             .since(node.clamp_evidence_start(view.after_outages(it)))
-            >= NO_ECHO_LONG
+            >= Wait::Full.duration()
     })
 }
 
@@ -163,7 +163,7 @@ fn no_proof_of_life(
         let is_unchecked = peers.is_some_and(|it| is_unchecked(it.verdict));
         let (support, minimum) = if is_unchecked && node.is_ready() && !view.is_off(Off::NoWitness)
         {
-            (Support::NoPacket, NO_ECHO_ALONE)
+            (Support::NoPacket, Wait::NoWitness.duration())
         } else {
             (Support::Nothing, IN_TREE_GRACE)
         };
@@ -347,7 +347,7 @@ pub(crate) fn has_its_own_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> b
 /// leader knows of a partition. Heartbeats that are the only evidence lift nothing.
 fn needs_no_witness(view: &View<'_>, node: &Node, found: &Assessment) -> bool {
     let is_off = has_shut_down(view, node, found)
-        && found.evidence.stood >= NO_ECHO_BREAKER
+        && found.evidence.stood >= Wait::Breaker.duration()
         && !view.echoes.is_partitioned(view.now);
     found.rule != Rule::HeartbeatExpired
         && (is_off || view.kubelet_is_silent(node, Support::DistrustedWitnesses))

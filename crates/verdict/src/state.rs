@@ -8,7 +8,7 @@ use swimlet_protocol::{MemberKey, Moment};
 use crate::config::Profile;
 use crate::constants::{
     AGENT_MEMORY, DAMPING_FROM, DAMPING_POWER_MAX, DAMPING_WINDOW, ECHO_WITHIN, HEARD_WITHIN,
-    LEASE_READ_INTERVAL, NO_ECHO_LONG, SHUTDOWN_STALE_AFTER, UNDER_WAY_MAX,
+    LEASE_READ_INTERVAL, SHUTDOWN_STALE_AFTER, UNDER_WAY_MAX,
 };
 use crate::echo::EchoTrack;
 use crate::heartbeat::HeartbeatTrack;
@@ -17,6 +17,7 @@ use crate::policy::{Policy, Pool};
 use crate::self_checks::{ProofCheck, SelfChecks};
 use crate::suspicion::Suspicion;
 use crate::verdict::{Rule, Verdict};
+use crate::wait::Wait;
 
 /// The state of one Node object. A Node that is re-created with a new UID starts from scratch.
 #[derive(Clone, Debug)]
@@ -401,7 +402,7 @@ impl Node {
     /// The failure threshold. Flap damping doubles it for each episode from the third in its window,
     /// but never beyond the time in which a node without witnesses is marked.
     pub(crate) fn threshold(&self, now: Moment) -> Duration {
-        (self.profile.persistence() * self.damping(now)).min(NO_ECHO_LONG)
+        (self.profile.persistence() * self.damping(now)).min(Wait::Full.duration())
     }
 
     fn damping(&self, now: Moment) -> u32 {

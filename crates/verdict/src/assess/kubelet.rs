@@ -6,11 +6,11 @@ use swimlet_protocol::Moment;
 
 use super::View;
 use crate::constants::{
-    API_SERVER_LOST_FOR, ASK_AFTER, ASK_AGAIN_AFTER, ASK_UNHEARD_AFTER, ECHO_FLOOR, ECHO_WITHIN,
-    HEARD_WITHIN, LEASE_WATCHED_CAUTIOUS, NO_ECHO_ALONE, NO_ECHO_BREAKER, NO_ECHO_DEAF,
-    NO_ECHO_LONG, NO_ECHO_REFUTED, NO_ECHO_WEAK, PROOF_VALID,
+    ASK_AFTER, ASK_AGAIN_AFTER, ASK_UNHEARD_AFTER, ECHO_FLOOR, ECHO_WITHIN, HEARD_WITHIN,
+    LEASE_WATCHED_CAUTIOUS, PROOF_VALID,
 };
 use crate::state::Node;
+use crate::wait::Wait;
 
 /// The other evidence for a failure. The stronger it is, the shorter the wait for an echo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,7 +135,7 @@ impl View<'_> {
         }
         let is_missed = node.is_missed() || node.silence_confirmed.is_some();
         if is_missed && self.echoes.deaf_watches_are_likely(self.now) {
-            return self.unanswered_without_proof(node) >= NO_ECHO_DEAF;
+            return self.unanswered_without_proof(node) >= Wait::DeafWatch.duration();
         }
         // After either of these, control requests would not reveal a single deaf watch.
         let lost = self.echoes.api_server_was_lost(self.now);
@@ -149,19 +149,19 @@ impl View<'_> {
                     && !self.awaits_renewal(node)
             }
             Support::DistrustedWitnesses => {
-                trusted && since.map(unanswered) >= Some(NO_ECHO_BREAKER)
+                trusted && since.map(unanswered) >= Some(Wait::Breaker.duration())
             }
             Support::NoPacket => {
                 let sees_most = self.census.seen.alive as usize * 2 > self.world.nodes.len();
                 let was_seen = sees_most || node.agent.heard.is_some();
-                trusted && was_seen && since.map(unanswered) >= Some(NO_ECHO_ALONE)
+                trusted && was_seen && since.map(unanswered) >= Some(Wait::NoWitness.duration())
             }
             Support::Nothing => false,
         };
         let long = if is_missed && lost {
-            API_SERVER_LOST_FOR
+            Wait::ApiLoss.duration()
         } else {
-            NO_ECHO_LONG
+            Wait::Full.duration()
         };
         soon || self.unanswered_without_proof(node) >= long
     }
@@ -174,9 +174,9 @@ impl View<'_> {
         let case = node.suspicion.as_ref().filter(|case| echoed(case.opened));
         let began = case.and_then(|case| self.silence_began(node, case));
         if began.is_some_and(echoed) {
-            NO_ECHO_REFUTED
+            Wait::CutOff.duration()
         } else {
-            NO_ECHO_WEAK
+            Wait::Witness.duration()
         }
     }
 
@@ -212,7 +212,7 @@ impl View<'_> {
         }
         // The kubelet may have failed long before its host fell silent.
         let failed_since = || self.doubt(node).map_or(began, |it| it.since.min(began));
-        if track.is_in_transit(self.now) && self.now.since(failed_since()) < NO_ECHO_LONG {
+        if track.is_in_transit(self.now) && self.now.since(failed_since()) < Wait::Full.duration() {
             return true;
         }
         let attempt = track.attempt_after(began);

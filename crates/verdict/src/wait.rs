@@ -1,0 +1,75 @@
+//! The waits for a kubelet's echo, by the names that `explain` and the manual use.
+
+use std::time::Duration;
+
+use crate::constants::{
+    API_SERVER_LOST_FOR, NO_ECHO_ALONE, NO_ECHO_BREAKER, NO_ECHO_DEAF, NO_ECHO_LONG,
+    NO_ECHO_REFUTED, NO_ECHO_WEAK,
+};
+
+/// How long a heartbeat request must stay unanswered until its kubelet counts as silent. The weaker
+/// the other evidence is, the longer the wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Wait {
+    /// Witnesses find the host silent.
+    Witness,
+    /// Witnesses find the host silent, but its kubelet has echoed since they lost it.
+    CutOff,
+    /// Witnesses find the host silent, but a circuit breaker has tripped.
+    Breaker,
+    /// The host sends no packet, but too few peers can check it.
+    NoWitness,
+    /// There is no other evidence, or the shorter waits cannot be trusted.
+    Full,
+    /// Replaces [`Self::Full`] for an unreachable node just after an API server was lost.
+    ApiLoss,
+    /// Replaces all others if, in addition, an unreachable node has echoed.
+    DeafWatch,
+}
+
+impl Wait {
+    /// Returns the length of the wait. Each constant gives the reason for its value.
+    #[must_use]
+    pub const fn duration(self) -> Duration {
+        match self {
+            Self::Witness => NO_ECHO_WEAK,
+            Self::CutOff => NO_ECHO_REFUTED,
+            Self::Breaker => NO_ECHO_BREAKER,
+            Self::NoWitness => NO_ECHO_ALONE,
+            Self::Full => NO_ECHO_LONG,
+            Self::ApiLoss => API_SERVER_LOST_FOR,
+            Self::DeafWatch => NO_ECHO_DEAF,
+        }
+    }
+
+    /// Returns the wait's name in messages and in the manual.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Witness => "witness wait",
+            Self::CutOff => "cut-off wait",
+            Self::Breaker => "breaker wait",
+            Self::NoWitness => "no-witness wait",
+            Self::Full => "full wait",
+            Self::ApiLoss => "API-loss wait",
+            Self::DeafWatch => "deaf-watch wait",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Wait::{ApiLoss, Breaker, CutOff, DeafWatch, Full, NoWitness, Witness};
+
+    #[test]
+    fn the_manual_lists_each_wait_with_its_length() {
+        let page = include_str!("../../../docs/concepts/rules.md");
+        for wait in [
+            Witness, CutOff, Breaker, NoWitness, Full, ApiLoss, DeafWatch,
+        ] {
+            let row = format!("| The {} | {} s |", wait.name(), wait.duration().as_secs());
+            assert!(page.contains(&row), "{row}");
+        }
+    }
+}
