@@ -163,7 +163,11 @@ impl View<'_> {
             Port::AnswersTls => Some(case.opened),
         };
         let heartbeats = node.heartbeats.state_since(began.unwrap_or(self.now));
-        let row = table::row(agent, port, heartbeats);
+        let row = if agent == Agent::Left {
+            table::agent_left(port, heartbeats)
+        } else {
+            table::agent_silent(port, heartbeats)
+        };
         let dead_port = matches!(port, Port::Refuses | Port::AcceptsOnly);
         let (rounds, witnesses) = self.full_rounds(node, case, dead_port);
         let failed = |path| self.path_failed(node, case, path);

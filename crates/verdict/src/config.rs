@@ -50,6 +50,7 @@ impl Config {
         Self {
             profile: Profile::Default,
             me,
+            #[expect(deprecated, reason = "the unused field keeps its default")]
             brake_share_max: constants::BRAKE_SHARE_MAX,
             node_mark_delay: Duration::ZERO,
         }

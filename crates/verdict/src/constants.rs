@@ -375,14 +375,20 @@ pub const ROUND_SLACK: Duration = Duration::from_millis(150);
 // ---- no longer used; kept for programs that name them --------------------------
 
 /// No longer used: how long an isolated leader stayed out of the election.
+#[deprecated(note = "the judge no longer uses it")]
 pub const STAND_ASIDE: Duration = Duration::from_secs(15);
 /// No longer used: the wait after a graceful leave.
+#[deprecated(note = "the judge no longer uses it")]
 pub const LEFT_GRACE: Duration = Duration::from_secs(30);
 /// No longer used: the share of nodes that made the API server the suspect.
+#[deprecated(note = "the judge no longer uses it")]
 pub const API_CUT_OFF_SHARE: Percent = Percent::constant(5);
 /// No longer used: the cluster's limit on marked nodes.
+#[deprecated(note = "the judge no longer uses it")]
 pub const BRAKE_SHARE_MAX: Percent = Percent::constant(55);
 /// No longer used: how long reverted marks weakened all evidence.
+#[deprecated(note = "the judge no longer uses it")]
 pub const TAKEN_BACK_WINDOW: Duration = Duration::from_secs(600);
 /// No longer used: the number of reverted marks that weakened all evidence.
+#[deprecated(note = "the judge no longer uses it")]
 pub const TAKEN_BACK_MAX: usize = 2;

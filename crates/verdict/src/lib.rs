@@ -11,7 +11,7 @@
 //! 2. While the case is open, the leader asks verifiers in rounds to check the node's agent
 //!    and its kubelet port on every address ([`Output::Verify`]), and requests a read of
 //!    the node's Lease ([`Output::ReadLease`]) and a heartbeat ([`Output::RequestHeartbeat`]).
-//! 3. The answers select one entry of the decision table ([`table::row`]): agent × port ×
+//! 3. The answers select one entry of the decision table ([`table`]): agent × port ×
 //!    heartbeats. Any answer from the agent closes the case; any packet from the host ends
 //!    the silence.
 //! 4. `rules.rs` has every rule that marks a node or holds back a mark. Witnesses mark a silent

@@ -92,6 +92,9 @@ impl Heartbeats {
 ///
 /// An agent's self-checks of the kubelet and the API server are not a column: they exist only while
 /// the agent answers, and are evaluated separately.
+#[deprecated(
+    note = "the judge never reads the 15 entries for `Agent::Answers`; use `Judge::explain`"
+)]
 #[must_use]
 pub const fn row(agent: Agent, port: Port, heartbeats: Heartbeats) -> Row {
     match agent {
@@ -101,6 +104,7 @@ pub const fn row(agent: Agent, port: Port, heartbeats: Heartbeats) -> Row {
     }
 }
 
+/// Only [`row`] reads these entries. An agent's answer closes its case, and proof of life then decides.
 const fn agent_answers(port: Port, heartbeats: Heartbeats) -> Row {
     match (port, heartbeats) {
         (_, Heartbeats::Moving) => unmarked(
@@ -129,7 +133,8 @@ const fn agent_answers(port: Port, heartbeats: Heartbeats) -> Row {
     }
 }
 
-const fn agent_silent(port: Port, heartbeats: Heartbeats) -> Row {
+/// The entries for an agent that answers no member.
+pub(crate) const fn agent_silent(port: Port, heartbeats: Heartbeats) -> Row {
     match (port, heartbeats) {
         (Port::AnswersTls, _) => unmarked(
             Verdict::AgentMissing,
@@ -176,7 +181,8 @@ const fn agent_silent(port: Port, heartbeats: Heartbeats) -> Row {
     }
 }
 
-const fn agent_left(port: Port, heartbeats: Heartbeats) -> Row {
+/// The entries for an agent that left gracefully.
+pub(crate) const fn agent_left(port: Port, heartbeats: Heartbeats) -> Row {
     match (port, heartbeats) {
         (_, Heartbeats::Moving) => unmarked(
             Verdict::Left,
@@ -234,4 +240,5 @@ const fn marked_after_grace(verdict: Verdict, rule: Rule, because: &'static str)
 }
 
 #[cfg(test)]
+#[expect(deprecated, reason = "`row` keeps working")]
 mod tests;
