@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use swimlet_cluster::EdgeHandle;
+use swimlet_cluster::writer::schedule::Submission;
 use swimlet_protocol::Moment;
 use swimlet_roles::Aggregator;
 use swimlet_roles::aggregator::{Config, Input, Output};
@@ -325,8 +326,8 @@ impl JudgeTask {
         }
         self.history.record_decision(self.clock.now(), &decision);
         self.notify(|| Activity::Decided(Box::new(decision.clone())));
-        let policy = self.aggregator.judge().policy(node).cloned();
-        if let Err(failed) = self.edge.decide_with_policy(decision, policy) {
+        let submission = Submission::of(self.aggregator.judge(), decision);
+        if let Err(failed) = self.edge.submit(submission) {
             self.feed(Input::Edge(*failed));
         }
     }

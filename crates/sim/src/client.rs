@@ -16,11 +16,11 @@ use swimlet_cluster::fault::Fault;
 use swimlet_cluster::leases::{LEASE_READS_MAX, READS_AT_ONCE};
 use swimlet_cluster::regime::{self, Look, Observer};
 use swimlet_cluster::writer::machine::End;
-use swimlet_cluster::writer::schedule::{Ended, LOOK_EVERY, Schedule};
+use swimlet_cluster::writer::schedule::{Ended, LOOK_EVERY, Schedule, Submission};
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::aggregator::Output;
 use swimlet_verdict::{
-    ApiHealth, Decision, Input, LeaseRead, NodeRef, RegimeSeen, WatchHealth, WriteOutcome,
+    ApiHealth, Decision, Input, Judge, LeaseRead, NodeRef, RegimeSeen, WatchHealth, WriteOutcome,
 };
 
 use crate::api::ApiServer;
@@ -166,10 +166,16 @@ impl KubeClient {
     }
 
     /// Carries out an output of the aggregator role. [`Output::Member`] is not for the client.
-    pub(crate) fn handle_output(&mut self, env: &mut Env, api: &ApiServer, it: Output) -> Work {
+    pub(crate) fn handle_output(
+        &mut self,
+        env: &mut Env,
+        api: &ApiServer,
+        judge: &Judge,
+        it: Output,
+    ) -> Work {
         let (member, now) = (self.me, self.now(env));
         let task = match it {
-            Output::Decide(decision) => Some(self.queue_write(env, *decision)),
+            Output::Decide(decision) => Some(self.queue_write(env, judge, *decision)),
             Output::ReadLease(node) => Some(self.queue_lease_read(node)),
             Output::RequestHeartbeat(request) if self.elector.may_act(now) => {
                 let call = Call::Heartbeat(request.node.clone());
@@ -472,7 +478,7 @@ impl KubeClient {
 
 // Writes.
 impl KubeClient {
-    fn queue_write(&mut self, env: &mut Env, decision: Decision) -> Task {
+    fn queue_write(&mut self, env: &mut Env, judge: &Judge, decision: Decision) -> Task {
         if let Some(node) = env.hosts.named(&decision.node.name) {
             env.recorder.trace().text(decision.verdict.as_str());
             env.record(What::Decided {
@@ -481,7 +487,10 @@ impl KubeClient {
                 decision: Box::new(decision.clone()),
             });
         }
-        match self.writes.put(self.now(env), decision) {
+        match self
+            .writes
+            .submit(self.now(env), Submission::of(judge, decision))
+        {
             Ok(()) => Task::StartWrites,
             Err(refused) => Task::ReportWrite(refused, WriteOutcome::Failed),
         }

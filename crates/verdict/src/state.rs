@@ -96,6 +96,8 @@ pub(crate) struct Writing {
     /// When the decision was made or withdrawn, or its outcome arrived.
     pub(crate) at: Moment,
     pub(crate) state: WriteState,
+    /// See [`crate::Judge::is_overdue`].
+    pub(crate) is_overdue: bool,
 }
 
 /// A mark of a node's pods while the mark of its Node is delayed.

@@ -100,6 +100,15 @@ impl EdgeHandle {
         decision: Decision,
         policy: Option<Policy>,
     ) -> Result<(), Box<Input>> {
+        self.submit(Submission::new(decision, policy))
+    }
+
+    /// Like [`Self::decide_with_policy`], for a [`Submission`].
+    ///
+    /// # Errors
+    /// As for [`Self::decide`].
+    pub fn submit(&self, submission: Submission) -> Result<(), Box<Input>> {
+        let decision = &submission.decision;
         if decision.verdict != Verdict::Unreachable {
             self.store.refute(&decision.node);
         }
@@ -107,7 +116,7 @@ impl EdgeHandle {
             self.store.spare(&decision.node);
         }
         let withdrawn = (decision.verdict.reason().is_none()).then(|| decision.node.clone());
-        let queued = self.decisions.put(Submission { decision, policy });
+        let queued = self.decisions.put(submission);
         // After the withdrawal, so that an attempt in progress cannot start the marking again.
         if let Some(node) = withdrawn {
             self.store.end_pod_mark(&node);

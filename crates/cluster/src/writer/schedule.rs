@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 use swimlet_verdict::constants::IN_TREE_GRACE;
-use swimlet_verdict::{Decision, NodeUid, Policy, WriteOutcome};
+use swimlet_verdict::{Decision, Judge, NodeUid, Policy, WriteOutcome};
 
 use super::WriterStats;
 use super::deadlines::Deadlines;
@@ -46,13 +46,36 @@ pub struct Schedule {
     stats: Arc<WriterStats>,
 }
 
-/// A decision with the policy under which it was made; `None` stands for the installation's settings.
+/// A decision, with what else the writer needs from its judge.
 ///
-/// The policy is no field of [`Decision`], because callers build that public struct field by field.
+/// These are not fields of [`Decision`], because callers build that public struct field by field.
 #[derive(Debug)]
-pub(crate) struct Submission {
+pub struct Submission {
     pub(crate) decision: Decision,
-    pub(crate) policy: Option<Policy>,
+    /// The policy under which it was made; `None` stands for the installation's settings.
+    policy: Option<Policy>,
+    /// See [`Judge::is_overdue`].
+    is_overdue: bool,
+}
+
+impl Submission {
+    /// Wraps a decision that `judge` has just made.
+    #[must_use]
+    pub fn of(judge: &Judge, decision: Decision) -> Self {
+        Self {
+            policy: judge.policy(&decision.node).cloned(),
+            is_overdue: judge.is_overdue(&decision),
+            decision,
+        }
+    }
+
+    pub(crate) const fn new(decision: Decision, policy: Option<Policy>) -> Self {
+        Self {
+            decision,
+            policy,
+            is_overdue: false,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -69,6 +92,7 @@ pub struct Begun {
     /// The policy under which it was made.
     pub(super) policy: Option<Policy>,
     pub(super) deadlines: Deadlines,
+    is_overdue: bool,
     began: Moment,
     last_poll: LastPoll,
     /// Set if the decision is withdrawn during the attempt.
@@ -117,7 +141,8 @@ impl Begun {
     #[must_use]
     pub fn is_void(&self, now: Moment) -> bool {
         let was_frozen = self.last_poll.age(now) > self.deadlines.poll_gap;
-        let limit = if self.decision.evidence.stood >= IN_TREE_GRACE && !was_frozen {
+        let is_old = self.is_overdue || self.decision.evidence.stood >= IN_TREE_GRACE;
+        let limit = if is_old && !was_frozen {
             2 * self.deadlines.read_call
         } else {
             self.deadlines.before_patch
@@ -161,21 +186,14 @@ impl Schedule {
     /// Returns the decision if the queue already holds the maximum number of Nodes. A withdrawal
     /// always succeeds.
     pub fn put(&mut self, now: Moment, decision: Decision) -> Result<(), Box<Decision>> {
-        self.submit(
-            now,
-            Submission {
-                decision,
-                policy: None,
-            },
-        )
+        self.submit(now, Submission::new(decision, None))
     }
 
-    /// Like [`Self::put`], for a decision with its policy.
-    pub(super) fn submit(
-        &mut self,
-        now: Moment,
-        submission: Submission,
-    ) -> Result<(), Box<Decision>> {
+    /// Like [`Self::put`], for a [`Submission`].
+    ///
+    /// # Errors
+    /// As for [`Self::put`].
+    pub fn submit(&mut self, now: Moment, submission: Submission) -> Result<(), Box<Decision>> {
         add_one(&self.stats.decisions);
         let decision = &submission.decision;
         let writes = decision.verdict.reason().is_some();
@@ -260,13 +278,7 @@ impl Schedule {
                 };
                 if !self.sequence_of.contains_key(&decision.node.uid) {
                     // It needs no policy: it is returned to the judge when the back-off ends.
-                    self.push(
-                        now,
-                        Submission {
-                            decision,
-                            policy: None,
-                        },
-                    );
+                    self.push(now, Submission::new(decision, None));
                 }
                 Ended::Rests(until)
             }
@@ -339,13 +351,18 @@ impl Schedule {
             .map(|waiting| &waiting.submission.decision.node.uid)
             .find(|uid| !self.in_flight.contains_key(*uid))?
             .clone();
-        let Submission { decision, policy } = self.remove(&uid)?;
+        let Submission {
+            decision,
+            policy,
+            is_overdue,
+        } = self.remove(&uid)?;
         let withdrawn = Arc::new(AtomicBool::new(false));
         self.in_flight.insert(uid, Arc::clone(&withdrawn));
         Some(Begun {
             decision,
             policy,
             deadlines: self.deadlines,
+            is_overdue,
             began: now,
             last_poll: self.last_poll.clone(),
             withdrawn,

@@ -357,8 +357,8 @@ impl Instance {
     fn aggregator_output(&mut self, io: &mut Io<'_>, output: aggregator::Output) {
         if let aggregator::Output::Member(input) = output {
             self.feed(io, input);
-        } else if let Some(client) = self.client() {
-            let work = client.handle_output(io.env, io.api, output);
+        } else if let Some((aggregator, client)) = self.aggregator.as_deref_mut() {
+            let work = client.handle_output(io.env, io.api, aggregator.judge(), output);
             self.run_client(io, work);
         }
     }

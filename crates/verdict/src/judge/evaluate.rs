@@ -229,6 +229,16 @@ impl Judge {
         }
     }
 
+    /// Returns whether this decision repeats one that was not applied, for a node that has lacked
+    /// proof of life for the grace period. The writer then tolerates a slow API server. The evidence
+    /// itself may be younger, because a kubelet can fail long before its host falls silent.
+    #[must_use]
+    pub fn is_overdue(&self, decision: &Decision) -> bool {
+        let node = self.world.nodes.get(&decision.node.name);
+        node.and_then(|node| node.writing)
+            .is_some_and(|it| it.episode == decision.episode && it.is_overdue)
+    }
+
     /// Emits a decision to mark the node.
     fn decide(&mut self, name: &NodeName, found: Assessment) {
         let now = self.now;
@@ -239,7 +249,7 @@ impl Judge {
         // mistaken for its successor's.
         let episode = self.next_episode;
         let began = found.evidence.began;
-        let mut decision = Decision {
+        let decision = Decision {
             node: node.seen.node.clone(),
             episode,
             verdict: found.verdict,
@@ -247,12 +257,10 @@ impl Judge {
             evidence: found.evidence,
             rule: found.rule,
         };
-        if let Some(doubt) = found.doubt.filter(|_| node.writing.is_some()) {
-            // The last decision was not applied. The writer tolerates a slow API server only for an
-            // old failure, and the kubelet may have failed long before its host fell silent.
-            let unproven = now.since(doubt.since).min(IN_TREE_GRACE);
-            decision.evidence.stood = decision.evidence.stood.max(unproven);
-        }
+        let is_overdue = node.writing.is_some()
+            && found
+                .doubt
+                .is_some_and(|it| now.since(it.since) >= IN_TREE_GRACE);
         if !self.outbox.push(Output::Decide(Box::new(decision))) {
             return;
         }
@@ -269,6 +277,7 @@ impl Judge {
                 began,
                 at: now,
                 state: WriteState::Pending,
+                is_overdue,
             });
         }
         self.record_verdict(name, found.verdict, found.rule);

@@ -381,6 +381,7 @@ fn existing_mark(ready: Option<&ReadyCondition>, now: Moment) -> Option<Writing>
         began: now,
         at: now,
         state: WriteState::Shown,
+        is_overdue: false,
     })
 }
 

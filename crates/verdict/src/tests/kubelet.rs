@@ -1,7 +1,7 @@
 //! Agent and kubelet failures on a live host. None is marked sooner than by the in-tree controller.
 
 use super::fake_cluster::{AgentState, FakeCluster, Kubelet, secs};
-use crate::{Notice, Profile, Rule, Verdict};
+use crate::{Notice, Profile, Rule, Verdict, WriteOutcome};
 use swimlet_protocol::frame::Check;
 
 /// Scenario 13: only the agent is killed.
@@ -268,4 +268,21 @@ fn a_host_that_hangs_and_answers_only_at_times_does_not_lack_verifiers() {
     }
     let hung = (Verdict::KubeletDown, Rule::PortDeadAndHeartbeatsSilent);
     assert_eq!(cluster.verdicts("n5"), [hung]);
+}
+
+/// The age of the evidence appears in the Node's condition and in the detection time metric.
+#[test]
+fn a_repeated_decision_keeps_the_true_age_of_its_evidence() {
+    let mut cluster = FakeCluster::of(6, &["a"], Profile::Default);
+    cluster.write_error = Some(WriteOutcome::Superseded);
+    cluster.host("n5").kubelet = Kubelet::Killed;
+    cluster.run(secs(40));
+    cluster.kill("n5");
+    cluster.run(secs(30));
+    let mut marks = cluster.decisions.clone();
+    marks.retain(|(_, it)| it.verdict.reason().is_some());
+    for (at, decision) in &marks {
+        assert_eq!(decision.evidence.stood, at.since(decision.evidence.began));
+    }
+    assert!(cluster.judge.is_overdue(&marks.last().unwrap().1));
 }
