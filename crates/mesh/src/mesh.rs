@@ -43,6 +43,39 @@ mod tests;
 ///              ▲                                 │
 ///              └─────── Wake at next_wake() ◀────┘
 /// ```
+///
+/// # Examples
+///
+/// A new member asks its caller to join the mesh through a seed:
+///
+/// ```
+/// use swimlet_mesh::{Config, Input, Mesh, Output};
+/// use swimlet_protocol::{Bounded, Generation, MemberRecord, Moment, Role};
+///
+/// let seed = "192.0.2.1:10271".parse()?;
+/// let config = Config {
+///     cluster: "prod-1".parse()?,
+///     me: MemberRecord {
+///         role: Role::Agent,
+///         name: "worker-1".parse()?,
+///         generation: Generation(1),
+///         zone: "zone-a".parse()?,
+///         addresses: Bounded::fill(&mut ["192.0.2.7:10270".parse()?].into_iter()),
+///         kubelet_port: 10250,
+///     },
+///     seed: 7,
+///     seeds: vec![seed],
+///     peers: Vec::new(),
+/// };
+/// let mut mesh = Mesh::new(Moment::ORIGIN, config);
+///
+/// // A real caller sleeps until `next_wake`, or until a packet arrives.
+/// let now = mesh.next_wake().ok_or("the member has left")?;
+/// mesh.handle(now, Input::Wake);
+/// let mut outputs = std::iter::from_fn(|| mesh.poll());
+/// assert!(outputs.any(|it| matches!(it, Output::Join { address, .. } if address == seed)));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub struct Mesh {
     rt: Runtime,
     local: Local,

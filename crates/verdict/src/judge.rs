@@ -50,6 +50,48 @@ use crate::verdict::Verdict;
 use crate::world::{Aggregator, Census, World};
 
 /// The state machine that turns evidence about nodes into decisions; see the crate documentation.
+///
+/// # Examples
+///
+/// The leader stops hearing an agent. It asks for verification, and marks nothing without witnesses:
+///
+/// ```
+/// use std::time::Duration;
+///
+/// use swimlet_protocol::{MemberKey, Moment};
+/// use swimlet_verdict::{Config, Input, Judge, NodeRef, NodeSeen, Output, Verdict};
+///
+/// let (aggregator, agent) = (MemberKey(1), MemberKey(2));
+/// let node = NodeRef { name: "worker-1".parse()?, uid: "uid-1".into() };
+/// let start = Moment::ORIGIN;
+/// let mut judge = Judge::new(start, Config::new(aggregator));
+/// judge.handle(start, Input::Node(NodeSeen {
+///     node: node.clone(),
+///     key: agent,
+///     zone: "zone-a".parse()?,
+///     addresses: vec!["192.0.2.7".parse()?],
+///     kubelet_port: 10250,
+///     ready: None,
+///     hold: false,
+///     deleting: false,
+///     lifecycle: Vec::new(),
+///     agentless: false,
+/// }));
+/// judge.handle(start, Input::NodesListed);
+/// judge.handle(start, Input::Leadership(true));
+/// judge.handle(start, Input::Heard { node: agent, age: Duration::ZERO });
+///
+/// // A minute passes in virtual time. A real caller performs each output and reports its result.
+/// let mut outputs = Vec::new();
+/// while let Some(now) = judge.next_wake().filter(|at| at.since(start).as_secs() < 60) {
+///     judge.handle(now, Input::Wake);
+///     outputs.extend(std::iter::from_fn(|| judge.poll()));
+/// }
+/// assert!(outputs.iter().any(|it| matches!(it, Output::Verify { .. })));
+/// let verdict = judge.standing(&node.name).map(|it| it.verdict);
+/// assert_eq!(verdict, Some(Verdict::Unverifiable));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug)]
 pub struct Judge {
     config: Config,
