@@ -17,6 +17,7 @@ mod policy;
 mod process_pause;
 mod proof;
 mod requests;
+mod shutdown;
 mod summaries;
 mod switches;
 mod withdraw;

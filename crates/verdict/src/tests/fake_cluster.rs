@@ -10,7 +10,7 @@ use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
 
 use crate::{
     AgentPod, AnswerSeen, Ask, Brakes, Config, Decision, Finding, HeartbeatRequest, Input, Judge,
-    LeaseRead, MemberChange, Mode, NodeRef, NodeSeen, Notice, Output, Policy, Profile,
+    LeaseRead, Lifecycle, MemberChange, Mode, NodeRef, NodeSeen, Notice, Output, Policy, Profile,
     ReadyCondition, ReadyStatus, Rule, Switches, Verdict, WatchHealth, WriteOutcome,
 };
 
@@ -89,6 +89,7 @@ pub(super) struct FakeHost {
     pub(super) lease_may_have_ended: bool,
     pub(super) hold: bool,
     pub(super) deleting: bool,
+    pub(super) lifecycle: Vec<Lifecycle>,
     pub(super) ready: Option<ReadyCondition>,
     /// The agent pod; `None` for a node that cannot be asked for a heartbeat.
     pub(super) pod: Option<AgentPod>,
@@ -319,6 +320,7 @@ impl FakeCluster {
                 lease_may_have_ended: false,
                 hold: false,
                 deleting: false,
+                lifecycle: Vec::new(),
                 ready: Some(ReadyCondition {
                     status: ReadyStatus::True,
                     reason: "KubeletReady".to_owned(),
@@ -417,7 +419,7 @@ impl FakeCluster {
             ready: host.ready.clone(),
             hold: host.hold,
             deleting: host.deleting,
-            lifecycle: Vec::new(),
+            lifecycle: host.lifecycle.clone(),
             agentless: false,
         };
         self.feed(Input::Node(seen));
