@@ -19,6 +19,7 @@ use swimlet_verdict::{
 
 use crate::hold::{HOLD_ANNOTATION, Hold};
 use crate::list_watch::Watched;
+use crate::pods::WAIT_FOR_NODE_ANNOTATION;
 use crate::policy::Labels;
 
 /// The label that, with the value `false`, declares that a Node runs no agent, where swimlet cannot
@@ -332,7 +333,7 @@ pub(crate) fn slim_metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Object
     }
     let slim = Slim::deserialize(from)?;
     let annotations = slim.annotations.map(|mut annotations| {
-        annotations.retain(|key, _| key == HOLD_ANNOTATION);
+        annotations.retain(|key, _| key == HOLD_ANNOTATION || key == WAIT_FOR_NODE_ANNOTATION);
         annotations
     });
     Ok(ObjectMeta {

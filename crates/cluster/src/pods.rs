@@ -12,6 +12,7 @@
 //!
 //! While the mark of a Node is delayed, no Unknown guards these writes. Each then needs a decision
 //! that the judge still confirms, and live reads of the Node and its Lease without a new heartbeat.
+//! Pods with [`WAIT_FOR_NODE_ANNOTATION`] are left for the pass that follows the Node's mark.
 //!
 //! A leader that may not write, because of a pause, a hold or observe mode, only lists the pods and
 //! reports the Node as pending. An operator can then finish it through [`manual`].
@@ -42,6 +43,17 @@ pub use crate::limits::{NODES_AT_ONCE, PODS_AT_ONCE};
 pub use crate::store::SPARED_FOR;
 use crate::store::{Outage, Pods};
 use swimlet_protocol::Backoff;
+
+/// The annotation that defers a pod's mark until its Node is `Ready=Unknown`.
+pub const WAIT_FOR_NODE_ANNOTATION: &str = "swimlet.dev/wait-for-node";
+
+/// Returns whether a pod with these annotations waits for its Node's mark. Every value but `false`
+/// counts, because an unwanted mark costs more than a late one.
+#[must_use]
+pub fn waits_for_node(annotations: &BTreeMap<String, String>) -> bool {
+    let value = annotations.get(WAIT_FOR_NODE_ANNOTATION);
+    value.is_some_and(|value| value != "false")
+}
 
 /// The least delay between two lists of a blocked Node's pods, per unfinished Node. It limits these
 /// lists to ten per second, however many Nodes a pause blocks.

@@ -18,6 +18,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use swimlet_api::v1;
+use swimlet_cluster::pods::WAIT_FOR_NODE_ANNOTATION;
 use swimlet_cluster::trust::{ROTATE_ANNOTATION, ROTATION_ANNOTATION};
 use swimlet_cluster::{AGENT_LABEL, HOLD_ANNOTATION, PAUSE_ANNOTATION};
 use swimlet_monitoring::alerts;
@@ -319,6 +320,7 @@ fn kubernetes(names: &mut Names) {
         PAUSE_ANNOTATION,
         ROTATE_ANNOTATION,
         ROTATION_ANNOTATION,
+        WAIT_FOR_NODE_ANNOTATION,
     ] {
         names.add("annotation", annotation);
     }

@@ -17,7 +17,7 @@ use serde_json::json;
 use swimlet_verdict::Decision;
 use tokio::time::Instant;
 
-use super::{PODS_AT_ONCE, PodStats};
+use super::{PODS_AT_ONCE, PodStats, waits_for_node};
 use crate::FIELD_MANAGER;
 use crate::context::Context;
 use crate::events::EventContent;
@@ -293,9 +293,12 @@ impl Pass<'_> {
 }
 
 impl PodView {
-    /// Returns whether the pod is on the failed Node and has a Ready condition that is not False.
+    /// Returns whether the pod is on the failed Node, has a Ready condition that is not False, and
+    /// does not wait for the Node's mark.
     fn needs_mark(&self, outage: &Outage) -> bool {
-        self.spec.node_name == outage.node.name.as_str()
+        let waits = outage.decision.is_some() && waits_for_node(self.annotations());
+        !waits
+            && self.spec.node_name == outage.node.name.as_str()
             && self
                 .status
                 .conditions

@@ -129,6 +129,7 @@ const CASES: &[Case] = cases! {
         an_operator_marks_nothing_on_an_outdated_read,
     }
     mark_delay {
+        an_annotated_pod_waits_for_the_node,
         pods_are_marked_before_the_node,
         a_lease_renewal_stops_the_marking,
         a_status_report_stops_the_marking,

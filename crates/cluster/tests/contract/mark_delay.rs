@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
 use swimlet_cluster::Mode;
@@ -47,6 +48,34 @@ pub(crate) async fn pods_are_marked_before_the_node(server: Server) {
     assert!(our_requests(&setup.server, "nodes", "status", Verb::Patch).is_empty());
     setup.edge.write(&decision(&setup.seen)).await;
     assert_eq!(ready_status(&setup.client, "Node", "a").await, "Unknown");
+}
+
+pub(crate) async fn an_annotated_pod_waits_for_the_node(server: Server) {
+    let mut setup = Setup::of(server, Mode::Enforce, &["db", "web"]).await;
+    let pods = Api::<Pod>::default_namespaced(setup.client.clone());
+    for (pod, waits) in [("db", "true"), ("web", "false")] {
+        let patch = json!({"metadata": {"annotations": {"swimlet.dev/wait-for-node": waits}}});
+        let (params, patch) = (PatchParams::default(), Patch::Merge(patch));
+        pods.patch(pod, &params, &patch).await.unwrap();
+    }
+    let early = pods_only(&mut setup).await;
+    setup
+        .edge
+        .assert_outcome(&early, WriteOutcome::PodsOnly)
+        .await;
+    until("the pass has ended", async || {
+        setup.edge.handle.confirm_pod_marks(|_| true);
+        value(&setup.edge.handle.stats().pods.nodes) > 0
+    })
+    .await;
+    assert_eq!(ready_status(&setup.client, "Pod", "web").await, "False");
+    assert_eq!(ready_status(&setup.client, "Pod", "db").await, "True");
+
+    setup.edge.write(&decision(&setup.seen)).await;
+    until("the pod follows its Node", async || {
+        ready_status(&setup.client, "Pod", "db").await == "False"
+    })
+    .await;
 }
 
 /// Calls `interrupt` after the writer has accepted the decision, and before the pods are listed.
