@@ -32,6 +32,7 @@ const SELECTOR: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/compone
 const ADMIN_PORT: i32 = 10_273;
 /// Three pods are deployed, and a roll-out or an eviction can leave more behind.
 const QUERIED_MAX: usize = 8;
+const UNLISTED: &str = "the aggregator pods cannot be listed";
 
 /// The aggregators' Lease, their pods and each pod's status response.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -111,7 +112,7 @@ impl Discovery {
                     .take(QUERIED_MAX)
                     .collect()
             }
-            Err(fault) => record_error("the aggregator pods cannot be listed", &fault),
+            Err(fault) => record_error(UNLISTED, &fault),
         }
         match token {
             Ok(token) => discovery.token = Some(token),
@@ -150,6 +151,11 @@ impl Discovery {
             let fresh = status.edge.api_answers && status.edge.nodes_fresh;
             (status.leads, fresh, status.nodes.seen_alive)
         })
+    }
+
+    /// Whether the aggregator pods were listed, and there are none.
+    pub(super) fn found_no_pods(&self) -> bool {
+        self.aggregators.is_empty() && !self.errors.iter().any(|it| it.starts_with(UNLISTED))
     }
 
     /// Concurrently queries every aggregator that returned its status.
@@ -280,7 +286,16 @@ async fn query_raw(
     );
     let token = token.map(|token| (v1::TOKEN_HEADER, token));
     let response = cluster.send(&url, token, limit).await;
-    let response = response.map_err(|fault| failed(fault.to_string()))?;
+    let blocked = |why: String| {
+        let port = pod.port;
+        failed(format!(
+            "{why}; if it is running, allow TCP {port} from the API server to its node"
+        ))
+    };
+    let response = response.map_err(|fault| match fault {
+        Fault::Timeout(_) => blocked(fault.to_string()),
+        _ => failed(fault.to_string()),
+    })?;
     let from_aggregator = response.headers.contains_key(v1::VERSION_HEADER);
     if response.code == 200 && from_aggregator {
         return Ok(response.body);
@@ -303,7 +318,7 @@ async fn query_raw(
             "it is not an aggregator of this or the previous version: {message}"
         )));
     }
-    Err(failed(format!("unreachable: {message}")))
+    Err(blocked(format!("unreachable: {message}")))
 }
 
 fn describe_lease(lease: &Lease, now: Timestamp) -> LeaseInfo {

@@ -137,12 +137,7 @@ fn aggregators(facts: &Facts) -> Check {
         facts.namespace
     );
     if replicas.is_empty() {
-        if facts
-            .discovery
-            .errors
-            .iter()
-            .any(|t| t.contains("cannot be listed"))
-        {
+        if !facts.discovery.found_no_pods() {
             return Check::unknown(name, facts.discovery.errors.join("; "));
         }
         let reason = format!(
