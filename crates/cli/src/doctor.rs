@@ -11,7 +11,6 @@ mod facts;
 mod fencing;
 mod impact;
 mod node_leases;
-mod pages;
 
 use std::process::ExitCode;
 
@@ -137,6 +136,7 @@ fn page(findings: &Findings) -> Page {
         count(Health::Unknown),
         count(Health::Failed)
     ));
+    page.paragraph("`swimlet impact` shows what stays down when a node fails.");
     page
 }
 

@@ -1,5 +1,5 @@
-//! The client commands: `status`, `explain`, `doctor`, `network`, `dashboard`, `mark-pods`, `fence`
-//! and `unfence`.
+//! The client commands: `status`, `explain`, `doctor`, `impact`, `network`, `dashboard`, `mark-pods`,
+//! `fence` and `unfence`.
 //!
 //! They use the operator's kubeconfig, and reach the aggregators' `/v1` through the API server's pod
 //! proxy. Operators need them most while something is broken. So each command first gathers its
@@ -15,12 +15,18 @@ mod down;
 mod explain;
 mod fence;
 mod fencing;
+mod impact;
 mod mark_pods;
+#[cfg(test)]
+mod mock_server;
 mod network;
+mod objects;
 mod oidc;
+mod pages;
 mod requests;
 mod status;
 mod text;
+mod webhooks;
 
 use std::process::ExitCode;
 
@@ -29,6 +35,7 @@ use serde::Serialize;
 
 use crate::config::{ClientConfig, Output};
 use cluster::Cluster;
+pub use impact::command as impact_command;
 pub use network::command as network_command;
 use swimlet_process::settings::{For, arguments};
 use swimlet_process::terminal::out;
@@ -39,6 +46,7 @@ enum Request {
     Status,
     Explain(String),
     Doctor,
+    Impact(impact::Scope),
     Network,
     Dashboard(dashboard::Options),
     MarkPods(mark_pods::Options),
@@ -49,7 +57,7 @@ enum Request {
 pub struct Invocation(Request);
 
 impl Invocation {
-    /// Parses the subcommand `name`; `None` if it is not one of [`commands`] or
+    /// Parses the subcommand `name`; `None` if it is not one of [`commands`], [`impact_command`] or
     /// [`network_command`].
     #[must_use]
     pub fn parse(name: &str, flags: &ArgMatches) -> Option<Self> {
@@ -57,6 +65,7 @@ impl Invocation {
             "status" => Request::Status,
             "explain" => Request::Explain(flags.get_one::<String>("node")?.clone()),
             "doctor" => Request::Doctor,
+            "impact" => Request::Impact(impact::Scope::parse(flags)),
             "network" => Request::Network,
             "dashboard" => Request::Dashboard(dashboard::Options::parse(flags)),
             "mark-pods" => Request::MarkPods(mark_pods::Options::parse(flags)),
@@ -114,6 +123,7 @@ pub async fn run(
     let cluster = connected.map_err(|error| anyhow::anyhow!(sanitize(&error.to_string())))?;
     match request {
         Request::Explain(node) => explain::run(&cluster, &node, config.output).await,
+        Request::Impact(scope) => impact::run(&cluster, &scope, config.output).await,
         Request::Network => Ok(network::run(&cluster, config.output).await),
         Request::Dashboard(options) => {
             let served = dashboard::run(cluster, options, config.output).await;

@@ -132,6 +132,7 @@ pub(crate) fn command(by_kubectl: bool) -> Command {
         )
         .subcommands(swimlet_cli::commands())
         .subcommand(swimlet_cli::network_command())
+        .subcommand(swimlet_cli::impact_command())
         .subcommands(cfg_select! { feature = "demo" => Some(swimlet_demo::command()), _ => None::<Command>, })
         .subcommands(manual::commands())
         .subcommand(Command::new("version").about("Print the version"))

@@ -1,22 +1,17 @@
 //! Checks whether admission control can block heartbeat requests: lists the webhooks that match agent
 //! pods, and sends one request as a dry run.
 
-use std::collections::BTreeMap;
-
 use axum::http::{Request, header};
-use k8s_openapi::api::admissionregistration::v1::{RuleWithOperations, ValidatingWebhook};
+use k8s_openapi::api::admissionregistration::v1::ValidatingWebhook;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
-use kube::core::{Selector, SelectorExt};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use swimlet_cluster::Fault;
 use swimlet_cluster::heartbeats::{AGENTS, request_patch};
 
-use super::pages;
 use crate::cluster::Cluster;
+use crate::webhooks::{self, selects};
 
 /// The results for one running agent pod.
 #[derive(Debug)]
@@ -51,14 +46,6 @@ pub(super) enum DryRun {
     Failed(Fault),
     /// The user cannot send a request as the aggregator, for this reason.
     NotAllowed(&'static str),
-}
-
-/// A webhook configuration. Mutating webhooks have all the fields of validating ones.
-#[derive(Deserialize)]
-struct Configuration {
-    metadata: ObjectMeta,
-    #[serde(default)]
-    webhooks: Vec<ValidatingWebhook>,
 }
 
 impl Admission {
@@ -131,55 +118,24 @@ async fn dry_run(cluster: &Cluster, pod: &Pod) -> DryRun {
 async fn webhooks(cluster: &Cluster, pod: &Pod) -> Result<Vec<Webhook>, Fault> {
     let namespaces: Api<Namespace> = Api::all(cluster.client.clone());
     let namespace = cluster.call(namespaces.get(&cluster.namespace)).await?;
-    let mut found = Vec::new();
-    for kind in ["mutating", "validating"] {
-        let path = format!("/apis/admissionregistration.k8s.io/v1/{kind}webhookconfigurations");
-        let add = |configuration: Configuration| {
-            let owner = configuration.metadata.name.unwrap_or_default();
-            let selected = configuration.webhooks.iter().filter(|it| {
-                selects(it.namespace_selector.as_ref(), namespace.labels())
-                    && selects(it.object_selector.as_ref(), pod.labels())
-            });
-            found.extend(selected.filter_map(|it| Webhook::for_pods(&owner, it)));
-        };
-        pages::each(cluster, &path, None, add).await?;
-    }
-    Ok(found)
-}
-
-fn selects(selector: Option<&LabelSelector>, labels: &BTreeMap<String, String>) -> bool {
-    let selector = Selector::try_from(selector.cloned().unwrap_or_default());
-    selector.map_or(true, |it| it.matches(labels))
+    let all = webhooks::list(cluster).await?.into_iter();
+    let selected = all.filter(|it| {
+        selects(it.namespace_selector.as_ref(), namespace.labels())
+            && selects(it.object_selector.as_ref(), pod.labels())
+    });
+    Ok(selected.filter_map(|it| Webhook::for_pods(&it)).collect())
 }
 
 impl Webhook {
     /// Returns `None` unless a rule matches the creation or an update of a pod.
-    fn for_pods(configuration: &str, webhook: &ValidatingWebhook) -> Option<Self> {
-        let sees = |operation, subresource| {
-            let mut rules = webhook.rules.iter().flatten();
-            rules.any(|rule| matches_pods(rule, operation, subresource))
-        };
+    fn for_pods(webhook: &ValidatingWebhook) -> Option<Self> {
+        let sees = |operation, subresource| webhooks::sees(webhook, operation, "pods", subresource);
         let sees_updates = sees("UPDATE", "") || sees("UPDATE", "status");
         (sees_updates || sees("CREATE", "")).then(|| Self {
-            name: format!("{configuration}/{}", webhook.name),
+            name: webhook.name.clone(),
             sees_updates,
             in_cluster: webhook.client_config.service.is_some(),
             conditional: webhook.match_conditions.iter().flatten().next().is_some(),
         })
     }
-}
-
-/// Follows `Matcher` in `k8s.io/apiserver/pkg/admission/plugin/webhook/predicates/rules`.
-fn matches_pods(rule: &RuleWithOperations, operation: &str, subresource: &str) -> bool {
-    let is = |pattern: &str, value: &str| pattern == "*" || pattern == value;
-    let has = |list: &Option<Vec<String>>, value| list.iter().flatten().any(|it| is(it, value));
-    let has_resource = rule.resources.iter().flatten().any(|it| {
-        let (resource, sub) = it.split_once('/').unwrap_or((it, ""));
-        is(resource, "pods") && is(sub, subresource)
-    });
-    has_resource
-        && has(&rule.operations, operation)
-        && has(&rule.api_groups, "")
-        && has(&rule.api_versions, "v1")
-        && rule.scope.as_deref() != Some("Cluster")
 }

@@ -4,9 +4,9 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use swimlet_api::v1::connections::{Cleaner, Connections};
 
-use super::pages;
 use crate::aggregators::Discovery;
 use crate::cluster::Cluster;
+use crate::pages;
 
 #[derive(Debug, Default)]
 pub(super) struct Cleaners {

@@ -20,13 +20,14 @@ use super::super::mark_pods;
 use super::admission::Admission;
 use super::cleaners::Cleaners;
 use super::fencing::{FencingFacts, is_fencers};
-use super::impact::{Impact, needs_impact};
-use super::{node_leases, pages};
+use super::impact::Impact;
+use super::node_leases;
+use crate::objects::ZONE_LABEL;
+use crate::pages;
 use swimlet_api::v1;
 
 /// The maximum number of Warning Events shown when no aggregator responds.
 const WARNINGS_MAX: usize = 5;
-const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// The input of all checks.
 #[derive(Debug, Default)]
@@ -94,8 +95,8 @@ impl Facts {
             let verdicts = discovery
                 .query_best::<v1::Verdicts>(cluster, "verdicts")
                 .await;
-            let impact = needs_impact(&discovery).then(|| Impact::gather(cluster));
-            (discovery, verdicts, OptionFuture::from(impact).await)
+            let impact = Impact::gather(cluster, &discovery).await;
+            (discovery, verdicts, impact)
         };
         let ((mut discovery, verdicts, impact), admission, fencing, later, nodes, agents) = tokio::join!(
             discovery,

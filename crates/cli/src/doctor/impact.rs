@@ -1,24 +1,27 @@
-//! Finds the pods that a Node's `Ready=Unknown` would hurt even in a brief outage.
+//! Finds the pods that a mark would hurt even in a brief outage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::Toleration;
-use serde::Deserialize;
+use futures::future::OptionFuture;
+use indicatif::ProgressBar;
 use swimlet_api::v1;
 use swimlet_cluster::Fault;
+use swimlet_cluster::pods::waits_for_node;
+use swimlet_policy::{NodeLivenessPolicy, resolve};
 
 use super::enforcement::all_are_enforced;
-use super::pages;
-use crate::aggregators::{Discovery, node_mark_delay};
+use crate::aggregators::{Discovery, QUERY_TIMEOUT, node_mark_delay};
 use crate::cluster::Cluster;
+use crate::fencing::list;
+use crate::objects::{Metadata, Node, Pod, TOLERATION_MIN_S};
+use crate::pages;
 
-/// The shortest toleration that is safe: the taint can outlast a 30 s outage by 25 s.
-pub(super) const TOLERATION_MIN_S: i64 = 60;
 /// The recommended delay. Kubernetes alone never marks a Node sooner.
 pub(super) const DELAY_S: u64 = 40;
 /// Pods that a finding names.
 const NAMED_MAX: usize = 10;
-const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+const POSTGRES_ROLE: &str = "cnpg.io/podRole";
+const PODS: &str = "/api/v1/pods";
 const UNFINISHED: &str = "status.phase!=Succeeded,status.phase!=Failed";
 
 /// The result of reading all pods. Its size does not depend on their number.
@@ -30,6 +33,10 @@ pub(super) struct Impact {
     pub(super) evicted: Sample,
     /// Longhorn's managers, and its servers of shared volumes.
     pub(super) longhorn: Sample,
+    /// CloudNativePG's instances that lack the annotation or the delay.
+    pub(super) postgres: Sample,
+    /// Whether one of these pods is on a node without the recommended delay.
+    pub(super) needs_delay: bool,
     /// Why the remaining pods were not read.
     pub(super) fault: Option<Fault>,
 }
@@ -42,54 +49,77 @@ pub(super) struct Sample {
     pub(super) names: BTreeMap<String, String>,
 }
 
-#[derive(Deserialize)]
-struct Pod {
-    metadata: Metadata,
-    spec: Spec,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Metadata {
-    namespace: String,
-    name: String,
-    generate_name: Option<String>,
-    labels: Labels,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Labels {
-    app: String,
-    #[serde(rename = "longhorn.io/component")]
-    longhorn_component: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Spec {
-    tolerations: Vec<Toleration>,
-}
-
 impl Impact {
-    pub(super) async fn gather(cluster: &Cluster) -> Self {
+    /// Returns `None` if there is nothing to report. Unless all pods are needed, it reads only those
+    /// of CloudNativePG, which the delay alone does not protect.
+    pub(super) async fn gather(cluster: &Cluster, discovery: &Discovery) -> Option<Self> {
+        let (needs_all, status) = (needs_impact(discovery), discovery.best());
+        if !needs_all && status.is_none() {
+            return None;
+        }
+        let by_policy = OptionFuture::from(status.map(|it| delayed_nodes(cluster, it))).await;
+        let by_policy = by_policy.flatten();
+        let by_setting = status.is_some_and(is_delayed);
         let mut impact = Self::default();
-        let add = |pod| impact.add(&pod);
-        let listed = pages::each(cluster, "/api/v1/pods", Some(UNFINISHED), add).await;
+        let add = |pod: Pod| {
+            let node = &pod.spec.node_name;
+            let has_delay = |nodes: &BTreeSet<_>| node.is_empty() || nodes.contains(node);
+            impact.add(&pod, by_policy.as_ref().map_or(by_setting, has_delay));
+        };
+        let listed = if needs_all {
+            pages::each(cluster, PODS, Some(UNFINISHED), add).await
+        } else {
+            let (selector, bar) = (
+                Some(("labelSelector", POSTGRES_ROLE)),
+                ProgressBar::hidden(),
+            );
+            pages::each_within(cluster, PODS, selector, QUERY_TIMEOUT, &bar, add).await
+        };
         impact.fault = listed.err();
-        impact
+        (needs_all || impact.postgres.count > 0).then_some(impact)
     }
 
-    fn add(&mut self, Pod { metadata, spec }: &Pod) {
+    fn add(&mut self, Pod { metadata, spec, .. }: &Pod, is_delayed: bool) {
         self.pods += 1;
-        if evicted_after_s(&spec.tolerations).is_some_and(|it| it < TOLERATION_MIN_S) {
+        let is_postgres = metadata.label(POSTGRES_ROLE) == "instance";
+        if is_postgres && !(is_delayed && waits_for_node(&metadata.annotations)) {
+            self.postgres.add(metadata);
+        }
+        if is_delayed {
+            return;
+        }
+        let is_evicted = spec
+            .evicted_after_s()
+            .is_some_and(|it| it < TOLERATION_MIN_S);
+        if is_evicted {
             self.evicted.add(metadata);
         }
-        let labels = &metadata.labels;
-        if labels.app == "longhorn-manager" || labels.longhorn_component == "share-manager" {
+        let is_longhorn = metadata.label("app") == "longhorn-manager"
+            || metadata.label("longhorn.io/component") == "share-manager";
+        if is_longhorn {
             self.longhorn.add(metadata);
         }
+        self.needs_delay |= is_postgres || is_evicted || is_longhorn;
     }
+}
+
+/// Returns the nodes that have the recommended delay; `None` if no policy is known to set a delay.
+async fn delayed_nodes(cluster: &Cluster, status: &v1::Status) -> Option<BTreeSet<String>> {
+    status.policies.first()?;
+    let policies = list::<NodeLivenessPolicy>(cluster).await.ok()?;
+    policies
+        .iter()
+        .find_map(|it| it.spec.node_mark_delay_seconds)?;
+    let (_, default) = node_mark_delay(status).unwrap_or_default();
+    let mut nodes = BTreeSet::new();
+    let add = |Node { metadata, .. }| {
+        let delay = resolve(&policies, &metadata.labels).node_mark_delay(default);
+        nodes.extend((delay.as_secs() >= DELAY_S).then_some(metadata.name));
+    };
+    pages::each(cluster, "/api/v1/nodes", None, add)
+        .await
+        .ok()?;
+    Some(nodes)
 }
 
 impl Sample {
@@ -116,18 +146,4 @@ pub(super) fn needs_impact(discovery: &Discovery) -> bool {
 /// Whether the aggregator's setting has the recommended delay, or a longer one.
 fn is_delayed(status: &v1::Status) -> bool {
     node_mark_delay(status).is_some_and(|(_, delay)| delay.as_secs() >= DELAY_S)
-}
-
-/// How long after the taint `unreachable:NoExecute` the pod is evicted; `None` if never. As in the
-/// taint eviction controller, the first matching toleration decides, and none means at once.
-fn evicted_after_s(tolerations: &[Toleration]) -> Option<i64> {
-    let allows = |field: &Option<String>, value: &str| {
-        field.as_ref().is_none_or(|it| it.is_empty() || it == value)
-    };
-    let first = tolerations.iter().find(|it| {
-        let value_matches = it.operator.as_deref() == Some("Exists")
-            || (allows(&it.operator, "Equal") && allows(&it.value, ""));
-        allows(&it.key, UNREACHABLE) && allows(&it.effect, "NoExecute") && value_matches
-    });
-    first.map_or(Some(0), |it| it.toleration_seconds)
 }

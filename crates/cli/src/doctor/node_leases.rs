@@ -8,8 +8,8 @@ use kube::ResourceExt;
 use swimlet_cluster::Fault;
 use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
 
-use super::pages;
 use crate::cluster::Cluster;
+use crate::pages;
 
 /// Returns the names of those nodes.
 pub(super) async fn with_default_lease(cluster: &Cluster) -> Result<BTreeSet<String>, Fault> {

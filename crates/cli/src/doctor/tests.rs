@@ -8,6 +8,7 @@ use super::admission::{Admission, DryRun};
 use super::facts::NodeFacts;
 use super::impact::Impact;
 use super::*;
+use crate::mock_server as server;
 use swimlet_api::v1;
 
 mod admission;
@@ -17,7 +18,6 @@ mod impact;
 mod network;
 mod pod_network;
 mod proof;
-mod server;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 

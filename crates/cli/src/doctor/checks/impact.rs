@@ -1,8 +1,11 @@
 //! The check of what marking a Node would hurt, and the advice to delay it.
 
+use swimlet_cluster::pods::WAIT_FOR_NODE_ANNOTATION;
+
 use super::super::Check;
 use super::super::facts::Facts;
-use super::super::impact::{DELAY_S, Sample, TOLERATION_MIN_S};
+use super::super::impact::{DELAY_S, Sample};
+use crate::objects::TOLERATION_MIN_S;
 use crate::text::{as_u64, count};
 
 const NAME: &str = "brief outages";
@@ -25,18 +28,29 @@ pub(super) fn check(facts: &Facts) -> Option<Check> {
             names(&impact.longhorn)
         ));
     }
+    if impact.postgres.count > 0 {
+        findings.push(format!(
+            "CloudNativePG can fail over as soon as a pod is marked, so its pods need the \
+             annotation {WAIT_FOR_NODE_ANNOTATION} and a node mark delay: {}",
+            names(&impact.postgres)
+        ));
+    }
     let pods = count(impact.pods, "pod");
     let unread = impact.fault.as_ref().map(|fault| match impact.pods {
         0 => format!("cannot check the pods of all namespaces: {fault}"),
         _ => format!("cannot check more than the first {pods}: {fault}"),
     });
     if findings.is_empty() {
-        let fine = format!("no short unreachable toleration and no Longhorn among {pods}");
+        let fine = format!("none of {pods} needs a later mark");
         return Some(unread.map_or(Check::ok(NAME, fine), |it| Check::unknown(NAME, it)));
     }
     findings.extend(unread);
+    if !impact.needs_delay {
+        let guide = "see docs/operate/rollout.md#pods-that-should-wait-for-the-node";
+        return Some(Check::warning(NAME, findings.join("; ")).next(guide));
+    }
     let reason = format!(
-        "{}. Before you enforce, delay the Node's mark with the Helm value below, or with \
+        "{}. Delay the Node's mark with the Helm value below, or with \
          nodeMarkDelaySeconds: {DELAY_S} in a policy",
         findings.join("; ")
     );

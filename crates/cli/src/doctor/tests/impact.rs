@@ -21,7 +21,7 @@ fn pod(name: &str, tolerations: &[Value]) -> Value {
 async fn examine(cluster: &Cluster) -> (Check, bool) {
     let mut facts = healthy();
     status(&mut facts, 0).mode = "observe".to_owned();
-    facts.impact = Some(Impact::gather(cluster).await);
+    facts.impact = Impact::gather(cluster, &facts.discovery).await;
     let mut checks = checks::all(&facts);
     let advises = checks.pop().unwrap().next.is_some();
     let check = checks.into_iter().find(|it| it.name == "brief outages");
@@ -87,6 +87,66 @@ async fn longhorn_is_found_whatever_its_tolerations() {
         check.reason.contains(": ns/manager, ns/share. "),
         "{check:?}"
     );
+}
+
+/// The check for these pods, where only a policy gives the node `slow` a delay.
+async fn under_a_policy(mode: &str, pods: Vec<Value>) -> Option<Check> {
+    let cluster = server::cluster(move |request, _| {
+        let items = match request.uri.path() {
+            "/api/v1/pods" => json!(pods),
+            "/api/v1/nodes" => json!([
+                { "metadata": { "name": "slow", "labels": { "pool": "db" } } },
+                { "metadata": { "name": "fast" } },
+            ]),
+            _ => json!([{ "metadata": { "name": "db" }, "spec": { "mode": "Enforce",
+                "nodeSelector": { "matchLabels": { "pool": "db" } }, "nodeMarkDelaySeconds": 40 } }]),
+        };
+        server::ok(&json!({ "metadata": {}, "items": items }))
+    });
+    let mut facts = healthy();
+    status(&mut facts, 0).mode = mode.to_owned();
+    status(&mut facts, 0).policies.push(v1::Policy::default());
+    facts.impact = Impact::gather(&cluster, &facts.discovery).await;
+    checks::all(&facts)
+        .into_iter()
+        .find(|it| it.name == "brief outages")
+}
+
+#[tokio::test]
+async fn a_delay_that_only_a_policy_sets_protects_its_pool() {
+    for (node, health) in [("slow", Health::Ok), ("fast", Health::Warning)] {
+        let mut osd = pod("osd", &[toleration(5)]);
+        osd["spec"]["nodeName"] = json!(node);
+        assert_eq!(
+            under_a_policy("observe", vec![osd]).await.unwrap().health,
+            health
+        );
+    }
+}
+
+#[tokio::test]
+async fn cloudnative_pg_needs_both_the_annotation_and_the_delay_in_every_mode() {
+    let instance = |node, annotations: &Value| {
+        let mut pod = pod("pg-1", &[toleration(300)]);
+        pod["metadata"]["labels"] = json!({ "cnpg.io/podRole": "instance" });
+        pod["metadata"]["annotations"] = annotations.clone();
+        pod["spec"]["nodeName"] = json!(node);
+        vec![pod]
+    };
+    let waits = json!({ "swimlet.dev/wait-for-node": "true" });
+    for mode in ["observe", "enforce"] {
+        for (node, annotations, next) in
+            [("slow", &json!({}), "rollout.md"), ("fast", &waits, "helm")]
+        {
+            let check = under_a_policy(mode, instance(node, annotations))
+                .await
+                .unwrap();
+            assert!(check.reason.contains("delay: ns/pg-1"), "{check:?}");
+            assert!(check.next.unwrap().contains(next));
+        }
+        let check = under_a_policy(mode, instance("slow", &waits)).await;
+        assert!(check.is_none_or(|it| it.health == Health::Ok));
+    }
 }
 
 /// The largest cluster that Kubernetes supports. The last pod is the only one of its workload.

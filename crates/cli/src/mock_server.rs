@@ -45,7 +45,11 @@ pub(super) fn ok(object: &Value) -> Response<Vec<u8>> {
 }
 
 pub(super) fn refusal(code: u16, message: &str) -> Response<Vec<u8>> {
-    let status = json!({ "kind": "Status", "status": "Failure", "code": code, "message": message });
+    let mut status =
+        json!({ "kind": "Status", "status": "Failure", "code": code, "message": message });
+    if code == 404 {
+        status["reason"] = json!("NotFound");
+    }
     let mut response = ok(&status);
     *response.status_mut() = code.try_into().unwrap();
     response

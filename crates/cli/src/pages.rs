@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::http::header::CONTENT_ENCODING;
 use flate2::read::GzDecoder;
+use indicatif::ProgressBar;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -12,6 +13,7 @@ use swimlet_cluster::Fault;
 use tokio::time::timeout;
 
 use crate::cluster::{API_TIMEOUT, Cluster, Response};
+use crate::text::as_u64;
 
 /// Objects per page: about 5 MB of JSON for pods, and 20 MB for Nodes with many images.
 const PAGE: usize = 500;
@@ -33,6 +35,23 @@ pub(super) async fn each<T: DeserializeOwned>(
     cluster: &Cluster,
     path: &str,
     fields: Option<&str>,
+    visit: impl FnMut(T),
+) -> Result<(), Fault> {
+    let (selector, bar) = (
+        fields.map(|it| ("fieldSelector", it)),
+        ProgressBar::hidden(),
+    );
+    each_within(cluster, path, selector, LIST_TIMEOUT, &bar, visit).await
+}
+
+/// Like [`each`], with any query parameter as the selector, a time limit and a progress bar. The API
+/// server reports the length of a list only without a selector.
+pub(super) async fn each_within<T: DeserializeOwned>(
+    cluster: &Cluster,
+    path: &str,
+    selector: Option<(&str, &str)>,
+    limit: Duration,
+    bar: &ProgressBar,
     mut visit: impl FnMut(T),
 ) -> Result<(), Fault> {
     let all = async {
@@ -40,11 +59,15 @@ pub(super) async fn each<T: DeserializeOwned>(
         loop {
             let query = form_urlencoded::Serializer::new(String::new())
                 .append_pair("limit", &PAGE.to_string())
-                .extend_pairs(fields.map(|fields| ("fieldSelector", fields)))
+                .extend_pairs(selector)
                 .extend_pairs(token.map(|token| ("continue", token)))
                 .finish();
             let (url, gzip) = (format!("{path}?{query}"), ("accept-encoding", "gzip"));
             let page: Page<T> = decode(cluster.send(&url, Some(gzip), API_TIMEOUT).await?)?;
+            let read = bar.position() + as_u64(page.items.len());
+            let left = page.metadata.remaining_item_count.unwrap_or_default();
+            bar.set_length(read.saturating_add_signed(left));
+            bar.set_position(read);
             page.items.into_iter().for_each(&mut visit);
             token = page.metadata.continue_.filter(|token| !token.is_empty());
             if token.is_none() {
@@ -52,8 +75,9 @@ pub(super) async fn each<T: DeserializeOwned>(
             }
         }
     };
-    let limited = timeout(LIST_TIMEOUT, all).await;
-    limited.unwrap_or(Err(Fault::Timeout(LIST_TIMEOUT)))
+    timeout(limit, all)
+        .await
+        .unwrap_or(Err(Fault::Timeout(limit)))
 }
 
 fn decode<T: DeserializeOwned>(mut response: Response) -> Result<T, Fault> {

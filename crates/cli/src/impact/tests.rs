@@ -1,0 +1,400 @@
+//! From the API server's objects to the findings. The end-to-end tests compare them with real outages.
+
+use serde_json::{Value, json};
+use swimlet_api::v1;
+
+use super::Outage::{NotChecked, Timed, UntilNodeReturns, UntilOperatorActs};
+use super::*;
+use crate::mock_server as server;
+use crate::objects::UNREACHABLE;
+
+const NODES: [&str; 6] = ["a1", "a2", "b1", "b2", "c1", "c2"];
+const WEB: &str = "Deployment ns/web";
+const DB: &str = "StatefulSet ns/db";
+const HOOK: &str = "Webhook policy/check";
+
+fn ready() -> Value {
+    json!({ "conditions": [{ "type": "Ready", "status": "True" }] })
+}
+
+fn object(name: &str, spec: Value) -> Value {
+    json!({ "metadata": { "namespace": "ns", "name": name }, "spec": spec })
+}
+
+fn pod(kind: &str, app: &str, node: &str) -> Value {
+    let owner = if kind == "ReplicaSet" {
+        format!("{app}-5d8f")
+    } else {
+        app.to_owned()
+    };
+    json!({
+        "metadata": { "namespace": "ns", "name": format!("{app}-{node}"),
+            "labels": { "app": app, "pod-template-hash": "5d8f" },
+            "ownerReferences": [{ "kind": kind, "name": owner, "controller": true }] },
+        "spec": { "nodeName": node, "tolerations": [{ "key": UNREACHABLE, "tolerationSeconds": 300 }] },
+        "status": ready(),
+    })
+}
+
+/// The responses of a cluster, by the last segment of their path. A number is an error code.
+#[derive(Clone)]
+struct World(Value);
+
+impl World {
+    /// swimlet enforces in three zones. `web` and `db` each have one pod, on `a1`.
+    fn new() -> Self {
+        let node = |name: &str| json!({ "metadata": { "name": name, "labels": { ZONE_LABEL: name[..1] } }, "status": ready() });
+        Self(json!({
+            "nodes": NODES.map(node),
+            "pods": [pod("ReplicaSet", "web", "a1"), pod("StatefulSet", "db", "a1")],
+            "namespaces": [{ "metadata": { "name": "ns" } }],
+            "aggregators": [object("aggregator", json!({ "nodeName": "c1" }))],
+            "token": { "status": { "token": "t", "expirationTimestamp": "2030-01-01T00:00:00Z" } },
+            "status": { "leads": true, "mode": "enforce" },
+            "verdicts": { "nodes": NODES.map(|name| json!({ "name": name, "verdict": "Alive" })) },
+            "swimlet-connection-cleaner": 404,
+        }))
+    }
+
+    /// Returns a copy with `value` at a path such as `pods.0.spec`. The step `+` appends to a list.
+    fn with(&self, path: &str, value: impl Serialize) -> Self {
+        let mut world = self.clone();
+        *path
+            .split('.')
+            .fold(&mut world.0, |at, step| match step.parse::<usize>() {
+                Ok(index) => &mut at[index],
+                Err(_) if step == "+" => at.as_array_mut().unwrap().push_mut(Value::Null),
+                Err(_) => &mut at[step],
+            }) = json!(value);
+        world
+    }
+
+    fn fenced(&self) -> Self {
+        let redfish =
+            json!({ "secretName": "s", "targets": [{ "node": "a1", "url": "https://bmc" }] });
+        let policy = json!({
+            "metadata": { "name": "all", "generation": 1 },
+            "spec": { "nodeSelector": {}, "mode": "Enforce", "fencing": { "mode": "Enforce",
+                "methods": [{ "name": "bmc", "type": "Redfish", "redfish": redfish }] } },
+            "status": { "fencing": { "observedGeneration": 1, "healthyDevices": 1,
+                "lastCheckTime": "2030-01-01T00:00:00Z" } },
+        });
+        let mut fencer = pod("ReplicaSet", "swimlet-fencer", "c1");
+        fencer["metadata"]["namespace"] = json!("swimlet-system");
+        self.with("nodelivenesspolicies", [policy])
+            .with("status.policies", [json!({})])
+            .with("pods.+", fencer)
+    }
+
+    fn with_volume(&self, mut spec: Value) -> Self {
+        spec["claimRef"] = json!({ "namespace": "ns", "name": "data" });
+        let claim = json!({ "persistentVolumeClaim": { "claimName": "data" } });
+        self.with("persistentvolumes", [object("pv", spec)])
+            .with("pods.0.spec.volumes", [claim])
+    }
+
+    async fn report(&self, scope: Scope) -> Result<Report> {
+        let world = self.0.clone();
+        let cluster = server::cluster(move |request, _| {
+            let key = match request.uri.path() {
+                "/api/v1/namespaces/swimlet-system/pods" => "aggregators",
+                "/api/v1/namespaces/kube-system/pods" => "managers",
+                path => path.rsplit('/').next().unwrap(),
+            };
+            let stores_nothing = matches!(key, "token" | "selfsubjectaccessreviews");
+            assert!(request.method == "GET" || stores_nothing, "{request:?}");
+            let mut response = match &world[key] {
+                Value::Number(code) => server::refusal(code.as_u64().unwrap() as u16, "no"),
+                object @ Value::Object(_) => server::ok(object),
+                list => server::page(request, list.as_array().map_or(0, Vec::len), |it| {
+                    list[it].to_string()
+                }),
+            };
+            response.headers_mut().insert(v1::VERSION_HEADER, 1.into());
+            response
+        });
+        Report::gather(&cluster, &scope).await
+    }
+
+    async fn find(&self, scope: Scope, workload: &str) -> Option<Finding> {
+        let findings = self.report(scope).await.unwrap().findings;
+        findings.into_iter().find(|it| it.workload == workload)
+    }
+
+    /// The workload's outages if `a1` fails.
+    async fn outages(&self, workload: &str) -> Option<[Outage; 2]> {
+        let found = self.find(Scope::Node("a1".into()), workload).await?;
+        Some([found.kubernetes, found.swimlet])
+    }
+
+    async fn swimlet(&self, workload: &str) -> Outage {
+        self.outages(workload).await.unwrap()[1]
+    }
+}
+
+#[tokio::test]
+async fn only_a_ready_replica_elsewhere_keeps_a_deployment_up() {
+    let spread = World::new().with("pods.+", pod("ReplicaSet", "web", "a2"));
+    assert_eq!(spread.outages(WEB).await, None);
+    let zone = spread.find(Scope::Zone("a".into()), WEB).await.unwrap();
+    assert_eq!([zone.kubernetes, zone.swimlet], [Timed(366), Timed(326)]);
+    for (path, value) in [
+        ("pods.2.status.conditions.0.status", "False"),
+        ("pods.2.metadata.deletionTimestamp", "2030-01-01T00:00:00Z"),
+        ("pods.2.spec.nodeName", "a1"),
+    ] {
+        assert_eq!(
+            spread.with(path, value).outages(WEB).await,
+            Some([Timed(356), Timed(311)])
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_estimate_follows_the_settings_and_the_pod() {
+    let toleration = "pods.0.spec.tolerations.0.tolerationSeconds";
+    for (path, value, expected) in [
+        ("aggregators", json!([]), Timed(356)),
+        ("aggregators.0.spec.nodeName", json!("a1"), Timed(356)),
+        ("status.mode", json!("observe"), Timed(356)),
+        ("status.paused", json!("upgrade"), Timed(356)),
+        ("verdicts.nodes.0.verdict", json!("Unmonitored"), Timed(356)),
+        (
+            "nodes.0.metadata.annotations",
+            json!({ "swimlet.dev/hold": "" }),
+            Timed(356),
+        ),
+        ("status.profile", json!("cautious"), Timed(322)),
+        (
+            "status.settings.node-mark-delay.value",
+            json!("40s"),
+            Timed(346),
+        ),
+        (
+            "status.settings.node-mark-delay.value",
+            json!("2m"),
+            Timed(356),
+        ),
+        (toleration, json!(-1), Timed(11)),
+        (toleration, Value::Null, UntilOperatorActs),
+        (
+            "pods.0.spec.nodeSelector.gpu",
+            json!("yes"),
+            UntilNodeReturns,
+        ),
+        (
+            "nodes.0.metadata.labels",
+            json!({ "node-role.kubernetes.io/control-plane": "" }),
+            UntilNodeReturns,
+        ),
+    ] {
+        assert_eq!(
+            World::new().with(path, value).swimlet(WEB).await,
+            expected,
+            "{path}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_stateful_pod_and_a_published_endpoint_need_a_fence_that_works() {
+    let service = json!({ "selector": { "app": "db" }, "publishNotReadyAddresses": true });
+    let world = World::new()
+        .fenced()
+        .with("services", [object("db", service)]);
+    assert_eq!(world.outages(DB).await, Some([UntilOperatorActs, Timed(8)]));
+    assert_eq!(world.swimlet("Service ns/db").await, Timed(5));
+    let problem = json!([{ "node": "a1", "method": "bmc", "reason": "Suspended", "message": "" }]);
+    for (path, value) in [
+        ("nodelivenesspolicies.0.spec.fencing.mode", json!("Observe")),
+        (
+            "nodelivenesspolicies.0.spec.fencing.methods.0.redfish.targets.0.node",
+            json!("a2"),
+        ),
+        ("nodelivenesspolicies.0.metadata.generation", json!(2)),
+        (
+            "nodelivenesspolicies.0.status.fencing.problems",
+            problem.clone(),
+        ),
+        ("nodelivenesspolicies.0.status.fencing.warnings", problem),
+        ("pods.1.spec.tolerations.+", json!({ "operator": "Exists" })),
+        ("pods.2.spec.nodeName", json!("a1")),
+    ] {
+        for workload in [DB, "Service ns/db"] {
+            assert_eq!(
+                world.with(path, &value).swimlet(workload).await,
+                UntilOperatorActs,
+                "{path}"
+            );
+        }
+    }
+    let zone = world.find(Scope::Zone("a".into()), DB).await.unwrap();
+    assert!(zone.cause.ends_with("maxFenced"), "{zone:?}");
+}
+
+#[tokio::test]
+async fn a_volume_holds_its_pod_if_it_is_attached_or_local() {
+    let world = World::new().with(
+        "csidrivers",
+        [object("nfs", json!({ "attachRequired": false }))],
+    );
+    let in_zone = json!({ "key": ZONE_LABEL, "operator": "In", "values": ["a"] });
+    for (mode, driver, expected) in [
+        ("ReadWriteOnce", "disk", UntilOperatorActs),
+        ("ReadWriteMany", "disk", Timed(311)),
+        ("ReadWriteOnce", "nfs", Timed(311)),
+        ("ReadWriteOncePod", "nfs", UntilOperatorActs),
+    ] {
+        let world = world.with_volume(json!({ "accessModes": [mode], "csi": { "driver": driver },
+            "nodeAffinity": { "required": { "nodeSelectorTerms": [{ "matchExpressions": [in_zone] }] } } }));
+        assert_eq!(world.swimlet(WEB).await, expected, "{mode} {driver}");
+        let zone = world.find(Scope::Zone("a".into()), WEB).await.unwrap();
+        assert_eq!(
+            (zone.reason, zone.swimlet),
+            (Cause::LocalVolume, UntilNodeReturns)
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_fail_closed_webhook_blocks_replacements_and_taints() {
+    let webhook = json!({ "name": "check", "objectSelector": { "matchLabels": { "app": "web" } },
+        "clientConfig": { "service": { "namespace": "ns", "name": "hook" } },
+        "rules": [{ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"], "resources": ["pods"] }] });
+    let configuration = json!({ "metadata": { "name": "policy" }, "webhooks": [webhook] });
+    let field = |name| format!("mutatingwebhookconfigurations.0.webhooks.0.{name}");
+    let world = World::new()
+        .with("mutatingwebhookconfigurations", [configuration])
+        .with(
+            "services",
+            [object("hook", json!({ "selector": { "app": "hook" } }))],
+        )
+        .with("pods.+", pod("ReplicaSet", "hook", "a1"))
+        .with("pods.0.spec.tolerations.0.tolerationSeconds", 60);
+    assert_eq!(world.swimlet(HOOK).await, Timed(311));
+    assert_eq!(world.swimlet(WEB).await, Timed(71 + 327));
+    for harmless in [
+        world.with(&field("failurePolicy"), "Ignore"),
+        world.with(&field("namespaceSelector.matchLabels.checked"), "yes"),
+        world.with("pods.+", pod("ReplicaSet", "hook", "b1")),
+    ] {
+        assert_eq!(harmless.swimlet(WEB).await, Timed(71));
+    }
+    for resource in ["pods", "nodes"] {
+        let world = world.fenced().with(&field("objectSelector"), json!({}));
+        let world = world.with(&field("rules.0.resources"), [resource]);
+        for workload in [HOOK, WEB, DB] {
+            assert_eq!(
+                world.swimlet(workload).await,
+                UntilOperatorActs,
+                "{resource}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lease_lasts_its_duration_after_a_candidate_runs() {
+    let now = format!("{:.6}", jiff::Timestamp::now());
+    let spec =
+        json!({ "holderIdentity": "web-a1_0b-7c", "leaseDurationSeconds": 60, "renewTime": now });
+    let world = World::new().with("leases", [object("web", spec)]);
+    assert_eq!(world.swimlet("Lease ns/web").await, Timed(371));
+    let standby = world.with("pods.+", pod("ReplicaSet", "web", "b1"));
+    assert_eq!(standby.swimlet("Lease ns/web").await, Timed(60));
+    let abandoned = world.with("leases.0.spec.renewTime", "2020-01-01T00:00:00.000000Z");
+    assert_eq!(abandoned.outages("Lease ns/web").await, None);
+
+    let manager = json!({ "namespace": "kube-system", "name": "kube-controller-manager" });
+    let world = world
+        .with("leases.0.metadata", manager)
+        .with("leases.0.spec.holderIdentity", "a1_0b-7c");
+    assert_eq!(world.outages(WEB).await, Some([Timed(416), Timed(366)]));
+}
+
+#[tokio::test]
+async fn open_connections_end_only_if_both_swimlet_and_its_cleaner_enforce() {
+    assert_eq!(World::new().swimlet("Open connections").await, Timed(1_020));
+    for (swimlet, cleaner, seconds) in [
+        ("enforce", "enforce", 7),
+        ("enforce", "observe", 1_020),
+        ("observe", "enforce", 1_020),
+    ] {
+        let pod = json!({ "containers": [{ "env": [{ "name": "SWIMLET_CLEANER_MODE", "value": cleaner }] }] });
+        let set =
+            json!({ "spec": { "template": { "spec": pod } }, "status": { "numberReady": 6 } });
+        let world = World::new()
+            .with("swimlet-connection-cleaner", set)
+            .with("status.mode", swimlet);
+        assert_eq!(world.swimlet("Open connections").await, Timed(seconds));
+    }
+}
+
+#[tokio::test]
+async fn what_cannot_be_read_is_not_checked() {
+    let world = World::new().fenced().with_volume(json!({}));
+    assert_eq!(
+        world.report(Scope::AnyNode).await.unwrap().not_checked,
+        [""; 0]
+    );
+    let lists = "nodes pods services leases namespaces csidrivers validatingwebhookconfigurations \
+                 swimlet-connection-cleaner";
+    let inputs = "persistentvolumes aggregators token verdicts nodelivenesspolicies";
+    for key in lists.split(' ').chain(inputs.split(' ')) {
+        let report = world.with(key, 403).report(Scope::AnyNode).await.unwrap();
+        assert_eq!(report.not_checked.len(), 1, "{key}");
+        assert!(report.page(&Scope::AnyNode).plain().contains("Not checked"));
+    }
+    for key in inputs.split(' ') {
+        assert_eq!(world.with(key, 403).swimlet(WEB).await, NotChecked, "{key}");
+    }
+    let mut pods = vec![pod("ReplicaSet", "web", "a1"); 500];
+    pods.push(json!("the second page is invalid"));
+    assert_eq!(world.with("pods", pods).outages(WEB).await, None);
+}
+
+#[tokio::test]
+async fn the_ranking_names_each_workload_once_with_whole_outages_first() {
+    let world = World::new()
+        .with("pods.+", pod("StatefulSet", "db", "b1"))
+        .with("pods.+", pod("DaemonSet", "gpu", "b2"));
+    let report = world.report(Scope::AnyNode).await.unwrap();
+    let names = Vec::from_iter(report.findings.iter().map(|it| &it.workload));
+    assert_eq!(names, ["DaemonSet ns/gpu", WEB, DB, "Open connections"]);
+    let text = report.page(&Scope::AnyNode).plain();
+    let lines = "ns/web, if a1 fails\nDown         Kubernetes alone: 356 s; with swimlet: 311 s\n";
+    assert!(
+        text.contains(lines) && text.contains("kubectl -n ns patch deployment/web"),
+        "{text}"
+    );
+}
+
+#[tokio::test]
+async fn no_command_loses_a_toleration_or_contains_shell_syntax() {
+    for (path, value) in [
+        ("pods.0.spec.tolerations.+", json!({ "key": "gpu" })),
+        ("pods.0.metadata.ownerReferences.0.name", json!("a;b-5d8f")),
+    ] {
+        let report = World::new()
+            .with(path, value)
+            .report(Scope::AnyNode)
+            .await
+            .unwrap();
+        let found = report
+            .findings
+            .iter()
+            .find(|it| it.reason == Cause::Toleration);
+        assert_eq!(found.unwrap().command, None);
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_node_or_zone_is_an_error() {
+    for (scope, words) in [
+        (Scope::Node("a".into()), "no Node \"a\""),
+        (Scope::Zone("a1".into()), "no zone \"a1\""),
+    ] {
+        let error = World::new().report(scope).await.unwrap_err();
+        assert!(error.to_string().contains(words), "{error}");
+    }
+}

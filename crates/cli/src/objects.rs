@@ -1,0 +1,157 @@
+//! Pods and Nodes with only the fields that `doctor` and `impact` use, which decode faster.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{
+    NodeAffinity, NodeSelector, NodeSelectorRequirement, PersistentVolumeClaimVolumeSource,
+    Toleration,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use serde::Deserialize;
+
+pub(crate) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+pub(crate) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+/// The shortest toleration that is safe: the taint can outlast a 30 s outage by 25 s.
+pub(crate) const TOLERATION_MIN_S: u64 = 60;
+
+pub(crate) type Labels = BTreeMap<String, String>;
+pub(crate) type Pod = Object<PodSpec>;
+pub(crate) type Node = Object<NodeSpec>;
+
+#[derive(Deserialize)]
+pub(crate) struct Object<Spec> {
+    pub(crate) metadata: Metadata,
+    #[serde(default)]
+    pub(crate) spec: Spec,
+    #[serde(default)]
+    status: Status,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Metadata {
+    pub(crate) namespace: String,
+    pub(crate) name: String,
+    pub(crate) generate_name: Option<String>,
+    pub(crate) labels: Labels,
+    pub(crate) annotations: Labels,
+    pub(crate) owner_references: Vec<OwnerReference>,
+    deletion_timestamp: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct PodSpec {
+    pub(crate) node_name: String,
+    pub(crate) node_selector: Labels,
+    pub(crate) affinity: Affinity,
+    pub(crate) tolerations: Vec<Toleration>,
+    pub(crate) volumes: Vec<Volume>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct Affinity {
+    pub(crate) node_affinity: NodeAffinity,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Volume {
+    pub(crate) persistent_volume_claim: Option<PersistentVolumeClaimVolumeSource>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeSpec {
+    pub(crate) unschedulable: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Status {
+    phase: String,
+    conditions: Vec<Condition>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Condition {
+    r#type: String,
+    status: String,
+}
+
+impl<Spec> Object<Spec> {
+    pub(crate) fn phase(&self) -> &str {
+        &self.status.phase
+    }
+
+    /// Whether it is Ready and not being deleted.
+    pub(crate) fn is_ready(&self) -> bool {
+        let is_ready = |it: &Condition| it.r#type == "Ready" && it.status == "True";
+        self.metadata.deletion_timestamp.is_none() && self.status.conditions.iter().any(is_ready)
+    }
+}
+
+impl Metadata {
+    /// Returns a label's value, which is empty if the label is missing.
+    pub(crate) fn label(&self, key: &str) -> &str {
+        self.labels.get(key).map_or("", String::as_str)
+    }
+
+    pub(crate) fn has_labels(&self, wanted: &[(String, String)]) -> bool {
+        wanted
+            .iter()
+            .all(|(key, value)| self.labels.get(key) == Some(value))
+    }
+}
+
+impl PodSpec {
+    /// How long after the taint `unreachable:NoExecute` the pod is evicted; `None` if never. As in the
+    /// taint eviction controller, the first matching toleration decides, and none means at once.
+    pub(crate) fn evicted_after_s(&self) -> Option<u64> {
+        let first = self.toleration(UNREACHABLE, "", "NoExecute");
+        let seconds = first.map_or(Some(0), |it| it.toleration_seconds);
+        seconds.map(|it| it.max(0).unsigned_abs())
+    }
+
+    /// Returns the first toleration that matches a taint.
+    pub(crate) fn toleration(&self, key: &str, value: &str, effect: &str) -> Option<&Toleration> {
+        let allows = |field: &Option<String>, value: &str| {
+            field.as_ref().is_none_or(|it| it.is_empty() || it == value)
+        };
+        self.tolerations.iter().find(|it| {
+            let value_matches = it.operator.as_deref() == Some("Exists")
+                || (allows(&it.operator, "Equal") && it.value.as_deref().unwrap_or("") == value);
+            allows(&it.key, key) && allows(&it.effect, effect) && value_matches
+        })
+    }
+}
+
+impl Node {
+    /// Whether the Node satisfies a required node affinity.
+    pub(crate) fn matches(&self, affinity: &NodeSelector) -> bool {
+        affinity.node_selector_terms.iter().any(|term| {
+            let mut labels = term.match_expressions.iter().flatten();
+            // The name is the only field that Kubernetes supports.
+            let mut fields = term.match_fields.iter().flatten();
+            labels.all(|it| satisfies(self.metadata.labels.get(&it.key), it))
+                && fields.all(|it| satisfies(Some(&self.metadata.name), it))
+        })
+    }
+}
+
+fn satisfies(value: Option<&String>, requirement: &NodeSelectorRequirement) -> bool {
+    let values = requirement.values.as_deref().unwrap_or_default();
+    let number = |text: Option<&String>| text?.parse::<i64>().ok();
+    let numbers = || number(value).zip(number(values.first()));
+    match requirement.operator.as_str() {
+        "In" => value.is_some_and(|it| values.contains(it)),
+        "NotIn" => value.is_none_or(|it| !values.contains(it)),
+        "Exists" => value.is_some(),
+        "DoesNotExist" => value.is_none(),
+        "Gt" => numbers().is_some_and(|(value, bound)| value > bound),
+        "Lt" => numbers().is_some_and(|(value, bound)| value < bound),
+        _ => false,
+    }
+}
