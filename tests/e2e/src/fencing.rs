@@ -13,7 +13,7 @@ use swimlet_policy::{FencingStatus, NodeFence, NodeFenceStatus, NodeLivenessPoli
 use swimlet_rig::{ControlPlane, Node, eventually};
 
 pub use self::bmc::{Bmcs, PASSWORD};
-pub use self::workload::{Kind, Turn, Workload};
+pub use self::workload::{Kind, Turn, Workload, bound_claim};
 use crate::{NAMESPACE, SOON, World};
 
 /// The key of the fencer's taint.
@@ -44,12 +44,35 @@ pub async fn apply(cluster: &ControlPlane, object: &Value) -> Result<String> {
         .await
 }
 
-fn hostnames(operator: &str, nodes: &[&str]) -> Value {
+/// The volumes and mounts with which a container runs the machine's programs.
+#[must_use]
+pub fn host_programs() -> (Vec<Value>, Vec<Value>) {
+    let paths = [
+        ("usr", "/usr"),
+        ("lib", "/usr/lib"),
+        ("lib64", "/usr/lib64"),
+    ];
+    let paths = paths.iter().filter(|(_, path)| Path::new(path).exists());
+    paths
+        .map(|(name, path)| {
+            (
+                json!({"name": name, "hostPath": {"path": path}}),
+                json!({"name": name, "mountPath": format!("/{name}"), "readOnly": true}),
+            )
+        })
+        .unzip()
+}
+
+/// A selector of nodes by their host names.
+#[must_use]
+pub fn hostnames(operator: &str, nodes: &[&str]) -> Value {
     let hosts = json!({"key": "kubernetes.io/hostname", "operator": operator, "values": nodes});
     json!({"matchExpressions": [hosts]})
 }
 
-fn on_hosts(operator: &str, nodes: &[&str]) -> Value {
+/// The same as a pod's affinity.
+#[must_use]
+pub fn on_hosts(operator: &str, nodes: &[&str]) -> Value {
     let terms = json!({"nodeSelectorTerms": [hostnames(operator, nodes)]});
     json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": terms}})
 }
@@ -115,20 +138,7 @@ impl World {
     /// Enables the fencer on the aggregators' nodes.
     pub async fn install_fencer(&self) {
         // The test has no base image, so the fencer borrows the machine's fence agents.
-        let paths = [
-            ("usr", "/usr"),
-            ("lib", "/usr/lib"),
-            ("lib64", "/usr/lib64"),
-        ];
-        let paths = paths.iter().filter(|(_, path)| Path::new(path).exists());
-        let (volumes, mounts): (Vec<_>, Vec<_>) = paths
-            .map(|(name, path)| {
-                (
-                    json!({"name": name, "hostPath": {"path": path}}),
-                    json!({"name": name, "mountPath": format!("/{name}"), "readOnly": true}),
-                )
-            })
-            .unzip();
+        let (volumes, mounts) = host_programs();
         self.install_fencer_with(json!({"extraVolumes": volumes, "extraVolumeMounts": mounts}))
             .await;
     }

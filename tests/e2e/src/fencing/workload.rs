@@ -151,7 +151,9 @@ impl Workload {
     }
 }
 
-fn bound_claim(name: &str) -> [Value; 2] {
+/// An attachable ReadWriteOnce volume and its claim.
+#[must_use]
+pub fn bound_claim(name: &str) -> [Value; 2] {
     let (modes, size) = (["ReadWriteOnce"], json!({"storage": "1Mi"}));
     let metadata = json!({"name": name});
     [

@@ -16,6 +16,7 @@ mod deaths;
 mod faults;
 mod fencing;
 mod image;
+mod impact;
 mod install;
 mod leases_off;
 mod machines;
@@ -62,6 +63,9 @@ const STAGES: &[Stage] = stages! {
         "full_a_leader_without_the_api_server_makes_way": outages::leader_without_api_server,
         "full_scenario_32_machines_are_suspended": machines::suspended,
         "full_scenario_30_a_node_is_scaled_down": machines::scaled_down,
+    }
+    World::without_swimlet(Setup::new(5, 1)) => {
+        "full_impact_predicts_each_outage_within_15_s": impact::predictions,
     }
     enforcing(6, 1) => {
         "nothing_is_written_in_steady_state": quiet::steady_state,

@@ -1,0 +1,181 @@
+//! `kubectl swimlet impact` predicts an outage, and a power cut then measures it.
+
+mod workloads;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::api::{Api, ListParams};
+use serde_json::Value;
+use swimlet_e2e::fencing::{self, Workload};
+use swimlet_e2e::{Mode, Release, World, programs};
+use swimlet_rig::{User, repository};
+use tokio::process::Command;
+use tokio::time::{Instant, sleep};
+
+use workloads::{SPARE, VICTIM, WORKLOADS, kubectl, lease_holder};
+
+const TOLERANCE_S: u64 = 15;
+const SINGLE: &str = "Deployment default/single";
+const SERVICE: &str = "Service default/spread";
+const LEASE: &str = "Lease default/elected";
+const WEBHOOK: &str = "Webhook guard/guard.swimlet.test";
+
+/// The seconds until each workload is back; `None` if it stays down.
+type Outages = BTreeMap<String, Option<u64>>;
+
+/// Three power cuts: before the installation, with swimlet and a shorter toleration, and with fencing.
+pub(crate) async fn predictions(world: World) -> World {
+    let victim = world.victim(0);
+    workloads::create(&world).await;
+    let mut misses = Vec::new();
+    let alone = compare(&world, "kubernetes", &mut misses, || world.kill(&victim)).await;
+    victim.power_on().unwrap();
+    world.wait_ready(VICTIM, "True", None).await;
+
+    let command = alone[SINGLE]["command"].as_str().unwrap();
+    let guide = std::fs::read_to_string(repository().join("docs/operate/shorten-outage.md"));
+    let (_, patch) = command.split_once(" -p ").unwrap();
+    assert!(guide.unwrap().contains(patch), "{command}");
+    shell(&world, command).await;
+    world.install(Release::current(), Mode::Enforce).await;
+    world.settled().await;
+    doctor_names_a_blocked_port(&world).await;
+    let marked = compare(&world, "swimlet", &mut misses, || world.kill(&victim)).await;
+    assert_eq!(marked[SINGLE]["swimlet"]["seconds"], 71);
+    world.revive(&victim).await;
+
+    world.install_fencer().await;
+    let bmcs = world.start_bmcs("bmc").await;
+    let policy = fencing::policy(&[SPARE, VICTIM], bmcs.redfish_method(0), "Enforce", "Never");
+    world.set_policy(&policy).await;
+    let fenced = compare(&world, "swimlet", &mut misses, || {
+        bmcs.switch(&victim, false)
+    })
+    .await;
+    let stays_down = fenced
+        .iter()
+        .filter(|(_, it)| it["swimlet"]["kind"] != "timed");
+    assert!(
+        stays_down
+            .map(|(name, _)| name)
+            .eq(["Deployment default/local"])
+    );
+    bmcs.switch(&victim, true);
+    world.wait_returned(&victim).await;
+    world.settled().await;
+
+    workloads::apply_other_changes(&world).await;
+    let changed = impact(&world).await;
+    for gone in [SINGLE, SERVICE, WEBHOOK] {
+        assert!(!changed.contains_key(gone), "{changed:#?}");
+    }
+    assert_eq!(changed[LEASE]["swimlet"]["seconds"], 15);
+    assert!(changed.values().all(|it| it["swimlet"]["kind"] == "timed"));
+    assert!(misses.is_empty(), "{}", misses.join("\n"));
+    world
+}
+
+/// A firewall drops the API server's requests to an aggregator.
+async fn doctor_names_a_blocked_port(world: &World) {
+    let node = &world.places()[2];
+    node.block_tcp(10_273).unwrap();
+    let found = shell(world, "! kubectl swimlet doctor -o json").await;
+    node.heal().unwrap();
+    assert!(
+        found.contains("allow TCP 10273 from the API server to its node"),
+        "{found}"
+    );
+}
+
+/// Runs an operator's command line, which must succeed.
+async fn shell(world: &World, line: &str) -> String {
+    let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
+    let mut shell = Command::new("/bin/sh");
+    shell
+        .env_clear()
+        .env("PATH", programs(world))
+        .env("KUBECONFIG", admin);
+    shell.env("HOME", world.control_plane.folder());
+    let output = shell.args(["-c", line]).output().await.unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Moves the workloads to the victim, and returns its findings by workload.
+async fn impact(world: &World) -> BTreeMap<String, Value> {
+    workloads::place(world).await;
+    let report = shell(world, &format!("kubectl swimlet impact {VICTIM} -o json")).await;
+    let report: Value = serde_json::from_str(&report).unwrap();
+    let findings = report["findings"].as_array().unwrap().iter();
+    findings
+        .map(|it| (it["workload"].as_str().unwrap().to_owned(), it.clone()))
+        .collect()
+}
+
+/// Compares one column of the findings with a power cut, and returns the findings. Times that are off
+/// go to `misses`, so that one run shows them all.
+async fn compare(
+    world: &World,
+    column: &str,
+    misses: &mut Vec<String>,
+    cut_power: impl FnOnce(),
+) -> BTreeMap<String, Value> {
+    let findings = impact(world).await;
+    let seconds = |(name, it): (&String, &Value)| (name.clone(), it[column]["seconds"].as_u64());
+    let mut predicted: Outages = findings.iter().map(seconds).collect();
+    // That is an upper bound, which depends on the client.
+    predicted.remove("Open connections").unwrap();
+    let limit_s = predicted.values().flatten().max().unwrap() + TOLERANCE_S;
+    let leader = lease_holder(world).await.unwrap();
+
+    let (began, mut measured) = (Instant::now(), Outages::new());
+    cut_power();
+    while began.elapsed().as_secs() <= limit_s {
+        for (name, works) in observe(world, &leader).await {
+            if !works {
+                measured.entry(name).or_default();
+            } else if let Some(back) = measured.get_mut(&name) {
+                back.get_or_insert(began.elapsed().as_secs());
+            }
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    eprintln!("{column}:\n  predicted {predicted:?}\n  measured  {measured:?}");
+    let pods = kubectl(world, "get pods -o wide").await;
+    assert!(predicted.keys().eq(measured.keys()), "{pods}");
+    for (name, predicted) in predicted {
+        let agrees = match (predicted, measured[&name]) {
+            (Some(predicted), Some(measured)) => predicted.abs_diff(measured) <= TOLERANCE_S,
+            (predicted, measured) => predicted == measured,
+        };
+        misses.extend((!agrees).then(|| format!("{name}\n{pods}")));
+    }
+    findings
+}
+
+/// Returns whether each workload works without the victim.
+async fn observe(world: &World, old_leader: &str) -> Vec<(String, bool)> {
+    let slices = Api::<EndpointSlice>::default_namespaced(world.client.clone());
+    let params = ListParams::default().labels("kubernetes.io/service-name=spread");
+    let slices = slices.list(&params).await.unwrap();
+    let is_stale = slices.into_iter().flat_map(|it| it.endpoints).any(|it| {
+        it.node_name.as_deref() == Some(VICTIM) && it.conditions.unwrap().ready == Some(true)
+    });
+    let mut states = vec![
+        (SERVICE.to_owned(), !is_stale),
+        (
+            LEASE.to_owned(),
+            lease_holder(world).await.unwrap() != old_leader,
+        ),
+        (WEBHOOK.to_owned(), workloads::admit(world).await.is_ok()),
+    ];
+    for (kind, name) in WORKLOADS {
+        let ready = Workload::named(world, name)
+            .ready(Some(&world.victim(0)))
+            .await;
+        states.push((format!("{kind} default/{name}"), ready.unwrap().is_some()));
+    }
+    states
+}
