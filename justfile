@@ -74,6 +74,11 @@ long-night:
 playground mode="enforce":
     tests/run --playground {{mode}}
 
+# The time and memory of `swimlet impact` with 150,000 pods on a real API server; needs GNU time.
+impact-report:
+    cargo build --release
+    IMPACT_REPORT_PROGRAM="$PWD/target/release/swimlet" cargo test --workspace --bench impact_report
+
 # 1,667 of 5,000 Nodes fall at once on a real API server; JSON under target/reports/.
 mass-report:
     cargo bench --workspace --bench mass_report
