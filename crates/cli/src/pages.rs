@@ -1,15 +1,17 @@
-//! Reads a list page by page, so that only one page is in memory.
+//! Reads a list page by page, so that at most two pages are in memory.
 
 use std::io::Read as _;
 use std::time::Duration;
 
 use axum::http::header::CONTENT_ENCODING;
 use flate2::read::GzDecoder;
+use futures::future::OptionFuture;
 use indicatif::ProgressBar;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use swimlet_cluster::Fault;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use crate::cluster::{API_TIMEOUT, Cluster, Response};
@@ -19,6 +21,8 @@ use crate::text::as_u64;
 const PAGE: usize = 500;
 /// The largest page after decompression.
 const PAGE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// The start of a page, with room for the longest continue token.
+const HEAD_BYTES: usize = 1_024;
 /// The time limit of a whole list. A continue token is valid for 5 minutes or more.
 const LIST_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -31,7 +35,7 @@ struct Page<T> {
 
 /// Passes each object under `path` that matches the field selector `fields` to `visit`. After an
 /// error, `visit` has seen only a part of them.
-pub(super) async fn each<T: DeserializeOwned>(
+pub(super) async fn each<T: DeserializeOwned + Send + 'static>(
     cluster: &Cluster,
     path: &str,
     fields: Option<&str>,
@@ -46,7 +50,7 @@ pub(super) async fn each<T: DeserializeOwned>(
 
 /// Like [`each`], with any query parameter as the selector, a time limit and a progress bar. The API
 /// server reports the length of a list only without a selector.
-pub(super) async fn each_within<T: DeserializeOwned>(
+pub(super) async fn each_within<T: DeserializeOwned + Send + 'static>(
     cluster: &Cluster,
     path: &str,
     selector: Option<(&str, &str)>,
@@ -54,30 +58,53 @@ pub(super) async fn each_within<T: DeserializeOwned>(
     bar: &ProgressBar,
     mut visit: impl FnMut(T),
 ) -> Result<(), Fault> {
+    let fetch = async |token: Option<String>| {
+        let query = form_urlencoded::Serializer::new(String::new())
+            .append_pair("limit", &PAGE.to_string())
+            .extend_pairs(selector)
+            .extend_pairs(token.map(|token| ("continue", token)))
+            .finish();
+        let (url, gzip) = (format!("{path}?{query}"), ("accept-encoding", "gzip"));
+        cluster.send(&url, Some(gzip), API_TIMEOUT).await
+    };
     let all = async {
-        let mut token = None;
+        let mut response = fetch(None).await?;
         loop {
-            let query = form_urlencoded::Serializer::new(String::new())
-                .append_pair("limit", &PAGE.to_string())
-                .extend_pairs(selector)
-                .extend_pairs(token.map(|token| ("continue", token)))
-                .finish();
-            let (url, gzip) = (format!("{path}?{query}"), ("accept-encoding", "gzip"));
-            let page: Page<T> = decode(cluster.send(&url, Some(gzip), API_TIMEOUT).await?)?;
-            let read = bar.position() + as_u64(page.items.len());
-            let left = page.metadata.remaining_item_count.unwrap_or_default();
-            bar.set_length(read.saturating_add_signed(left));
-            bar.set_position(read);
-            page.items.into_iter().for_each(&mut visit);
-            token = page.metadata.continue_.filter(|token| !token.is_empty());
-            if token.is_none() {
-                return Ok(());
-            }
+            // The API server encodes the next page while this one is decoded.
+            let early = peek_token(&response);
+            let next = OptionFuture::from(early.is_some().then(|| fetch(early.clone())));
+            let current = async {
+                let page = spawn_blocking(move || decode::<Page<T>>(response)).await;
+                let page = page.map_err(|error| Fault::Unusable(error.to_string()))??;
+                let read = bar.position() + as_u64(page.items.len());
+                let left = page.metadata.remaining_item_count.unwrap_or_default();
+                bar.set_length(read.saturating_add_signed(left));
+                bar.set_position(read);
+                page.items.into_iter().for_each(&mut visit);
+                Ok::<_, Fault>(page.metadata.continue_.filter(|token| !token.is_empty()))
+            };
+            let (next, token) = tokio::join!(next, current);
+            response = match (token?, next) {
+                (None, _) => return Ok(()),
+                (token, Some(next)) if token == early => next?,
+                (token, _) => fetch(token).await?,
+            };
         }
     };
     timeout(limit, all)
         .await
         .unwrap_or(Err(Fault::Timeout(limit)))
+}
+
+/// Guesses the continue token from the start of a compressed page. Other pages are small.
+fn peek_token(response: &Response) -> Option<String> {
+    let mut head = [0; HEAD_BYTES];
+    GzDecoder::new(response.body.as_slice())
+        .read_exact(&mut head)
+        .ok()?;
+    let head = String::from_utf8_lossy(&head);
+    let (_, rest) = head.split_once(r#""continue":""#)?;
+    Some(rest.split_once('"')?.0.to_owned())
 }
 
 fn decode<T: DeserializeOwned>(mut response: Response) -> Result<T, Fault> {

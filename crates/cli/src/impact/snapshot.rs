@@ -160,7 +160,7 @@ impl Snapshot {
 
     /// Lists `path` behind a progress bar. Returns false, and records `topic` as not checked, if that
     /// fails.
-    async fn read<T: DeserializeOwned>(
+    async fn read<T: DeserializeOwned + Send + 'static>(
         &mut self,
         cluster: &Cluster,
         path: &'static str,

@@ -179,6 +179,19 @@ async fn large_pages_travel_compressed_and_ten_pods_are_named() {
     assert!(bytes < 100_000, "{bytes} bytes for 600 kB of pods");
 }
 
+/// Such pages are requested ahead. On the last one, a pod's label looks like a continue token.
+#[tokio::test]
+async fn compressed_pages_are_each_read_once() {
+    let (cluster, sizes) = counted(1_500, |_| {
+        let mut pod = pod(&"p".repeat(250), &[toleration(300)]);
+        pod["metadata"]["labels"] = json!({ "continue": "0" });
+        pod.to_string()
+    });
+    let (check, _) = examine(&cluster).await;
+    assert!(check.reason.contains("none of 1500 pods"), "{check:?}");
+    assert_eq!(sizes.lock().unwrap().len(), 4, "one guess is discarded");
+}
+
 #[tokio::test]
 async fn pods_that_were_not_read_do_not_pass() {
     let forbidden = server::cluster(|_, _| server::refusal(403, "cannot list resource pods"));
