@@ -42,7 +42,7 @@ metadata:
   name: swimlet-cli
   namespace: swimlet-system
 rules:
-  # Find the leaders, the other pods and the agent DaemonSet.
+  # Find the leaders, the other pods and the DaemonSets.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     resourceNames: [swimlet-aggregator, swimlet-fencer]
@@ -52,8 +52,7 @@ rules:
     verbs: [list]
   - apiGroups: [apps]
     resources: [daemonsets]
-    resourceNames: [swimlet-agent]
-    verbs: [get]
+    verbs: [get, list]
   - apiGroups: [""]
     resources: [events]
     verbs: [list]

@@ -11,6 +11,7 @@ mod facts;
 mod fencing;
 mod impact;
 mod node_leases;
+mod rollouts;
 
 use std::process::ExitCode;
 

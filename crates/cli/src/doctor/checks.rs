@@ -11,6 +11,7 @@ mod pod_network;
 mod pods;
 mod policies;
 mod proof;
+mod rollouts;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -53,6 +54,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.push(leader(facts));
     checks.push(clocks(facts));
     checks.push(pods::pending(facts));
+    checks.extend(rollouts::checks(facts));
     checks.extend(fencing::all(facts));
     let Some(status) = facts.discovery.best() else {
         checks.push(agent_pods(facts));

@@ -22,6 +22,7 @@ use super::cleaners::Cleaners;
 use super::fencing::{FencingFacts, is_fencers};
 use super::impact::Impact;
 use super::node_leases;
+use super::rollouts::{self, BlockedRollout};
 use crate::objects::ZONE_LABEL;
 use crate::pages;
 use swimlet_api::v1;
@@ -50,6 +51,8 @@ pub(super) struct Facts {
     pub(super) fencing: FencingFacts,
     /// The DaemonSet's desired and ready agent pods.
     pub(super) agents: Option<(i32, i32)>,
+    /// The rollouts that wait for nodes which are down; empty if they cannot be read.
+    pub(super) blocked_rollouts: Vec<BlockedRollout>,
     /// The Warning Events in swimlet's namespace, newest first. Read only if no aggregator
     /// responds.
     pub(super) warnings: Vec<String>,
@@ -124,6 +127,7 @@ impl Facts {
             Vec::new()
         };
         let pods_pending = pods_pending(cluster, verdicts.as_ref().ok()).await;
+        let rollouts = rollouts::blocked(cluster, nodes.as_deref().unwrap_or_default()).await;
         let agents = agents.ok().and_then(|set| set.status);
         Self {
             namespace: cluster.namespace.clone(),
@@ -142,6 +146,7 @@ impl Facts {
             pods_pending: Some(pods_pending),
             fencing,
             agents: agents.map(|status| (status.desired_number_scheduled, status.number_ready)),
+            blocked_rollouts: rollouts.unwrap_or_default(),
             warnings,
             impact,
             admission: admission.transpose(),

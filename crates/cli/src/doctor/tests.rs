@@ -18,6 +18,7 @@ mod impact;
 mod network;
 mod pod_network;
 mod proof;
+mod rollouts;
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
 

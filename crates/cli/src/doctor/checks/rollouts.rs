@@ -1,0 +1,29 @@
+//! The check for rollouts that wait for nodes which are down.
+
+use serde_json::json;
+
+use super::super::Check;
+use super::super::facts::Facts;
+use super::name_list;
+use crate::text::{as_u64, count};
+
+/// Returns one warning for each blocked DaemonSet.
+pub(super) fn checks(facts: &Facts) -> impl Iterator<Item = Check> {
+    facts.blocked_rollouts.iter().map(|rollout| {
+        let reason = format!(
+            "DaemonSet {} cannot update {}, because nodes that are not Ready use up its \
+             maxUnavailable: {}. Bring them back, or raise the limit and set it back to {} afterwards",
+            rollout.daemon_set,
+            count(as_u64(rollout.waiting), "more pod"),
+            name_list(&rollout.nodes),
+            rollout.limit,
+        );
+        let strategy = json!({"rollingUpdate": {"maxUnavailable": rollout.needed}});
+        Check::warning("rollout", reason).next(format!(
+            "kubectl -n {} patch daemonset {} -p '{}'",
+            facts.namespace,
+            rollout.daemon_set,
+            json!({"spec": {"updateStrategy": strategy}}),
+        ))
+    })
+}
