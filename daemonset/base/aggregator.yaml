@@ -21,9 +21,6 @@ spec:
       labels:
         app.kubernetes.io/name: swimlet
         app.kubernetes.io/component: aggregator
-      annotations:
-        # The state is rebuilt at startup, so this volume must not block a scale-down.
-        cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes: state
     spec:
       serviceAccountName: swimlet-aggregator
       enableServiceLinks: false
@@ -120,7 +117,8 @@ spec:
             - name: SWIMLET_SEEDS_CONFIGMAP
               value: swimlet-ca
             - name: SWIMLET_STATE_DIR
-              value: /var/lib/swimlet
+              # The pod's own tmpfs, which outlasts a container restart. An emptyDir would make `kubectl drain` fail.
+              value: /dev/shm
             - name: SWIMLET_LEASE_NAMESPACE
               valueFrom:
                 fieldRef:
@@ -156,10 +154,3 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
-          volumeMounts:
-            - name: state
-              mountPath: /var/lib/swimlet
-      volumes:
-        - name: state
-          emptyDir:
-            sizeLimit: 16Mi

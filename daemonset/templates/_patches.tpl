@@ -115,9 +115,9 @@ without a change changes nothing.
   {{- $old := get $object $key }}
   {{- if and (kindIs "map" $new) (kindIs "map" $old) }}
     {{- $_ := include "swimlet.patch" (dict "object" $old "patch" $new) }}
-  {{- else if and (kindIs "slice" $new) (kindIs "slice" $old) (kindIs "map" (first $new)) (hasKey (first $new) "name") }}
+  {{- else if and (kindIs "slice" $new) (kindIs "map" (first $new)) (hasKey (first $new) "name") }}
     {{- $named := dict }}
-    {{- range $old }}{{ $_ := set $named .name . }}{{ end }}
+    {{- range $old | default list }}{{ $_ := set $named .name . }}{{ end }}
     {{- range $new }}
       {{- if eq (get . "$patch") "delete" }}
         {{- $_ := unset $named .name }}

@@ -8,15 +8,6 @@ value can be missing, because `helm upgrade --reuse-values` from an older chart 
 {{- $container := first $pod.containers }}
 {{- $context := dict "root" .root "role" .role "values" $values "pod" $pod "container" $container }}
 
-{{- /* The user's /tmp replaces the fencer's own. */ -}}
-{{- range $extra := $values.extraVolumeMounts }}
-  {{- range $container.volumeMounts }}
-    {{- if and (eq .mountPath "/tmp") (eq (clean (toString $extra.mountPath)) "/tmp") }}
-      {{- $_ := set $container "volumeMounts" (without $container.volumeMounts .) }}
-    {{- end }}
-  {{- end }}
-{{- end }}
-
 {{- /* In addition to the manifests' own. */ -}}
 {{- include "swimlet.add" (list .object.metadata (pick $values "annotations")) }}
 {{- include "swimlet.add" (list .object.spec.template.metadata (dict "labels" $values.podLabels "annotations" $values.podAnnotations)) }}

@@ -73,6 +73,9 @@ spec:
         - name: swimlet
           image: swimlet:0.1.0
           args: [fencer]
+          # Fence agents, like all Python programs, keep temporary files here if /tmp is read-only. An emptyDir would
+          # make `kubectl drain` fail.
+          workingDir: /dev/shm
           env:
             - name: SWIMLET_NODE_NAME
               valueFrom:
@@ -114,14 +117,7 @@ spec:
             - name: token
               mountPath: /var/run/secrets/swimlet
               readOnly: true
-            - name: agent-files
-              mountPath: /tmp
       volumes:
-        # Fence agents keep temporary files and ssh's known hosts here.
-        - name: agent-files
-          emptyDir:
-            medium: Memory
-            sizeLimit: 64Mi
         # Authenticates the fencer to the aggregators. The API server does not accept this audience.
         - name: token
           projected:

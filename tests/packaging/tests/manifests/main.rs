@@ -233,19 +233,14 @@ fn the_fencer_reads_only_the_listed_secrets() {
     }
 }
 
+/// `kubectl drain` refuses to evict such a pod without `--delete-emptydir-data`.
 #[test]
-fn the_fencer_has_one_writable_tmp_even_if_the_user_mounts_one() {
-    let own = json!([{"name": "own", "mountPath": "/tmp"}]);
-    for (extra, expected) in [(json!([]), "agent-files"), (own, "own")] {
-        let values = json!({"fencer": {"enabled": true, "extraVolumeMounts": extra}});
-        let objects = by_name(template(&values.to_string()).unwrap());
-        let pod = &objects["Deployment/swimlet-system/swimlet-fencer"]["spec"]["template"];
-        let mounts = pod["spec"]["containers"][0]["volumeMounts"].as_array();
-        let at_tmp = mounts
-            .unwrap()
-            .iter()
-            .filter(|it| it["mountPath"] == "/tmp");
-        assert_eq!(Vec::from_iter(at_tmp.map(|it| &it["name"])), [expected]);
+fn no_deployment_has_an_empty_dir_except_for_the_spiffe_sidecar() {
+    for (path, values, _) in INSTALLATIONS {
+        let objects = template(values).unwrap();
+        let mut deployments = objects.iter().filter(|it| it["kind"] == "Deployment");
+        let has_one = deployments.any(|it| it.to_string().contains("emptyDir"));
+        assert_eq!(has_one, path.ends_with("spiffe"), "{path}");
     }
 }
 
