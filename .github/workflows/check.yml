@@ -8,6 +8,18 @@ concurrency:
   group: check-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 jobs:
+  # It also runs on main, because pull requests can restore only their base branch's cache or their own.
+  quick:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with: { persist-credentials: false }
+      - run: .ci/runner rustc --version
+      - uses: Swatinem/rust-cache@c19371144df3bb44fab255c43d04cbc2ab54d1c4 # v2.9.1
+        with: { save-if: "${{ github.ref == 'refs/heads/main' }}" }
+      - run: .ci/quick
+
   check:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
@@ -18,3 +30,6 @@ jobs:
         with: { go-version: "1.26", cache: false }
       - run: .ci/workflows
       - run: .ci/runner --root .ci/run
+      - if: failure()
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with: { name: "logs-${{ github.run_attempt }}", path: "${{ runner.temp }}/logs.tar.gz", retention-days: 14 }

@@ -13,4 +13,10 @@ jobs:
         with: { persist-credentials: false, fetch-depth: 0 }
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with: { go-version: "1.26", cache: false }
+      # .ci/compat installs older Kubernetes releases with it. Only root could delete what that leaves behind.
+      - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
+        with: { init-shell: none, post-cleanup: none }
       - run: .ci/runner --root .ci/full
+      - if: failure()
+        uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        with: { name: "logs-${{ github.run_attempt }}", path: "${{ runner.temp }}/logs.tar.gz", retention-days: 14 }
