@@ -21,8 +21,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::pods::AgentPods;
 use super::{Tempo, index_of};
+use swimlet_demo::AgentPods;
 use swimlet_demo::loopback::NAMESPACE;
 use swimlet_member::config::Seed;
 

@@ -9,7 +9,6 @@
 //! | --- | --- |
 //! | [`node`] | one node: its kubelet, its agent, its deaths and returns |
 //! | [`pace`] | how many nodes start together |
-//! | [`pods`] | agent pods, and the echoes of heartbeat requests |
 //! | [`apart`] | threads that some members have for themselves |
 //! | [`judges`] | what the aggregators hold of the nodes |
 //! | [`api`] | the API server's side, on a runtime of its own, and what is seen of the Nodes there |
@@ -19,7 +18,6 @@ mod api;
 mod judges;
 mod node;
 mod pace;
-mod pods;
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
@@ -28,7 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use swimlet_cluster::heartbeats::HeartbeatRequests;
 use swimlet_mesh::{Commons, Event as MeshEvent};
 use swimlet_protocol::{MemberKey, MemberState, Role, Zone};
 use swimlet_transport::{Stats as TransportStats, Transport};
@@ -483,8 +480,7 @@ impl Swarm {
     async fn add_aggregator(&mut self, index: usize) -> anyhow::Result<()> {
         let place = place(aggregator_name(index), index)?;
         let (hosts, node) = (&self.builder.hosts, node_name(index).parse()?);
-        let mut spec = hosts.aggregator(place, node, self.api.config())?;
-        spec.heartbeat_requests = HeartbeatRequests::Auto;
+        let spec = hosts.aggregator(place, node, self.api.config())?;
         let mut tasks = self.builder.tasks();
         let starting = async move {
             let aggregator = aggregator::assemble(spec, &mut tasks).await;

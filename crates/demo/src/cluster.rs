@@ -12,6 +12,7 @@ use swimlet_telemetry::admin::OwnMetrics;
 use swimlet_transport::Transport;
 use tokio_util::sync::CancellationToken;
 
+use crate::AgentPods;
 use crate::loopback::{AGGREGATORS, Loopback, NAMESPACE, Place};
 use swimlet_agent as agent;
 use swimlet_aggregator::{self as aggregator, Aggregator};
@@ -32,6 +33,7 @@ pub(crate) struct DemoNode {
     pub(crate) zone: String,
     host: IpAddr,
     kubelet: HollowKubelet,
+    agent_pods: AgentPods,
     transport: Transport,
 }
 
@@ -50,6 +52,7 @@ pub(crate) struct DemoCluster {
     pub(crate) aggregators: Vec<DemoAggregator>,
     /// Every member's name, for the output.
     pub(crate) names: BTreeMap<MemberKey, String>,
+    agent_pods: AgentPods,
     tasks: Tasks,
 }
 
@@ -57,6 +60,7 @@ impl DemoNode {
     /// Crashes the node. Its sockets stay open and drop all packets.
     pub(crate) async fn crash(&self) -> anyhow::Result<()> {
         self.transport.fall_silent();
+        self.agent_pods.power_off(self.name.as_str());
         self.kubelet
             .stop()
             .await
@@ -69,14 +73,16 @@ impl DemoNode {
         self.kubelet
             .resume()
             .await
-            .context("cannot restart the demo's kubelet")
+            .context("cannot restart the demo's kubelet")?;
+        self.agent_pods.power_on(self.name.as_str()).await
     }
 
     /// Restores a crashed node, with a new boot ID.
     pub(crate) async fn reboot(&self) -> anyhow::Result<()> {
         self.transport.wake_up();
         let rebooted = self.kubelet.reboot().await;
-        rebooted.context("cannot restart the demo's kubelet")
+        rebooted.context("cannot restart the demo's kubelet")?;
+        self.agent_pods.power_on(self.name.as_str()).await
     }
 
     /// Drops the agent's packets in both directions, like a firewall. The kubelet port stays open.
@@ -110,12 +116,15 @@ impl DemoCluster {
             hosts.check_addresses(count)?;
         }
         let mut demo = Self {
+            agent_pods: AgentPods::new(standin.client()?),
             standin,
             nodes: Vec::new(),
             aggregators: Vec::new(),
             names: BTreeMap::new(),
             tasks: Tasks::new(CancellationToken::new()),
         };
+        let echoes = demo.agent_pods.clone().echo_requests();
+        demo.tasks.spawn_until_stop("echoes", echoes);
         for index in 1..=AGGREGATORS.min(count) {
             demo.add_aggregator(&hosts, index, fencing).await?;
         }
@@ -213,6 +222,7 @@ impl DemoCluster {
             first_renewal: Some(LEASE_RENEWAL_INTERVAL * u32::from(index) / u32::from(count)),
             ..KubeletSpec::new(name.as_str())
         };
+        self.agent_pods.create(name.as_str()).await?;
         let kubelet = self.standin.kubelet(kubelet).await?;
         let api = Seed {
             host: self.standin.address().ip().to_string(),
@@ -232,6 +242,7 @@ impl DemoCluster {
             zone,
             host: ip,
             kubelet,
+            agent_pods: self.agent_pods.clone(),
             transport,
         });
         Ok(())

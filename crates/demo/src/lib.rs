@@ -4,6 +4,7 @@
 //! and the production client talks HTTP to the fake API server. A crashed demo node keeps its
 //! sockets and discards all packets, because a closed port would answer for it.
 
+mod agent_pods;
 mod cluster;
 mod failover;
 mod incident;
@@ -21,6 +22,7 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use scenario::Scenario;
 use swimlet_process::terminal::switch;
 
+pub use agent_pods::AgentPods;
 pub use run::run;
 
 /// The minimum cluster size. With two nodes, each is the other's only witness besides the

@@ -162,8 +162,7 @@ impl Loopback {
                 ca: None,
                 seed: random_seed(),
             },
-            // These agents do not run in pods.
-            heartbeat_requests: HeartbeatRequests::Never,
+            heartbeat_requests: HeartbeatRequests::Auto,
             member: self.member(Role::Aggregator, place, 0)?,
             clients: Clients::from_config(api)?,
             subscriber: self.subscriber.clone(),

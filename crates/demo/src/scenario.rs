@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use serde_json::json;
 use swimlet_verdict::Verdict;
+use swimlet_verdict::constants::DAMPING_FROM;
 
 use super::cluster::{DemoCluster, DemoNode};
 use super::failover;
@@ -23,9 +24,11 @@ const VERDICT_TIMEOUT: Duration = Duration::from_secs(90);
 /// The timeout for the mesh and the nodes to recover.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
 /// The length of a flapping node's outage. A node that had not flapped would be marked by then.
-const FLAP_DURATION: Duration = Duration::from_secs(8);
-/// The number of outages between the first, which is marked, and the permanent one.
-const FLAPS: usize = 2;
+const FLAP_DURATION: Duration = Duration::from_millis(6_500);
+/// The number of outages that are marked before flap damping begins.
+const UNDAMPED_OUTAGES: u32 = DAMPING_FROM - 1;
+/// The number of outages between those and the permanent one.
+const FLAPS: u32 = 2;
 
 /// The value of `--scenario`. The variants' comments are its help text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -114,8 +117,7 @@ async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     })
 }
 
-/// The leader is on the minority side and still reaches the API server. It must not mark the
-/// majority.
+/// The leader is on the minority side and still reaches the API server. No node may be marked.
 async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let former = incident.leader()?;
     let cut_off = names(incident.cluster.nodes_in_zone(&former.zone));
@@ -147,21 +149,14 @@ async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     incident.step("returned", "the partition has healed", json!({}));
     let all: Vec<_> = cut_off.iter().chain(&outside).cloned().collect();
     wait_until_alive(incident, &all).await?;
-    let false_positives = incident.observed.marked.keys();
-    let false_positives: Vec<_> = false_positives
-        .filter(|node| outside.contains(node))
-        .collect();
-    ensure!(
-        false_positives.is_empty(),
-        "the minority side marked {}",
-        format_names(&false_positives)
-    );
+    ensure_nothing_marked(incident)?;
     Ok(Outcome {
         fault,
         suppressed: format!(
-            "{} saw fewer than half of the nodes, so it marked none and stepped down. {}",
+            "{} saw fewer than half of the nodes, so it marked none and stepped down. The new \
+             leader did not mark the partitioned nodes, because their kubelets answered its \
+             heartbeat requests.",
             former.name,
-            describe_partitioned_nodes(incident, cut_off.len())
         ),
         failed: BTreeSet::new(),
         references: &[
@@ -171,19 +166,6 @@ async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
         ],
         milestones: Vec::new(),
     })
-}
-
-/// Describes how the new leader treated the partitioned nodes, whose heartbeats still arrive.
-fn describe_partitioned_nodes(incident: &Incident<'_>, cut_off: usize) -> String {
-    match incident.observed.marked.len() {
-        0 => "The new leader did not mark the partitioned nodes, because it saw their heartbeats \
-              in time."
-            .to_owned(),
-        marked => format!(
-            "The new leader marked {marked} of the {cut_off} partitioned nodes before it saw a \
-             heartbeat. Their kubelets reverted that, and they were not marked again."
-        ),
-    }
 }
 
 /// More than half of the agents are unreachable, but every node is healthy.
@@ -219,12 +201,7 @@ async fn bad_firewall(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let text = "the firewall rule is removed";
     incident.step("returned", text, json!({ "nodes": nodes }));
     wait_until_alive(incident, &nodes).await?;
-    let marked = &incident.observed.marked;
-    ensure!(
-        marked.is_empty(),
-        "false positives: {}",
-        format_names(marked.keys())
-    );
+    ensure_nothing_marked(incident)?;
     Ok(Outcome {
         fault,
         suppressed: "No node was marked. The kubelet ports responded, so the hosts are up (rule \
@@ -241,15 +218,17 @@ async fn bad_firewall(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     })
 }
 
-/// The first outage and the permanent failure are marked; the outages in between are not.
+/// The first two outages and the permanent failure are marked; the outages in between are not.
 async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     let node = incident.cluster.nodes.last().context("there is no node")?;
     let name = node.name.to_string();
     let nodes = [name.clone()];
-    node.crash().await?;
-    incident.record_fault(&format!("{name} goes down"), &nodes);
-    wait_until_marked(incident, &nodes).await?;
-    recover_node(incident, node).await?;
+    for _ in 0..UNDAMPED_OUTAGES {
+        node.crash().await?;
+        incident.record_fault(&format!("{name} goes down"), &nodes);
+        wait_until_marked(incident, &nodes).await?;
+        recover_node(incident, node).await?;
+    }
     for _ in 0..FLAPS {
         node.crash().await?;
         let text = format!(
@@ -263,8 +242,8 @@ async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     }
     let marked = incident.observed.marked.get(&name).map(|it| it.count);
     ensure!(
-        marked == Some(1),
-        "the node was marked {} times, expected once",
+        marked == Some(UNDAMPED_OUTAGES),
+        "the node was marked {} times, expected {UNDAMPED_OUTAGES}",
         marked.unwrap_or_default()
     );
     node.crash().await?;
@@ -273,12 +252,15 @@ async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
     explain_first(incident, &nodes).await?;
     incident.read_metrics().await?;
     Ok(Outcome {
-        fault: format!("{name} flapped {} times, then failed for good", FLAPS + 1),
-        suppressed: "The outages between the first and the last were not marked. For 30 s after a \
-                   kubelet reverts Ready=Unknown, swimlet marks its node only if its heartbeats \
-                   also stop for two intervals. This keeps pods from leaving and rejoining their \
-                   Services on every flap."
-            .to_owned(),
+        fault: format!(
+            "{name} flapped {} times, then failed for good",
+            UNDAMPED_OUTAGES + FLAPS
+        ),
+        suppressed:
+            "The third and fourth outages were not marked. After two marks within 30 minutes, \
+                   swimlet doubles a node's failure threshold, and again with each further mark. \
+                   This keeps pods from leaving and rejoining their Services on every flap."
+                .to_owned(),
         failed: nodes.into_iter().collect(),
         references: &[
             "kubectl swimlet explain NODE",
@@ -286,6 +268,16 @@ async fn flapping(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
         ],
         milestones: Vec::new(),
     })
+}
+
+fn ensure_nothing_marked(incident: &Incident<'_>) -> anyhow::Result<()> {
+    let marked = &incident.observed.marked;
+    ensure!(
+        marked.is_empty(),
+        "false positives: {}",
+        format_names(marked.keys())
+    );
+    Ok(())
 }
 
 /// Explains only the first node, because the others have the same verdict.

@@ -67,8 +67,7 @@ fn a_lost_zone_is_written_whole() {
     assert!(told.shows("swimlet_condition_writes_total{outcome=\"written\"} 4"));
 }
 
-/// Scenarios 18 and 37: the leader on the small side makes way, and writes nobody. The new one may
-/// write a node that is cut off once, before its heartbeat is seen.
+/// Scenarios 18 and 37: the leader on the small side steps down, and no node is marked.
 #[test]
 fn the_small_side_of_a_partition_makes_way() {
     let told = play("partition");
@@ -76,9 +75,7 @@ fn the_small_side_of_a_partition_makes_way() {
     assert!(leaders.count() >= 2, "nobody else came to lead");
     assert!(told.says("stepped_down", "aggregator-"));
     assert!(told.says("event", "CutOffFromPeers"));
-    for written in told.summary()["written"].as_array().unwrap() {
-        assert_eq!(written["times"], 1, "{written}");
-    }
+    assert_eq!(told.written(), [""; 0]);
 }
 
 /// Scenario 20: agents are missing, and their nodes live.
@@ -92,12 +89,13 @@ fn a_bad_firewall_rule_has_no_node_written() {
     assert!(told.shows("swimlet_brake_engaged{brake=\"minority\"} 1"));
 }
 
-/// Scenario 2: what goes and comes is written once, and again when it stays away.
+/// Scenario 2: flap damping hides brief outages after the second, but not a permanent failure.
 #[test]
-fn a_flapping_node_is_written_once_and_when_it_dies() {
+fn a_flapping_node_is_marked_twice_and_when_it_dies() {
     let told = play("flapping");
     assert_eq!(told.written(), ["node-12"]);
-    assert_eq!(told.summary()["written"][0]["times"], 2);
+    assert_eq!(told.summary()["written"][0]["times"], 3);
+    assert!(told.says("verdict", "NoPacketAndNoEcho"));
     assert_eq!(told.summary()["false_writes"], 0);
     assert!(told.says("explain", "node-12"));
 }

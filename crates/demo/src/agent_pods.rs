@@ -1,4 +1,4 @@
-//! The agent pods of a swarm, and their kubelets' echoes of heartbeat requests (ADR 39).
+//! The agent pods of a loopback cluster, and their kubelets' echoes of heartbeat requests (ADR 39).
 //!
 //! Without echoes, the second of two failures in a minute waits for two Lease periods. One watch
 //! serves all kubelets, because a watch for each would need thousands of sockets.
@@ -14,53 +14,60 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 use swimlet_cluster::heartbeats::{AGENTS, HEARTBEAT_TOLERATION, REQUESTS_AT_ONCE};
-use swimlet_demo::loopback::NAMESPACE;
 use tokio::time::sleep;
+
+use crate::loopback::NAMESPACE;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Each pod has its node's name.
+/// The agent pods, for the demo and the benchmarks. Each pod has its node's name.
 #[derive(Clone)]
-pub(super) struct AgentPods {
+pub struct AgentPods {
     api: Api<Pod>,
     powered_off: Arc<Mutex<HashSet<String>>>,
 }
 
 impl AgentPods {
-    pub(super) fn new(client: Client) -> Self {
+    /// Creates no pod yet.
+    pub fn new(client: Client) -> Self {
         Self {
             api: Api::namespaced(client, NAMESPACE),
             powered_off: Arc::default(),
         }
     }
 
-    pub(super) async fn create(&self, node: &str) -> anyhow::Result<()> {
+    /// Creates a node's pod. Call it before the node's kubelet starts.
+    pub async fn create(&self, node: &str) -> anyhow::Result<()> {
         let labels = AGENTS.split(',').filter_map(|it| it.split_once('='));
         let pod = serde_json::from_value(json!({
             "metadata": {"name": node, "labels": labels.collect::<BTreeMap<_, _>>()},
             "spec": {
                 "nodeName": node,
                 "containers": [{"name": "swimlet", "image": "swimlet"}],
-                "tolerations": [{"key": HEARTBEAT_TOLERATION, "operator": "Exists", "effect": "NoExecute"}],
+                "tolerations": [
+                    {"operator": "Exists", "effect": "NoSchedule"},
+                    {"key": HEARTBEAT_TOLERATION, "operator": "Exists", "effect": "NoExecute"},
+                ],
             },
         }))?;
         self.api.create(&PostParams::default(), &pod).await?;
         Ok(())
     }
 
-    pub(super) fn power_off(&self, node: &str) {
+    /// Stops the node's echoes.
+    pub fn power_off(&self, node: &str) {
         self.powered_off().insert(node.to_owned());
     }
 
-    /// Also echoes a request that was made while the node was off.
-    pub(super) async fn power_on(&self, node: &str) -> anyhow::Result<()> {
+    /// Resumes the node's echoes, also for a request that was made while the node was off.
+    pub async fn power_on(&self, node: &str) -> anyhow::Result<()> {
         self.powered_off().remove(node);
         self.echo(self.api.get(node).await?).await;
         Ok(())
     }
 
-    /// Runs until it is cancelled.
-    pub(super) async fn echo_requests(self) {
+    /// Echoes requests until it is cancelled.
+    pub async fn echo_requests(self) {
         let pods = watcher(self.api.clone(), watcher::Config::default());
         let pods = pods.default_backoff().applied_objects();
         pods.for_each_concurrent(REQUESTS_AT_ONCE, |pod| async {
