@@ -260,10 +260,31 @@ fn an_aggregator_starts_without_an_api_server() {
     Running::start(&mut aggregator, "the API server is not responding").stop();
 }
 
+/// The binary, under a limit that `ulimit` sets with these options.
+fn swimlet_under(limit: &str) -> Command {
+    let mut command = Command::new("/bin/sh");
+    let script = format!(r#"ulimit {limit} && exec "$0" "$@""#);
+    command
+        .env_clear()
+        .args(["-c", &script, env!("CARGO_BIN_EXE_swimlet")]);
+    command
+}
+
+#[test]
+fn the_demo_reports_a_hard_open_file_limit_that_is_too_low() {
+    let output = swimlet_under("-n 256")
+        .args(["demo", "--nodes", "500"])
+        .output()
+        .unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text(&output).contains("the limit is 256"), "{output:?}");
+}
+
 /// The demo is the first thing that anyone sees; its JSON is what programs read.
 #[test]
 fn the_demo_writes_the_killed_node_and_no_other() {
-    let output = swimlet()
+    // The demo must raise this soft limit by itself.
+    let output = swimlet_under("-Sn 32")
         .args(["demo", "--json", "--nodes", "5", "--kill", "1"])
         .stdin(Stdio::null())
         .output()
