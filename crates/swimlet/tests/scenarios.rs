@@ -1,4 +1,4 @@
-//! `swimlet demo --scenario`: each incident ends as it must, and is told from what an operator sees.
+//! `swimlet demo --scenario`: checks the outcome and the output of each incident.
 
 #![allow(
     clippy::panic,
@@ -8,13 +8,43 @@
 
 use std::process::{Command, Stdio};
 
+use libtest_mimic::{Arguments, Trial};
 use serde_json::Value;
 
-/// All that was told, one object a line.
-struct Told(Vec<Value>);
+macro_rules! trials {
+    ($($test:ident,)*) => {
+        vec![$(Trial::test(stringify!($test), || {
+            $test();
+            Ok(())
+        })),*]
+    };
+}
+
+/// The scenarios mostly wait, so they all run at once, however few cores there are.
+fn main() {
+    let trials = trials![
+        a_lost_zone_is_marked,
+        the_small_side_of_a_partition_steps_down,
+        a_bad_firewall_rule_marks_no_node,
+        a_flapping_node_is_marked_twice_and_when_it_dies,
+        a_pod_fails_over_only_after_its_machine_is_off,
+    ];
+    let mut arguments = Arguments::from_args();
+    // On macOS, all demos use the same addresses.
+    let at_once = if cfg!(target_os = "macos") {
+        1
+    } else {
+        trials.len()
+    };
+    arguments.test_threads.get_or_insert(at_once);
+    libtest_mimic::run(&arguments, trials).exit();
+}
+
+/// The demo's output, one object per line.
+struct Output(Vec<Value>);
 
 /// Plays a scenario to its end, which must be a good one.
-fn play(scenario: &str) -> Told {
+fn play(scenario: &str) -> Output {
     let output = Command::new(env!("CARGO_BIN_EXE_swimlet"))
         .args(["demo", "--json", "--scenario", scenario])
         .env_clear()
@@ -25,28 +55,28 @@ fn play(scenario: &str) -> Told {
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{error}\n{out}");
     let lines = out.lines().map(|line| serde_json::from_str(line).unwrap());
-    let told = Told(lines.collect());
-    assert_eq!(told.summary()["scenario"], scenario);
-    told
+    let output = Output(lines.collect());
+    assert_eq!(output.summary()["scenario"], scenario);
+    output
 }
 
-impl Told {
+impl Output {
     fn summary(&self) -> &Value {
         let last = self.0.last().unwrap();
         assert_eq!(last["event"], "summary");
         last
     }
 
-    /// The names of the nodes that were written.
+    /// The names of the nodes that were marked.
     fn written(&self) -> Vec<&str> {
         let written = self.summary()["written"].as_array().unwrap().iter();
         written.map(|it| it["node"].as_str().unwrap()).collect()
     }
 
-    /// Whether something was told of which this is a part.
+    /// Whether an event of this kind contains `part`.
     fn says(&self, event: &str, part: &str) -> bool {
-        let mut told = self.0.iter().filter(|line| line["event"] == event);
-        told.any(|line| line.to_string().contains(part))
+        let mut output = self.0.iter().filter(|line| line["event"] == event);
+        output.any(|line| line.to_string().contains(part))
     }
 
     /// Whether the leader's metrics had this line.
@@ -56,64 +86,62 @@ impl Told {
     }
 }
 
-/// Scenario 19: a third of the nodes is written, and no other.
-#[test]
-fn a_lost_zone_is_written_whole() {
-    let told = play("zone-loss");
-    assert_eq!(told.written().len(), 4);
-    assert_eq!(told.summary()["false_writes"], 0);
-    assert!(told.says("event", "BrakeOn"));
-    assert!(told.shows("swimlet_nodes{verdict=\"Unreachable\"} 4"));
-    assert!(told.shows("swimlet_condition_writes_total{outcome=\"written\"} 4"));
+/// Scenario 19: a third of the nodes is marked, and no other.
+fn a_lost_zone_is_marked() {
+    let output = play("zone-loss");
+    assert_eq!(output.written().len(), 4);
+    assert_eq!(output.summary()["false_writes"], 0);
+    assert!(output.says("event", "BrakeOn"));
+    assert!(output.shows("swimlet_nodes{verdict=\"Unreachable\"} 4"));
+    assert!(output.shows("swimlet_condition_writes_total{outcome=\"written\"} 4"));
 }
 
 /// Scenarios 18 and 37: the leader on the small side steps down, and no node is marked.
-#[test]
-fn the_small_side_of_a_partition_makes_way() {
-    let told = play("partition");
-    let leaders = told.0.iter().filter(|line| line["event"] == "leader");
-    assert!(leaders.count() >= 2, "nobody else came to lead");
-    assert!(told.says("stepped_down", "aggregator-"));
-    assert!(told.says("event", "CutOffFromPeers"));
-    assert_eq!(told.written(), [""; 0]);
+fn the_small_side_of_a_partition_steps_down() {
+    let output = play("partition");
+    let leaders = output.0.iter().filter(|line| line["event"] == "leader");
+    assert!(
+        leaders.count() >= 2,
+        "no other aggregator became the leader"
+    );
+    assert!(output.says("stepped_down", "aggregator-"));
+    assert!(output.says("event", "CutOffFromPeers"));
+    assert_eq!(output.written(), [""; 0]);
 }
 
 /// Scenario 20: agents are missing, and their nodes live.
-#[test]
-fn a_bad_firewall_rule_has_no_node_written() {
-    let told = play("bad-firewall");
-    assert_eq!(told.written(), [""; 0]);
-    assert!(told.says("event", "BrakeOn"));
-    assert!(told.says("verdict", "PortAnswers"));
-    assert!(told.shows("swimlet_nodes{verdict=\"AgentMissing\"} 7"));
-    assert!(told.shows("swimlet_brake_engaged{brake=\"minority\"} 1"));
+fn a_bad_firewall_rule_marks_no_node() {
+    let output = play("bad-firewall");
+    assert_eq!(output.written(), [""; 0]);
+    assert!(output.says("event", "BrakeOn"));
+    assert!(output.says("verdict", "PortAnswers"));
+    assert!(output.shows("swimlet_nodes{verdict=\"AgentMissing\"} 7"));
+    assert!(output.shows("swimlet_brake_engaged{brake=\"minority\"} 1"));
 }
 
 /// Scenario 2: flap damping hides brief outages after the second, but not a permanent failure.
-#[test]
 fn a_flapping_node_is_marked_twice_and_when_it_dies() {
-    let told = play("flapping");
-    assert_eq!(told.written(), ["node-12"]);
-    assert_eq!(told.summary()["written"][0]["times"], 3);
-    assert!(told.says("verdict", "NoPacketAndNoEcho"));
-    assert_eq!(told.summary()["false_writes"], 0);
-    assert!(told.says("explain", "node-12"));
+    let output = play("flapping");
+    assert_eq!(output.written(), ["node-12"]);
+    assert_eq!(output.summary()["written"][0]["times"], 3);
+    assert!(output.says("verdict", "NoPacketAndNoEcho"));
+    assert_eq!(output.summary()["false_writes"], 0);
+    assert!(output.says("explain", "node-12"));
 }
 
 /// The production fencer releases the pod of a running machine only after it has cut the power, and
 /// removes its taint after the reboot.
-#[test]
 fn a_pod_fails_over_only_after_its_machine_is_off() {
-    let told = play("failover");
-    assert_eq!(told.written(), ["node-12"]);
-    let fences = told.0.iter().filter(|line| line["event"] == "fence");
+    let output = play("failover");
+    assert_eq!(output.written(), ["node-12"]);
+    let fences = output.0.iter().filter(|line| line["event"] == "fence");
     let mut phases: Vec<_> = fences.map(|it| it["phase"].as_str().unwrap()).collect();
     phases.dedup();
     assert_eq!(
         phases.join(" "),
         "Pending Admitted PoweringOff Releasing Released Returning Completed"
     );
-    let at = |event| told.0.iter().position(|it| it["event"] == event).unwrap();
+    let at = |event| output.0.iter().position(|it| it["event"] == event).unwrap();
     for order in [
         ["unknown", "powering_off", "powered_off", "tainted"],
         [
@@ -127,10 +155,10 @@ fn a_pod_fails_over_only_after_its_machine_is_off() {
         assert!(order.map(at).is_sorted(), "{order:?}");
     }
     let [old, deleted, new] =
-        ["workload", "pod_deleted", "replacement_ready"].map(|it| &told.0[at(it)]);
+        ["workload", "pod_deleted", "replacement_ready"].map(|it| &output.0[at(it)]);
     assert_eq!(deleted["uid"], old["uid"]);
     assert_ne!(new["uid"], old["uid"]);
     assert_ne!(new["node"], old["node"]);
-    assert_eq!(told.summary()["times"][4]["step"], "replacement_ready");
-    assert!(told.says("fencer", "Simulated"));
+    assert_eq!(output.summary()["times"][4]["step"], "replacement_ready");
+    assert!(output.says("fencer", "Simulated"));
 }
