@@ -51,13 +51,13 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// Simulates a kubelet's delay in updating a mounted ConfigMap.
 const PROJECTION_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Compresses three days into a minute. Each agent renews about three times during the rotation.
+/// Compresses three days into 24 s. Each agent renews several times during the rotation.
 const LIFETIMES: Lifetimes = Lifetimes {
-    validity: Duration::from_secs(50),
+    validity: Duration::from_secs(24),
     agent_check_interval: Duration::from_secs(1),
     secret_read_interval: Duration::from_secs(1),
-    announced: Duration::from_secs(15),
-    overlap: Duration::from_secs(55),
+    announced: Duration::from_secs(10),
+    overlap: Duration::from_secs(26),
     seen: Duration::from_secs(2),
     renewed_before: Lifetimes::SHIPPED.renewed_before,
 };
