@@ -1,4 +1,4 @@
-# What developers and CI call; `just` lists it.
+# List the recipes.
 default:
     @just --list
 
@@ -28,15 +28,15 @@ lint:
     cargo clippy --workspace --all-targets -- -D warnings
     cargo clippy --workspace --test '*' -- -D warnings
 
-# Measure, and leave a report under target/reports/: `just bench swarm --quick`; `just bench --help` lists the suites.
+# Run a benchmark and write its report to target/reports/: `just bench swarm --quick`; `just bench --help` lists the suites.
 bench *arguments:
     cargo run --release --package swimlet-bench -- {{arguments}}
 
-# The small pieces that a member's work is made of, timed. What no busy machine changes: `just bench micro`.
+# Time the microbenchmarks. For instruction counts, run `just bench micro`.
 micro *arguments:
     cargo bench --package swimlet-bench --bench micro -- {{arguments}}
 
-# Pictures of the measurements that the documents show.
+# Redraw the manual's benchmark charts.
 plots:
     cargo run --package swimlet-bench -- plot bench/results --into docs/benchmarks
 
@@ -60,13 +60,13 @@ proof-report:
     tests/run --prepare
     cargo test --workspace --bench proof_report
 
-# What the status page costs a browser, how soon it shows a verdict, and pictures of it; three minutes.
-# What is measured is the browser, so the tests' build will do.
+# A debug build suffices, because this measures the browser.
+# Measure the status page and take screenshots; three minutes.
 page-report:
     cargo test --workspace --bench page_report
     cp target/reports/page-overview.png docs/status-page.png
 
-# Nodes that nobody writes: the one alert that takes longer than a test may, fired and resolved; half an hour.
+# Fire and resolve SwimletNodesUnreported, which is too slow for the test suite; half an hour.
 long-night:
     cargo test --workspace --bench long_night
 
@@ -79,7 +79,7 @@ impact-report:
     cargo build --release
     IMPACT_REPORT_PROGRAM="$PWD/target/release/swimlet" cargo test --workspace --bench impact_report
 
-# 1,667 of 5,000 Nodes fall at once on a real API server; JSON under target/reports/.
+# 1,667 of 5,000 Nodes fail at once on a real API server; JSON under target/reports/.
 mass-report:
     cargo bench --workspace --bench mass_report
 
@@ -92,7 +92,7 @@ cleaner-report:
 hostile-report:
     cargo bench --workspace --bench hostile_report
 
-# Fuzz what decodes strangers' bytes, so many seconds each; a line each under target/reports/.
+# Fuzz each decoder of untrusted input for the given time; results under target/reports/.
 fuzz seconds="60" *targets:
     tests/fuzz/run {{seconds}} {{targets}}
 
@@ -101,20 +101,20 @@ upgrade $SWIMLET_FORMER_COMMIT:
     tests/run helm_upgrade
     SWIMLET_FORMER="$("${CARGO_TARGET_DIR:-target}/debug/examples/cluster" former)" tests/run upgrade
 
-# One node dies in front of you; `just demo --scenario partition` rehearses an incident.
+# Crash a simulated node and watch its detection; `just demo --scenario partition` rehearses an incident.
 demo *flags:
     cargo run --release -- demo {{flags}}
 
-# The documents as a site, under target/book.
+# Build the manual as a site in target/book.
 book:
     .ci/site
 
-# Everything in the documents that is made of the code.
+# Regenerate the reference pages and the monitoring files.
 pages:
     cargo run -p swimlet-monitoring
     RENEW=1 cargo test -p swimlet -p swimlet-api --lib the_reference_page
 
-# An amd64 image under that name, by docker; `just image NAME podman` by podman.
+# Build an amd64 image with Docker, or with `just image NAME podman`.
 image name engine="docker":
     .ci/musl amd64 build --no-default-features
     {{engine}} build --tag {{name}} .

@@ -1,9 +1,8 @@
-//! What liveness writes to the API server: kubelets with the default Leases, kubelets with Leases
-//! of the relaxed regime, and swimlet, all in one run on a real control plane. And afterwards, when a
-//! kubelet that dies alone is written, and that an agent that does is not.
+//! Counts the API writes of default Leases, slow Leases and swimlet on a real control plane. It then
+//! measures when a dead kubelet's node is marked, and checks that a dead agent's node is not.
 //!
-//! `just api-report` runs it for some eleven minutes, most of them idle, and leaves
-//! `target/reports/api.json`. Writes are counted in the API server's audit log.
+//! `just api-report` runs it for about eleven minutes and writes `target/reports/api.json`. The counts
+//! come from the audit log.
 
 #![allow(
     clippy::expect_used,

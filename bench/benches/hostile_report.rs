@@ -1,7 +1,7 @@
-//! What strangers cost: 500 nodes that enrol at once, and a flood of handshakes beside a link.
+//! Measures the cost of 500 simultaneous enrolments, and of a handshake flood during normal traffic.
 //!
-//! `just hostile-report` runs it and leaves `target/reports/hostile.json`. It measures and does not
-//! judge: the machine may be busy, and the attacker runs on it too.
+//! `just hostile-report` writes `target/reports/hostile.json`. It enforces no limits, because the load
+//! generator shares the machine.
 
 #![allow(
     clippy::disallowed_methods,

@@ -1,7 +1,7 @@
-//! The alert that no test has time for: `just long-night`, about half an hour.
+//! Tests an alert that is too slow for the test suite: `just long-night`, about half an hour.
 //!
-//! Two nodes die while writes are paused, one of them under a hold besides, and no controller manager
-//! runs. The shipped rules, as they are, call `SwimletNodesUnreported`, and its runbook's steps end it.
+//! Two nodes fail during a pause, one of them on hold, and no controller manager runs. The shipped
+//! rules must fire `SwimletNodesUnreported`, and its runbook must resolve it.
 //!
 //! Needs `prometheus` and `setpriv` (util-linux).
 

@@ -1,8 +1,8 @@
-//! 1,667 of 5,000 Nodes fall at once, with ten pods each, on a real API server.
+//! Fails 1,667 of 5,000 Nodes at once, with ten pods each, on a real API server.
 //!
-//! `just mass-report` runs it and leaves `target/reports/mass.json`: how fast the edge writes,
-//! beside a bare loop of the same read and patch in the same run, what comes after what, and
-//! what it takes to watch the Nodes. It measures and does not judge: the machine may be busy.
+//! `just mass-report` writes `target/reports/mass.json`: the Kubernetes client's write rate compared
+//! with a plain loop of the same requests, the order of the writes, and the cost of the Node watch. It
+//! enforces no limits.
 //!
 //! The cluster has the `large` overlay and 500 other clients that watch all Nodes. The leader uses
 //! the shipped election timing and is idle for a minute before the failure, so that its API priority

@@ -1,8 +1,7 @@
-//! The small pieces that a member's work is made of, each alone.
+//! Microbenchmarks of a member's hot paths.
 //!
-//! `just micro` times them, and says which became slower since it last did. What no busy machine changes
-//! is how many instructions they take: `swimlet-bench micro` has callgrind count those, and `compare`
-//! tells what changed.
+//! `just micro` times them and reports regressions since its last run. `swimlet-bench micro` counts
+//! their instructions with callgrind, which does not depend on the machine's load.
 
 #![allow(
     clippy::expect_used,

@@ -1,8 +1,8 @@
-//! The status page measured in Chromium: what an update costs at 5,000 nodes, how long a verdict
-//! takes to the page of a real mesh, and what the page weighs. And pictures of it, to be looked at.
+//! Measures the status page in Chromium: its size, the cost of an update at 5,000 nodes, and the time
+//! until it shows a verdict. It also takes screenshots.
 //!
-//! `just page-report` runs it for some three minutes, and leaves `target/reports/page.json` and
-//! `target/reports/page-*.png`. Needs `chromium` and `setpriv`, as the tests do.
+//! `just page-report` runs it for about three minutes, and writes `target/reports/page.json` and
+//! `target/reports/page-*.png`. Needs `chromium` and `setpriv`.
 
 #![allow(
     clippy::expect_used,

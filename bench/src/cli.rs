@@ -17,16 +17,16 @@ use crate::{compare, hosts, plot, suites, table};
 /// Bad input, as `sysexits.h` numbers it.
 const EXIT_USAGE: u8 = 64;
 
-/// Measures swimlet on this machine, beside what people use today.
+/// Benchmarks swimlet and its alternatives on this machine.
 #[derive(Debug, Parser)]
 #[command(
     name = "swimlet-bench",
     version,
     about,
-    after_help = "Exit codes: 0 done, 1 something that must hold on any machine did not, 64 bad input."
+    after_help = "Exit codes: 0 success, 1 an error or a required limit exceeded, 64 bad input."
 )]
 struct Command {
-    /// What the members log on standard error, such as `warn` or `info,swimlet_transport=debug`.
+    /// The members' log level on standard error, such as `warn` or `info,swimlet_transport=debug`.
     #[arg(long, global = true, value_name = "LEVEL")]
     log: Option<Level>,
     #[command(subcommand)]
@@ -35,21 +35,21 @@ struct Command {
 
 #[derive(Debug, Subcommand)]
 enum Suite {
-    /// Thousands of real members in this process: they form, rest, die, return and are rolled.
+    /// Thousands of real members in one process: startup, steady state, failures, recovery and a rollout.
     Swarm {
         #[command(flatten)]
         how: How,
         #[command(flatten)]
         swarm: suites::swarm::Options,
     },
-    /// The simulator: detection over size, load, and false deaths beside plain foca.
+    /// The simulator: detection time by cluster size, load, and false positives compared with plain foca.
     Sim {
         #[command(flatten)]
         how: How,
         #[command(flatten)]
         sim: suites::sim::Options,
     },
-    /// One agent's process in meshes of several sizes: what it takes.
+    /// The resource use of one agent in meshes of several sizes.
     Agent {
         #[command(flatten)]
         how: How,
@@ -63,7 +63,7 @@ enum Suite {
         #[command(flatten)]
         group: suites::pod_network::Options,
     },
-    /// A real API server: what liveness costs it, and how fast a lost zone is written.
+    /// A real API server: the load of failure detection, and the time to mark a lost zone.
     Api {
         #[command(flatten)]
         how: How,
@@ -75,14 +75,14 @@ enum Suite {
         #[command(flatten)]
         how: How,
     },
-    /// memberlist, foca and chitchat beside swimlet: deaths, cost at rest, and sick members.
+    /// memberlist, foca and chitchat compared with swimlet: detection time, steady-state cost and degraded members.
     Peers {
         #[command(flatten)]
         how: How,
         #[command(flatten)]
         peers: suites::peers::Options,
     },
-    /// The small pieces that a member's work is made of: how many instructions they take.
+    /// Instruction counts of a member's hot paths.
     Micro {
         #[command(flatten)]
         how: How,
@@ -90,7 +90,7 @@ enum Suite {
     /// A cluster that the suite `peers` starts.
     #[command(hide = true)]
     Host(Host),
-    /// What changed between two reports beyond noise.
+    /// Compares two reports, ignoring differences within noise.
     Compare {
         /// The older report.
         old: PathBuf,

@@ -1,4 +1,4 @@
-//! What changed between two reports beyond noise.
+//! Compares two reports, ignoring differences within noise.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -21,16 +21,16 @@ pub(crate) struct Report {
 pub(crate) fn compare(old: &Path, new: &Path) -> anyhow::Result<String> {
     let (old, new) = (Report::read(old)?, Report::read(new)?);
     if old.suite != new.suite || old.findings.quick != new.findings.quick {
-        bail!("these are reports of different suites, or one of them is of a quick run");
+        bail!("cannot compare reports of different suites, or a quick run with a full one");
     }
     Ok(changes(&old, &new))
 }
 
 impl Report {
     pub(crate) fn read(path: &Path) -> anyhow::Result<Self> {
-        let what = || format!("{} is no report of this harness", path.display());
+        let what = || format!("{} is not a swimlet-bench report", path.display());
         let text = std::fs::read_to_string(path)
-            .with_context(|| format!("{} cannot be read", path.display()))?;
+            .with_context(|| format!("cannot read {}", path.display()))?;
         let report: Value = serde_json::from_str(&text).with_context(what)?;
         Ok(Self {
             suite: report["report"].as_str().with_context(what)?.to_owned(),
@@ -44,7 +44,7 @@ fn changes(old: &Report, new: &Report) -> String {
     let mut text = String::new();
     for (which, report) in [("older", old), ("newer", new)] {
         if let Some(why) = &report.findings.broken_off {
-            let _ = writeln!(text, "The {which} run ended before all was done: {why}");
+            let _ = writeln!(text, "The {which} run was aborted: {why}");
         }
     }
     let mut same = 0;
@@ -182,7 +182,7 @@ mod tests {
         new.findings.phases.clear();
         new.findings.broken_off = Some("it was interrupted".to_owned());
         let text = changes(&old, &new);
-        assert!(text.contains("The newer run ended before all was done: it was interrupted"));
+        assert!(text.contains("The newer run was aborted: it was interrupted"));
         assert!(text.contains("gone     steady: sent"), "{text}");
         assert!(changes(&new, &old).contains("new      steady: sent"));
     }

@@ -1,4 +1,4 @@
-//! What a suite measured, and what it has to reach.
+//! A suite's measurements and their targets.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::machine::Load;
 /// All that one run of a suite found.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Findings {
-    /// Decides whatever is random in it, where that can be decided.
+    /// The random seed, where that can be decided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) seed: Option<u64>,
     /// Whether it was a small run, whose figures mean little.
@@ -18,7 +18,7 @@ pub(crate) struct Findings {
     pub(crate) versions: Vec<String>,
     /// What was done, in order.
     pub(crate) phases: Vec<Phase>,
-    /// Why it ended before all was done, if it did.
+    /// Why it was aborted, if it did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) broken_off: Option<String>,
 }
@@ -268,7 +268,7 @@ mod tests {
     /// Guards who waits an hour for a run that breaks off at its end.
     #[test]
     fn an_error_leaves_what_was_found_before() {
-        let error = || Err(anyhow::anyhow!("the mesh is not whole"));
+        let error = || Err(anyhow::anyhow!("the mesh has not converged"));
         assert!(Findings::default().after(error()).is_err());
         let found = Findings {
             phases: vec![Phase::default()],

@@ -1,8 +1,8 @@
-//! How fast the members' clocks go on this machine.
+//! Slows the members' clocks when the machine is overloaded.
 //!
-//! Thousands of members on a few processors may want more than there is: while they start, and when many die
-//! or come back. Then they miss each other's probes, and what they do about that wants more still, without
-//! end. So their clocks go slower until there is room again, and all times are told by them.
+//! Thousands of members can exhaust a few cores during startup or a mass failure. They then miss
+//! probes, and the retries add more load. Their clocks therefore run slower until CPU is available, and
+//! all times are measured by those clocks.
 
 use std::convert::Infallible;
 use std::time::Duration;

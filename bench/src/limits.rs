@@ -1,4 +1,4 @@
-//! What ends a run before its end: too much time or memory, or somebody.
+//! Aborts a run on a signal, or when it exceeds its time or memory limit.
 
 use std::time::Duration;
 
@@ -43,8 +43,8 @@ pub(crate) async fn within<T>(
     let mut terminated = signal(SignalKind::terminate())?;
     tokio::select! {
         outcome = run => outcome,
-        () = outgrown(limits.memory_mb) => bail!("it took more than {} MB", limits.memory_mb),
-        () = sleep(limits.time) => bail!("it took more than {:?}", limits.time),
+        () = outgrown(limits.memory_mb) => bail!("the run used more than {} MB", limits.memory_mb),
+        () = sleep(limits.time) => bail!("the run took more than {:?}", limits.time),
         _ = interrupted.recv() => bail!("it was interrupted"),
         _ = terminated.recv() => bail!("it was interrupted"),
     }

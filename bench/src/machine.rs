@@ -1,4 +1,4 @@
-//! How busy the machine was, and with whose work.
+//! Measures the CPU and memory use of this run, and the load from other processes.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -109,7 +109,7 @@ impl Load {
         let (own, others) = (self.own / self.cores, self.others / self.cores);
         if others > OTHERS_MAX {
             Some(format!(
-                "others took {:.0} % of the machine",
+                "other processes used {:.0} % of the machine",
                 others * 100.0
             ))
         } else if own + others > ALL_MAX {
@@ -262,7 +262,12 @@ mod tests {
             others: 0.9,
             ..quiet
         };
-        assert!(disturbed.distrust().unwrap().contains("others took 45 %"));
+        assert!(
+            disturbed
+                .distrust()
+                .unwrap()
+                .contains("other processes used 45 %")
+        );
         let full = Load { own: 1.8, ..quiet };
         assert!(full.distrust().unwrap().contains("95 % busy"));
     }

@@ -1,25 +1,9 @@
-//! The bench harness: what runs here can be repeated on any machine with one command.
+//! Benchmarks that each run with one command. [`suites`] has the measurements.
 //!
 //! ```text
 //! cargo run --release -p swimlet-bench -- SUITE [--quick] [--json FILE]
 //! cargo run --release -p swimlet-bench -- compare OLD.json NEW.json
 //! ```
-//!
-//! | module | holds |
-//! | --- | --- |
-//! | [`cli`] | commands and flags |
-//! | [`compare`] | what changed between two reports beyond noise |
-//! | [`figures`] | what a suite measured, and what it has to reach |
-//! | [`governor`] | how fast the clocks of thousands of members go |
-//! | [`hosts`] | clusters of other members and of ours, each in a process of its own |
-//! | [`limits`] | what ends a run before its end |
-//! | [`machine`] | how busy the machine was, and with whose work |
-//! | [`plot`] | pictures of reports |
-//! | [`progress`] | how far it is |
-//! | [`quic`] | endpoints that only probe: what any mesh over QUIC costs at least |
-//! | [`suites`] | what is measured |
-//! | [`swarm`] | thousands of production members in one process |
-//! | [`table`] | figures for people |
 
 mod cli;
 mod compare;

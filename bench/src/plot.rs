@@ -1,4 +1,4 @@
-//! Pictures of reports, for the documents.
+//! Draws the manual's charts from reports.
 
 use std::path::{Path, PathBuf};
 

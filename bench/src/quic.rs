@@ -1,7 +1,6 @@
-//! QUIC endpoints that do nothing but probe each other: what any mesh over QUIC costs at least on this machine.
+//! QUIC endpoints that only probe each other, as a lower bound on the cost of any mesh over QUIC.
 //!
-//! A bar in processor time says little where processors differ. How many times as much as these our members
-//! take, in the same run, says more.
+//! CPU times differ between machines, so a member's cost is also given as a multiple of this baseline.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;

@@ -26,15 +26,15 @@ pub(crate) fn of(findings: &Findings) -> String {
         {
             let _ = writeln!(
                 text,
-                "  too busy to trust its times and processor time: {why}"
+                "  the machine was too busy for reliable timings: {why}"
             );
         }
     }
     if let Some(why) = &findings.broken_off {
-        let _ = writeln!(text, "It ended before all was done: {why}");
+        let _ = writeln!(text, "The run was aborted: {why}");
     }
     if findings.quick {
-        text.push_str("A quick run shows that it works; its figures mean little.\n");
+        text.push_str("A quick run is only a smoke test; its figures are not reliable.\n");
     }
     text
 }
@@ -100,8 +100,8 @@ mod tests {
             "7.25 s  ≤ 6 s: missed",
             "≤ 0: FAILS",
             "never",
-            "others took 50 %",
-            "ended before all was done: no room",
+            "other processes used 50 %",
+            "was aborted: no room",
         ] {
             assert!(table.contains(wanted), "{wanted:?} in:\n{table}");
         }

@@ -1,5 +1,5 @@
-//! The harness itself, with a small run of each suite that a busy machine can carry: what must hold
-//! on any machine holds, and its reports can be read back. No figure of time is looked at.
+//! Smoke tests of the benchmark suites. They check the machine-independent limits and that reports can
+//! be read back, but no timings.
 
 #![allow(
     clippy::expect_used,
@@ -28,7 +28,7 @@ fn quick(suite: &str) -> Result<(), Failed> {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{suite}.json"));
     let report = path.to_str().expect("cargo's folders have readable names");
     let table = harness(&[suite, "--quick", "--json", report])?;
-    if !table.contains("A quick run shows that it works") {
+    if !table.contains("A quick run is only a smoke test") {
         return Err(format!("no table of figures:\n{table}").into());
     }
     let compared = harness(&["compare", report, report])?;

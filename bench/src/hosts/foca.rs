@@ -1,5 +1,4 @@
-//! Plain foca over UDP, with its own settings for a LAN of that size: what one gets by putting the
-//! library into a program.
+//! Plain foca over UDP, with its recommended settings for a LAN of the given size.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

@@ -1,10 +1,5 @@
-//! Clusters that the suite `peers` measures and that this program holds itself, each in a process of
-//! its own. Others are under `bench/peers`, and so is what all of them share.
-//!
-//! | module | holds |
-//! | --- | --- |
-//! | [`foca`] | plain foca over UDP |
-//! | [`swimlet`] | ours: the agents and aggregators of production |
+//! The [`foca`] and [`swimlet`] clusters of the `peers` suite, each run as a child process. The other
+//! implementations are in `bench/peers`.
 
 mod foca;
 mod swimlet;

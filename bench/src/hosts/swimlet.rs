@@ -1,5 +1,4 @@
-//! Ours: the agents of production and three aggregators, with the API server's side on threads of
-//! its own.
+//! Production agents and three aggregators, with the fake API server on separate threads.
 
 use std::time::Duration;
 

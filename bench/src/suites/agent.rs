@@ -1,4 +1,4 @@
-//! What one agent's process takes, in a mesh of other real members.
+//! Measures the resource use of one agent process in a mesh of real members.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::symlink;
@@ -35,7 +35,7 @@ pub(crate) struct Options {
     /// Nodes; 50, 500 and 5,000, or 20 in a quick run.
     #[arg(long, value_delimiter = ',')]
     nodes: Vec<usize>,
-    /// For how long it is watched in each, in seconds; 300, or 10 in a quick run.
+    /// The measurement time for each size, in seconds; 300, or 10 in a quick run.
     #[arg(long)]
     rest: Option<u64>,
     /// Measure this `swimlet` binary instead of the built-in agent. Repeat it to compare several in one mesh.
@@ -210,7 +210,7 @@ impl Agent {
             .spawn();
         child
             .map(Self)
-            .context("the agent does not start; is util-linux, which has setpriv, installed?")
+            .context("cannot start the agent; is util-linux, which has setpriv, installed?")
     }
 }
 

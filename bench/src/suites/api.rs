@@ -1,4 +1,4 @@
-//! What liveness costs a real API server and its etcd: by Leases, and by swimlet, while somebody else has
+//! Measures the load of Leases and of swimlet on a real API server and etcd, while another client sends
 //! requests too.
 
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub(crate) struct Options {
     /// Nodes, each with its Lease and its agent; 5,000, or 60 in a quick run.
     #[arg(long)]
     nodes: Option<usize>,
-    /// For how long requests are counted each time, in seconds; 200, or 20 in a quick run.
+    /// The duration of each measurement, in seconds; 200, or 20 in a quick run.
     #[arg(long)]
     rest: Option<u64>,
     /// Leave out the loss of a zone.
@@ -387,7 +387,7 @@ impl Neighbour {
         let map = serde_json::from_value(json!({ "metadata": { "name": NEIGHBOUR } }))?;
         maps.create(&PostParams::default(), &map)
             .await
-            .context("somebody else cannot write")?;
+            .context("the background client's write failed")?;
         let times = Arc::new(Mutex::new(Vec::new()));
         let task = beside.spawn(write(maps, times.clone()));
         Ok(Self { times, task })

@@ -1,5 +1,5 @@
-//! How many instructions the small pieces take that a member's work is made of: what no busy machine
-//! changes. The pieces are those of the bench `micro`, which times them.
+//! Counts the instructions of the microbenchmarks in `benches/micro.rs`. Unlike times, the counts do
+//! not depend on the machine's load.
 
 use std::process::{Command, Stdio};
 
@@ -26,7 +26,7 @@ pub(crate) fn run(how: &How) -> anyhow::Result<Findings> {
 
 fn count(quick: bool, progress: &mut Progress) -> anyhow::Result<Findings> {
     let valgrind = Command::new("valgrind").arg("--version").output();
-    let valgrind = valgrind.context("valgrind is needed, and does not run: install it")?;
+    let valgrind = valgrind.context("cannot run valgrind; install it")?;
     progress.begin("micro is built", 1);
     let pieces = output(cargo_bench("micro").args(["--", "--pieces"]))?.0;
     progress.begin("pieces counted", pieces.lines().count() as u64);
@@ -57,7 +57,7 @@ fn output(command: &mut Command) -> anyhow::Result<(String, String)> {
     let output = command
         .stdin(Stdio::null())
         .output()
-        .context("cargo cannot be run")?;
+        .context("cannot run cargo")?;
     let [out, told] =
         [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     if !output.status.success() {

@@ -1,4 +1,4 @@
-//! What is measured, a module for each suite.
+//! The benchmark suites, one per module.
 
 pub(crate) mod agent;
 pub(crate) mod api;
@@ -16,10 +16,10 @@ use clap::Args;
 /// The options that every suite has.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct How {
-    /// Small, to see that it works: the figures mean little.
+    /// Run a small smoke test, whose figures are not reliable.
     #[arg(long)]
     pub(crate) quick: bool,
-    /// Where the report goes; without it to target/reports/.
+    /// The report's path [default: under target/reports/].
     #[arg(long, value_name = "FILE")]
     pub(crate) json: Option<PathBuf>,
 }

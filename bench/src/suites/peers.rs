@@ -1,8 +1,8 @@
-//! What people use today, beside swimlet, in one run: how soon a death is noticed, what a member
-//! costs at rest, and what members that are sick do to the others.
+//! Compares swimlet with other membership libraries: detection time, steady-state cost, and the effect
+//! of degraded members.
 //!
-//! Each cluster has a process of its own, and several run at a time. For swimlet a death is noticed when
-//! the API server has it in writing; for the others when the median member holds the dead one dead.
+//! Each cluster has its own process, and several run at once. swimlet has detected a failure when the
+//! Node is marked, and a library when half of its members consider the member dead.
 
 mod cluster;
 mod rounds;
@@ -58,14 +58,14 @@ pub(crate) struct Options {
     /// Sizes of the clusters; 50, 128, 200, 500 and 1000, or 20 in a quick run.
     #[arg(long, value_delimiter = ',')]
     members: Vec<usize>,
-    /// Deaths in each cluster, one after the other; 10, or 1 in a quick run.
+    /// Consecutive crashes in each cluster; 10, or 1 in a quick run.
     #[arg(long)]
     deaths: Option<usize>,
-    /// Members fall ill in clusters up to this size: what the others then tell each other takes many times
-    /// the processors that they need at rest.
+    /// The largest cluster in which to test degraded members. The resulting gossip needs many times
+    /// the steady-state CPU.
     #[arg(long, default_value_t = 128)]
     sick_up_to: usize,
-    /// Which of them; all without it, or swimlet, memberlist and foca in a quick run.
+    /// The implementations to run; by default all, or swimlet, memberlist and foca in a quick run.
     #[arg(long, value_delimiter = ',')]
     only: Vec<Peer>,
 }
@@ -283,9 +283,9 @@ fn chitchat() -> anyhow::Result<PathBuf> {
         .arg(bench.join("peers/chitchat/Cargo.toml"))
         .stdout(Stdio::null())
         .status()
-        .context("cargo cannot be run")?;
+        .context("cannot run cargo")?;
     if !status.success() {
-        bail!("chitchat-peers cannot be built; cargo's message stands above");
+        bail!("cannot build chitchat-peers; see the error above");
     }
     Ok(target.join("release/chitchat-peers"))
 }
@@ -309,7 +309,7 @@ pub(crate) fn run(
     for &members in &sizes {
         let members_min = Effort::of(how, options, members).members_min();
         if members < members_min {
-            bail!("{members} members are too few for what is done to them: {members_min} are not");
+            bail!("{members} members are too few for these faults; use at least {members_min}");
         }
         entrants.extend(peers.iter().map(|&peer| Entrant { members, peer }));
     }

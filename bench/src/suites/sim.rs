@@ -1,4 +1,4 @@
-//! The simulator's measurements: in its time, which no busy machine changes.
+//! Measurements in the simulator's virtual time, which do not depend on the machine.
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -45,7 +45,7 @@ const LIMITS: Limits = Limits::of_time(Duration::from_hours(6));
 /// What is to be simulated.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Decides whatever is random in it.
+    /// The random seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }

@@ -1,4 +1,5 @@
-//! Thousands of real members in this process: they form, rest, die, return and are rolled.
+//! Measures thousands of real members in one process during startup, steady state, failures, recovery
+//! and a rollout.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -53,16 +54,16 @@ pub(crate) struct Options {
     /// Nodes, each with its agent; 5,000, or 300 in a quick run.
     #[arg(long)]
     nodes: Option<usize>,
-    /// For how long the mesh is watched at rest, in seconds; 600, or 5 in a quick run.
+    /// The duration of the steady-state measurement, in seconds; 600, or 5 in a quick run.
     #[arg(long)]
     rest: Option<u64>,
-    /// The run ends when it takes more memory, in megabytes.
+    /// The memory use at which the run is aborted, in megabytes.
     #[arg(long, default_value_t = MEMORY_MAX_MB)]
     memory: f64,
     /// The largest UDP receive buffer, in KiB. The default is that of many Linux distributions.
     #[arg(long, value_name = "KIB", default_value_t = 208)]
     receive_buffer: u16,
-    /// Leave out the roll-out and all deaths.
+    /// Skip the rollout and all failures.
     #[arg(long)]
     only_rest: bool,
 }
@@ -189,7 +190,7 @@ pub(super) async fn whole(swarm: &Swarm, progress: &Progress) -> anyhow::Result<
         }
         if now() > deadline {
             let gaps = swarm.gaps(GAPS_TOLD).await.join("; ");
-            bail!("after {WHOLE_MAX:?} the mesh is not whole: {gaps}");
+            bail!("after {WHOLE_MAX:?} the mesh has not converged: {gaps}");
         }
         sleep(LOOK_EVERY).await;
     }

@@ -1,7 +1,7 @@
-//! Threads that some members have for themselves: the aggregators, and each part of the agents.
+//! Dedicated threads for the aggregators and for each group of agents.
 //!
-//! In a cluster each is a process, which the kernel runs when packets come. Among the tasks of thousands of
-//! agents it would have its turn too seldom, and its socket overflow.
+//! In production each member is a process that the kernel wakes for its packets. As one task among
+//! thousands it would run too rarely, and its socket would overflow.
 
 use std::io;
 use std::sync::mpsc;

@@ -1,5 +1,5 @@
-//! The API server's side of a swarm: the stand-in and the hollow kubelets, which run on a runtime
-//! of their own, so that their work is told from the members'.
+//! A swarm's fake API server and simulated kubelets. They have their own runtime, so that their CPU
+//! time is measured separately.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -206,7 +206,7 @@ impl ApiSide {
         if let Some(standin) = Arc::into_inner(self.standin) {
             let stopping = self.beside.spawn(standin.shutdown());
             if let Err(error) = stopping.await {
-                tracing::warn!(%error, "the stand-in did not stop well");
+                tracing::warn!(%error, "the fake API server did not stop cleanly");
             }
         }
     }
@@ -226,7 +226,7 @@ impl Kubelet {
     pub(super) async fn crash(&self) -> anyhow::Result<()> {
         let hollow = self.hollow.clone();
         let stopping = self.beside.spawn(async move { hollow.stop().await });
-        stopping.await?.context("a kubelet could not be silenced")
+        stopping.await?.context("cannot stop a simulated kubelet")
     }
 
     /// Is there again, and says so.
@@ -236,7 +236,9 @@ impl Kubelet {
             hollow.resume().await?;
             pods.power_on(hollow.name()).await
         });
-        resuming.await?.context("a kubelet could not come back")
+        resuming
+            .await?
+            .context("cannot restart a simulated kubelet")
     }
 }
 
@@ -277,7 +279,7 @@ async fn watch(client: Client, tempo: &'static Tempo, changes: mpsc::Sender<Chan
             Ok(Some(node)) => node,
             Ok(None) => return,
             Err(error) => {
-                tracing::debug!(%error, "the harness' watch of Nodes begins anew");
+                tracing::debug!(%error, "the benchmark's Node watch restarts");
                 continue;
             }
         };

@@ -1,4 +1,4 @@
-//! What the aggregators hold of the nodes.
+//! Reads the aggregators' verdicts.
 
 /// A snapshot of the judges' state. Each count is the minimum over all aggregators.
 #[derive(Clone, Copy, Debug, Default)]

@@ -1,17 +1,8 @@
-//! A whole cluster in one process, for the harness in `bench/` alone: thousands of agents and
-//! three aggregators as in production, over real sockets on loopback, beside the stand-in for
-//! the API server with a hollow kubelet for each node.
+//! A whole cluster in one process: thousands of production agents and three aggregators on loopback
+//! sockets, with a fake API server and simulated kubelets.
 //!
-//! A member differs from one in a process of its own in what it shares with the others: names and records,
-//! threads, the pace of its clock, and the limit of open files. And somebody looks how long probes take.
-//!
-//! | module | holds |
-//! | --- | --- |
-//! | [`node`] | one node: its kubelet, its agent, its deaths and returns |
-//! | [`pace`] | how many nodes start together |
-//! | [`apart`] | threads that some members have for themselves |
-//! | [`judges`] | what the aggregators hold of the nodes |
-//! | [`api`] | the API server's side, on a runtime of its own, and what is seen of the Nodes there |
+//! Unlike in production, members share names, records, threads, a clock rate and the open file limit,
+//! and their probe latency is recorded.
 
 mod apart;
 mod api;
@@ -392,7 +383,7 @@ impl Swarm {
     }
 
     /// Who does not hold everybody alive that runs, and whom, a line for each of the first `most`:
-    /// for who wonders why the mesh is not whole.
+    /// for who wonders why the mesh has not converged.
     pub(crate) async fn gaps(&self, most: usize) -> Vec<String> {
         let agents = self.nodes.iter().enumerate();
         let agents = agents.filter_map(|(index, node)| Some((node_name(index), node.member()?.0)));
@@ -453,7 +444,7 @@ impl Swarm {
         futures::future::join_all(stopping).await;
         let stopped = self.each(&all, Node::stop).await;
         if let Err(error) = stopped {
-            tracing::warn!(%error, "a node did not stop well");
+            tracing::warn!(%error, "a node did not stop cleanly");
         }
         futures::future::join_all(self.tasks.into_iter().map(Tasks::end)).await;
         self.api.stop().await;

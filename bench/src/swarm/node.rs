@@ -1,4 +1,4 @@
-//! One node of a swarm: its kubelet, its agent, its deaths and returns.
+//! One node of a swarm: its kubelet and agent, which can crash and restart.
 
 use std::net::SocketAddr;
 use std::path::Path;

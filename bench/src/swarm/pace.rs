@@ -1,7 +1,6 @@
-//! How many nodes start at a time.
+//! Limits how many nodes start at once.
 //!
-//! A real cluster has a processor for each host. Here all share one: where too many nodes start at once,
-//! their handshakes take so long that peers are given up that answer late, and dialled again.
+//! All nodes share one machine. If too many start together, their handshakes time out and are retried.
 
 use std::time::Duration;
 

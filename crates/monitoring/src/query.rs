@@ -1,7 +1,7 @@
 //! Which metrics and labels a PromQL query names.
 //!
-//! No parser of PromQL: `promtool` and Prometheus are asked whether a query is one. This
-//! finds the names in it, so that they can be held to the catalogue.
+//! This is not a PromQL parser; `promtool` checks the syntax. It only extracts the names, so that tests
+//! can compare them with the metric catalogue.
 
 /// A metric named in a query, with its matchers.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! The files in the repository are those of the tables, and say nothing that is not so.
+//! Checks that generated files are current, and that alerts, panels and pages match the metric
+//! catalogue.
 
 #![allow(
     clippy::panic,
@@ -36,7 +37,7 @@ fn files_in_the_repository_are_those_of_the_tables() {
         };
         assert!(
             same,
-            "{} is old: cargo run -p swimlet-monitoring",
+            "{} is out of date: cargo run -p swimlet-monitoring",
             artifact.path
         );
     }
@@ -44,7 +45,7 @@ fn files_in_the_repository_are_those_of_the_tables() {
     let new = reference::renewed(&page).unwrap();
     assert_eq!(
         page, new,
-        "the metrics page is old: cargo run -p swimlet-monitoring"
+        "the metrics page is out of date: cargo run -p swimlet-monitoring"
     );
 }
 

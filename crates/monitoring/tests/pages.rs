@@ -1,4 +1,4 @@
-//! The pages lead and point to what is there: other pages, headings, tests, settings, names.
+//! Checks that the manual's links resolve, and that the tests and settings it names exist.
 
 #![allow(
     clippy::panic,
@@ -202,7 +202,9 @@ fn every_test_that_a_table_names_exists() {
         let rows = text.lines().filter(|line| line.starts_with('|'));
         for (prefix, test) in rows.flat_map(named) {
             let room = rooms.get(prefix);
-            let room = room.unwrap_or_else(|| panic!("{page}: nobody knows where {prefix:?} is"));
+            let room = room.unwrap_or_else(|| {
+                panic!("{page}: unknown test prefix {prefix:?}; add it to ROOMS")
+            });
             assert!(has_test(room, test), "{page}: {prefix} has no test {test}");
             checked += 1;
         }

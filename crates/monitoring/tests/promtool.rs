@@ -1,5 +1,4 @@
-//! What Prometheus' own tool says of the files. Needs `promtool`, of Debian's package
-//! `prometheus`.
+//! Validates the monitoring files with `promtool`, from Debian's package `prometheus`.
 
 #![allow(
     clippy::panic,

@@ -1,5 +1,4 @@
-//! Tokens for ServiceAccounts, reviews of who bears one, and the proxy to pods: what a program needs that lets the API
-//! server vouch for its callers.
+//! ServiceAccount tokens, token reviews and the pod proxy.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -188,7 +187,7 @@ impl Tokens {
         known.cloned()
     }
 
-    /// Every account there could be is taken for there.
+    /// Every account there could be is assumed to exist.
     fn issue(
         &self,
         store: &Store,

@@ -1,5 +1,4 @@
-//! What the server answers when it refuses: `metav1.Status` documents, worded as `k8s.io/apimachinery/pkg/api/errors`
-//! words them.
+//! Error responses: `metav1.Status` objects, worded as in `k8s.io/apimachinery/pkg/api/errors`.
 
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};

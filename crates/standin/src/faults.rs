@@ -1,4 +1,4 @@
-//! Faults that tests stage: a request held back until a race is set up, an answer other than the server's own.
+//! Fault injection: delays a request to set up a race, or replaces its response.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! Hollow kubelets: what a kubelet does towards the API server, without containers.
+//! Hollow (simulated) kubelets, which make a kubelet's API calls but run no containers.
 
 mod port;
 
@@ -98,15 +98,13 @@ pub struct HollowPod {
 #[derive(Debug, thiserror::Error)]
 pub enum KubeletError {
     /// No client could be made for the server.
-    #[error("cannot make a client for the hollow kubelet: {0}")]
+    #[error("cannot create an API client for the simulated kubelet: {0}")]
     Client(#[source] kube::Error),
     /// The kubelet's port could not be set up.
     #[error(transparent)]
     Port(#[from] PortError),
     /// The server did not take what the kubelet registers.
-    #[error(
-        "the server did not take {what} of the hollow kubelet {name}: {source}; is it there and without a fault?"
-    )]
+    #[error("the simulated kubelet {name} cannot write {what} to the API server: {source}")]
     Register {
         /// The kind of object that could not be created: Node, Pod or Lease.
         what: &'static str,
@@ -257,7 +255,7 @@ impl HollowKubelet {
         };
         end.cancel();
         if let Err(error) = task.await {
-            tracing::error!(kubelet = self.name(), %error, "the hollow kubelet had died before it was stopped");
+            tracing::error!(kubelet = self.name(), %error, "the simulated kubelet's task failed");
         }
     }
 }
@@ -345,7 +343,7 @@ impl Agent {
             match self.ensure_lease().await {
                 Ok(lease) => return lease,
                 Err(error) => {
-                    tracing::debug!(kubelet = self.spec.name, %error, "the Lease is not to be had yet")
+                    tracing::debug!(kubelet = self.spec.name, %error, "cannot renew the Lease; retrying")
                 }
             }
             sleep(backoff).await;

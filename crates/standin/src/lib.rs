@@ -1,13 +1,13 @@
-//! An in-process stand-in for the Kubernetes API server, for the demo and for fast tests.
+//! An in-process fake Kubernetes API server, for the demo and for fast tests.
 //!
 //! [`Standin::start`] serves nodes, pods, events, leases, secrets, config maps, namespaces and volume attachments over real
 //! HTTP/1.1 on loopback, to the same kube client that runs in production. Around that it offers what tests need: a request log ([`Standin::requests`]),
 //! staged faults ([`Standin::hold`], [`Standin::answer_next`], [`Standin::away`], [`Standin::compact`]), and hollow
 //! kubelets ([`Standin::kubelet`]) that treat their Node, Lease and Pods as a kubelet does and can die, silently or not.
 //!
-//! [`Standin::in_front_of`] puts the same door before another API server, a real one: request log, faults and kubelets
-//! are the same, the answers are that server's. So one suite of cases runs against both (`crates/cluster/tests/contract`),
-//! and this one cannot drift from the other.
+//! [`Standin::in_front_of`] proxies a real API server with the same request log, faults and kubelets.
+//! The contract tests (`crates/cluster/tests/contract`) run against both, which keeps the fake
+//! accurate.
 //!
 //! # What it promises
 //!
@@ -24,15 +24,15 @@
 //!   `ADDED`/`DELETED`, bookmarks, watch-lists (`sendInitialEvents`), `timeoutSeconds`, and 410 as an `ERROR` event when
 //!   the version is older than the history.
 //! - **Errors** are `metav1.Status` with reason, code and details; media types are checked (415, 406), bodies bounded.
-//! - **Events** are one storage with two spellings, `v1` and `events.k8s.io/v1`, and are validated as there.
+//! - **Events** are one storage with two API versions, `v1` and `events.k8s.io/v1`, and are validated as there.
 //!
 //! - **Callers of other programs**: `serviceaccounts/token` gives tokens out, `tokenreviews` knows them by their
 //!   audience and names the node of the pod that they are bound to, and the pod proxy passes GETs and POSTs on without `Authorization`.
 //!
 //! # Where it differs from the real server
 //!
-//! - No authentication but of the tokens given out here (who brings none is let in), no authorization, admission (but
-//!   for the existence of a namespace), TLS, discovery or OpenAPI. So every ServiceAccount is taken for there, `subjectaccessreviews` allow everything, and `selfsubjectaccessreviews` are
+//! - No authentication except of its own tokens (anonymous requests are allowed), no authorization, admission (but
+//!   for the existence of a namespace), TLS, discovery or OpenAPI. So every ServiceAccount is assumed to exist, `subjectaccessreviews` allow everything, and `selfsubjectaccessreviews` are
 //!   not served (404).
 //! - The pod proxy takes a port number, not a name, goes to loopback addresses too, and speaks plain HTTP.
 //! - A JSON patch may only `test`, and `add` to an object (else 422).

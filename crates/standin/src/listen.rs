@@ -1,5 +1,5 @@
-//! Listening on loopback in a way that can go away: connections that can be severed all at once, and a port that
-//! stays ours while nobody listens on it.
+//! A loopback listener for simulating outages. It can close all connections at once, and keeps its port
+//! reserved while it is down.
 
 use std::io;
 use std::net::SocketAddr;
@@ -72,7 +72,7 @@ impl Listener for SeverableListener {
         let (stream, peer) = Listener::accept(&mut self.listener).await;
         // A small answer must not wait for the acknowledgement of the one before.
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "the connection keeps Nagle's algorithm");
+            tracing::debug!(%error, "cannot set TCP_NODELAY");
         }
         let ended = Box::pin(self.severed.clone().cancelled_owned());
         (

@@ -1,4 +1,4 @@
-//! The query of a list or a watch, parsed into what it means.
+//! Parses the query parameters of a list or a watch.
 
 use std::time::Duration;
 
@@ -40,12 +40,12 @@ impl ListOptions {
     pub(crate) fn parse(resource: Resource, raw: &RawListOptions) -> Result<Self, ApiError> {
         if given(&raw.continue_token).is_some() {
             return Err(ApiError::bad_request(
-                "continue key is not valid: the stand-in answers every list whole and gives out no continue tokens",
+                "continue key is not valid: the fake API server does not paginate lists",
             ));
         }
         if raw.resource_version_match.as_deref() == Some("Exact") {
             return Err(ApiError::bad_request(
-                "resourceVersionMatch=Exact is not supported by the stand-in: use NotOlderThan",
+                "resourceVersionMatch=Exact is not supported by the fake API server: use NotOlderThan",
             ));
         }
         let version = given(&raw.resource_version).map(|text| {
@@ -159,7 +159,7 @@ fn parse_labels(text: &str) -> Result<Vec<(String, String)>, ApiError> {
             Ok((key.to_owned(), value.trim_start_matches('=').to_owned()))
         }
         _ => Err(ApiError::bad_request(format!(
-            "labelSelector {term:?} is not supported by the stand-in: use label=value"
+            "labelSelector {term:?} is not supported by the fake API server: use label=value"
         ))),
     };
     terms.map(parse).collect()

@@ -1,4 +1,4 @@
-//! The request log: what an audit log would tell, for tests to count.
+//! The request log, which tests use like an audit log.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! What is served: the resources, the two spellings of Events, and the way from a path to them.
+//! The served resources, including both API versions of Events, and their URL paths.
 
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ConfigMap, Event, Namespace, Node, Pod, Secret};

@@ -1,4 +1,4 @@
-//! From an HTTP request to an answer.
+//! Handles HTTP requests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -125,7 +125,7 @@ async fn vouch(shared: &Shared, call: &access::Call, parts: &Parts, body: Body) 
     response
 }
 
-/// Refuses a token that does not count; who brings none is let in.
+/// Refuses a token that does not count; anonymous requests are allowed.
 fn admit(shared: &Shared, parts: &Parts) -> Result<(), ApiError> {
     let credential = text_of(&parts.headers, header::AUTHORIZATION);
     match shared.tokens.admit(credential) {

@@ -1,4 +1,4 @@
-//! The server as its users hold it.
+//! The public handle that starts and controls the server.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -96,7 +96,7 @@ pub enum StartError {
         name: String,
     },
     /// A client for the upstream API server could not be built.
-    #[error("cannot make a client for the API server behind: {0}")]
+    #[error("cannot create a client for the upstream API server: {0}")]
     Upstream(#[source] kube::Error),
 }
 
@@ -448,7 +448,7 @@ impl Present {
             tokio::select! {
                 ended = axum::serve(listener, app).into_future() => {
                     if let Err(error) = ended {
-                        tracing::error!(%error, "the stand-in no longer accepts connections; start it anew");
+                        tracing::error!(%error, "the fake API server no longer accepts connections; restart it");
                     }
                 }
                 () = end.cancelled() => {}
@@ -465,7 +465,7 @@ impl Present {
     async fn end(self) {
         self.severed.cancel();
         if let Err(error) = self.accepting.await {
-            tracing::error!(%error, "the task that accepted connections had died before");
+            tracing::error!(%error, "the listener task failed");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Another API server behind the stand-in's door.
+//! Forwards requests to a real API server.
 
 use axum::body::{Body, to_bytes};
 use axum::response::{IntoResponse, Response};

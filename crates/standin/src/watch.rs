@@ -1,8 +1,7 @@
 //! Watches: JSON documents, one a line, read straight from the store's history.
 //!
-//! A watch has no queue of its own. It holds the version it has seen and reads on from there whenever the store tells
-//! of a new one, so a slow client costs nothing but its own place in the history; when that is forgotten it gets 410
-//! and has to list again, as with a real server that closed a slow watch.
+//! A watch has no queue, only the last version that it sent. If a slow client falls behind the history,
+//! it gets 410 and must list again, as with a real server.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -173,7 +173,7 @@ pub(crate) fn patch(
     }
     if patch_type != PatchType::Json && !patch.is_object() {
         return Err(ApiError::bad_request(
-            "the patch is no JSON object: send an object with the fields to change",
+            "the patch is not a JSON object: send an object with the fields to change",
         ));
     }
     let updated = store.update(&place.endpoint, &place.key(), |current| {
@@ -415,12 +415,12 @@ fn decode(endpoint: &Endpoint, object: Value) -> Result<Value, ApiError> {
 fn check_type(endpoint: &Endpoint, object: &Value) -> Result<(), ApiError> {
     if !object.is_object() {
         return Err(ApiError::bad_request(
-            "the body is no JSON object: send one object of the resource",
+            "the body is not a JSON object: send one object of the resource",
         ));
     }
     if !object["metadata"].is_null() && !object["metadata"].is_object() {
         return Err(ApiError::bad_request(
-            "metadata is no JSON object: send the object's metadata",
+            "metadata is not a JSON object: send the object's metadata",
         ));
     }
     for (field, wanted) in [

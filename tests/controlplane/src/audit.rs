@@ -1,4 +1,4 @@
-//! The API server's audit log, as what it proves: who asked for what.
+//! Reads the API server's audit log, to check which client sent which request.
 
 use std::collections::BTreeMap;
 use std::fs::File;

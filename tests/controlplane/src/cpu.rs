@@ -1,4 +1,4 @@
-//! How much processor time the machine has to spare.
+//! Measures the machine's idle CPU time.
 
 use anyhow::{Context, Result};
 use procfs::{CurrentSI, KernelStats};

@@ -1,4 +1,4 @@
-//! What a process serves in the clear: health, metrics.
+//! Reads plain HTTP endpoints, such as health and metrics.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub async fn http_get(address: SocketAddr, path: &str) -> Result<String> {
 /// If it has no body, or that is none.
 pub fn json_of(answer: &str) -> Result<Value> {
     let (_, body) = answer.split_once("\r\n\r\n").context("no body")?;
-    serde_json::from_str(body).with_context(|| format!("no JSON: {body}"))
+    serde_json::from_str(body).with_context(|| format!("invalid JSON: {body}"))
 }
 
 /// The value of one series of a `/metrics` page: `name`, or `name{label="value"}`.

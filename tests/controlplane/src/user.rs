@@ -1,4 +1,4 @@
-//! Who speaks to the API server.
+//! The API server's users and their kubeconfigs.
 
 use std::path::Path;
 

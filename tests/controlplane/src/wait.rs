@@ -1,4 +1,4 @@
-//! Waiting for what a distributed system will do at its own pace.
+//! Polls for a condition, with a deadline.
 
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ pub async fn eventually<T>(
             Err(_) => String::from("the check itself did not return"),
         };
         if start.elapsed() >= deadline {
-            bail!("waited {deadline:?} in vain for {what}; at last: {seen}");
+            bail!("timed out after {deadline:?} waiting for {what}; last result: {seen}");
         }
         sleep(POLL_INTERVAL).await;
     }

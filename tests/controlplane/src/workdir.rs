@@ -1,5 +1,4 @@
-//! The folder of one rig, what it left on the machine, and the sweeping of
-//! rigs whose test process was killed.
+//! A test cluster's working directory, and the cleanup after clusters whose test process was killed.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

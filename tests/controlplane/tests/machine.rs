@@ -1,4 +1,4 @@
-//! The rig itself, without privileges: an API server on a loopback address.
+//! Tests the test cluster without privileges: an API server on a loopback address.
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::Command;

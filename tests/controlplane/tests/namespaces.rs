@@ -1,4 +1,4 @@
-//! The rig itself, with nodes: needs root and what `tests/setup` installs.
+//! Tests the test cluster with nodes. Needs root and the packages that `tests/setup` installs.
 #![expect(
     clippy::panic,
     clippy::unwrap_used,

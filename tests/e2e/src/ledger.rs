@@ -1,4 +1,4 @@
-//! Which Nodes swimlet writes from a moment on, by the API server's audit log.
+//! Finds the Nodes that swimlet has marked since a given time, from the audit log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

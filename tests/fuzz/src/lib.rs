@@ -1,4 +1,4 @@
-//! Whatever a stranger can send: one function for each kind, which must return whatever it is given.
+//! Fuzz targets, one function for each kind of untrusted input. None may panic or hang.
 //!
 //! `tests/fuzz/run` hands them to libFuzzer. `corpus/` has a file of inputs for each function, in the
 //! format of `tests/fuzz/pack`, and `tests/corpus.rs` replays them with every `cargo test`.

@@ -1,5 +1,5 @@
-//! What a cluster is given, for tests: the manifests as kustomize and as Helm make them, and the
-//! schemas of the Kubernetes releases that must take them.
+//! Renders the manifests with kustomize and Helm, and provides the schemas of the supported Kubernetes
+//! releases.
 
 mod render;
 mod schema;

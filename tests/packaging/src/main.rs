@@ -1,4 +1,4 @@
-//! Makes the files under `schemas/` anew: `cargo run -p swimlet-packaging`.
+//! Regenerates the files under `schemas/`: `cargo run -p swimlet-packaging`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -40,7 +40,7 @@ fn sources(patch: &str) -> Result<PathBuf> {
     let answer: Value = serde_json::from_slice(&output.stdout)?;
     match answer["Dir"].as_str() {
         Some(folder) => Ok(PathBuf::from(folder)),
-        None => bail!("{module} cannot be had: {}", answer["Error"]),
+        None => bail!("cannot download {module}: {}", answer["Error"]),
     }
 }
 

@@ -56,7 +56,7 @@ fn run(mut command: Command) -> Result<String> {
     if !output.status.success() {
         bail!("{}", String::from_utf8_lossy(&output.stderr).trim());
     }
-    String::from_utf8(output.stdout).context("the output is no text")
+    String::from_utf8(output.stdout).context("the output is not UTF-8")
 }
 
 fn objects(text: &str) -> Result<Vec<Value>> {

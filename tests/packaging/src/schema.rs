@@ -2,7 +2,7 @@
 //!
 //! Each file under `schemas/` holds the definitions that the release has changed since the one before,
 //! taken from `api/openapi-spec/swagger.json` of `k8s.io/kubernetes`, without their descriptions.
-//! `cargo run -p swimlet-packaging` makes them anew.
+//! `cargo run -p swimlet-packaging` regenerates them.
 
 use std::collections::BTreeMap;
 use std::fs;

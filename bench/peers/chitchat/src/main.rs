@@ -19,7 +19,7 @@ const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
 /// For how long a deleted key is remembered. Nobody has keys here.
 const KEYS_KEPT: Duration = Duration::from_hours(1);
 
-/// Holds a cluster of chitchat members, and speaks with the harness.
+/// Runs a cluster of chitchat members for the benchmark harness.
 #[derive(Parser)]
 struct Command {
     #[command(flatten)]

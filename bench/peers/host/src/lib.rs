@@ -1,14 +1,8 @@
-//! What programs share that hold a cluster for the harness' suite `peers`.
+//! Shared code for the programs that run a cluster for the `peers` suite.
 //!
-//! They speak a line at a time. What they are told is an [`Order`], what they tell is [`News`]; they
-//! end with their input. Members are numbers from 0 on, times are milliseconds since the program's
-//! start. The Go program beside this crate speaks the same.
-//!
-//! | module | holds |
-//! | --- | --- |
-//! | [`mod@line`] | a member's way to the others, with a switch |
-//! | [`protocol`] | orders and news |
-//! | [`views`] | what members hold of each other |
+//! Each reads one [`Order`] per line, prints [`News`], and exits when its input ends. Members are
+//! numbered from 0, and times are milliseconds since the program started. The Go program beside this
+//! crate uses the same protocol.
 
 pub mod line;
 pub mod protocol;
@@ -83,7 +77,7 @@ pub fn runtime(name: &str) -> anyhow::Result<Runtime> {
         .enable_all()
         .thread_name(name)
         .build();
-    runtime.context("no runtime could be started")
+    runtime.context("cannot start the runtime")
 }
 
 fn read(orders: &mpsc::Sender<Order>) {
@@ -123,7 +117,7 @@ where
                 None => return Ok(()),
             },
             Some(ended) = members.join_next() => {
-                return ended?.and_then(|()| anyhow::bail!("it stopped")).context("a member ended");
+                return ended?.and_then(|()| anyhow::bail!("it stopped")).context("a member exited");
             }
         }
     }

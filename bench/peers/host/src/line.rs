@@ -1,4 +1,4 @@
-//! A member's way to the others: its socket, with a switch before it.
+//! A member's socket, with fault injection.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;

@@ -129,7 +129,7 @@ impl FromStr for Order {
             "hold" => Self::Hold(member),
             "heal" => Self::Heal(member),
             "sent" => Self::Sent,
-            _ => bail!("no such order: {line:?}"),
+            _ => bail!("unknown command: {line:?}"),
         })
     }
 }
@@ -156,7 +156,7 @@ impl FromStr for News {
         let mut number = || {
             let number = words
                 .next()
-                .with_context(|| format!("{line:?} is cut off"))?;
+                .with_context(|| format!("{line:?} is truncated"))?;
             anyhow::Ok(number.parse::<u64>()?)
         };
         let member = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
@@ -181,7 +181,7 @@ impl FromStr for News {
                 ms: number()?,
                 about: member(number()?),
             },
-            _ => bail!("no such news: {line:?}"),
+            _ => bail!("unknown event: {line:?}"),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! What members hold of each other, told as it changes.
+//! Reports changes in each member's view of the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

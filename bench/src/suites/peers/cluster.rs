@@ -1,4 +1,4 @@
-//! One cluster in its process: what it is told, and what it shows.
+//! Sends commands to one cluster's process, and reads its events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
@@ -105,7 +105,7 @@ impl Cluster {
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()
-            .context("the cluster's process does not start")?;
+            .context("cannot start the cluster's process")?;
         let (orders, news) = (child.stdin.take(), child.stdout.take());
         let news = BufReader::new(news.context("no output")?).lines();
         let mut cluster = Self {
@@ -136,7 +136,7 @@ impl Cluster {
         let Ok(line) = timeout_at(deadline, self.news.next_line()).await else {
             return Ok(None);
         };
-        let line = line?.context("the cluster's process has ended; its message stands above")?;
+        let line = line?.context("the cluster's process has ended; see the error above")?;
         let news = line.parse()?;
         match news {
             News::Down { ms, by, about } => {
@@ -216,7 +216,7 @@ impl Cluster {
             (left == 0).then_some(ms)
         };
         let done = self.until(NOTICED_MAX, last).await?;
-        done.with_context(|| format!("it was not carried out: {lines}"))
+        done.with_context(|| format!("the cluster did not run these commands: {lines}"))
     }
 
     async fn sent(&mut self) -> anyhow::Result<(u64, u64)> {
@@ -227,7 +227,7 @@ impl Cluster {
             _ => None,
         };
         let sent = self.until(NOTICED_MAX, sent).await?;
-        sent.context("the cluster does not tell what it sent")
+        sent.context("the cluster did not report its traffic")
     }
 
     /// What a member sends in a second, and how long it computes for that.

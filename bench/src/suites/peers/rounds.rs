@@ -1,8 +1,7 @@
 //! Which clusters run at the same time.
 //!
-//! What a member costs depends on how busy its machine is: waking a processor that sleeps takes more than the
-//! work that it is woken for. So those that are compared run together, and with them as many others as there is
-//! room for.
+//! A member's CPU time depends on the machine's load, because waking an idle core costs more than
+//! handling a probe. Clusters that are compared therefore run together, with as many others as fit.
 
 use super::Peer;
 

@@ -1,5 +1,5 @@
-//! A kubelet's port as others probe it: TLS with a certificate nobody can check, 401 for everything, and the two ways
-//! of being dead.
+//! A simulated kubelet port. It serves TLS with a self-signed certificate and answers 401, or it
+//! refuses or drops connections.
 //!
 //! **Silence on loopback.** A closed port answers RST, and a listening one completes handshakes in the kernel, so a
 //! death must be staged: the listener stays open with a backlog of 0 and its accept queue filled by connections of our
@@ -57,7 +57,7 @@ const UNAUTHORIZED: &[u8] =
 pub enum PortError {
     /// Listening on the port failed.
     #[error(
-        "cannot listen on {address} for a hollow kubelet: {source}; choose another port, or 0 for a free one"
+        "cannot listen on {address} for a simulated kubelet: {source}; choose another port, or 0 for a free one"
     )]
     Listen {
         /// The address asked for.
@@ -66,7 +66,7 @@ pub enum PortError {
         source: io::Error,
     },
     /// No certificate could be made.
-    #[error("cannot make a self-signed certificate for the hollow kubelet {name:?}: {source}")]
+    #[error("cannot make a self-signed certificate for the simulated kubelet {name:?}: {source}")]
     Certificate {
         /// The kubelet's name.
         name: String,
@@ -273,7 +273,7 @@ impl KubeletPort {
 async fn finish(end: CancellationToken, accepting: JoinHandle<()>) {
     end.cancel();
     if let Err(error) = accepting.await {
-        tracing::error!(%error, "the task that accepted a hollow kubelet's connections had died before");
+        tracing::error!(%error, "a simulated kubelet's listener task failed");
     }
 }
 

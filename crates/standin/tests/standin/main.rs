@@ -1,4 +1,4 @@
-//! The stand-in as its users see it: through the kube client, over real HTTP.
+//! Tests the fake API server through the kube client, over real HTTP.
 
 #[cfg(test)]
 mod api;

@@ -1,4 +1,4 @@
-//! What a whole cluster has beside etcd, API servers and controller managers.
+//! The cluster's components other than etcd, API servers and controller managers.
 
 use std::process::Command;
 

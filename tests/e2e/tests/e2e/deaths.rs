@@ -1,4 +1,4 @@
-//! True deaths: what is written, in which order, and what comes after.
+//! Real node failures: the marks, their order, and the recovery.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Faults of the network between living nodes.
+//! Network faults between healthy nodes.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Observe mode: nothing is changed, and what would have been done is said.
+//! Observe mode changes nothing, and reports what enforce mode would do.
 
 use swimlet_e2e::{SOON, World};
 use swimlet_protocol::Role;

@@ -1,4 +1,4 @@
-//! The control plane fails, in part or whole, while nodes live and die.
+//! Partial and full control-plane outages, with and without node failures.
 
 use std::time::Duration;
 

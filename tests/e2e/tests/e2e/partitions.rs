@@ -1,4 +1,4 @@
-//! Living nodes that do not reach each other. Each of their kubelets goes on with its work.
+//! Partitions between healthy nodes whose kubelets keep working.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Nothing is written about nodes that live.
+//! Healthy nodes are never marked.
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The relaxed regime in proportion (grace period 90 s, Leases of 48 s), and the unsafe
-//! combination on the way to it.
+//! A scaled-down relaxed regime (grace period 90 s, Leases of 48 s), and the unsafe combination of slow
+//! Leases with a short grace period.
 
 use std::time::Duration;
 

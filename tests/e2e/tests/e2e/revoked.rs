@@ -1,4 +1,4 @@
-//! Machines and their Nodes: what becomes of an agent whose Node is deleted.
+//! Deleting a Node revokes its agent's certificate.
 
 use std::time::Duration;
 

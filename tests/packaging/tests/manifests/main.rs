@@ -1,5 +1,5 @@
-//! The manifests and the chart, without a cluster: they are the same, they are what every supported
-//! Kubernetes takes, and values that contradict themselves are refused.
+//! Checks without a cluster that the manifests match the chart, that they are valid for every supported
+//! Kubernetes release, and that contradictory values are rejected.
 
 #![allow(
     clippy::expect_used,
