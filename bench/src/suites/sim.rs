@@ -22,7 +22,7 @@ const AIMED_AT: u32 = 5_000;
 /// Milliseconds from a crash to its write: the median, and 99 %.
 const AIMS: [(Profile, [f64; 2]); 2] = [
     (Profile::Default, [5_500.0, 7_000.0]),
-    (Profile::Fast, [3_000.0, 4_500.0]),
+    (Profile::Fast, [3_500.0, 4_500.0]),
 ];
 /// Nodes, crashes in each world, and worlds.
 const SIZES: [(u32, u32, u64); 5] = [

@@ -77,7 +77,8 @@ pub(super) fn detection(nodes: u32, profile: Profile, runs: &[Detection]) -> Vec
     if nodes == 5_000 {
         let (p50, p99) = match profile {
             Profile::Default => (5_500, 7_000),
-            Profile::Fast => (3_000, 4_500),
+            // `fast` also waits 1.5 s for the answer to a heartbeat request, which gives a median of 3.3 s.
+            Profile::Fast => (3_500, 4_500),
             Profile::Cautious => return limits,
         };
         let times = Times::of_all(runs);
