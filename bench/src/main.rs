@@ -1,39 +1,19 @@
-//! Benchmarks that each run with one command. [`suites`] has the measurements.
-//!
-//! ```text
-//! cargo run --release -p swimlet-bench -- SUITE [--quick] [--json FILE]
-//! cargo run --release -p swimlet-bench -- compare OLD.json NEW.json
-//! ```
+//! The benchmark command. It reads `/proc`, so it runs only on Linux.
 
-mod cli;
-mod compare;
-mod figures;
-mod governor;
-mod hosts;
-mod limits;
-mod machine;
-mod plot;
-mod progress;
-mod quic;
-mod suites;
-mod swarm;
-mod table;
-
-use std::path::Path;
 use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 
-/// Thousands of members wait for memory, and this allocator's large pages make the way to it
-/// shorter.
+/// Its large pages speed up memory access for thousands of members.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
+#[cfg(target_os = "linux")]
 fn main() -> ExitCode {
-    // The suite `agent` runs the product in a process of its own, from this very build.
-    let name = std::env::args_os().next();
-    if name.is_some_and(|name| Path::new(&name).ends_with(suites::agent::PRODUCT)) {
-        return swimlet::main();
-    }
-    cli::main()
+    swimlet_bench::main()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn main() -> anyhow::Result<ExitCode> {
+    anyhow::bail!("the benchmarks run only on Linux")
 }

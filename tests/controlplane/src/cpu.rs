@@ -1,6 +1,7 @@
 //! Measures the machine's idle CPU time.
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+#[cfg(target_os = "linux")]
 use procfs::{CurrentSI, KernelStats};
 
 /// The machine's CPU times at one moment.
@@ -17,8 +18,10 @@ impl CpuTimes {
     /// # Errors
     /// When `/proc/stat` cannot be read.
     pub fn now() -> Result<Self> {
-        let stats = KernelStats::current().context("cannot read /proc/stat")?;
-        Ok(Self::of(&stats))
+        cfg_select! {
+            target_os = "linux" => Ok(Self::of(&KernelStats::current()?)),
+            _ => anyhow::bail!("the test cluster needs Linux"),
+        }
     }
 
     /// The cores that were idle since `earlier`, on average. Time that a hypervisor stole is not idle.
@@ -29,6 +32,7 @@ impl CpuTimes {
         self.cores as f64 * idle as f64 / all as f64
     }
 
+    #[cfg(target_os = "linux")]
     fn of(stats: &KernelStats) -> Self {
         let time = &stats.total;
         let idle_ticks = time.idle + time.iowait.unwrap_or(0);
@@ -42,6 +46,7 @@ impl CpuTimes {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use procfs::FromBufReadSI;
 

@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
-use std::os::fd::AsFd;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +10,6 @@ use std::thread::JoinHandle;
 
 use anyhow::{Context, Result, anyhow, bail};
 use rustix::process::Signal;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use crate::cgroup::CpuWeight;
 use crate::machine::Machine;
@@ -168,7 +166,7 @@ impl Host {
     ) -> Result<JoinHandle<Result<T>>> {
         let namespace = File::open(format!("/run/netns/{}", self.leg()?.namespace))?;
         Ok(std::thread::spawn(move || {
-            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+            crate::process::enter_namespace(&namespace)?;
             work()
         }))
     }

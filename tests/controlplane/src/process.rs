@@ -3,7 +3,6 @@
 use std::fmt;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{SyncSender, sync_channel};
@@ -12,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process};
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -298,14 +296,25 @@ fn spawn_in(command: &mut Command, pid_namespace: Option<File>) -> io::Result<Ch
     let Some(namespace) = pid_namespace else {
         return command.spawn();
     };
-    let enter =
-        |it: &File| move_into_link_name_space(it.as_fd(), Some(LinkNameSpaceType::ProcessID));
     let own = File::open("/proc/self/ns/pid")?;
-    enter(&namespace)?;
+    enter_namespace(&namespace)?;
     let child = command.spawn();
-    enter(&own)?;
+    enter_namespace(&own)?;
     child
 }
 
+/// Moves this thread into a namespace; for a PID namespace, its future children.
+#[cfg(target_os = "linux")]
+pub(crate) fn enter_namespace(namespace: &File) -> io::Result<()> {
+    use std::os::fd::AsFd;
+    rustix::thread::move_into_link_name_space(namespace.as_fd(), None).map_err(io::Error::from)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn enter_namespace(_: &File) -> io::Result<()> {
+    Err(io::Error::other("the test cluster needs Linux"))
+}
+
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests;
