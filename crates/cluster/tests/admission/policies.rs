@@ -14,7 +14,8 @@ async fn an_aggregator_cannot_write_the_fencing_status() {
     let cluster = control_plane().await;
     let admin = Api::<NodeLivenessPolicy>::all(cluster.client(&User::Admin).await.unwrap());
     let ours = Api::<NodeLivenessPolicy>::all(clients(&cluster).await.main);
-    let policy = NodeLivenessPolicy::new("p", from_value(json!({"nodeSelector": {}})).unwrap());
+    let spec = json!({"nodeSelector": {}, "mode": "Observe"});
+    let policy = NodeLivenessPolicy::new("p", from_value(spec).unwrap());
     until("the CRD is established", async || {
         admin.create(&PostParams::default(), &policy).await.is_ok()
     })
