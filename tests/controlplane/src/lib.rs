@@ -46,7 +46,7 @@ pub use go::GoProgram;
 pub use host::{Direction, Host};
 pub use http::{http_get, json_of, metric};
 pub use image::{BUSYBOX_IMAGE, build_image};
-pub use node::{Node, NodeSpec, ProxyMode};
+pub use node::{Node, NodeSpec, ProxyMode, VirtualMachine};
 pub use options::{DeadConnections, NetworkMode, Options};
 pub use process::{Process, output_of};
 pub use rustix::process::Signal;

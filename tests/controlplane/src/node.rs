@@ -15,8 +15,10 @@ use crate::host::Host;
 use crate::process::{Process, send};
 
 mod services;
+mod virtual_machine;
 
 pub(crate) use services::{Access, DNS_ADDRESS, require_tools};
+pub use virtual_machine::VirtualMachine;
 
 /// How long an orderly shutdown leaves processes between SIGTERM and the loss of power.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(3);

@@ -21,4 +21,4 @@ pub use ledger::Ledger;
 pub use person::programs;
 pub use power_loss::{PowerLoss, median};
 pub use release::Release;
-pub use world::{Mode, NAMESPACE, SOON, Setup, World, is_write, ready_of, untouched};
+pub use world::{Mode, NAMESPACE, SOON, Setup, World, is_ready, is_write, ready_of, untouched};

@@ -18,7 +18,7 @@ mod members;
 mod workloads;
 
 pub use install::{Mode, Setup};
-pub(crate) use workloads::is_ready;
+pub use workloads::is_ready;
 
 /// A generous deadline: the machine that runs this is shared.
 pub const SOON: Duration = Duration::from_secs(60);

@@ -12,7 +12,7 @@ use super::ControlPlane;
 use super::addons::DNS_LABEL;
 use crate::cgroup::CpuWeight;
 use crate::host::{Host, locked};
-use crate::node::{Access, Node, NodeSpec};
+use crate::node::{Access, Node, NodeSpec, VirtualMachine};
 use crate::user::User;
 use crate::wait::eventually;
 
@@ -62,6 +62,17 @@ impl ControlPlane {
         Ok(nodes)
     }
 
+    /// Starts a worker in QEMU, and does not wait for its boot. It gets only the images that are loaded
+    /// by now, and is not among [`ControlPlane::nodes`].
+    ///
+    /// # Errors
+    /// When QEMU or mmdebstrap is missing, or the disk cannot be built.
+    pub fn add_virtual_machine(&self, spec: &NodeSpec) -> Result<VirtualMachine> {
+        let host = self.boot_host(&spec.name, VirtualMachine::CPU_WEIGHT)?;
+        let images = locked(&self.images).clone();
+        VirtualMachine::start(host, spec, &self.access(spec)?, &images)
+    }
+
     /// Every node so far, control-plane nodes first.
     #[must_use]
     pub fn nodes(&self) -> Vec<Node> {
@@ -103,8 +114,8 @@ impl ControlPlane {
         self.start_node(self.boot_host(&spec.name, CpuWeight::WORKER)?, spec)
     }
 
-    fn start_node(&self, host: Host, spec: &NodeSpec) -> Result<Node> {
-        let access = Access {
+    fn access(&self, spec: &NodeSpec) -> Result<Access> {
+        Ok(Access {
             ca_file: self.ca_file(),
             kubelet: self.certificate_kubeconfig(&User::node(&spec.name), "system:nodes")?,
             proxy: self.named_kubeconfig(
@@ -113,7 +124,11 @@ impl ControlPlane {
                 "rig",
                 self.address(),
             )?,
-        };
+        })
+    }
+
+    fn start_node(&self, host: Host, spec: &NodeSpec) -> Result<Node> {
+        let access = self.access(spec)?;
         let mut spec = spec.clone();
         if self.nodes().len() < DNS_NODES {
             spec.labels.insert(DNS_LABEL.into(), "true".into());

@@ -153,7 +153,7 @@ fn cni_folder() -> Result<&'static str> {
     found.context("the CNI plugins are missing: install the package containernetworking-plugins")
 }
 
-fn write(host: &Host, name: &str, content: &str) -> Result<PathBuf> {
+pub(super) fn write(host: &Host, name: &str, content: &str) -> Result<PathBuf> {
     let path = host.folder().join(name);
     fs::create_dir_all(path.parent().unwrap_or(host.folder()))?;
     fs::write(&path, content).with_context(|| format!("cannot write {}", path.display()))?;

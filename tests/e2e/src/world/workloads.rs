@@ -91,7 +91,9 @@ fn web_pod(node: &Node) -> String {
     format!("{SERVICE}-{}", node.name())
 }
 
-pub(crate) fn is_ready(pod: &Pod) -> bool {
+/// Whether the pod's Ready condition is True.
+#[must_use]
+pub fn is_ready(pod: &Pod) -> bool {
     let mut conditions = pod
         .status
         .iter()

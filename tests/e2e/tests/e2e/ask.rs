@@ -167,6 +167,12 @@ async fn ask(programs: &Path, kubeconfig: &Path, args: &[&str]) -> Output {
     plugin(programs, kubeconfig, args).output().await.unwrap()
 }
 
+/// What `kubectl swimlet` prints for the admin, on one line, whatever its exit status.
+pub(crate) async fn as_admin(world: &World, args: &[&str]) -> String {
+    let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
+    words(&ask(&programs(world), &admin, args).await)
+}
+
 /// `kubectl swimlet` with these arguments.
 fn plugin(programs: &Path, kubeconfig: &Path, args: &[&str]) -> Command {
     let mut kubectl = Command::new(programs.join("kubectl"));

@@ -13,6 +13,7 @@ mod ask;
 mod chart;
 mod control_plane;
 mod deaths;
+mod echo;
 mod faults;
 mod fencing;
 mod image;
@@ -33,6 +34,7 @@ mod regimes;
 mod repair;
 mod revoked;
 mod stage;
+mod virtual_machine;
 mod without_bmc;
 
 use std::process::ExitCode;
@@ -40,6 +42,7 @@ use std::process::ExitCode;
 use swimlet_e2e::{Mode, Setup, World};
 
 use stage::{Scenario, Stage};
+use virtual_machine::Leases;
 
 macro_rules! stages {
     ($($start:expr => { $($name:literal: $run:expr,)+ })+) => {
@@ -53,6 +56,19 @@ macro_rules! stages {
 /// The longest stages come first. swimlet delays marking a node that fails for the third time, so
 /// the scenarios of a stage spread their failures over its workers.
 const STAGES: &[Stage] = stages! {
+    virtual_machine::cluster(Leases::Off) => {
+        "full_vm_no_leases_the_cleaner_works_under_apparmor": virtual_machine::connection_cleaner,
+        "full_vm_no_leases_a_poweroff_is_marked_within_10_s": virtual_machine::poweroff,
+        "full_vm_no_leases_a_shutdown_cut_short_is_marked_within_10_s": virtual_machine::shutdown_cut_short,
+        "full_vm_no_leases_a_host_out_of_memory_is_marked_and_explained": virtual_machine::out_of_memory,
+    }
+    virtual_machine::cluster(Leases::Slow) => {
+        "full_vm_slow_leases_a_kernel_panic_is_marked_once": virtual_machine::kernel_panic,
+        "full_vm_slow_leases_a_poweroff_is_marked_within_10_s": virtual_machine::poweroff,
+    }
+    virtual_machine::cluster(Leases::Default) => {
+        "full_vm_default_leases_a_reboot_is_marked_once_within_10_s": virtual_machine::reboot,
+    }
     outages::cluster() => {
         "full_scenario_23_a_node_dies_while_the_api_server_is_away": outages::api_server_away,
         "full_etcd_stands_still_and_nothing_is_written": outages::etcd_frozen,

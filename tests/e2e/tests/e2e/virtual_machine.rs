@@ -1,0 +1,249 @@
+//! A worker with its own kernel and systemd: graceful node shutdown, a kernel panic, memory
+//! exhaustion, and the connection cleaner under AppArmor.
+//!
+//! A boot is expensive, so a scenario leaves the guest as its fault left it, and the next one boots it.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use kube::api::{Api, ListParams};
+use serde_json::{Value, json};
+use swimlet_e2e::connections::{CLOSED_SOCKETS, cleaner_metric};
+use swimlet_e2e::fencing::apply;
+use swimlet_e2e::{Ledger, SOON, Setup, World, is_ready};
+use swimlet_rig::{BUSYBOX_IMAGE, NodeSpec, VirtualMachine, eventually, http_get};
+use tokio::time::{Instant, sleep};
+
+use crate::{ask, echo, proof};
+
+const NAME: &str = "vm";
+/// A boot takes about 90 s of one core.
+const BOOT: Duration = Duration::from_mins(10);
+/// The documented time from the end of an orderly shutdown to the mark.
+const BAR: Duration = Duration::from_secs(10);
+
+/// The documented settings of node Leases.
+#[derive(Clone, Copy)]
+pub(crate) enum Leases {
+    Default,
+    Slow,
+    Off,
+}
+
+/// Four nodes and the virtual machine, which is still booting.
+pub(crate) async fn cluster(leases: Leases) -> World {
+    let seconds = match leases {
+        Leases::Default => [40, 50],
+        Leases::Slow => [480, 600],
+        Leases::Off => [86_400, 600],
+    };
+    let [lease, grace_period] = seconds.map(Duration::from_secs);
+    let setup = Setup::new(4, 0).leases(lease, grace_period);
+    let mut world = echo::cluster_with_cleaner(setup).await;
+    let spec = NodeSpec::new(NAME).zone("zone-b").lease_duration(lease);
+    let guest = world.control_plane.add_virtual_machine(&spec).unwrap();
+    world.nodes.push(guest.node().clone());
+    world
+}
+
+/// Powers the guest on if it is off, and waits until it is a member again.
+async fn booted(world: &World) -> VirtualMachine {
+    let guest = world.nodes.iter().find_map(VirtualMachine::of).unwrap();
+    guest.power_on().unwrap();
+    wait_pod(world, "swimlet-agent-").await;
+    world.settled().await;
+    guest
+}
+
+async fn ready_pods(world: &World) -> Result<Vec<String>> {
+    let on_guest = ListParams::default().fields(&format!("spec.nodeName={NAME}"));
+    let pods = Api::<Pod>::all(world.client.clone())
+        .list(&on_guest)
+        .await?;
+    Ok(pods
+        .into_iter()
+        .filter(is_ready)
+        .map(|pod| pod.name_any())
+        .collect())
+}
+
+async fn wait_pod(world: &World, prefix: &str) {
+    let what = format!("the guest's pod {prefix} to be Ready");
+    let is_ready = async || {
+        sleep(Duration::from_secs(1)).await;
+        Ok(ready_pods(world)
+            .await?
+            .into_iter()
+            .find(|it| it.starts_with(prefix)))
+    };
+    eventually(BOOT, &what, is_ready).await.unwrap();
+}
+
+/// Runs busybox once in a pod on the guest. `spec` has the pod's further fields.
+async fn run_pod(world: &World, name: &str, arguments: &[&str], mut spec: Value) {
+    spec["nodeName"] = json!(NAME);
+    spec["restartPolicy"] = json!("Never");
+    spec["containers"] = json!([{"name": name, "image": BUSYBOX_IMAGE, "stdin": true,
+        "command": ["/bin/busybox"], "args": arguments}]);
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
+    apply(&world.control_plane, &pod).await.unwrap();
+    wait_pod(world, name).await;
+}
+
+/// Waits until swimlet has marked the Node and none of its pods is Ready. Returns how long that took.
+async fn marked(world: &World, after: &str) -> Duration {
+    let began = Instant::now();
+    let reason = eventually(
+        4 * SOON,
+        "the guest and its pods to be marked",
+        async || {
+            let ready = world.ready(NAME).await?;
+            ensure!(ready.status == "Unknown", "{ready:?}");
+            let pods = ready_pods(world).await?;
+            ensure!(pods.is_empty(), "{pods:?} are Ready");
+            Ok(ready.reason)
+        },
+    );
+    let (reason, took) = (reason.await.unwrap(), began.elapsed());
+    eprintln!("the virtual machine was marked {reason} {took:.1?} after {after}");
+    assert_ne!(reason, "NodeStatusUnknown", "Kubernetes was faster");
+    took
+}
+
+/// Runs `systemctl VERB`, and waits for the kubelet to announce the shutdown.
+async fn shut_down(world: &World, guest: &VirtualMachine, verb: &str) {
+    guest
+        .start_shell(&format!("systemctl {verb}"))
+        .await
+        .unwrap();
+    let message = world.wait_ready(NAME, "False", None).await.message.unwrap();
+    assert!(message.contains("node is shutting down"), "{message}");
+}
+
+/// Runs `fault`, and waits until the guest's kernel has printed `words` once more.
+async fn until_console(guest: &VirtualMachine, words: &str, fault: impl Future<Output = ()>) {
+    let count = || guest.qemu().unwrap().log().matches(words).count();
+    let before = count();
+    fault.await;
+    let is_printed = async || Ok((count() > before).then_some(()));
+    eventually(4 * SOON, words, is_printed).await.unwrap();
+}
+
+pub(crate) async fn poweroff(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let guest = booted(&world).await;
+    shut_down(&world, &guest, "poweroff").await;
+    guest.qemu().unwrap().wait(4 * SOON).await.unwrap();
+    assert!(marked(&world, "it powered off").await <= BAR);
+    ledger.check(&world, &[(NAME, 1)]);
+    world
+}
+
+/// The node is marked once, and not again while it boots.
+pub(crate) async fn reboot(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let guest = booted(&world).await;
+    let reboot = shut_down(&world, &guest, "reboot");
+    until_console(&guest, "reboot: Restarting system", reboot).await;
+    assert!(marked(&world, "its reset").await <= BAR);
+    booted(&world).await;
+    ledger.check(&world, &[(NAME, 1)]);
+    world
+}
+
+/// The power goes after the agent has left, while the kubelet still waits for another critical pod.
+pub(crate) async fn shutdown_cut_short(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let guest = booted(&world).await;
+    // As PID 1, `sleep` ignores SIGTERM.
+    let critical = json!({"priorityClassName": "system-node-critical"});
+    run_pod(&world, "slow", &["sleep", "1d"], critical).await;
+    shut_down(&world, &guest, "poweroff").await;
+    let agent = (guest.node().address(), 10_272).into();
+    let only_the_slow_pod = eventually(SOON, "only the slow pod to be left", async || {
+        ensure!(http_get(agent, "/livez").await.is_err(), "the agent runs");
+        let pods = ready_pods(&world).await?;
+        ensure!(pods == ["slow"], "{pods:?} are Ready");
+        Ok(Some(()))
+    });
+    only_the_slow_pod.await.unwrap();
+    ledger.check(&world, &[]);
+    world.kill(guest.node());
+    assert!(marked(&world, "a power loss during its shutdown").await <= BAR);
+    ledger.check(&world, &[(NAME, 1)]);
+    world
+}
+
+/// The kubelet has set `kernel.panic`, so the guest reboots by itself.
+pub(crate) async fn kernel_panic(world: World) -> World {
+    let ledger = Ledger::open(&world);
+    let guest = booted(&world).await;
+    let crash = async {
+        guest
+            .start_shell("echo c >/proc/sysrq-trigger")
+            .await
+            .unwrap()
+    };
+    until_console(&guest, "Kernel panic", crash).await;
+    assert!(marked(&world, "a kernel panic").await <= BAR);
+    booted(&world).await;
+    ledger.check(&world, &[(NAME, 1)]);
+    world
+}
+
+/// A tmpfs leaves no room for the programs' code, and the OOM killer cannot free it. The kernel still
+/// accepts connections. The guest is unusable afterwards.
+pub(crate) async fn out_of_memory(world: World) -> World {
+    const FILL: &str = "mount -t tmpfs -o size=100% tmpfs /mnt && cat /dev/zero >/mnt/fill";
+    let guest = booted(&world).await;
+    proof::all_pass(&world).await;
+    let ledger = Ledger::open(&world);
+    guest.start_shell(FILL).await.unwrap();
+    marked(&world, "its memory began to fill").await;
+    // The agent may still get a packet out now and then.
+    let explained = eventually(SOON, "explain to name the cause", async || {
+        let page = ask::as_admin(&world, &["explain", NAME]).await;
+        assert!(!page.contains("check the firewalls"), "{page}");
+        ensure!(page.contains("seems to hang"), "{page}");
+        Ok(Some(()))
+    });
+    explained.await.unwrap();
+    ledger.check(&world, &[(NAME, 1)]);
+    world
+}
+
+/// Two pods on the guest wait for data from other nodes, one of which loses power.
+pub(crate) async fn connection_cleaner(world: World) -> World {
+    const CONFINED: &str = "test -e /sys/fs/cgroup/cgroup.controllers && \
+        for pid in $(pidof swimlet); do cat /proc/$pid/attr/current; done";
+    let guest = booted(&world).await;
+    echo::install(&world).await;
+    wait_pod(&world, "swimlet-connection-cleaner-").await;
+    let profiles = guest.shell(CONFINED).await.unwrap();
+    assert_eq!(profiles, "cri-containerd.apparmor.d (enforce)\n".repeat(2));
+
+    let (live, dead, port) = (&world.nodes[2], &world.nodes[3], echo::PORT.to_string());
+    for (name, server) in [("to-live", live), ("to-dead", dead)] {
+        let address = echo::address(&world, server).await.ip().to_string();
+        run_pod(&world, name, &["nc", &address, &port], json!({})).await;
+    }
+    world.kill(dead);
+    let closed = eventually(
+        2 * SOON,
+        "the cleaner to close one connection",
+        async || {
+            sleep(Duration::from_secs(1)).await;
+            let mut clients = ready_pods(&world).await?;
+            clients.retain(|name| name.starts_with("to-"));
+            ensure!(clients == ["to-live"], "{clients:?} are connected");
+            let closed = cleaner_metric(guest.node(), CLOSED_SOCKETS).await?;
+            ensure!(closed == 1.0, "{CLOSED_SOCKETS} is {closed}");
+            Ok(Some(()))
+        },
+    );
+    closed.await.unwrap();
+    world.revive(dead).await;
+    world
+}
