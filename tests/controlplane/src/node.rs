@@ -142,6 +142,14 @@ impl Node {
         self.restart_service(Component::Kubelet.name())
     }
 
+    /// Kills containerd and starts it again. Containers keep running.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub fn restart_containerd(&self) -> Result<Process> {
+        self.restart_service("containerd")
+    }
+
     /// Boots a node that lost power. It has a new boot ID, and its cable is in.
     ///
     /// # Errors

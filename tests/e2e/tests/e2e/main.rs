@@ -35,6 +35,7 @@ mod repair;
 mod revoked;
 mod stage;
 mod virtual_machine;
+mod week;
 mod without_bmc;
 
 use std::process::ExitCode;
@@ -56,6 +57,9 @@ macro_rules! stages {
 /// The longest stages come first. swimlet delays marking a node that fails for the third time, so
 /// the scenarios of a stage spread their failures over its workers.
 const STAGES: &[Stage] = stages! {
+    echo::cluster_with_cleaner(Setup::new(5, 0)) => {
+        "full_an_ordinary_week_does_no_harm_and_a_crash_still_fails_over": week::ordinary,
+    }
     virtual_machine::cluster(Leases::Off) => {
         "full_vm_no_leases_the_cleaner_works_under_apparmor": virtual_machine::connection_cleaner,
         "full_vm_no_leases_a_poweroff_is_marked_within_10_s": virtual_machine::poweroff,
