@@ -151,7 +151,7 @@ impl<'a> Failure<'a> {
             if lost.len() == all.len() {
                 found.extend(self.whole_workload(all));
             } else {
-                let unique = lost.iter().filter(|it| is_unique(it));
+                let unique = lost.iter().filter(|it| is_unique(it) || self.is_pinned(it));
                 found.extend(unique.map(|it| self.finding(id.clone(), true, self.recovery(it))));
             }
         }
@@ -224,6 +224,17 @@ impl<'a> Failure<'a> {
     fn recovery(&self, replica: &Replica) -> Recovery {
         let stuck = self.control_plane().or_else(|| self.immovable(replica));
         self.after_webhooks(replica, stuck.unwrap_or_else(|| self.replacement(replica)))
+    }
+
+    fn is_pinned(&self, replica: &Replica) -> bool {
+        replica
+            .volumes
+            .iter()
+            .flatten()
+            .any(|it| it.affinity.is_some())
+            && self
+                .immovable(replica)
+                .is_some_and(|it| it.cause == Cause::LocalVolume)
     }
 
     /// Returns why no replacement starts elsewhere, even once the pod is gone.

@@ -253,6 +253,9 @@ async fn a_volume_holds_its_pod_if_it_is_attached_or_local() {
             (zone.reason, zone.swimlet),
             (Cause::LocalVolume, UntilNodeReturns)
         );
+        let spread = world.with("pods.+", pod("ReplicaSet", "web", "b1"));
+        let one = spread.find(Scope::Zone("a".into()), WEB).await.unwrap();
+        assert_eq!((one.reason, one.partial), (Cause::LocalVolume, true));
     }
 }
 
