@@ -21,6 +21,8 @@ const ATTACH_S: u64 = 8;
 const RETRANSMIT_S: u64 = 17 * 60;
 /// The connection cleaner acts within this time of the Node's mark.
 const CLEAN_S: u64 = 2;
+/// Kubernetes' default duration of a leader's Lease.
+const ELECTION_S: u64 = 15;
 /// A controller's first and longest pause before it retries. The pause doubles each time.
 const RETRY_FIRST_MS: u64 = 5;
 const RETRY_MAX_S: u64 = 1_000;
@@ -180,7 +182,12 @@ impl<'a> Failure<'a> {
             swimlet,
             reason: cause,
             cause: detail,
-            change: cause.change(),
+            change: match (cause, swimlet) {
+                (Cause::LeaderLease | Cause::OpenConnections, Timed(..=ELECTION_S)) => {
+                    "none needed"
+                }
+                _ => cause.change(),
+            },
             command: None,
         }
     }
@@ -428,13 +435,17 @@ impl<'a> Failure<'a> {
         let election = Cause::LeaderLease.lasts(from.map(|it| it.plus(lease.duration_s)), detail);
         Some(self.finding(
             format!("Lease {}", lease.name),
-            false,
+            from == [Timed(0); 2] && self.control_plane().is_none(),
             self.control_plane().unwrap_or(election),
         ))
     }
 
     fn connections(&self, timeline: &Timeline) -> Option<Finding> {
-        let cleans = self.settings.cleaner? && self.control_plane().is_none();
+        let cleans = self.settings.cleaner?;
+        if cleans && self.control_plane().is_some() {
+            // The control plane has a finding of its own, and no change to the cleaner would help.
+            return None;
+        }
         let (seconds, detail) = match timeline.marked_s.filter(|_| cleans) {
             Some(marked_s) => (
                 marked_s + CLEAN_S,

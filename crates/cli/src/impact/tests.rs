@@ -305,6 +305,9 @@ async fn a_lease_lasts_its_duration_after_a_candidate_runs() {
     assert_eq!(world.swimlet("Lease ns/web").await, Timed(371));
     let standby = world.with("pods.+", pod("ReplicaSet", "web", "b1"));
     assert_eq!(standby.swimlet("Lease ns/web").await, Timed(60));
+    let short = standby.with("leases.0.spec.leaseDurationSeconds", 15);
+    let short = short.find(Scope::AnyNode, "Lease ns/web").await.unwrap();
+    assert_eq!((short.partial, short.change), (true, "none needed"));
     let abandoned = world.with("leases.0.spec.renewTime", "2020-01-01T00:00:00.000000Z");
     assert_eq!(abandoned.outages("Lease ns/web").await, None);
 
@@ -330,6 +333,13 @@ async fn open_connections_end_only_if_both_swimlet_and_its_cleaner_enforce() {
             .with("swimlet-connection-cleaner", set)
             .with("status.mode", swimlet);
         assert_eq!(world.swimlet("Open connections").await, Timed(seconds));
+        let role = json!({ "node-role.kubernetes.io/control-plane": "" });
+        let world = world.with("nodes.4.metadata.labels", role);
+        let worst = world
+            .find(Scope::AnyNode, "Open connections")
+            .await
+            .unwrap();
+        assert_eq!(worst.swimlet, Timed(seconds));
     }
 }
 

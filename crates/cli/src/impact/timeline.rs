@@ -96,7 +96,7 @@ impl Settings {
     pub(super) fn assumptions(&self) -> Vec<String> {
         let swimlet = match &self.swimlet {
             Swimlet::Absent => Some(format!(
-                "swimlet is not installed in namespace {}.",
+                "swimlet is not installed in namespace {}, so both times are those of Kubernetes alone.",
                 self.namespace
             )),
             Swimlet::NotChecked => None,
