@@ -67,11 +67,12 @@ pub(crate) async fn circumstances(
     found.planned_power_off_delay = Duration::from_secs(delay.into());
     found.record = seen.object.as_ref().map(status::record).unwrap_or_default();
     let is_unknown = matches!(ready(node), Ready::Marked | Ready::Unknown);
-    let is_released = seen
-        .fence
-        .as_ref()
-        .is_some_and(|it| it.phase.allows_taint());
-    if found.may_be_planned() && is_unknown && !is_released {
+    // While a fence acts, the signs of life must be the last facts that are read.
+    let is_settled = seen.fence.as_ref().is_some_and(|it| {
+        it.phase.allows_taint()
+            || (it.phase.is_acting() && it.heartbeat == seen.facts.node.heartbeat)
+    });
+    if found.may_be_planned() && is_unknown && !is_settled {
         let (pods, _) = release::pods(context, &node.name_any()).await?;
         found.without_workload = pods.iter().all(release::is_daemon);
     }
