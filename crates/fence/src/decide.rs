@@ -537,7 +537,7 @@ impl<'a> Step<'a> {
         let device = devices
             .iter()
             .find(|it| it.can_switch && it.power == Power::Off);
-        if device.is_none() && matches!(self.proof(), Proof::On(_)) {
+        if device.is_none() && devices.iter().any(|it| it.power == Power::On) {
             return Ok(self.enter(Phase::Returning, self.awaiting_boot()));
         }
         let device = device.ok_or(Reason::CannotPowerOn)?;
