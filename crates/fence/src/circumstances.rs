@@ -64,7 +64,10 @@ impl Circumstances {
             || facts.node.boot_id != next.boot_id
             || next.reason == Reason::Unfenced;
         if stored.is_some_and(was_cutting) && may_be_cut {
-            repaired_onsets.extend(facts.health.symptoms.iter().map(|it| it.onset.clone()));
+            // A dead kubelet also looks silent when only the leader fails to answer, and its condition
+            // cannot be stale.
+            let cut = (facts.health.symptoms.iter()).filter(|it| it.condition != "Ready=Unknown");
+            repaired_onsets.extend(cut.map(|it| it.onset.clone()));
         }
         Record {
             planned: self.is_planned(stored, next),

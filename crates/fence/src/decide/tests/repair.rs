@@ -257,3 +257,15 @@ fn a_deletion_that_does_not_finish_stalls_and_is_retried_rarely() {
     assert_eq!(reserved(899, true), Action::Wait);
     assert_eq!(reserved(900, true), stalls);
 }
+
+#[test]
+fn silence_during_a_cut_does_not_use_up_the_repair_of_a_dead_kubelet() {
+    let (stored, mut facts) = (repairing(Phase::PoweringOff), hung(Power::On));
+    let mut silent = stored.clone();
+    silent.repair.as_mut().unwrap().silent_time = Some(facts.now);
+    for (condition, repaired) in [("KernelDeadlock=True", 1), ("Ready=Unknown", 0)] {
+        facts.health.symptoms[0].condition = condition.to_owned();
+        let record = Circumstances::default().record_for(Some(&stored), &silent, &facts);
+        assert_eq!(record.repaired_onsets.len(), repaired, "{condition}");
+    }
+}
