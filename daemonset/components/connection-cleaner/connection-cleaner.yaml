@@ -105,7 +105,8 @@ spec:
             periodSeconds: 5
           resources:
             requests:
-              cpu: 10m
+              # On a busy node, a sweep competes with the clients that it has just woken.
+              cpu: 100m
               memory: 24Mi
             limits:
               memory: 128Mi
