@@ -163,7 +163,7 @@ async fn bind(world: &World) {
         .unwrap();
 }
 
-async fn ask(programs: &Path, kubeconfig: &Path, args: &[&str]) -> Output {
+pub(crate) async fn ask(programs: &Path, kubeconfig: &Path, args: &[&str]) -> Output {
     plugin(programs, kubeconfig, args).output().await.unwrap()
 }
 
@@ -193,7 +193,7 @@ fn success(output: &Output) -> String {
 }
 
 /// What was printed, without its line breaks.
-fn words(output: &Output) -> String {
+pub(crate) fn words(output: &Output) -> String {
     let text = [&output.stdout[..], &output.stderr].concat();
     let text = String::from_utf8_lossy(&text).into_owned();
     text.split_whitespace().collect::<Vec<_>>().join(" ")

@@ -11,6 +11,7 @@
 mod addresses;
 mod ask;
 mod chart;
+mod connections;
 mod control_plane;
 mod deaths;
 mod echo;
@@ -42,6 +43,7 @@ use std::process::ExitCode;
 
 use swimlet_e2e::{Mode, Setup, World};
 
+use connections::{closed, kept};
 use stage::{Scenario, Stage};
 use virtual_machine::Leases;
 
@@ -139,6 +141,25 @@ const STAGES: &[Stage] = stages! {
         "full_pod_network_with_a_missing_route_names_the_pair": pod_network::missing_route,
         "full_pod_network_with_an_mtu_black_hole_names_the_node": pod_network::mtu_black_hole,
         "full_pod_network_has_no_finding_for_a_roll_out_or_a_dead_host": pod_network::no_finding,
+        "connections_to_a_crashed_node_are_closed": closed::crash,
+    }
+    connections::cluster(6, Mode::Enforce) => {
+        "full_connections_of_outside_clients_recover_through_conntrack": closed::node_port,
+        "full_connections_to_a_force_deleted_pod_are_closed_and_accepted_ones_stay": closed::pod_deleted,
+        "full_connections_are_closed_by_order_of_the_next_leader": closed::new_leader,
+        "full_connections_stay_when_a_live_pod_takes_the_address": kept::reused_address,
+    }
+    connections::cluster(5, Mode::Enforce) => {
+        "full_connections_stay_when_a_node_loses_its_peers": kept::lost_peers,
+        "full_connections_stay_when_a_kubelet_dies": kept::dead_kubelet,
+        "full_connections_stay_during_a_hold": kept::hold,
+        "full_connections_stay_during_a_rollout": kept::rollout,
+    }
+    connections::cluster_with_mark_delay() => {
+        "full_connections_stay_during_a_brief_outage": kept::brief_outage,
+    }
+    connections::cluster(4, Mode::Observe) => {
+        "full_connections_stay_in_observe_mode": kept::observe_mode,
     }
     pod_network::cluster() => {
         "soak_of_network_probes_has_no_finding": pod_network::soak,
@@ -224,6 +245,12 @@ const STAGES: &[Stage] = stages! {
     without_bmc::cluster() => {
         "full_fencing_without_a_bmc_has_valid_recipes": without_bmc::validation,
         "full_fencing_without_a_bmc_moves_a_pod_within_10_s_by_proxmox_or_a_plug": without_bmc::crashes,
+    }
+    connections::cluster(6, Mode::Enforce) => {
+        "full_connections_are_closed_within_2_s_of_the_mark": closed::timed_crashes,
+    }
+    connections::cluster_with_three_api_servers() => {
+        "full_connections_to_the_leaders_node_recover_within_3_s_of_kube_proxy": closed::leaders_node,
     }
     // Last, so that no other cluster starts while it measures.
     control_plane::of_three_nodes() => {

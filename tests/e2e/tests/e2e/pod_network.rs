@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use swimlet_e2e::connections::cleaner_flags;
 use swimlet_e2e::{Mode, NAMESPACE, Release, Setup, World, programs};
 use swimlet_rig::{Node, User, eventually, holds};
 use tokio::time::{Instant, sleep};
@@ -14,7 +15,8 @@ const CONDITION: &str = "PodNetworkUnhealthy";
 const PROBES: &str = "daemonset/swimlet-network-probe";
 const LIMIT: Duration = Duration::from_secs(240);
 
-/// Six nodes. The pod network of the last one is broken before its probe first starts.
+/// Six nodes. The pod network of the last one is broken before its probe first starts. It has
+/// the connection cleaner too, whose short test shares this cluster.
 pub(crate) async fn cluster() -> World {
     let world = World::without_swimlet(Setup::new(6, 1)).await;
     // The CNI plugin would turn IP forwarding on again when it adds the probe's pod.
@@ -23,6 +25,7 @@ pub(crate) async fn cluster() -> World {
     release
         .install
         .push("--set=podNetwork.enabled=true".to_owned());
+    release.install.extend(cleaner_flags(Mode::Enforce));
     world.install(&release, Mode::Enforce).await;
     world.settled().await;
     // A kubelet refreshes the CA in a pod's volume when the pod changes.
@@ -120,6 +123,7 @@ pub(crate) async fn no_finding(world: World) -> World {
             .iter()
             .any(|it| it.type_ == CONDITION && it.status == "True")
     );
+    world.revive(&dead).await;
     world
 }
 

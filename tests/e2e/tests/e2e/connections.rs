@@ -1,0 +1,125 @@
+//! The connection cleaner, as real clients see it.
+
+pub(crate) mod closed;
+pub(crate) mod kept;
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::ensure;
+use swimlet_e2e::connections::{
+    Protocol, Workload, cleaner_flags, cleaner_metric, wait_for_cleaners,
+};
+use swimlet_e2e::{Mode, Release, SOON, Setup, World, programs};
+use swimlet_rig::{DeadConnections, Node, ProxyMode, User, eventually};
+
+use crate::ask;
+
+const ADDRESSES: &str = "swimlet_cleaner_addresses";
+/// Long enough for an order to arrive and for several sweeps.
+const SWEEPS: Duration = Duration::from_secs(5);
+
+/// A cluster with one control-plane node.
+pub(crate) async fn cluster(nodes: usize, cleaner: Mode) -> World {
+    start(Setup::new(nodes, 1), cleaner_flags(cleaner)).await
+}
+
+pub(crate) async fn cluster_with_mark_delay() -> World {
+    let mut flags = cleaner_flags(Mode::Enforce);
+    flags.push("--set=nodeMarkDelay=40s".to_owned());
+    start(Setup::new(4, 1), flags).await
+}
+
+/// A kube-proxy may watch the dead API server until its own connection times out.
+pub(crate) async fn cluster_with_three_api_servers() -> World {
+    let mut setup = Setup::new(5, 3);
+    setup.options.dead_connections = DeadConnections::LeftOpen;
+    start(setup, cleaner_flags(Mode::Enforce)).await
+}
+
+/// Dual stack, with kube-proxy in nftables mode on every second node.
+async fn start(mut setup: Setup, flags: Vec<String>) -> World {
+    setup.options.dual_stack = true;
+    for node in setup.nodes.iter_mut().skip(1).step_by(2) {
+        node.proxy_mode = ProxyMode::Nftables;
+    }
+    let world = World::without_swimlet(setup).await;
+    let mut release = Release::current().clone();
+    release.install.extend(flags);
+    world.install(&release, Mode::Enforce).await;
+    world.settled().await;
+    let has_table = |node: &Node| {
+        node.run(Command::new("nft").arg("list table ip6 kube-proxy"))
+            .is_ok()
+    };
+    let in_nftables_mode = client_nodes(&world).iter().filter(|it| has_table(it));
+    assert_eq!(in_nftables_mode.count(), 1);
+    world
+}
+
+/// One node of each kube-proxy mode. Neither is a victim.
+fn client_nodes(world: &World) -> &[Node] {
+    &world.nodes[1..3]
+}
+
+/// Clients on [`client_nodes`], and the surviving server on the first node.
+async fn workload(world: &World) -> Workload {
+    deploy(world, Protocol::ALL, &world.nodes[0], client_nodes(world)).await
+}
+
+async fn deploy(
+    world: &World,
+    protocols: &'static [Protocol],
+    survivor: &Node,
+    clients: &[Node],
+) -> Workload {
+    wait_for_cleaners(world).await;
+    let clients: Vec<_> = clients.iter().map(|it| it.name()).collect();
+    Workload::deploy(world, protocols, survivor.name(), &clients).await
+}
+
+/// Waits until `series` satisfies `is_reached` in the cleaner on each of `nodes`.
+async fn wait_metric(nodes: &[Node], series: &str, is_reached: impl Fn(f64) -> bool) {
+    let reached = async || {
+        for node in nodes {
+            let value = cleaner_metric(node, series).await?;
+            ensure!(is_reached(value), "it is {value} on {}", node.name());
+        }
+        Ok(Some(()))
+    };
+    eventually(SOON, series, reached).await.unwrap();
+}
+
+/// Boots the node, and waits until its order has ended.
+async fn revive(world: &World, node: &Node) {
+    world.revive(node).await;
+    wait_metric(world.places(), ADDRESSES, |it| it == 0.0).await;
+}
+
+/// Waits until `explain` prints "`verb` N connections", with an N of `at_least` or more.
+async fn wait_explained(world: &World, node: &Node, verb: &str, at_least: usize) -> String {
+    let explained = async || {
+        let page = plugin(world, &["explain", node.name()]).await;
+        let count = |rest: &str| {
+            rest.split_once(" connections")?
+                .0
+                .trim()
+                .replace(',', "")
+                .parse()
+                .ok()
+        };
+        ensure!(
+            page.split(verb).skip(1).find_map(count) >= Some(at_least),
+            "{page}"
+        );
+        Ok(Some(page))
+    };
+    eventually(SOON, "explain to count the connections", explained)
+        .await
+        .unwrap()
+}
+
+async fn plugin(world: &World, arguments: &[&str]) -> String {
+    let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
+    ask::words(&ask::ask(&programs(world), &admin, arguments).await)
+}

@@ -1,0 +1,242 @@
+//! A node dies, and the cleaner frees the clients of its pods.
+
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::ensure;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, DeleteParams};
+use serde_json::Value;
+use swimlet_e2e::connections::{App, CLOSED_SOCKETS, Client, Pool, Protocol, Route, cut_power};
+use swimlet_e2e::{SOON, World, median};
+use swimlet_protocol::Role;
+use swimlet_rig::{Node, Signal, eventually};
+use tokio::time::sleep;
+
+use super::{
+    ADDRESSES, SWEEPS, client_nodes, deploy, plugin, revive, wait_explained, wait_metric, workload,
+};
+
+const CLEANER: [&str; 2] = ["/swimlet", "connection-cleaner"];
+
+/// Every client recovers, connections to a healthy pod stay, and the plugin reports it.
+pub(crate) async fn crash(world: World) -> World {
+    let node = world.victim(2);
+    let trial = workload(&world).await.connect(&world, node.name()).await;
+    wait_for_doctor(&world).await;
+    trial.assert_nothing_closed().await;
+    world.kill(&node);
+    let clients = trial.wait_recovered().await;
+    trial.affected.wait_closed().await;
+    trial.healthy.assert_working().await;
+    wait_metric(client_nodes(&world), CLOSED_SOCKETS, |it| it > 0.0).await;
+    let page = wait_explained(&world, &node, "closed", clients.len()).await;
+    assert!(!page.contains("would have closed"), "{page}");
+    world
+}
+
+/// The bars for the slowest of 80 clients, at the median of six power losses.
+pub(crate) async fn timed_crashes(world: World) -> World {
+    let workload = workload(&world).await;
+    let (mut after_crash, mut after_mark) = (Vec::new(), Vec::new());
+    for node in (0..6).map(|it| world.victim(it)) {
+        let trial = workload.connect(&world, node.name()).await;
+        let crashed = cut_power(&node);
+        let clients = trial.wait_recovered().await;
+        // Five protocols, and two each of proxy modes, networks, routes and address families.
+        assert_eq!(clients.len(), 80);
+        let marked = time_until_mark(&world, &node, crashed);
+        let (took, client) = slowest(&clients, |it| it.unblocked(crashed));
+        eprintln!(
+            "crash at {crashed}: marked after {marked:.1?}, last client freed after {took:.1?}: {client:?}"
+        );
+        after_crash.push(took);
+        after_mark.push(took.checked_sub(marked).expect("closed before the mark"));
+        trial.affected.wait_closed().await;
+        revive(&world, &node).await;
+        trial.healthy.assert_working().await;
+    }
+    for (times, bar) in [(after_mark, 2), (after_crash, 8)] {
+        assert!(
+            *median(&times).unwrap() <= Duration::from_secs(bar),
+            "{times:?}"
+        );
+    }
+    world
+}
+
+/// The leader's node takes an API server with it. Until kube-proxy has caught up, a client that
+/// reconnects may reach the dead pod again.
+pub(crate) async fn leaders_node(mut world: World) -> World {
+    const BAR: Duration = Duration::from_secs(3);
+    let (node, workers) = (world.leader().await, &world.nodes[3..]);
+    let survivor = world.places().iter().find(|it| it.name() != node.name());
+    let workload = deploy(&world, Protocol::ALL, survivor.unwrap(), workers).await;
+    let trial = workload.connect(&world, node.name()).await;
+    let crashed = cut_power(&node);
+    let routed = workers.iter().map(|it| last_routed(it, &trial.victim));
+    let routed = futures::future::join_all(routed).await;
+    let clients = trial.wait_recovered().await;
+    for (worker, routed) in workers.iter().zip(routed) {
+        let routed = routed.duration_since(crashed).unsigned_abs();
+        let mut clients = clients.clone();
+        clients.retain(|it| it.app.ends_with(worker.name()));
+        let (freed, client) = slowest(&clients, |it| it.unblocked(crashed));
+        let summary = format!(
+            "crash at {crashed}: routed for {routed:.1?}, last client freed after {freed:.1?}: {client:?}"
+        );
+        // After its error, gRPC may wait out a backoff of its own.
+        clients.retain(|it| it.route == Route::ClusterIp && it.protocol != Protocol::Grpc);
+        let (served, client) = slowest(&clients, |it| it.reconnected(crashed));
+        eprintln!("{summary}\nlast client reconnected after {served:.1?}: {client:?}");
+        assert!(freed.max(served) <= routed + BAR, "{summary}");
+    }
+    trial.healthy.assert_working().await;
+    world.reconnect().await;
+    world
+}
+
+/// No cleaner has the socket of an outside client. Without its conntrack entry, the client's next
+/// packet reaches the survivor, which resets the connection.
+pub(crate) async fn node_port(world: World) -> World {
+    let (node, workload) = (world.victim(0), workload(&world).await);
+    let mut outside = Vec::new();
+    for entry in client_nodes(&world) {
+        let name = format!("outside-{}", entry.name());
+        outside.push((App::outside(&world, &name).await, entry));
+    }
+    let trial = workload.connect_with(&world, node.name(), &outside).await;
+    let crashed = cut_power(&node);
+    let mut clients = trial.wait_recovered().await;
+    clients.retain(|it| it.route == Route::NodePort);
+    let times = clients
+        .iter()
+        .map(|it| (it.protocol, it.reconnected(crashed).unwrap()));
+    eprintln!("outside clients reconnected: {:.1?}", Vec::from_iter(times));
+    assert_eq!(clients.len(), 20);
+    let deleted = r#"swimlet_cleaner_closed_total{kind="conntrack",mode="enforce"}"#;
+    wait_metric(client_nodes(&world), deleted, |it| it >= 10.0).await;
+    for (app, _) in outside {
+        app.stop().await;
+    }
+    revive(&world, &node).await;
+    trial.healthy.assert_working().await;
+    world
+}
+
+/// The pod is deleted as soon as its node is marked, as the fencer may do. Connections that the pod
+/// had opened stay, because they may hold locks.
+pub(crate) async fn pod_deleted(world: World) -> World {
+    let (node, workload) = (world.victim(1), workload(&world).await);
+    let trial = workload.connect(&world, node.name()).await;
+    let (victim, server) = (std::slice::from_ref(&trial.victim), &workload.survivor);
+    Pool::open("accepted", 4, victim, &server.addresses, server).await;
+    let pods = Api::<Pod>::namespaced(world.client.clone(), "default");
+    world.kill(&node);
+    let is_marked = async {
+        while world.ready(node.name()).await.unwrap().status == "True" {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(SOON, is_marked).await.unwrap();
+    let force = DeleteParams::default().grace_period(0);
+    pods.delete(&trial.victim.name, &force).await.unwrap();
+    trial.wait_recovered().await;
+    trial.affected.wait_closed().await;
+    wait_metric(world.places(), ADDRESSES, |it| it > 0.0).await;
+    sleep(SWEEPS).await;
+    assert_eq!(
+        server.aborted().await,
+        0,
+        "accepted connections were closed"
+    );
+    revive(&world, &node).await;
+    trial.healthy.assert_working().await;
+    world
+}
+
+/// The cleaners miss the first leader's order, and get it from the next one.
+pub(crate) async fn new_leader(world: World) -> World {
+    let (node, leader) = (world.victim(2), world.leader().await);
+    let trial = workload(&world).await.connect(&world, node.name()).await;
+    let signal_cleaners = |signal| {
+        for node in client_nodes(&world) {
+            node.signal(&CLEANER, signal).unwrap();
+        }
+    };
+    signal_cleaners(Signal::STOP);
+    world.kill(&node);
+    world.wait_unreachable(node.name()).await;
+    world.crash_member(Role::Aggregator, &leader).await;
+    trial.affected.assert_open().await;
+    signal_cleaners(Signal::KILL);
+    assert_ne!(world.leader().await.name(), leader.name());
+    trial.wait_recovered().await;
+    trial.affected.wait_closed().await;
+    wait_metric(world.places(), ADDRESSES, |it| it > 0.0).await;
+    world.start_member(Role::Aggregator, &leader).await;
+    revive(&world, &node).await;
+    trial.healthy.assert_working().await;
+    world
+}
+
+async fn wait_for_doctor(world: &World) {
+    let is_healthy = async || {
+        let found: Value = serde_json::from_str(&plugin(world, &["doctor", "-o", "json"]).await)?;
+        let mut checks = found["checks"].as_array().into_iter().flatten();
+        let check = checks.find(|it| it["name"] == "connection cleaner");
+        ensure!(check.is_some_and(|it| it["health"] == "fine"), "{found:#}");
+        Ok(Some(()))
+    };
+    eventually(SOON, "doctor to pass the cleaners", is_healthy)
+        .await
+        .unwrap();
+}
+
+fn slowest(clients: &[Client], time: impl Fn(&Client) -> Option<Duration>) -> (Duration, &Client) {
+    let times = clients
+        .iter()
+        .map(|it| (time(it).expect("it recovered after the crash"), it));
+    times.max_by_key(|(time, _)| *time).unwrap()
+}
+
+fn time_until_mark(world: &World, node: &Node, crashed: Timestamp) -> Duration {
+    let mut writes = world.writes().into_iter();
+    let mark = writes.rfind(|it| it.name == node.name() && it.code == 200);
+    mark.unwrap()
+        .received
+        .duration_since(crashed)
+        .try_into()
+        .unwrap()
+}
+
+/// Waits until kube-proxy on `node` has no rule for `server`, and returns when it last had one.
+async fn last_routed(node: &Node, server: &App) -> Timestamp {
+    // Only jumps count: the chain of a removed endpoint may linger.
+    const RULES: &str = "{ iptables-save -t nat; ip6tables-save -t nat; } | grep -e '-j KUBE-SEP'; \
+        for family in ip ip6; do nft list table $family kube-proxy; done | grep numgen; true";
+    let mut last = None;
+    let is_gone = async || {
+        let now = Timestamp::now();
+        let rules = node.run(Command::new("sh").args(["-c", RULES]))?;
+        if server
+            .addresses
+            .iter()
+            .any(|it| rules.contains(&it.to_string()))
+        {
+            last = Some(now);
+            return Ok(None);
+        }
+        Ok(Some(rules))
+    };
+    let rules = eventually(2 * SOON, "kube-proxy to drop the pod", is_gone)
+        .await
+        .unwrap();
+    assert!(
+        last.is_some(),
+        "{} never routed to the pod:\n{rules}",
+        node.name()
+    );
+    last.unwrap()
+}

@@ -1,0 +1,206 @@
+//! Failures and changes during which the cleaner must close nothing.
+
+use std::process::Command;
+use std::time::Duration;
+
+use swimlet_e2e::connections::{Pool, Protocol, Trial, cleaner_metric, wait_for_cleaners};
+use swimlet_e2e::{NAMESPACE, SOON, World};
+use swimlet_rig::{Node, eventually, holds, output_of};
+use tokio::time::sleep;
+
+use super::{
+    ADDRESSES, SWEEPS, client_nodes, deploy, revive, wait_explained, wait_metric, workload,
+};
+
+const OUTAGE: Duration = Duration::from_secs(20);
+
+/// The chart's default mode only counts. This also shows that the clients hang without the cleaner.
+pub(crate) async fn observe_mode(world: World) -> World {
+    let (node, trial) = connect(&world, 0).await;
+    world.kill(&node);
+    let counted = r#"swimlet_cleaner_closed_total{kind="socket",mode="observe"}"#;
+    wait_metric(client_nodes(&world), counted, |it| it > 0.0).await;
+    wait_explained(&world, &node, "would have closed", 80).await;
+    sleep(SWEEPS).await;
+    trial.assert_nothing_closed().await;
+    world
+}
+
+/// A cable is out for 20 s, under a node mark delay of 40 s.
+pub(crate) async fn brief_outage(world: World) -> World {
+    // A grpc-go server drops a connection by itself once its data has gone unacknowledged for 20 s.
+    let protocols = &[
+        Protocol::Http2,
+        Protocol::Stream,
+        Protocol::Psql,
+        Protocol::Redis,
+    ];
+    let workload = deploy(&world, protocols, &world.nodes[0], client_nodes(&world)).await;
+    let node = world.victim(0);
+    let trial = workload.connect(&world, node.name()).await;
+    node.link_down().unwrap();
+    no_order_for(&world, OUTAGE).await;
+    world
+        .wait_event("Node", node.name(), "NodeMarkDelayed")
+        .await;
+    node.link_up().unwrap();
+    no_order_for(&world, OUTAGE + SWEEPS).await;
+    assert_unharmed(&trial).await;
+    world
+}
+
+/// The Node is Unknown, but its pods still serve.
+pub(crate) async fn dead_kubelet(world: World) -> World {
+    let (node, trial) = connect(&world, 0).await;
+    node.kubelet().kill().unwrap();
+    wait_unknown(&world, &node).await;
+    no_order_for(&world, SWEEPS).await;
+    assert_unharmed(&trial).await;
+    node.restart_kubelet().unwrap();
+    world.settled().await;
+    world
+}
+
+/// No peer reaches the node, but its kubelet reaches the API server.
+pub(crate) async fn lost_peers(world: World) -> World {
+    let (node, trial) = connect(&world, 1).await;
+    world
+        .while_isolated(&[node], no_order_for(&world, OUTAGE))
+        .await;
+    assert_unharmed(&trial).await;
+    world
+}
+
+/// A held node dies, and Kubernetes marks it. Its connections are closed only once the hold is removed.
+pub(crate) async fn hold(world: World) -> World {
+    let (node, trial) = connect(&world, 0).await;
+    kubectl(
+        &world,
+        &["annotate", "node", node.name(), "swimlet.dev/hold=a drill"],
+    )
+    .await;
+    world.kill(&node);
+    no_order_for(&world, OUTAGE).await;
+    // Later, redis-cli's own keepalive may end its connection.
+    trial.assert_nothing_closed().await;
+    wait_unknown(&world, &node).await;
+    no_order_for(&world, SWEEPS).await;
+    trial.affected.assert_open().await;
+    kubectl(
+        &world,
+        &["annotate", "node", node.name(), "swimlet.dev/hold-"],
+    )
+    .await;
+    trial.affected.wait_closed().await;
+    revive(&world, &node).await;
+    trial.healthy.assert_working().await;
+    world
+}
+
+/// All of swimlet's pods are replaced, while the server drains as in its own rollout.
+pub(crate) async fn rollout(world: World) -> World {
+    let (_, trial) = connect(&world, 0).await;
+    kubectl(
+        &world,
+        &[
+            "delete",
+            "pod",
+            &trial.victim.name,
+            "--grace-period=900",
+            "--wait=false",
+        ],
+    )
+    .await;
+    let rollout = ["-n", NAMESPACE, "rollout"];
+    kubectl(
+        &world,
+        &[&rollout[..], &["restart", "daemonsets,deployments"]].concat(),
+    )
+    .await;
+    let status = [
+        &rollout[..],
+        &["status", "--timeout=20s", "daemonsets,deployments"],
+    ]
+    .concat();
+    let is_done = async || world.control_plane.kubectl(&status).await.map(Some);
+    eventually(10 * SOON, "the rollout", is_done).await.unwrap();
+    wait_for_cleaners(&world).await;
+    no_order_for(&world, SWEEPS).await;
+    assert_unharmed(&trial).await;
+    world
+}
+
+/// A live pod takes the dead pod's addresses. Connections to it stay, whether they were opened before
+/// the mark or under the order.
+pub(crate) async fn reused_address(world: World) -> World {
+    let (node, workload) = (world.victim(1), workload(&world).await);
+    let trial = workload.connect(&world, node.name()).await;
+    let (addresses, heir, home) = (&trial.victim.addresses, &workload.survivor, &world.nodes[0]);
+    let pid = home.pid_of(&["/apps", &heir.name]).unwrap();
+    let gateways = [
+        home.address().to_string(),
+        home.address_v6().unwrap().to_string(),
+    ];
+    let reroute = |verb: &str| {
+        for (address, gateway) in addresses.iter().zip(&gateways) {
+            let in_pod = format!("--target {pid} --net ip address {verb} {address} dev eth0 nodad");
+            output_of(Command::new("nsenter").args(in_pod.split(' '))).unwrap();
+            ip(home, &format!("route {verb} {address} dev cni0"));
+            for client in client_nodes(&world) {
+                ip(client, &format!("route {verb} {address} via {gateway}"));
+            }
+        }
+    };
+    node.link_down().unwrap();
+    // swimlet dates a silence from the first unanswered probe, and cannot see a takeover before that.
+    let suspects = r#"swimlet_mesh_members{state="suspect"}"#;
+    let is_suspected = async || Ok((world.sum(suspects).await > 0.0).then_some(()));
+    eventually(SOON, "a suspicion", is_suspected).await.unwrap();
+    reroute("add");
+    let early = Pool::open("early", 16, &workload.clients, addresses, heir).await;
+    world.kill(&node);
+    wait_metric(client_nodes(&world), ADDRESSES, |it| it > 0.0).await;
+    let late = Pool::open("late", 16, &workload.clients, addresses, heir).await;
+    trial.affected.wait_closed().await;
+    sleep(SWEEPS).await;
+    for pool in [&early, &late, &trial.healthy] {
+        pool.assert_working().await;
+    }
+    reroute("del");
+    revive(&world, &node).await;
+    world
+}
+
+async fn connect(world: &World, victim: usize) -> (Node, Trial) {
+    let node = world.victim(victim);
+    let trial = workload(world).await.connect(world, node.name()).await;
+    (node, trial)
+}
+
+async fn assert_unharmed(trial: &Trial) {
+    trial.affected.assert_working().await;
+    trial.assert_nothing_closed().await;
+}
+
+async fn no_order_for(world: &World, duration: Duration) {
+    let has_none = async || Ok(cleaner_metric(&client_nodes(world)[0], ADDRESSES).await? == 0.0);
+    holds(duration, "a cleaner without orders", has_none)
+        .await
+        .unwrap();
+}
+
+/// Kubernetes alone takes about a minute.
+async fn wait_unknown(world: &World, node: &Node) {
+    let is_unknown =
+        async || Ok((world.ready(node.name()).await?.status == "Unknown").then_some(()));
+    eventually(2 * SOON, "the mark", is_unknown).await.unwrap();
+}
+
+async fn kubectl(world: &World, arguments: &[&str]) {
+    world.control_plane.kubectl(arguments).await.unwrap();
+}
+
+fn ip(node: &Node, arguments: &str) {
+    node.run(Command::new("ip").args(arguments.split(' ')))
+        .unwrap();
+}
