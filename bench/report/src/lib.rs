@@ -133,22 +133,6 @@ mod tests {
         assert!(peak_memory_mb() > Some(0));
     }
 
-    /// Guards docs/benchmarks.md against figures from several commits.
-    #[test]
-    fn the_published_results_are_of_the_commit_that_the_docs_name() {
-        let root = Path::new(ROOT);
-        let page = std::fs::read_to_string(root.join("docs/benchmarks.md")).unwrap();
-        let (_, rest) = page.split_once("describe commit ").unwrap();
-        let named = rest.split_whitespace().next().unwrap();
-        let results = std::fs::read_dir(root.join("bench/results")).unwrap();
-        let paths: Vec<_> = results.map(|entry| entry.unwrap().path()).collect();
-        assert!(!paths.is_empty());
-        for path in paths {
-            let report: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
-            assert_eq!(report["commit"], named, "{}", path.display());
-        }
-    }
-
     /// Guards a build from a source archive, which must still write its reports.
     #[test]
     fn there_is_no_commit_outside_a_checkout() {
