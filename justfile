@@ -45,6 +45,11 @@ e2e-report:
     tests/run --prepare
     cargo test --workspace --bench e2e_report
 
+# How long open connections hang after a power loss, with and without the connection cleaner; ten minutes.
+connections-report:
+    tests/run --prepare
+    cargo test --workspace --bench connections_report
+
 # From a crash to a StatefulSet's pod on another node, and 20 nodes that are cut off; ten minutes.
 fencing-report:
     tests/run --prepare

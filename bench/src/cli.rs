@@ -70,7 +70,7 @@ enum Suite {
         #[command(flatten)]
         api: suites::api::Options,
     },
-    /// Failed requests after a power loss on a real cluster: Kubernetes with its defaults, tuned, and with swimlet.
+    /// Failed requests and stuck connections after a power loss on a real cluster, with and without swimlet.
     E2e {
         #[command(flatten)]
         how: How,

@@ -52,6 +52,16 @@ const E2E: Bench = Bench {
     profile: "test",
 };
 
+const CONNECTIONS: Bench = Bench {
+    bench: "connections_report",
+    report: "connections",
+    what: "open connections to a crashed worker: Kubernetes, swimlet, the connection cleaner",
+    takes: Duration::from_mins(11),
+    figures: of_connections,
+    series: |_| Vec::new(),
+    profile: "test",
+};
+
 const MASS: Bench = Bench {
     bench: "mass_report",
     report: "mass",
@@ -70,10 +80,12 @@ pub(crate) fn e2e(how: &How) -> anyhow::Result<Findings> {
              in less time"
         );
     }
+    let run =
+        |bench: &'static Bench| blocking_within(LIMITS, move |progress| bench.phase(progress));
     Ok(Findings {
         quick: false,
         versions: vec![KUBERNETES.to_owned()],
-        phases: vec![blocking_within(LIMITS, |progress| E2E.phase(progress))?],
+        phases: vec![run(&E2E)?, run(&CONNECTIONS)?],
         ..Findings::default()
     })
 }
@@ -230,6 +242,25 @@ fn failed_requests(report: &Value) -> Vec<Series> {
         })
     };
     SIDES.into_iter().filter_map(series).collect()
+}
+
+fn of_connections(report: &Value) -> Vec<Figure> {
+    let limit = report["limit_s"].as_f64();
+    let mut figures = vec![Figure::new(
+        "a stuck client counts as",
+        Unit::Seconds,
+        limit,
+    )];
+    for (side, who) in [("with_cleaner", "with the cleaner"), SIDES[0], SIDES[1]] {
+        let trials = report[side]["trials"].as_f64();
+        figures.push(Figure::new(format!("{who}: trials"), Unit::Count, trials));
+        let clients = report[side]["crash_to_reconnected_ms"].as_object();
+        for (client, times) in clients.into_iter().flatten() {
+            let name = format!("{who}: crash to reconnected, {client} client, median");
+            figures.push(Figure::new(name, Unit::Millis, times["p50"].as_f64()));
+        }
+    }
+    figures
 }
 
 fn of_mass(report: &Value) -> Vec<Figure> {
