@@ -17,7 +17,7 @@ const DISCOVERY_INTERVAL: Duration = Duration::from_secs(3);
 
 pub(super) struct Prometheus {
     url: String,
-    _discovery: JoinSet<()>,
+    _discovery: JoinSet<std::io::Result<()>>,
 }
 
 impl Prometheus {
