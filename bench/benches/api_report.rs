@@ -11,12 +11,14 @@
     reason = "a benchmark that cannot go on fails"
 )]
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use swimlet_e2e::{Mode, Setup, World, is_write};
 use swimlet_protocol::Role;
+use swimlet_report::Run;
 use swimlet_rig::{AuditEvent, NodeSpec};
 use tokio::time::Instant;
 
@@ -34,11 +36,10 @@ const WINDOW: Duration = Duration::from_secs(500);
 /// The size that the figures are told for.
 const NODES: f64 = 5_000.0;
 
-fn main() {
+fn main() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("a tokio runtime");
     let figures = runtime.block_on(measure());
-    let path = swimlet_report::write("api", "just api-report", &figures);
-    println!("{figures:#}\n{}", path.expect("a report").display());
+    Run::of_recipe("api", &figures).finish(&[])
 }
 
 async fn measure() -> Value {

@@ -3,13 +3,10 @@
 //!
 //! `just connections-report` runs it and writes `target/reports/connections.json`.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stderr,
-    reason = "a benchmark that cannot go on fails"
-)]
+#![expect(clippy::print_stderr, reason = "a long benchmark shows its progress")]
 
 use std::collections::BTreeMap;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -17,6 +14,7 @@ use swimlet_e2e::connections::{
     Protocol, Route, Workload, cleaner_flags, cut_power, wait_for_cleaners,
 };
 use swimlet_e2e::{Mode, Release, Setup, World, median};
+use swimlet_report::Run;
 
 /// A client that is still stuck by then counts with this time.
 const LIMIT: Duration = Duration::from_mins(2);
@@ -26,7 +24,7 @@ const TRIALS: usize = 6;
 const STUCK_TRIALS: usize = 1;
 
 #[tokio::main]
-async fn main() {
+async fn main() -> ExitCode {
     let setup = || Setup::new(6, 3);
     let world = World::without_swimlet(setup()).await;
     let mut release = Release::current().clone();
@@ -40,7 +38,7 @@ async fn main() {
         "with_swimlet": measure(World::start(setup(), Mode::Enforce).await, STUCK_TRIALS).await,
         "in_tree": measure(World::without_swimlet(setup()).await, STUCK_TRIALS).await,
     });
-    swimlet_report::write("connections", "just connections-report", &figures).unwrap();
+    Run::of_recipe("connections", &figures).finish(&[])
 }
 
 /// The time from the power loss until another pod answers through the ClusterIP. Each protocol has a

@@ -8,11 +8,11 @@
     clippy::unwrap_used,
     clippy::panic,
     clippy::print_stderr,
-    clippy::print_stdout,
     reason = "a benchmark that cannot go on fails"
 )]
 
 use std::collections::BTreeSet;
+use std::process::ExitCode;
 
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use serde_json::{Value, json};
 use swimlet_e2e::{Mode, NAMESPACE, PowerLoss, Setup, World, is_write, median};
+use swimlet_report::Run;
 use swimlet_rig::{AuditEvent, Node};
 use tokio::time::sleep;
 
@@ -48,7 +49,7 @@ struct Candidate {
 }
 
 #[tokio::main]
-async fn main() {
+async fn main() -> ExitCode {
     let (tuned, tunings) = tune().await;
     let defaults = || Setup::new(NODES, CONTROL_PLANE_NODES);
     let candidates = [
@@ -72,8 +73,7 @@ async fn main() {
         "tuned": tuned,
         "with_swimlet": with_swimlet,
     });
-    let path = swimlet_report::write("e2e", "just e2e-report", &figures);
-    println!("{figures:#}\n{}", path.unwrap().display());
+    Run::of_recipe("e2e", &figures).finish(&[])
 }
 
 /// The fastest stable tuning, and how each tuning that was tried fared.

@@ -6,10 +6,10 @@
 #![expect(
     clippy::unwrap_used,
     clippy::print_stderr,
-    clippy::print_stdout,
     reason = "a benchmark that cannot go on fails"
 )]
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 use swimlet_e2e::fencing::{self, Bmcs, Kind, Workload, kubectl};
 use swimlet_e2e::{Mode, SOON, Setup, World, median};
 use swimlet_protocol::Role;
+use swimlet_report::{Limit, Run};
 use swimlet_rig::{Node, Signal, eventually};
 use tokio::time::{Instant, sleep};
 
@@ -35,7 +36,7 @@ const KINDS: [(Kind, &str); 2] = [
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[tokio::main]
-async fn main() {
+async fn main() -> ExitCode {
     let alone = World::without_swimlet(Setup::new(3, 0)).await;
     let world = World::start(Setup::new(NODES, 1), Mode::Enforce).await;
     for world in [&alone, &world] {
@@ -85,9 +86,11 @@ async fn main() {
         "in_tree": in_tree,
         "cut_off": {"trials": cut_offs.len(), "overlaps": overlaps, "gap_between_writers_ms": figure(gaps)},
     });
-    let path = swimlet_report::write("fencing", "just fencing-report", &figures);
-    println!("{figures:#}\n{}", path.unwrap().display());
-    assert_eq!(overlaps, 0, "{cut_offs:?}");
+    Run::of_recipe("fencing", &figures).finish(&[Limit::at_most(
+        format!("overlaps in {cut_offs:?}"),
+        0,
+        overlaps,
+    )])
 }
 
 /// Starts one workload of each kind on `node`. Their replacements go to the second node.

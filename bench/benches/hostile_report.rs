@@ -8,11 +8,10 @@
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::panic,
-    clippy::print_stdout,
     reason = "a benchmark that cannot go on fails, and its tasks end with it"
 )]
 
-use std::path::Path;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,6 +19,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use swimlet_fixtures::transport::raw::first_packets;
 use swimlet_fixtures::transport::{Member, VALIDITY, agent, authority, frame, identity, linked};
+use swimlet_report::Run;
 use swimlet_transport::Event;
 use swimlet_transport::enrol::enrol;
 use tokio::net::UdpSocket;
@@ -38,23 +38,20 @@ const FIRST_PACKETS: usize = 512;
 /// Packets that he sends each millisecond or so.
 const AT_ONCE: usize = 10;
 
-fn main() {
+fn main() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("a tokio runtime");
-    let report = runtime.block_on(async {
-        json!({
-            "report": "hostile",
-            "command": "just hostile-report",
-            "swimlet": env!("CARGO_PKG_VERSION"),
-            "cores": std::thread::available_parallelism().map_or(0, usize::from),
-            "enrolment": enrolment().await,
-            "handshake_flood": flood().await,
-        })
+    let figures = json!({
+        "enrolment": runtime.block_on(enrolment()),
+        "handshake_flood": runtime.block_on(flood()),
     });
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/reports");
-    std::fs::create_dir_all(&folder).expect("target/reports can be made");
-    let text = serde_json::to_string_pretty(&report).expect("a report is JSON");
-    std::fs::write(folder.join("hostile.json"), &text).expect("the report can be written");
-    println!("{text}");
+    let mut run = Run::of_recipe("hostile", &figures);
+    // This report's released format has these fields at its top level, and is printed whole.
+    run.report["cores"] = run.report["machine"]["cores"].clone();
+    for key in ["enrolment", "handshake_flood"] {
+        run.report[key] = figures[key].clone();
+    }
+    run.summary = format!("{:#}\n", run.report);
+    run.finish(&[])
 }
 
 /// All come from one address, of which two are let in at a time. The API server's part is left out:

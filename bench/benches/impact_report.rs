@@ -8,13 +8,12 @@
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,
-    clippy::print_stdout,
     reason = "a benchmark that cannot go on fails"
 )]
 
 use std::io::Read as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use base64::Engine;
@@ -26,6 +25,7 @@ use kube::client::Body;
 use kube::{Client, Config};
 use serde_json::{Value, json};
 use swimlet_e2e::median;
+use swimlet_report::{Limit, Run};
 use swimlet_rig::{ControlPlane, Options, User, eventually};
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ const REPLICAS: usize = 5;
 const TRIALS: usize = 3;
 const TIME: &str = "2026-01-02T03:04:05Z";
 
-fn main() {
+fn main() -> ExitCode {
     let program = std::env::var_os("IMPACT_REPORT_PROGRAM").expect("run `just impact-report`");
     let nodes = std::env::var("IMPACT_REPORT_NODES").map_or(Ok(5_000), |it| it.parse::<usize>());
     let nodes = nodes
@@ -45,8 +45,11 @@ fn main() {
         .next_multiple_of(REPLICAS);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let figures = runtime.block_on(measure(Path::new(&program), nodes));
-    let path = swimlet_report::write("impact", "just impact-report", &figures);
-    println!("{figures:#}\n{}", path.unwrap().display());
+    let limit = |key: &str, max: f64| Limit::at_most(key, max, figures[key].as_f64());
+    Run::of_recipe("impact", &figures).finish(&[
+        limit("of_the_bare_listing", 1.5),
+        limit("peak_memory_mb", 300.0),
+    ])
 }
 
 async fn measure(program: &Path, nodes: usize) -> Value {

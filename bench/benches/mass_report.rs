@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::process::Command;
+use std::process::{Command, ExitCode};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -39,6 +39,7 @@ use kube::api::{Api, ListParams, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
 use swimlet_cluster::election::state::Timing;
 use swimlet_cluster::{Clients, Mode, Source};
+use swimlet_report::Run;
 use swimlet_rig::{ControlPlane, Options, User};
 use swimlet_verdict::{Input, NodeSeen, WriteOutcome};
 use tokio::task::JoinSet;
@@ -64,11 +65,11 @@ const WATCH: &str = "MASS_REPORT_WATCH";
 /// If set, the other watchers select no Node.
 const FILTERED: &str = "MASS_REPORT_FILTERED";
 
-fn main() {
+fn main() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("a tokio runtime");
     if let Some(path) = std::env::var_os(WATCH) {
         println!("{}", runtime.block_on(watch_alone(path.into())));
-        return;
+        return ExitCode::SUCCESS;
     }
     let figures = runtime.block_on(measure());
     let (name, command) = if is_filtered() {
@@ -76,8 +77,7 @@ fn main() {
     } else {
         ("mass", "just mass-report")
     };
-    let path = swimlet_report::write(name, command, &figures);
-    println!("{figures:#}\n{}", path.expect("a report").display());
+    Run::new(name, command, &figures).finish(&[])
 }
 
 fn is_filtered() -> bool {

@@ -8,7 +8,6 @@
     clippy::expect_used,
     clippy::unwrap_used,
     clippy::panic,
-    clippy::print_stdout,
     clippy::disallowed_methods,
     reason = "a benchmark that cannot go on fails, and reads the clock"
 )]
@@ -16,6 +15,7 @@
 mod product;
 
 use std::path::Path;
+use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
@@ -28,6 +28,7 @@ use swimlet_fixtures::browser::Browser;
 use swimlet_fixtures::leader::{Dashboard, Leader};
 use swimlet_fixtures::mesh::Mesh;
 use swimlet_fixtures::synthetic::{change, cluster, head, name};
+use swimlet_report::Run;
 
 /// The size that the figures are for.
 const NODES: usize = 5_000;
@@ -38,7 +39,7 @@ const UPDATES: usize = 40;
 const BETWEEN_UPDATES: Duration = Duration::from_millis(500);
 const DEATHS: usize = 5;
 
-fn main() {
+fn main() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("a tokio runtime");
     let figures = runtime.block_on(async {
         pictures().await;
@@ -51,8 +52,7 @@ fn main() {
             "patched_node_to_page_ms": from_verdict_to_page().await,
         })
     });
-    let path = swimlet_report::write("page", "just page-report", &figures);
-    println!("{figures:#}\n{}", path.expect("a report").display());
+    Run::of_recipe("page", &figures).finish(&[])
 }
 
 /// What each update costs, and the bytes of the page without its data.

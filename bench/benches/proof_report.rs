@@ -10,10 +10,10 @@
 #![allow(
     clippy::expect_used,
     clippy::unwrap_used,
-    clippy::print_stdout,
     reason = "a benchmark that cannot go on fails"
 )]
 
+use std::process::ExitCode;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -29,6 +29,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use swimlet_fixtures::control_plane::{agent_pod, control_plane_with};
 use swimlet_fixtures::edge::until;
+use swimlet_report::{Limit, Run};
 use swimlet_rig::{ControlPlane, NetworkMode, NodeSpec, Options, User};
 use tokio::time::{Instant, sleep};
 
@@ -68,7 +69,7 @@ struct Bench {
     pod: Pod,
 }
 
-fn main() {
+fn main() -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("a tokio runtime");
     let servers = |index| NodeSpec::new(&format!("server-{index}"));
     let replicated = Options {
@@ -81,9 +82,15 @@ fn main() {
         "three_servers": runtime.block_on(measure(replicated)),
         "one_server": runtime.block_on(measure(Options::machine())),
     });
-    let path = swimlet_report::write("proof", "just proof-report", &figures);
-    println!("{figures:#}\n{}", path.expect("a report").display());
-    assert_eq!(figures["three_servers"]["meets_targets"], true);
+    Run::of_recipe("proof", &figures).finish(&limits(&figures["three_servers"]))
+}
+
+fn limits(figures: &Value) -> [Limit; 2] {
+    let limit = |at: &str, max: f64| Limit::at_most(at, max, figures.pointer(at).cloned());
+    [
+        limit("/leases_off/etcd_writes_per_s", 1.0),
+        limit("/cpu_of_default_leases", 0.15),
+    ]
 }
 
 async fn measure(options: Options) -> Value {
@@ -113,15 +120,16 @@ async fn measure(options: Options) -> Value {
             json!({"cpu_ms": cpu_s * 1e3, "etcd_writes": etcd_writes, "per_s_leases_off": per_s});
     }
     let default_cores = renewals.per_request(idle).0 * DEFAULT_LEASES_PER_S;
-    json!({
+    let mut figures = json!({
         "requests_of_each_kind": ROUNDS * BATCH,
         "idle_cores": idle.cpu_s / idle.wall_s,
         "requests": requests,
         "default_leases": {"cores": default_cores, "etcd_writes_per_s": DEFAULT_LEASES_PER_S},
         "leases_off": {"cores": cores, "etcd_writes_per_s": writes},
         "cpu_of_default_leases": cores / default_cores,
-        "meets_targets": writes <= 1.0 && cores / default_cores <= 0.15,
-    })
+    });
+    figures["meets_targets"] = limits(&figures).iter().all(Limit::holds).into();
+    figures
 }
 
 impl Usage {

@@ -5,10 +5,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use serde_json::Value;
+use swimlet_report::{Run, cargo_command};
 use swimlet_telemetry::logs::{self, Format, Level};
 
-use crate::figures::Findings;
 use crate::hosts::Host;
 use crate::progress::Progress;
 use crate::suites::How;
@@ -181,35 +180,10 @@ fn run(suite: Suite) -> anyhow::Result<ExitCode> {
         }
     };
     progress.end();
-    tell(name, &how, &findings)
-}
-
-/// Shows and keeps what was found.
-fn tell(name: &str, how: &How, findings: &Findings) -> anyhow::Result<ExitCode> {
-    let figures = serde_json::to_value(findings)?;
-    let path = match &how.json {
-        Some(path) => {
-            swimlet_report::write_to(path, &report(name, &figures))?;
-            path.clone()
-        }
-        None => swimlet_report::write(&format!("bench-{name}"), &command(), &figures)?,
-    };
-    say(&format!("{}{}\n", table::of(findings), path.display()))?;
-    Ok(if findings.fails() {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    })
-}
-
-fn report(name: &str, figures: &Value) -> Value {
-    swimlet_report::report(&format!("bench-{name}"), &command(), figures)
-}
-
-/// What one types to repeat this run.
-fn command() -> String {
-    let args: Vec<String> = std::env::args().skip(1).collect();
-    format!("cargo run --release -p swimlet-bench -- {}", args.join(" "))
+    let (name, figures) = (format!("bench-{name}"), serde_json::to_value(&findings)?);
+    let mut run = Run::new(&name, &cargo_command("swimlet-bench"), &figures);
+    (run.path, run.summary) = (how.json, table::of(&findings));
+    Ok(run.finish(&findings.limits()))
 }
 
 fn say(text: &str) -> std::io::Result<()> {

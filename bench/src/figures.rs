@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use swimlet_report::Limit;
 
 use crate::machine::Load;
 
@@ -110,10 +111,15 @@ impl Findings {
         self.seed.is_some()
     }
 
-    /// Whether something did not hold that must on any machine, or never came to be tried.
-    pub(crate) fn fails(&self) -> bool {
-        let mut figures = self.phases.iter().flat_map(|phase| &phase.figures);
-        self.broken_off.is_some() || figures.any(Figure::fails)
+    /// Returns the limits that must hold on any machine.
+    pub(crate) fn limits(&self) -> Vec<Limit> {
+        let figures = self.phases.iter().flat_map(|phase| &phase.figures);
+        let required = figures.filter(|it| it.bar.is_some_and(|bar| bar.must));
+        let aborted = Limit::at_most("aborted phases", 0, self.broken_off.iter().count());
+        required
+            .filter_map(Figure::limit)
+            .chain([aborted])
+            .collect()
     }
 }
 
@@ -184,13 +190,11 @@ impl Figure {
 
     /// Whether it is as it should be; true without a bar.
     pub(crate) fn holds(&self) -> bool {
-        self.bar
-            .is_none_or(|bar| self.value.is_some_and(|value| value <= bar.most))
+        self.limit().is_none_or(|it| it.holds())
     }
 
-    /// Whether the run fails for it.
-    pub(crate) fn fails(&self) -> bool {
-        self.bar.is_some_and(|bar| bar.must) && !self.holds()
+    fn limit(&self) -> Option<Limit> {
+        Some(Limit::at_most(&self.name, self.bar?.most, self.value))
     }
 }
 
@@ -254,6 +258,26 @@ pub(crate) fn percentile(values: &[f64], percent: usize) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    impl Findings {
+        fn fails(&self) -> bool {
+            !self.limits().iter().all(Limit::holds)
+        }
+    }
+
+    impl Figure {
+        fn fails(self) -> bool {
+            let phases = vec![Phase {
+                figures: vec![self],
+                ..Phase::default()
+            }];
+            Findings {
+                phases,
+                ..Findings::default()
+            }
+            .fails()
+        }
+    }
 
     /// Guards a run that fails for what a busy machine excuses, or passes with a false write.
     #[test]

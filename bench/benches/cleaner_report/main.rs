@@ -4,7 +4,6 @@
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
-    clippy::print_stdout,
     reason = "a benchmark that cannot go on fails, and its tasks end with it"
 )]
 
@@ -14,7 +13,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::{Child, Command, ExitCode};
 use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 use std::time::Duration;
@@ -24,6 +23,7 @@ use serde_json::{Value, json};
 use swimlet_cleaner::{Failure, GROUP, Ledger, NodeState, serve};
 use swimlet_member::certificate::CertificateFile;
 use swimlet_protocol::Identity;
+use swimlet_report::{Limit, Run};
 use swimlet_telemetry::Clock;
 use swimlet_telemetry::catalogue::cleaner::{ADDRESSES, CLOSED, SWEEPS};
 use swimlet_transport::ca::Authority;
@@ -36,8 +36,14 @@ const PODS_PER_NODE: u32 = 50;
 const IDLE_FOR: Duration = Duration::from_secs(25);
 const SAMPLES: usize = 9;
 const LONG: Duration = Duration::from_hours(1);
+const LIMITS: [(&str, u8); 4] = [
+    ("/costliest_sweep_per_bare_dump", 2),
+    ("/peak_mb", 64),
+    ("/idle/peak_mb", 20),
+    ("/idle/sweeps", 0),
+];
 
-fn main() -> std::io::Result<()> {
+fn main() -> std::io::Result<ExitCode> {
     let Ok(program) = std::env::var(PROGRAM) else {
         // The PID namespace ends all children with this process.
         let mut apart = Command::new("unshare");
@@ -57,9 +63,16 @@ fn main() -> std::io::Result<()> {
         f64::from(node::ENTRIES.div_ceil(3)),
         "{figures:#}"
     );
-    let path = swimlet_report::write("cleaner", "just cleaner-report", &figures)?;
-    println!("{figures:#}\n{}", path.display());
-    Ok(())
+    let limits = ["observe", "enforce"].map(|mode| {
+        LIMITS.map(|(at, max)| {
+            Limit::at_most(
+                format!("{mode}{at}"),
+                max,
+                figures[mode].pointer(at).cloned(),
+            )
+        })
+    });
+    Ok(Run::of_recipe("cleaner", &figures).finish(limits.as_flattened()))
 }
 
 fn measure(program: &str, mode: &str) -> Value {

@@ -1,11 +1,20 @@
-//! Benchmark reports: JSON under `target/reports/`. Each records its command, commit and machine, so
-//! that it can be reproduced.
+//! The benchmark harness. `swimlet-bench`, `swimlet-sim measure` and the `just NAME-report` recipes
+//! only measure, and hand their figures and each [`Limit`] to a [`Run`].
+//!
+//! A report is JSON under `target/reports/`. It records its command, commit and machine, so that it
+//! can be reproduced.
+
+mod limit;
+mod run;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
+
+pub use limit::Limit;
+pub use run::Run;
 
 /// The checkout from which this program was built.
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -16,11 +25,24 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// # Errors
 /// If the file cannot be written, with its path.
 pub fn write(name: &str, command: &str, figures: &Value) -> io::Result<PathBuf> {
+    let path = default_path(name)?;
+    write_to(&path, &report(name, command, figures))?;
+    Ok(path)
+}
+
+/// Also creates the folder.
+fn default_path(name: &str) -> io::Result<PathBuf> {
     let folder = Path::new(ROOT).join("target/reports");
     let path = folder.join(format!("{name}.json"));
     std::fs::create_dir_all(&folder).map_err(|error| told(&path, &error))?;
-    write_to(&path, &report(name, command, figures))?;
     Ok(path)
+}
+
+/// Returns the command line that repeats this run of a package's binary.
+#[must_use]
+pub fn cargo_command(package: &str) -> String {
+    let arguments = Vec::from_iter(std::env::args().skip(1)).join(" ");
+    format!("cargo run --release -p {package} -- {arguments}")
 }
 
 /// Builds the JSON of a report without writing it, for callers that store it elsewhere.

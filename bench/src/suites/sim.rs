@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 use swimlet_sim::measure::{
-    self, CellCounts, Detection, Times, cells, foca_detection, grid_cell, totals,
+    self, CellCounts, Detection, Times, cells, foca_detection, grid_cell, plan, totals,
 };
 use swimlet_sim::{Profile, TopologyError};
 
@@ -17,25 +17,6 @@ use crate::machine::Watch;
 use crate::progress::Progress;
 use crate::suites::How;
 
-/// The size for which there are aims.
-const AIMED_AT: u32 = 5_000;
-/// Milliseconds from a crash to its write: the median, and 99 %.
-const AIMS: [(Profile, [f64; 2]); 2] = [
-    (Profile::Default, [5_500.0, 7_000.0]),
-    (Profile::Fast, [3_500.0, 4_500.0]),
-];
-/// Nodes, crashes in each world, and worlds.
-const SIZES: [(u32, u32, u64); 5] = [
-    (10, 6, 10),
-    (100, 12, 5),
-    (1_000, 60, 2),
-    (AIMED_AT, 60, 5),
-    (10_000, 20, 1),
-];
-const SIZES_QUICK: [(u32, u32, u64); 3] = [(10, 3, 1), (100, 4, 1), (1_000, 10, 1)];
-/// Larger worlds run one at a time: memory is what is short. And foca has the first of them only, which takes
-/// longer than all of ours.
-const ALONE_ABOVE: u32 = 2_000;
 /// Members are watched at rest for so many seconds.
 const REST_S: u64 = 60;
 /// Seeds of each of the 120 cells.
@@ -56,7 +37,9 @@ pub(crate) fn run(how: &How, options: &Options) -> anyhow::Result<Findings> {
 }
 
 fn simulate(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Findings> {
-    let sizes: &[_] = if quick { &SIZES_QUICK } else { &SIZES };
+    let sizes = plan::detection_sizes(quick)
+        .iter()
+        .chain((!quick).then_some(&plan::LARGEST));
     let mut phases = Vec::new();
     for &(nodes, crashes, worlds) in sizes {
         phases.push(detection(nodes, crashes, worlds, seed, progress)?);
@@ -83,23 +66,21 @@ fn detection(
     let name = format!("{nodes} simulated nodes lose power, one after the other");
     let seeds: Vec<u64> = (seed..seed + worlds).collect();
     let watch = Watch::start();
-    let (threads, seeds_of_foca) = if nodes > ALONE_ABOVE {
-        (1, &seeds[..1])
-    } else {
-        (usize::MAX, &seeds[..])
-    };
+    let threads = plan::threads(nodes);
+    // In a large cluster, one seed takes foca longer than all seeds take swimlet.
+    let seeds_of_foca = if threads == 1 { &seeds[..1] } else { &seeds };
     let (mut figures, mut series) = (Vec::new(), Vec::new());
-    for (profile, aims) in AIMS {
+    for profile in [Profile::Default, Profile::Fast] {
         let who = format!("swimlet, {}", format!("{profile:?}").to_lowercase());
         let what = format!("{name} ({who})");
         let worlds = in_steps(&what, &seeds, threads, progress, |seed, step| {
             measure::detection(nodes, profile, crashes, seed, step)
         })?;
-        let times = times(&who, "crash to write", &Times::of_all(&worlds));
-        figures.extend(times.into_iter().zip(aims).map(|(time, aim)| match nodes {
-            AIMED_AT => time.aim(aim),
-            _ => time,
-        }));
+        let [p50, p99] = times(&who, "crash to write", &Times::of_all(&worlds));
+        figures.extend(match plan::detection_max_ms(nodes, profile) {
+            Some(max) => [p50.aim(max[0] as f64), p99.aim(max[1] as f64)],
+            None => [p50, p99],
+        });
         let sum = |count: fn(&Detection) -> usize| worlds.iter().map(count).sum::<usize>();
         let never = sum(|world| world.never);
         figures.push(Figure::count(format!("{who}: never written"), never).must(0.0));
@@ -199,9 +180,9 @@ fn grid(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase
         count("writes about the living", totals.ours.false_writes).must(0.0),
         count("healthy members held dead", totals.ours.false_all),
         count("the same by plain foca", totals.foca.false_all),
-        // Lifeguard's own ratios.
-        ratio("ours by foca's, at healthy members", totals.at_healthy_ppm).aim(0.019),
-        ratio("ours by foca's, at all", totals.all_ppm).aim(0.015),
+        ratio("ours by foca's, at healthy members", totals.at_healthy_ppm)
+            .aim(part(plan::FALSE_DOWNS_AT_HEALTHY_MAX_PPM)),
+        ratio("ours by foca's, at all", totals.all_ppm).aim(part(plan::FALSE_DOWNS_MAX_PPM)),
     ];
     let by_sick = |who: &str, false_all: fn(&(CellCounts, CellCounts)) -> u64| {
         let points = cells.iter().zip(&counts);

@@ -6,7 +6,6 @@ mod limits;
 mod list;
 mod measure;
 mod output;
-mod report;
 mod run;
 mod trace;
 

@@ -7,6 +7,7 @@ mod detection;
 mod grid;
 mod jobs;
 mod load;
+pub mod plan;
 
 #[cfg(test)]
 mod tests;

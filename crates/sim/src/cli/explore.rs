@@ -8,7 +8,7 @@ use swimlet_sim::invariants::Name;
 use swimlet_sim::scenario::{Outcome, Scenario};
 
 use super::output::{print_line, print_progress};
-use super::{CliError, Status, args, report};
+use super::{CliError, Status, args};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -39,10 +39,15 @@ pub(super) fn explore(args: &args::Explore) -> Result<Status, CliError> {
             print_progress(&format!("seed {seed}: {}", tally.summary(started)));
         }
     }
-    let path = report::write(
+    let path = swimlet_report::write(
         &format!("sim-explore-from-{}", args.seed),
+        &swimlet_report::cargo_command("swimlet-sim"),
         &tally.to_json(args.seed, started),
-    )?;
+    )
+    .map_err(|source| CliError::Output {
+        what: "the report".to_owned(),
+        source,
+    })?;
     let summary = tally.summary(started);
     print_line(&format!(
         "from seed {} on, {summary}\n{}",

@@ -1,9 +1,9 @@
 //! The limits that benchmark results must meet, so that a regression fails `measure`.
 
-use serde::Serialize;
+use swimlet_report::Limit;
 use swimlet_sim::Profile;
 use swimlet_sim::measure::{
-    Detection, GridTotals, Joined, Load, Rolled, Steady, Times, Weathered, ZoneLost,
+    Detection, GridTotals, Joined, Load, Rolled, Steady, Times, Weathered, ZoneLost, plan,
 };
 
 /// The largest allowed difference between the median detection times of different cluster sizes.
@@ -11,76 +11,16 @@ const MEDIAN_SPREAD_MAX_MS: u64 = 1_000;
 /// The longest allowed queue of membership updates or failure reports in steady state.
 const STEADY_QUEUE_MAX: u64 = 8;
 
-/// A measured value and its bound.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Limit {
-    what: String,
-    bound: Bound,
-    /// `None` if the measured event never happened.
-    measured: Option<u64>,
-    holds: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Bound {
-    AtMost(u64),
-    AtLeast(u64),
-}
-
-impl Limit {
-    fn new(what: impl Into<String>, bound: Bound, measured: Option<u64>) -> Self {
-        let holds = match (bound, measured) {
-            (_, None) => false,
-            (Bound::AtMost(max), Some(measured)) => measured <= max,
-            (Bound::AtLeast(min), Some(measured)) => measured >= min,
-        };
-        Self {
-            what: what.into(),
-            bound,
-            measured,
-            holds,
-        }
-    }
-
-    fn at_most(what: impl Into<String>, max: u64, measured: u64) -> Self {
-        Self::new(what, Bound::AtMost(max), Some(measured))
-    }
-
-    pub(super) const fn holds(&self) -> bool {
-        self.holds
-    }
-}
-
-impl std::fmt::Display for Limit {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (relation, bound) = match self.bound {
-            Bound::AtMost(bound) => ("at most", bound),
-            Bound::AtLeast(bound) => ("at least", bound),
-        };
-        let measured = self
-            .measured
-            .map_or_else(|| "never".to_owned(), |measured| measured.to_string());
-        write!(f, "{}: {measured}, expected {relation} {bound}", self.what)
-    }
-}
-
 /// The limits on crash detection for one cluster size and profile.
 pub(super) fn detection(nodes: u32, profile: Profile, runs: &[Detection]) -> Vec<Limit> {
     let what = |metric: &str| format!("{nodes} nodes, {profile:?}: {metric}");
-    let never = runs.iter().map(|run| run.never as u64).sum();
-    let false_writes = runs.iter().map(|run| run.false_writes).sum();
+    let never: u64 = runs.iter().map(|run| run.never as u64).sum();
+    let false_writes: u64 = runs.iter().map(|run| run.false_writes).sum();
     let mut limits = vec![
         Limit::at_most(what("crashes never marked"), 0, never),
         Limit::at_most(what("false positives"), 0, false_writes),
     ];
-    if nodes == 5_000 {
-        let (p50, p99) = match profile {
-            Profile::Default => (5_500, 7_000),
-            // `fast` also waits 1.5 s for the answer to a heartbeat request, which gives a median of 3.3 s.
-            Profile::Fast => (3_500, 4_500),
-            Profile::Cautious => return limits,
-        };
+    if let Some([p50, p99]) = plan::detection_max_ms(nodes, profile) {
         let times = Times::of_all(runs);
         limits.push(Limit::at_most(what("median in ms"), p50, times.p50_ms));
         limits.push(Limit::at_most(what("p99 in ms"), p99, times.p99_ms));
@@ -96,19 +36,17 @@ pub(super) fn medians(profile: Profile, medians_ms: &[u64]) -> Limit {
     Limit::at_most(what, MEDIAN_SPREAD_MAX_MS, longest - shortest)
 }
 
-/// No false positives, and at most the ratios of false Down events that Lifeguard achieves (arXiv
-/// 1707.00788 §V).
 pub(super) fn grid(totals: &GridTotals) -> Vec<Limit> {
     vec![
         Limit::at_most("false positives", 0, totals.ours.false_writes),
         Limit::at_most(
             "false Down events at healthy members, in millionths of foca's",
-            19_000,
+            plan::FALSE_DOWNS_AT_HEALTHY_MAX_PPM,
             totals.at_healthy_ppm,
         ),
         Limit::at_most(
             "all false Down events, in millionths of foca's",
-            15_000,
+            plan::FALSE_DOWNS_MAX_PPM,
             totals.all_ppm,
         ),
     ]
@@ -146,9 +84,9 @@ pub(super) fn zone_loss(run: &ZoneLost, cpu_s: f64) -> Vec<Limit> {
 
 /// The limit on this process's peak memory.
 pub(super) fn memory(max_mb: u64) -> Limit {
-    Limit::new(
+    Limit::at_most(
         "peak memory in MB",
-        Bound::AtMost(max_mb),
+        max_mb,
         swimlet_report::peak_memory_mb(),
     )
 }
@@ -157,7 +95,7 @@ pub(super) fn memory(max_mb: u64) -> Limit {
 fn speed(min: u64, simulated_s: u64, cpu_s: f64) -> Limit {
     let what = "simulated milliseconds per CPU second";
     let speed = simulated_s as f64 * 1_000.0 / cpu_s.max(0.001);
-    Limit::new(what, Bound::AtLeast(min), Some(speed as u64))
+    Limit::at_least(what, min, speed as u64)
 }
 
 pub(super) fn steady(run: &Steady) -> Vec<Limit> {
@@ -191,9 +129,9 @@ pub(super) fn steady(run: &Steady) -> Vec<Limit> {
 pub(super) fn join(run: &Joined) -> Vec<Limit> {
     let mut limits = vec![
         Limit::at_most("false positives", 0, run.false_writes),
-        Limit::new(
+        Limit::at_most(
             "seconds until the mesh converges",
-            Bound::AtMost(run.over_s + 120),
+            run.over_s + 120,
             run.converged_s,
         ),
     ];
@@ -204,9 +142,9 @@ pub(super) fn join(run: &Joined) -> Vec<Limit> {
 pub(super) fn rolling(run: &Rolled) -> Vec<Limit> {
     let mut limits = vec![
         Limit::at_most("marks", 0, run.writes),
-        Limit::new(
+        Limit::at_most(
             "seconds until the mesh converges",
-            Bound::AtMost(run.over_s + 120),
+            run.over_s + 120,
             run.converged_s,
         ),
     ];
@@ -216,20 +154,4 @@ pub(super) fn rolling(run: &Rolled) -> Vec<Limit> {
 
 fn dropped(load: &Load) -> Limit {
     Limit::at_most("failure reports dropped by queues", 0, load.claims_dropped)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_limit_fails_if_it_is_exceeded_or_has_no_measurement() {
-        assert!(Limit::at_most("x", 5, 5).holds());
-        let missed = Limit::at_most("x", 5, 6);
-        assert!(!missed.holds());
-        assert_eq!(missed.to_string(), "x: 6, expected at most 5");
-        assert!(Limit::new("x", Bound::AtLeast(20), Some(20)).holds());
-        assert!(!Limit::new("x", Bound::AtLeast(20), Some(19)).holds());
-        assert!(!Limit::new("x", Bound::AtMost(180), None).holds());
-    }
 }

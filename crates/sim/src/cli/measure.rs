@@ -1,25 +1,26 @@
 //! `swimlet-sim measure`.
 
 use std::num::NonZeroU32;
+use std::process::ExitCode;
 use std::time::Instant;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use swimlet_report::{Limit, Run, cargo_command};
+use swimlet_sim::measure::plan::{LARGEST, detection_sizes, threads};
 use swimlet_sim::measure::{
     self, CellCounts, Detection, FocaDetection, Times, Weathers, cells, totals,
 };
 use swimlet_sim::{Profile, TopologyError};
 
 use super::args::Benchmark;
-use super::limits::Limit;
-use super::output::{print_error, print_line, print_progress};
-use super::{CliError, Status, args, limits, report};
+use super::output::print_progress;
+use super::{CliError, Status, args, limits};
 
 /// A benchmark's results and their limits.
 type Measured = Result<(Value, Vec<Limit>), CliError>;
 
 pub(super) fn measure(args: &args::Measure) -> Result<Status, CliError> {
-    let started = now();
     let (name, (results, mut limits)) = match args.name {
         Benchmark::Detection => ("sim-detection", detection(args)?),
         Benchmark::DetectionLarge => ("sim-detection-large", detection_large(args)?),
@@ -37,20 +38,13 @@ pub(super) fn measure(args: &args::Measure) -> Result<Status, CliError> {
     } else {
         name.to_owned()
     };
-    let results = json!({ "bars": limits, "measured": results });
-    let path = report::write(&name, &results)?;
-    let text = serde_json::to_string_pretty(&results).unwrap_or_default();
-    print_line(&format!(
-        "{text}\n{} after {} s",
-        path.display(),
-        now().duration_since(started).as_secs()
-    ))?;
-    let mut status = Status::Passed;
-    for limit in limits.iter().filter(|limit| !limit.holds()) {
-        print_error(&limit.to_string());
-        status = Status::Failed;
-    }
-    Ok(status)
+    let results = json!({ "bars": Value::from_iter(&limits), "measured": results });
+    let code = Run::new(&name, &cargo_command("swimlet-sim"), &results).finish(&limits);
+    Ok(if code == ExitCode::SUCCESS {
+        Status::Passed
+    } else {
+        Status::Failed
+    })
 }
 
 /// Calls [`measure::each`] and prints its progress.
@@ -69,12 +63,7 @@ fn each<J: Copy + Sync, R: Send>(
 }
 
 fn detection(args: &args::Measure) -> Measured {
-    // Five seeds with 60 crashes each give 300 samples.
-    let sizes: &[(u32, u32, u64)] = if args.quick {
-        &[(10, 3, 1), (100, 4, 1), (1_000, 10, 1)]
-    } else {
-        &[(10, 6, 10), (100, 12, 5), (1_000, 60, 2), (5_000, 60, 5)]
-    };
+    let sizes = detection_sizes(args.quick);
     let (mut results, mut limits) = (Vec::new(), Vec::new());
     for profile in [Profile::Default, Profile::Fast] {
         let mut medians = Vec::new();
@@ -103,7 +92,7 @@ fn detection(args: &args::Measure) -> Measured {
 }
 
 fn detection_large(args: &args::Measure) -> Measured {
-    let (nodes, crashes) = if args.quick { (1_000, 3) } else { (10_000, 20) };
+    let (nodes, crashes, _) = if args.quick { (1_000, 3, 1) } else { LARGEST };
     let profile = Profile::Default;
     let (mut results, mut limits, mut medians) = (Vec::new(), Vec::new(), Vec::new());
     // The small cluster is the reference for the spread of the medians.
@@ -118,11 +107,6 @@ fn detection_large(args: &args::Measure) -> Measured {
     limits.push(limits::medians(profile, &medians));
     limits.push(limits::memory(12_000));
     Ok((json!({ "loss": "1%", "by_size": results }), limits))
-}
-
-/// Large clusters run one at a time, to limit memory use.
-fn threads(nodes: u32) -> usize {
-    if nodes > 2_000 { 1 } else { usize::MAX }
 }
 
 fn swimlet_report_entry(nodes: u32, profile: Profile, worlds: &[Detection]) -> Value {

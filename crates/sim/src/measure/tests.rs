@@ -39,7 +39,10 @@ fn stalled_members_cause_no_false_positive_and_far_fewer_false_downs_than_foca()
     let counts = cells.map(|cell| grid_cell(cell).unwrap());
     let totals = totals(&counts);
     assert!(totals.foca.false_at_healthy > 1_000, "{totals:?}");
-    assert!(totals.at_healthy_ppm < 19_000, "{totals:?}");
+    assert!(
+        totals.at_healthy_ppm < super::plan::FALSE_DOWNS_AT_HEALTHY_MAX_PPM,
+        "{totals:?}"
+    );
     assert_eq!(totals.ours.false_writes, 0);
 }
 
