@@ -1,5 +1,4 @@
-//! Measurements on a real control plane that live beside the tests whose rig they share, leave
-//! reports, and are run and read from here.
+//! Runs the benchmarks in `benches/` that belong to a suite, and converts their reports to figures.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -143,7 +142,7 @@ impl Bench {
         loop {
             match running.try_wait()? {
                 Some(status) if status.success() => return Ok(()),
-                Some(_) => bail!("the bench {} failed; its message stands above", self.bench),
+                Some(_) => bail!("the benchmark {} failed; see its output above", self.bench),
                 None => std::thread::sleep(LOOK_EVERY),
             }
             meanwhile();

@@ -1,5 +1,5 @@
-//! Where the components' programs come from: built once from the Go module
-//! beside this crate, or the folder that `KUBEBUILDER_ASSETS` names.
+//! Locates the Kubernetes binaries. They come from the folder that `KUBEBUILDER_ASSETS` names, or are
+//! built once from the Go module beside this crate.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};

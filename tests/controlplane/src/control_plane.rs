@@ -150,7 +150,7 @@ impl ControlPlane {
         let service = self
             .first_server()
             .service(Component::ControllerManager.name());
-        service.context("this rig has no controllers: see Options::controllers")
+        service.context("this test cluster has no controllers: see Options::controllers")
     }
 
     /// Kills the first API server, if it runs, starts it again and waits until it is ready.

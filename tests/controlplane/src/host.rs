@@ -1,4 +1,4 @@
-//! A machine of the rig: its processes, its power and its cable.
+//! One host of the test cluster: its processes, power and network link.
 
 use std::fmt::Display;
 use std::fs::File;

@@ -111,7 +111,10 @@ impl Network {
     pub(crate) fn plug(&self, workdir: &Workdir, name: &str) -> Result<Leg> {
         let number = self.last.fetch_add(1, Ordering::Relaxed) + 1;
         if number >= TEST_LEG {
-            bail!("a rig has room for {} hosts", TEST_LEG - CONTROL_PLANE - 1);
+            bail!(
+                "a test cluster has room for {} hosts",
+                TEST_LEG - CONTROL_PLANE - 1
+            );
         }
         let address = self.address(number);
         let namespace = format!("swimlet-{}-{name}", workdir.id());
@@ -326,5 +329,7 @@ fn free_subnet() -> Result<[u8; 2]> {
             return Ok(subnet);
         }
     }
-    bail!("every 10.64.0.0/10 subnet has a route already: are old rigs left over (`ip netns`)?")
+    bail!(
+        "every 10.64.0.0/10 subnet has a route already: are old test clusters left over (`ip netns`)?"
+    )
 }

@@ -1,4 +1,4 @@
-//! What a control plane is to be like.
+//! The configuration of a test cluster.
 
 use std::time::Duration;
 

@@ -31,7 +31,7 @@ impl ControlPlane {
         let network =
             network.context("hosts need network namespaces: use Options::namespaces()")?;
         if locked(&self.hosts).iter().any(|host| host.name() == name) {
-            bail!("this rig has a host {name} already");
+            bail!("this test cluster already has a host named {name}");
         }
         let leg = network.plug(&self.workdir, name)?;
         let host = Host::in_namespace(name, leg, &self.workdir)?;

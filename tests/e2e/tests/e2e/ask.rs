@@ -1,4 +1,4 @@
-//! What a person sees with kubectl alone.
+//! Tests of the kubectl plugin on a real cluster.
 
 use std::path::Path;
 use std::process::{Output, Stdio};
