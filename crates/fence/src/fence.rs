@@ -6,6 +6,41 @@ use crate::Reason;
 pub const OPERATOR: &str = "operator";
 
 /// The status of a `NodeFence`. Times are Unix time in seconds.
+///
+/// A fence advances one [`Action`](crate::Action) at a time. Here a crashed node's BMC reports that it is off:
+///
+/// ```
+/// # use std::time::Duration;
+/// use swimlet_fence::*;
+///
+/// # let minute = Duration::from_secs(60);
+/// # let node = Node {
+/// #     name: "worker-1".into(), ready: Ready::Marked, heartbeat: "1".into(), boot_id: "1".into(),
+/// #     taint: Taint::default(), held: false, in_maintenance: false, control_plane: false,
+/// #     quorum_without_it: true, has_pods: true, has_attachments: false,
+/// # };
+/// # let policy = Ok(Policy {
+/// #     name: "workers".into(), enforce: true, max_fenced: 1, cooldown_s: 0, power_off_delay: minute,
+/// #     longest_timeout_s: 60, power_on: PowerOn::Never, repeat_limit: 3, repeat_window_s: 600,
+/// # });
+/// # let leader = Some(Leader {
+/// #     verdict: Verdict::Unreachable, host: Host::Unknown, last_answer: None, paused: false, circuit_breaker: false,
+/// # });
+/// # let read_the_cluster = || Facts {
+/// #     now: 1_000, watched: minute, since_command: None, node, policy, leader, others: vec![], readings: None,
+/// #     confirmed_off: None, unfence: None, health: Health::default(), deletion: Deletion::default(),
+/// # };
+/// let mut facts: Facts = read_the_cluster();
+/// let bmc = Device { method: "bmc".into(), power: Power::Off, can_switch: true, timeout_s: 60 };
+/// facts.readings = Some(Readings { age: Duration::ZERO, on_for: Duration::ZERO, devices: vec![bmc] });
+///
+/// let mut fence: Option<Fence> = None;
+/// while let Action::Save(next) = decide(fence.as_ref(), &facts) {
+///     fence = Some(next);
+/// }
+/// assert_eq!(decide(fence.as_ref(), &facts), Action::Taint);
+/// assert_eq!(fence.unwrap().phase, Phase::Releasing);
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fence {
     /// How far the fence has got.
