@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -113,10 +112,7 @@ impl Node {
     }
 
     pub(crate) fn import(&self, archive: &Path) -> Result<()> {
-        let mut import = Command::new("ctr");
-        import.args(["--namespace=k8s.io", "images", "import"]);
-        self.run(&services::after_containerd(import.arg(archive)))?;
-        Ok(())
+        self.run(&services::import(archive)).map(drop)
     }
 
     /// The kubelet's process, as last started.

@@ -136,8 +136,14 @@ pub(super) fn proxy(host: &Host, spec: &NodeSpec, access: &Access) -> Result<Com
     Ok(outer)
 }
 
+pub(super) fn import(archive: &Path) -> Command {
+    let mut import = Command::new("ctr");
+    import.args(["--namespace=k8s.io", "images", "import"]);
+    after_containerd(import.arg(archive))
+}
+
 /// `command`, delayed until containerd listens, or for a minute at most.
-pub(super) fn after_containerd(command: &Command) -> Command {
+fn after_containerd(command: &Command) -> Command {
     const WAIT: &str = r#"
         for _ in $(seq 600); do test -S /run/containerd/containerd.sock && break; sleep 0.1; done
         exec "$@"

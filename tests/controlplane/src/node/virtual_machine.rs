@@ -17,7 +17,8 @@ use crate::binary::Component;
 use crate::cgroup::CpuWeight;
 use crate::host::Host;
 use crate::image::BUSYBOX_IMAGE;
-use crate::process::{Process, run};
+use crate::machine;
+use crate::process::{Process, append, run};
 use crate::workdir::target_dir;
 
 /// The name of QEMU's process, whose log is the guest's console and journal.
@@ -33,12 +34,14 @@ impl VirtualMachine {
     /// An emulated CPU needs much more time than a worker's processes.
     pub(crate) const CPU_WEIGHT: CpuWeight = CpuWeight::CONTROL_PLANE;
 
-    /// Builds the disk, and starts QEMU on a host that has booted.
+    /// Builds the disk, and starts QEMU on a host that has booted. If `nested`, the node's services run
+    /// in namespaces inside the guest.
     pub(crate) fn start(
         host: Host,
         spec: &NodeSpec,
         access: &Access,
         images: &[PathBuf],
+        nested: bool,
     ) -> Result<Self> {
         ensure!(
             cfg!(target_arch = "x86_64"),
@@ -54,11 +57,16 @@ impl VirtualMachine {
         write_network(&host)?;
         write_runtime(&host, images)?;
         write_kubelet(&host, spec, access)?;
+        if nested {
+            write_nested(&host, spec, access, images)?;
+        }
 
         let mut disk = script("disk");
         disk.arg(debian.trim()).arg(host.folder());
         disk.args(images).arg(&access.ca_file);
-        disk.args(["cni", "kubelet.json"].map(|name| host.folder().join(name)));
+        disk.args(["cni", "containerd.toml", "kubelet.json"].map(|name| host.folder().join(name)));
+        disk.arg(script("nested").get_program())
+            .arg(machine::SCRIPT);
         for (component, kubeconfig) in [
             (Component::Kubelet, &access.kubelet),
             (Component::Proxy, &access.proxy),
@@ -192,10 +200,28 @@ fn write_kubelet(host: &Host, spec: &NodeSpec, access: &Access) -> Result<()> {
     write_service(host, "kube-proxy", &services::proxy(host, spec, access)?)
 }
 
+/// Replaces the guest's runtime and kubelet by those of an ordinary test node.
+fn write_nested(host: &Host, spec: &NodeSpec, access: &Access, images: &[PathBuf]) -> Result<()> {
+    let line = |verb: &str, command: &Command| {
+        let mut nested = script("nested");
+        append(nested.arg(verb), command);
+        shell_line(&nested)
+    };
+    let mut boot = line("boot", &services::containerd(host)?);
+    boot.extend(images.iter().map(|it| line("run", &services::import(it))));
+    write(host, "guest/images", &boot)?;
+    let kubelet = line("run", &services::kubelet(host, spec, access)?);
+    write(host, "guest/kubelet", &kubelet).map(drop)
+}
+
 /// Writes the script of one of the services that `vm/disk` defines.
 fn write_service(host: &Host, name: &str, command: &Command) -> Result<()> {
+    let line = format!("exec{}", shell_line(command));
+    write(host, &format!("guest/{name}"), &line).map(drop)
+}
+
+fn shell_line(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     let quoted = words.map(|word| format!(" '{}'", word.to_string_lossy().replace('\'', r"'\''")));
-    let line = format!("exec{}\n", String::from_iter(quoted));
-    write(host, &format!("guest/{name}"), &line).map(drop)
+    String::from_iter(quoted) + "\n"
 }

@@ -75,6 +75,9 @@ const STAGES: &[Stage] = stages! {
     virtual_machine::cluster(Leases::Default) => {
         "full_vm_default_leases_a_reboot_is_marked_once_within_10_s": virtual_machine::reboot,
     }
+    World::without_swimlet(Setup::new(1, 0)) => {
+        "full_vm_hosts_a_test_node_with_cgroup_v2": virtual_machine::nested_node,
+    }
     outages::cluster() => {
         "full_scenario_23_a_node_dies_while_the_api_server_is_away": outages::api_server_away,
         "full_etcd_stands_still_and_nothing_is_written": outages::etcd_frozen,

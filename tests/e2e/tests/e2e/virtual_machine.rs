@@ -247,3 +247,19 @@ pub(crate) async fn connection_cleaner(world: World) -> World {
     world.revive(dead).await;
     world
 }
+
+/// Guards the test cluster on machines with cgroup v2, such as GitHub's runners.
+pub(crate) async fn nested_node(world: World) -> World {
+    let guest = world
+        .control_plane
+        .add_nested_node(&NodeSpec::new(NAME))
+        .unwrap();
+    let limits = json!({"resources": {"limits": {"memory": "64Mi"}}, "tolerations": [{"operator": "Exists"}]});
+    let is_ready = async || Ok((world.ready(NAME).await?.status == "True").then_some(()));
+    eventually(BOOT, "the nested node", is_ready).await.unwrap();
+    run_pod(&world, "limited", &["sleep", "1d"], limits).await;
+    let read = "cat /sys/fs/cgroup/nested/kubepods/burstable/pod*/memory.max";
+    let bytes = guest.shell(read).await.unwrap();
+    assert!(bytes.lines().any(|it| it == "67108864"), "{bytes}");
+    world
+}
