@@ -18,6 +18,10 @@ use libtest_mimic::{Arguments, Failed, Trial};
 use swimlet_sim::Span;
 use swimlet_sim::scenario::{Expect, Scenario, parse, run};
 
+/// As in the simulator's binary.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const SCENARIO_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/scenarios");
 

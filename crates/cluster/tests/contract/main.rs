@@ -207,7 +207,7 @@ const FAKE_ONLY_CASES: &[Case] = cases! {
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     // The cases mostly wait, so more of them run at once than a small machine has cores.
-    arguments.test_threads.get_or_insert(6);
+    arguments.test_threads.get_or_insert(16);
     let mut trials = Vec::new();
     if std::env::var_os("SWIMLET_TEST_TIER").is_some_and(|tier| tier == "real") {
         for &case in CASES {

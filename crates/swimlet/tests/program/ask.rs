@@ -1,15 +1,7 @@
 //! `status`, `explain` and `doctor` as a person calls them: the built binary, a real aggregator,
 //! and a stand-in for the API server with its pod proxy between them.
 
-#![allow(
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "a test that cannot go on fails"
-)]
-
-#[path = "ask/fencing.rs"]
 mod fencing;
-#[path = "ask/network.rs"]
 mod network;
 
 use std::io::{Read, Write};

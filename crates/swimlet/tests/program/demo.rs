@@ -1,50 +1,22 @@
 //! `swimlet demo --scenario`: checks the outcome and the output of each incident.
 
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "helpers of tests are tests; clippy tells them apart by the attribute alone"
-)]
-
 use std::process::{Command, Stdio};
+use std::sync::Mutex;
 
-use libtest_mimic::{Arguments, Trial};
 use serde_json::Value;
-
-macro_rules! trials {
-    ($($test:ident,)*) => {
-        vec![$(Trial::test(stringify!($test), || {
-            $test();
-            Ok(())
-        })),*]
-    };
-}
-
-/// The scenarios mostly wait, so they all run at once, however few cores there are.
-fn main() {
-    let trials = trials![
-        a_lost_zone_is_marked,
-        the_small_side_of_a_partition_steps_down,
-        a_bad_firewall_rule_marks_no_node,
-        a_flapping_node_is_marked_twice_and_when_it_dies,
-        a_pod_fails_over_only_after_its_machine_is_off,
-    ];
-    let mut arguments = Arguments::from_args();
-    // On macOS, all demos use the same addresses.
-    let at_once = if cfg!(target_os = "macos") {
-        1
-    } else {
-        trials.len()
-    };
-    arguments.test_threads.get_or_insert(at_once);
-    libtest_mimic::run(&arguments, trials).exit();
-}
 
 /// The demo's output, one object per line.
 struct Output(Vec<Value>);
 
+/// On macOS, all demos use the same addresses, so only one may run.
+pub(crate) fn take_turn() -> impl Sized {
+    static TURN: Mutex<()> = Mutex::new(());
+    cfg!(target_os = "macos").then(|| TURN.lock())
+}
+
 /// Plays a scenario to its end, which must be a good one.
 fn play(scenario: &str) -> Output {
+    let _turn = take_turn();
     let output = Command::new(env!("CARGO_BIN_EXE_swimlet"))
         .args(["demo", "--json", "--scenario", scenario])
         .env_clear()
@@ -87,6 +59,7 @@ impl Output {
 }
 
 /// Scenario 19: a third of the nodes is marked, and no other.
+#[test]
 fn a_lost_zone_is_marked() {
     let output = play("zone-loss");
     assert_eq!(output.written().len(), 4);
@@ -97,6 +70,7 @@ fn a_lost_zone_is_marked() {
 }
 
 /// Scenarios 18 and 37: the leader on the small side steps down, and no node is marked.
+#[test]
 fn the_small_side_of_a_partition_steps_down() {
     let output = play("partition");
     let leaders = output.0.iter().filter(|line| line["event"] == "leader");
@@ -110,6 +84,7 @@ fn the_small_side_of_a_partition_steps_down() {
 }
 
 /// Scenario 20: agents are missing, and their nodes live.
+#[test]
 fn a_bad_firewall_rule_marks_no_node() {
     let output = play("bad-firewall");
     assert_eq!(output.written(), [""; 0]);
@@ -120,6 +95,7 @@ fn a_bad_firewall_rule_marks_no_node() {
 }
 
 /// Scenario 2: flap damping hides brief outages after the second, but not a permanent failure.
+#[test]
 fn a_flapping_node_is_marked_twice_and_when_it_dies() {
     let output = play("flapping");
     assert_eq!(output.written(), ["node-12"]);
@@ -131,6 +107,7 @@ fn a_flapping_node_is_marked_twice_and_when_it_dies() {
 
 /// The production fencer releases the pod of a running machine only after it has cut the power, and
 /// removes its taint after the reboot.
+#[test]
 fn a_pod_fails_over_only_after_its_machine_is_off() {
     let output = play("failover");
     assert_eq!(output.written(), ["node-12"]);

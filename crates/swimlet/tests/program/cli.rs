@@ -1,7 +1,5 @@
 //! The binary as a user calls it: faults are told before anything is started.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
-
 use std::io::{BufRead, BufReader, Lines, Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::path::PathBuf;
@@ -283,6 +281,7 @@ fn the_demo_reports_a_hard_open_file_limit_that_is_too_low() {
 /// The demo is the first thing that anyone sees; its JSON is what programs read.
 #[test]
 fn the_demo_writes_the_killed_node_and_no_other() {
+    let _turn = crate::demo::take_turn();
     // The demo must raise this soft limit by itself.
     let output = swimlet_under("-Sn 32")
         .args(["demo", "--json", "--nodes", "5", "--kill", "1"])

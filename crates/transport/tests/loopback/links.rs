@@ -1,11 +1,5 @@
 //! Links, frames and syncs between members on loopback.
 
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test's helpers fail the test as the test itself would"
-)]
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;

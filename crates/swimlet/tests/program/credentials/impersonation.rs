@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::Workstation;
-use crate::servers::FORBIDDEN_USER;
+use super::Workstation;
+use super::servers::FORBIDDEN_USER;
 
 #[tokio::test]
 async fn every_request_impersonates_the_user_and_the_groups() {

@@ -1,11 +1,5 @@
 //! Revocation of the certificates of deleted Nodes.
 
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test's helpers fail the test as the test itself would"
-)]
-
 use std::time::Duration;
 
 use swimlet_fixtures::transport::{Member, VALIDITY, agent, authority, config, identity, until};

@@ -1,7 +1,5 @@
 //! Impersonation and OIDC refresh in the client commands, with the built binary.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
-
 mod impersonation;
 mod oidc;
 mod servers;

@@ -1,11 +1,5 @@
 //! Peer authentication and certificate rotation.
 
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test's helpers fail the test as the test itself would"
-)]
-
 use std::path::PathBuf;
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! `mark-pods` and `doctor` after an uninstall: the built binary and a fake API server.
 
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
-
 use std::path::PathBuf;
 use std::process::Command;
 

@@ -7,8 +7,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
-use crate::servers::{ClientAuth, FUTURE, PAST, SECRET, Servers, id_token, refresh_token};
-use crate::{Workstation, finish};
+use super::servers::{ClientAuth, FUTURE, PAST, SECRET, Servers, id_token, refresh_token};
+use super::{Workstation, finish};
 
 const CA_DATA: &str = "idp-certificate-authority-data";
 

@@ -1,11 +1,5 @@
 //! Enrolment: a node exchanges its token for a certificate.
 
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test's helpers fail the test as the test itself would"
-)]
-
 use std::time::SystemTime;
 
 use swimlet_fixtures::transport::{

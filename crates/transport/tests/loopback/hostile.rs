@@ -1,11 +1,5 @@
 //! Garbage, oversized packets and stalled handshakes.
 
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test's helpers fail the test as the test itself would"
-)]
-
 use std::time::Duration;
 
 use bytes::Bytes;

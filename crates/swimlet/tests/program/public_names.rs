@@ -4,12 +4,6 @@
 //! The names come from the built binary, the metric and alert tables, the chart and the `/v1`
 //! types. `RENEW=1` adds new names to the list and never removes one.
 
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "a test that cannot go on fails"
-)]
-
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -26,7 +20,7 @@ use swimlet_telemetry::catalogue;
 use swimlet_verdict::Verdict;
 
 const LIST: &str = "tests/public-names.txt";
-const RENEW: &str = "RENEW=1 cargo test --workspace --test public_names";
+const RENEW: &str = "RENEW=1 cargo test --workspace --test program public_names";
 
 /// Every kind of name. Each must yield at least one, or its extraction is broken.
 const KINDS: [&str; 18] = [

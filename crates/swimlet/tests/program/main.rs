@@ -1,0 +1,15 @@
+//! Tests of the `swimlet` binary. They share one target, so that they link once and wait at the same time.
+
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "test helpers may panic"
+)]
+
+mod ask;
+mod cli;
+mod credentials;
+mod demo;
+mod mark_pods;
+mod public_names;
