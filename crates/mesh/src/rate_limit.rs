@@ -14,7 +14,7 @@ pub(crate) struct PerSecond {
 impl PerSecond {
     /// `per_second` must divide a million, because [`Moment`] counts microseconds.
     pub(crate) fn new(now: Moment, per_second: u64, burst: u64) -> Self {
-        debug_assert_eq!(1_000_000 % per_second, 0);
+        assert_eq!(1_000_000 % per_second, 0);
         let interval = Duration::from_micros(1_000_000 / per_second);
         Self {
             limiter: RateLimiter::new(interval, burst.try_into().unwrap_or(u32::MAX)),
