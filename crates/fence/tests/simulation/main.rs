@@ -17,6 +17,10 @@ use swimlet_fence::{
 };
 use world::{Bmc, World};
 
+/// With the system's allocator, building the facts takes half of the time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The longest patience of a reason, and time for the steps before it.
 const STALLED_WITHIN_S: i64 = 1100;
 
@@ -111,6 +115,9 @@ impl Run<'_> {
             let killed = self.faulty && self.world.random.one_in(50 * calm_s);
             let back_at = self.world.now + self.world.random.below(60);
             for node in nodes.clone() {
+                if !killed && self.world.now < self.fencers[fencer][node].busy_until {
+                    continue;
+                }
                 let mut worker = std::mem::take(&mut self.fencers[fencer][node]);
                 if killed {
                     self.coverage.killed_in.extend(self.phase(node));

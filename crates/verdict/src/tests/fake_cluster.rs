@@ -797,12 +797,24 @@ impl FakeCluster {
 
     /// Runs every host's heartbeats, self-checks and probes for one step.
     fn step_hosts(&mut self) {
-        let names: Vec<String> = self.hosts.keys().cloned().collect();
+        let busy = self.hosts.iter().filter(|(_, host)| self.may_act(host));
+        let names: Vec<String> = busy.map(|(name, _)| name.clone()).collect();
         for name in &names {
             self.heartbeat(name);
             self.self_report(name);
             self.probe(name);
         }
+    }
+
+    /// A healthy host has nothing to do in most steps, and skipping it saves most of the tests' time.
+    fn may_act(&self, host: &FakeHost) -> bool {
+        let phases = [Duration::ZERO, host.phase, host.phase * 30];
+        phases.iter().any(|phase| self.is_due(secs(1), *phase))
+            || self.is_due(host.lease_duration / 4, host.phase)
+            || (host.pod.as_ref()).is_some_and(|pod| pod.observed != Some(pod.generation))
+            || !host.answers_mesh()
+            || host.side != 0
+            || host.missed_since.is_some()
     }
 
     fn is_due(&self, period: Duration, phase: Duration) -> bool {
