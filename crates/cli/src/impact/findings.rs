@@ -26,6 +26,8 @@ const ELECTION_S: u64 = 15;
 /// A controller's first and longest pause before it retries. The pause doubles each time.
 const RETRY_FIRST_MS: u64 = 5;
 const RETRY_MAX_S: u64 = 1_000;
+/// k3s and RKE2 give etcd members this label, and can run them apart from the API servers.
+const ETCD_LABEL: &str = "node-role.kubernetes.io/etcd";
 
 /// The outages with Kubernetes alone and with swimlet.
 type Outages = [Outage; 2];
@@ -203,17 +205,27 @@ impl<'a> Failure<'a> {
             .min_by_key(|it| it.outages[1])
     }
 
-    /// Returns `None` if the control plane survives. Its nodes are assumed to run etcd.
+    /// Returns `None` if the control plane survives. Unless labels name the etcd members, all its
+    /// nodes are assumed to run etcd.
     fn control_plane(&self) -> Option<Recovery> {
-        let all = &self.snapshot.control_plane;
-        let is_lost = |id: &NodeId| self.lost.contains_key(id);
-        let left = all
-            .iter()
-            .filter(|id| !is_lost(id) && self.snapshot.nodes[**id].is_ready());
-        let detail =
-            "no majority of the control-plane nodes is left, so no pod is marked or replaced";
-        (all.iter().any(is_lost) && 2 * left.count() <= all.len())
-            .then(|| Cause::ControlPlane.lasts([UntilNodeReturns; 2], detail))
+        let (all, nodes) = (&self.snapshot.control_plane, &self.snapshot.nodes);
+        all.iter().find(|id| self.lost.contains_key(id))?;
+        let is_left = |id: &&NodeId| !self.lost.contains_key(id) && nodes[**id].is_ready();
+        let has = |id: &NodeId, label: &str| nodes[*id].metadata.labels.contains_key(label);
+        let names_etcd = all.iter().any(|id| has(id, ETCD_LABEL));
+        let etcd = all.iter().filter(|id| !names_etcd || has(id, ETCD_LABEL));
+        let serves_api = |id| {
+            let mut roles = swimlet_policy::CONTROL_PLANE_LABELS.iter();
+            roles.any(|role| *role != ETCD_LABEL && has(id, role))
+        };
+        let detail = if 2 * etcd.clone().filter(is_left).count() <= etcd.count() {
+            "no majority of the control-plane nodes is left, so no pod is marked or replaced"
+        } else if all.iter().any(serves_api) && !all.iter().filter(is_left).any(serves_api) {
+            "no API server is left, so no pod is marked or replaced"
+        } else {
+            return None;
+        };
+        Some(Cause::ControlPlane.lasts([UntilNodeReturns; 2], detail))
     }
 
     fn whole_workload(&self, replicas: &[Rc<Replica>]) -> Option<Finding> {

@@ -24,11 +24,6 @@ use crate::webhooks::{self, sees, selects};
 const LIST_TIMEOUT: Duration = Duration::from_mins(10);
 /// A Lease counts as abandoned this long after its expiry, which allows for its holder's clock.
 const CLOCK_SKEW_S: i64 = 300;
-const CONTROL_PLANE_LABELS: [&str; 3] = [
-    "node-role.kubernetes.io/control-plane",
-    "node-role.kubernetes.io/master",
-    "node.kubernetes.io/microk8s-controlplane",
-];
 
 /// An index into [`Snapshot::nodes`].
 pub(super) type NodeId = usize;
@@ -120,8 +115,7 @@ impl Snapshot {
     pub(super) async fn of_nodes(cluster: &Cluster) -> Self {
         let mut snapshot = Self::default();
         let add = |this: &mut Self, node: Node| {
-            let has = |label: &&str| node.metadata.labels.contains_key(*label);
-            if CONTROL_PLANE_LABELS.iter().any(has) {
+            if swimlet_policy::is_control_plane(&node.metadata.labels) {
                 this.control_plane.push(this.nodes.len());
             }
             this.nodes.push(node);

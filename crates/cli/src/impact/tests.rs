@@ -197,6 +197,29 @@ async fn the_estimate_follows_the_settings_and_the_pod() {
 }
 
 #[tokio::test]
+async fn a_split_control_plane_needs_most_etcd_members_and_one_api_server() {
+    // The first node fails.
+    for (roles, survives) in [
+        ("etcd control-plane control-plane control-plane", false),
+        ("etcd etcd etcd control-plane", true),
+        ("control-plane etcd etcd etcd", false),
+        ("control-plane control-plane etcd", true),
+        ("master control-plane control-plane", true),
+    ] {
+        let mut world = World::new();
+        for (index, role) in roles.split(' ').enumerate() {
+            let labels = json!({ format!("node-role.kubernetes.io/{role}"): "true" });
+            world = world.with(&format!("nodes.{index}.metadata.labels"), labels);
+        }
+        assert_eq!(
+            world.outages("Control plane").await.is_none(),
+            survives,
+            "{roles}"
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_stateful_pod_and_a_published_endpoint_need_a_fence_that_works() {
     let service = json!({ "selector": { "app": "db" }, "publishNotReadyAddresses": true });
     let world = World::new()
