@@ -13,7 +13,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
-use swimlet_standin::{Answer, KubeletSpec, Matcher, Options, Standin, StatusCode};
+use swimlet_standin::{Answer, KubeletSpec, Matcher, Options, Standin, StatusCode, claim_subnet};
 use swimlet_transport::ca::Authority;
 
 const NAMESPACE: &str = "swimlet-system";
@@ -32,8 +32,7 @@ struct Place {
 
 impl Place {
     async fn new(test: u8) -> Self {
-        let [_, x, y, z] = std::process::id().to_be_bytes();
-        let address = format!("127.{}.{y}.{z}", 160 + (x.wrapping_add(test) % 64));
+        let address = format!("127.{}.0.1", claim_subnet(64..=191).unwrap());
         let folder =
             std::env::temp_dir().join(format!("swimlet-ask-{}-{test}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
