@@ -201,7 +201,7 @@ pub(crate) async fn out_of_memory(world: World) -> World {
     proof::all_pass(&world).await;
     let ledger = Ledger::open(&world);
     guest.start_shell(FILL).await.unwrap();
-    marked(&world, "its memory began to fill").await;
+    assert!(marked(&world, "its memory began to fill").await <= Duration::from_secs(85));
     // The agent may still get a packet out now and then.
     let explained = eventually(SOON, "explain to name the cause", async || {
         let page = ask::as_admin(&world, &["explain", NAME]).await;
