@@ -51,6 +51,7 @@ fn main() -> ExitCode {
         run.report[key] = figures[key].clone();
     }
     run.summary = format!("{:#}\n", run.report);
+    run.prints_path = false;
     run.finish(&[])
 }
 

@@ -19,6 +19,8 @@ pub struct Run {
     pub path: Option<PathBuf>,
     /// The lines to print. By default, they are the figures as JSON.
     pub summary: String,
+    /// Whether a line with the report's path follows the summary.
+    pub prints_path: bool,
 }
 
 impl Run {
@@ -27,6 +29,7 @@ impl Run {
         Self {
             report: report(name, command, figures),
             path: None,
+            prints_path: true,
             summary: format!("{figures:#}\n"),
         }
     }
@@ -57,6 +60,9 @@ impl Run {
         let name = self.report["report"].as_str().unwrap_or_default();
         let path = self.path.map_or_else(|| default_path(name), Ok)?;
         write_to(&path, &self.report)?;
+        if !self.prints_path {
+            return printed;
+        }
         printed.and_then(|()| writeln!(io::stdout(), "{}", path.display()))
     }
 }
