@@ -114,10 +114,12 @@ demo *flags:
 book:
     .ci/site
 
-# Regenerate the reference pages and the monitoring files.
+# Regenerate the monitoring files, the reference pages, the CRDs and the list of public names.
 pages:
     cargo run -p swimlet-monitoring
     RENEW=1 cargo test -p swimlet -p swimlet-api --lib the_reference_page
+    RENEW=1 cargo test --workspace --test policy crds::
+    RENEW=1 cargo test --workspace --test program public_names::
 
 # Build an amd64 image with Docker, or with `just image NAME podman`.
 image name engine="docker":
