@@ -5,6 +5,8 @@ pub(crate) mod authority;
 pub(crate) mod group;
 pub(crate) mod registrar;
 mod rotation;
+#[cfg(test)]
+mod tests;
 mod used_tokens;
 
 /// The audience of an agent's token.

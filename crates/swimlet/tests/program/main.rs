@@ -1,5 +1,4 @@
-//! Tests of the `swimlet` binary and of whole meshes. They share one target, so that they link once and
-//! wait at the same time.
+//! Tests of the `swimlet` binary. They share one target, so that they link once and wait at the same time.
 
 #![allow(
     clippy::expect_used,
@@ -12,6 +11,5 @@ mod ask;
 mod cli;
 mod credentials;
 mod demo;
-mod enrolment;
 mod mark_pods;
 mod public_names;

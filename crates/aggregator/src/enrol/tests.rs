@@ -10,20 +10,10 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, ServiceAccount};
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::json;
-use swimlet_agent::config::EnrolmentFiles;
-use swimlet_agent::enrol::Enroller;
-use swimlet_agent::{self as agent, SelfChecks};
-use swimlet_aggregator::{self as aggregator, Aggregator};
 use swimlet_cluster::election::Timing;
 use swimlet_cluster::{
     Clients, EdgeConfig, ElectionConfig, HeartbeatRequests, Mode, TrustStore, trust,
 };
-use swimlet_member::activity::{Activity, Notification, Subscriber};
-use swimlet_member::certificate::Lifetimes;
-use swimlet_member::config::{Seed, mesh_port};
-use swimlet_member::handle::Handle;
-use swimlet_member::start::{self, Tasks};
-use swimlet_member::state::replace_file;
 use swimlet_mesh::Event as MeshEvent;
 use swimlet_protocol::name::NODE_NAME_BYTES_MAX;
 use swimlet_protocol::{Identity, Role};
@@ -35,10 +25,22 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::authority::CaManager;
+use super::registrar::Registrar;
+use super::*;
+use crate::{self as aggregator, Aggregator};
+use swimlet_agent::config::EnrolmentFiles;
+use swimlet_agent::enrol::Enroller;
+use swimlet_agent::{self as agent, SelfChecks};
+use swimlet_member::activity::{Activity, Notification, Subscriber};
+use swimlet_member::certificate::Lifetimes;
+use swimlet_member::config::{Seed, mesh_port};
+use swimlet_member::handle::Handle;
+use swimlet_member::start::{self, Tasks};
+use swimlet_member::state::replace_file;
+
 const NAMESPACE: &str = "swimlet-system";
 const CA: &str = "swimlet-ca";
-const AUDIENCE: &str = "swimlet-enrolment";
-const AGENT_ACCOUNT: &str = "swimlet-agent";
 /// Identifies the aggregators' requests in the fake API server's log.
 const USER_AGENT: &str = "swimlet-enrolment-test";
 const AGGREGATORS: u8 = 3;
@@ -143,11 +145,12 @@ impl Cluster {
         let dir = self.dir_of(&identity);
         let client = self.standin.client_named(USER_AGENT).unwrap();
         let store = TrustStore::new(client.clone(), NAMESPACE, CA);
-        let (cluster, tasks) = (identity.cluster.clone(), &mut self.tasks);
-        let started = Aggregator::start_enrolment(
-            &identity, store, &dir, LIFETIMES, client, NAMESPACE, tasks,
-        );
-        let (credentials, enrolments) = started.await;
+        let mut ca = CaManager::new(identity.clone(), store, &dir, LIFETIMES);
+        let credentials = ca.obtain().await;
+        let cluster = identity.cluster.clone();
+        let (registrar, enrolments) = Registrar::new(&ca, client, cluster.clone(), NAMESPACE);
+        self.tasks.spawn_until_stop("registrar", registrar.run());
+        self.tasks.spawn_until_stop("authority", ca.renew_forever());
         let spec = aggregator::Spec {
             member: start::Spec {
                 enrolments: Some(enrolments),
