@@ -37,6 +37,7 @@ impl Release {
     pub fn current() -> &'static Self {
         static CURRENT: OnceLock<Release> = OnceLock::new();
         CURRENT.get_or_init(|| {
+            let _lock = lock_releases().unwrap();
             let program = match std::env::var_os("SWIMLET_E2E_PROGRAM") {
                 Some(program) => program.into(),
                 None => compile(&repository(), &target_dir()).unwrap(),
@@ -51,6 +52,7 @@ impl Release {
     /// # Errors
     /// When git does not know the commit, or the build fails.
     pub fn former() -> Result<Self> {
+        let _lock = lock_releases()?;
         let reference = std::env::var("SWIMLET_FORMER_COMMIT").unwrap_or_else(|_| RELEASED.into());
         let git = |arguments: &[&str]| {
             let mut git = Command::new("git");
@@ -81,6 +83,7 @@ impl Release {
     /// # Errors
     /// Without root, debootstrap or Debian's packages.
     pub fn fence_agents_image(&self) -> Result<(String, PathBuf)> {
+        let _lock = lock_releases()?;
         let (base, context) = (releases()?.join("debian"), releases()?.join("fence-agents"));
         output_of(Command::new(self.tree.join("tests/e2e/debian-base")).arg(&base))?;
         let base_archive = base.with_extension("tar");
@@ -204,6 +207,13 @@ fn releases() -> Result<PathBuf> {
     let folder = target_dir().join("releases");
     fs::create_dir_all(&folder)?;
     Ok(fs::canonicalize(folder)?)
+}
+
+/// Test targets run side by side, and one must not rewrite a build context that another is reading.
+fn lock_releases() -> Result<fs::File> {
+    let lock = fs::File::create(releases()?.join("lock"))?;
+    lock.lock().context("cannot lock the release builds")?;
+    Ok(lock)
 }
 
 #[cfg(test)]
