@@ -162,7 +162,7 @@ fn record_outcome(context: &Context, begun: &Begun, end: &End) {
     }
 }
 
-/// Like [`announce`], for a decision whose Node must wait.
+/// Like [`record_outcome`], for a decision whose Node must wait.
 fn record_pods_only(context: &Context, begun: &Begun, mode: Mode) {
     let decision = &begun.decision;
     let (node, episode) = (decision.node.name.as_str(), decision.episode);
