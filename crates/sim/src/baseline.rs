@@ -6,9 +6,6 @@
 
 mod wire;
 
-#[cfg(test)]
-mod tests;
-
 use std::num::NonZeroU32;
 use std::time::Duration;
 

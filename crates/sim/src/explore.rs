@@ -4,9 +4,6 @@
 mod generate;
 mod shrink;
 
-#[cfg(test)]
-mod tests;
-
 pub use generate::generate;
 pub use shrink::{Shrunk, shrink};
 

@@ -23,9 +23,6 @@ mod mesh;
 mod recovered;
 mod rules;
 
-#[cfg(test)]
-mod tests;
-
 use std::fmt;
 use std::time::Duration;
 

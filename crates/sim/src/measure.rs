@@ -9,9 +9,6 @@ mod jobs;
 mod load;
 pub mod plan;
 
-#[cfg(test)]
-mod tests;
-
 use rand::SeedableRng;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::seq::SliceRandom;

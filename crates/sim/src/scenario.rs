@@ -11,9 +11,6 @@ mod outcome;
 mod run;
 mod verify;
 
-#[cfg(test)]
-mod tests;
-
 use serde::{Deserialize, Serialize};
 
 use crate::fault::Fault;

@@ -188,6 +188,3 @@ impl World {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

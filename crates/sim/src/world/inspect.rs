@@ -190,6 +190,13 @@ impl World {
         self.env.recorder.traffic(member)
     }
 
+    /// A test hook: the number of packets that wait for a stalled node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn delayed_packets(&self, node: NodeId) -> usize {
+        self.env.hosts.backlog(node).packets.len()
+    }
+
     /// Returns a snapshot of the simulator's counters.
     #[must_use]
     pub fn counters(&self) -> Counters {

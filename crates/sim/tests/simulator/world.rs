@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use swimlet_mesh::constants::GOSSIP_INTERVAL;
+use swimlet_protocol::Moment;
+use swimlet_sim::fault::{Block, Part, Port, Return, Target};
+use swimlet_sim::record::{MemberId, NodeId, What};
+use swimlet_sim::topology::Start;
+use swimlet_sim::units::Ppm;
+use swimlet_sim::{Fault, Network, Span, Topology, World};
 use swimlet_verdict::{ReadyStatus, Verdict};
 
-use super::*;
-use crate::fault::{Block, Part, Port, Return, Target};
-use crate::record::{MemberId, NodeId, What};
-use crate::topology::Start;
-use crate::units::Ppm;
+/// The simulated clock starts at one second.
+const BEGIN: Moment = Moment::from_micros(1_000_000);
 
 const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -185,7 +188,7 @@ fn a_stalled_node_causes_no_marks_of_other_nodes() {
             .into_iter()
             .any(|(_, node, _)| node != stalled);
         assert!(!others, "{}", dump_records(&world));
-        assert!(world.env.hosts.backlog(stalled).packets.is_empty());
+        assert_eq!(world.delayed_packets(stalled), 0);
     }
 }
 

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_protocol::{MemberState, Moment};
+use swimlet_sim::fault::{Fault, KubeletState, Target};
+use swimlet_sim::invariants::{Facts, Invariants, Name, NodeFacts};
+use swimlet_sim::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
+use swimlet_sim::topology::Topology;
+use swimlet_sim::units::Ppm;
 use swimlet_verdict::{Rule, Verdict};
-
-use super::{Facts, Invariants, Name, NodeFacts};
-use crate::fault::{Fault, KubeletState, Target};
-use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
-use crate::topology::Topology;
-use crate::units::Ppm;
 
 const HEALTHY: Truth = Truth {
     exists: true,
@@ -226,7 +225,7 @@ fn a_mark_of_pods_is_checked_like_that_of_a_node() {
 #[test]
 fn a_mark_before_the_node_mark_delay_violates_delayed() {
     let mut facts = crashed();
-    facts.topology.node_mark_delay = crate::Span::from_secs(40);
+    facts.topology.node_mark_delay = swimlet_sim::Span::from_secs(40);
     facts.now = at(140);
     let mark = |seconds| [record(seconds, mark_event(Verdict::Unreachable, 101))];
     assert_eq!(violated(&facts, &mark(135)), [Name::Delayed]);
@@ -424,7 +423,10 @@ fn recorded_violations_are_capped() {
         facts.now = at(seconds) + Duration::from_millis(1);
         invariants.look(&facts);
     }
-    assert_eq!(invariants.violations().len(), super::VIOLATIONS_MAX);
+    assert_eq!(
+        invariants.violations().len(),
+        swimlet_sim::invariants::VIOLATIONS_MAX
+    );
 }
 
 #[test]

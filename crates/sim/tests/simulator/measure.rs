@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
-use super::{Cell, Times, cells, grid_cell, totals};
-use crate::measure::CellCounts;
+use swimlet_sim::measure::CellCounts;
+use swimlet_sim::measure::{Cell, Times, cells, grid_cell, totals};
 
 #[test]
 fn percentiles_use_the_nearest_rank() {
@@ -40,7 +40,7 @@ fn stalled_members_cause_no_false_positive_and_far_fewer_false_downs_than_foca()
     let totals = totals(&counts);
     assert!(totals.foca.false_at_healthy > 1_000, "{totals:?}");
     assert!(
-        totals.at_healthy_ppm < super::plan::FALSE_DOWNS_AT_HEALTHY_MAX_PPM,
+        totals.at_healthy_ppm < swimlet_sim::measure::plan::FALSE_DOWNS_AT_HEALTHY_MAX_PPM,
         "{totals:?}"
     );
     assert_eq!(totals.ours.false_writes, 0);

@@ -1,7 +1,7 @@
-use super::{generate, shrink};
-use crate::fault::Fault;
-use crate::invariants::Name;
-use crate::scenario::{Scenario, parse};
+use swimlet_sim::explore::{generate, shrink};
+use swimlet_sim::fault::Fault;
+use swimlet_sim::invariants::Name;
+use swimlet_sim::scenario::{Scenario, parse};
 
 #[test]
 fn generated_scenarios_are_deterministic_round_trip_and_cover_every_fault() {
@@ -12,7 +12,7 @@ fn generated_scenarios_are_deterministic_round_trip_and_cover_every_fault() {
         let text = scenario.to_toml().unwrap();
         let read = parse(&text).unwrap_or_else(|error| panic!("seed {seed}: {error}\n{text}"));
         assert_eq!(read, scenario, "{text}");
-        let kind = |event: &crate::scenario::Event| {
+        let kind = |event: &swimlet_sim::scenario::Event| {
             let text = format!("{:?}", event.what);
             text.split([' ', '{']).next().map(str::to_owned)
         };
@@ -25,7 +25,8 @@ fn generated_scenarios_are_deterministic_round_trip_and_cover_every_fault() {
 #[test]
 fn shrinking_removes_irrelevant_faults_and_nodes() {
     let violates = |scenario: &Scenario| {
-        let crash = |event: &crate::scenario::Event| matches!(event.what, Fault::Crash { .. });
+        let crash =
+            |event: &swimlet_sim::scenario::Event| matches!(event.what, Fault::Crash { .. });
         let crashes = scenario.faults.iter().any(crash);
         (crashes && scenario.topology.nodes >= 3).then_some(Name::NotLater)
     };

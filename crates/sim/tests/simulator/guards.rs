@@ -1,13 +1,6 @@
 //! Shows that each safeguard is needed: a scenario passes with it, and fails with the same seeds
 //! without it. Only tests can disable safeguards.
 
-#![allow(
-    clippy::expect_used,
-    clippy::unwrap_used,
-    clippy::panic,
-    reason = "test helpers may panic"
-)]
-
 use swimlet_sim::invariants::Name;
 use swimlet_sim::record::{MemberId, What};
 use swimlet_sim::scenario::{Outcome, Scenario, parse, run, run_with};

@@ -1,7 +1,7 @@
-use super::{Expect, Of, Scenario, parse};
-use crate::fault::{Fault, Target};
-use crate::record::NodeId;
-use crate::units::Span;
+use swimlet_sim::fault::{Fault, Target};
+use swimlet_sim::record::NodeId;
+use swimlet_sim::scenario::{Expect, Of, Scenario, parse};
+use swimlet_sim::units::Span;
 
 const VALID: &str = r#"
 name = "good"
@@ -48,11 +48,8 @@ fn a_valid_file_parses_and_round_trips() {
     assert!(
         matches!(&scenario.expects[0], Expect::Written { of: Of::Fault(name), times: 1, .. } if name == "dead")
     );
-    let of = |expect: &Expect| expect.of().cloned();
-    assert_eq!(
-        of(&scenario.expects[2]),
-        Some(Of::Nodes(vec![NodeId(4), NodeId(5)]))
-    );
+    let listed = Of::Nodes(vec![NodeId(4), NodeId(5)]);
+    assert!(matches!(&scenario.expects[2], Expect::MayBeWritten { of, .. } if *of == listed));
     let written = scenario.to_toml().unwrap();
     assert_eq!(parse(&written).unwrap(), scenario, "{written}");
 }
@@ -131,7 +128,7 @@ fn an_unmet_expectation_fails_the_run() {
         "suspended = { of = \"hold\" }",
         "traffic_at_most = { datagrams_per_s = 0, bytes_per_s = 0 }",
     ] {
-        let outcome = super::run(&quiet(expects), 1).unwrap();
+        let outcome = swimlet_sim::scenario::run(&quiet(expects), 1).unwrap();
         assert_eq!(
             outcome.failures.len(),
             1 + usize::from(expects.contains("traffic")),

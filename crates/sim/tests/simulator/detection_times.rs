@@ -1,11 +1,5 @@
 //! Limits on detection time that a scenario file cannot express.
 
-#![allow(
-    clippy::expect_used,
-    clippy::unwrap_used,
-    reason = "test helpers may panic"
-)]
-
 use std::time::Duration;
 
 use swimlet_sim::measure::{Times, detection};

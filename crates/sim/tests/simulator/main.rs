@@ -1,0 +1,22 @@
+//! Tests of the simulator through its public interface. A unit test that ran a `World` would compile and
+//! optimise the whole engine a second time.
+
+#![allow(
+    clippy::expect_used,
+    clippy::unwrap_used,
+    clippy::panic,
+    reason = "test helpers may panic"
+)]
+
+mod baseline;
+mod detection_times;
+mod explore;
+mod guards;
+mod invariants;
+mod measure;
+mod scenario;
+mod world;
+
+/// As in the simulator's binary.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
