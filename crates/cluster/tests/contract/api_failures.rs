@@ -3,19 +3,16 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::ServiceAccount;
-use kube::api::{Api, PostParams};
-use kube::config::AuthInfo;
+use kube::api::PostParams;
 use serde_json::json;
 use swimlet_cluster::Mode;
-use swimlet_standin::{Answer, Matcher, RequestRecord, StatusCode, Verb};
+use swimlet_standin::{Answer, Matcher, StatusCode, Verb};
 use swimlet_verdict::{Input, WatchHealth, WriteOutcome};
 
-use crate::raw_api::object;
 use crate::server::Server;
 use crate::support::{
-    USER_AGENT, assert_read_back, dead_node, objects, our_requests, reached, ready_status,
-    request_to, short_lease, value,
+    USER_AGENT, assert_read_back, dead_node, objects, our_requests, reached, request_to,
+    short_lease, value,
 };
 use swimlet_fixtures::edge::{Running, config, decision, until};
 
@@ -76,74 +73,6 @@ pub(crate) async fn without_a_valid_token_no_node_is_marked(server: Server) {
     server.clear_answers();
     edge.leads().await;
     edge.write(&decision(&seen)).await;
-}
-
-/// The token in the pod's volume has expired, and the kubelet replaces it late.
-pub(crate) async fn a_rotated_token_file_is_reloaded(server: Server) {
-    dead_node(&server, "a", &[]).await;
-    let file = std::env::temp_dir().join(format!("swimlet-token-{}", std::process::id()));
-    std::fs::write(&file, "run out").unwrap();
-    let mut kube = server.config();
-    kube.auth_info = AuthInfo {
-        token_file: Some(file.display().to_string()),
-        ..AuthInfo::default()
-    };
-    let mut edge = Running::start(kube, config("agg-0", Mode::Enforce));
-    let refused =
-        |request: &RequestRecord| request.user_agent.starts_with(USER_AGENT) && request.code == 401;
-    until("the expired token is rejected", async || {
-        server.requests().iter().any(refused)
-    })
-    .await;
-
-    let accounts = Api::<ServiceAccount>::namespaced(
-        server.client_named("kubelet").unwrap(),
-        "swimlet-system",
-    );
-    let request = object(json!({"metadata": {}, "spec": {"audiences": []}}));
-    let answer = accounts
-        .create_token_request("swimlet-aggregator", &PostParams::default(), &request)
-        .await
-        .unwrap();
-    std::fs::write(&file, answer.status.unwrap().token).unwrap();
-    edge.leads().await;
-    let seen = edge.node("a").await;
-    edge.write(&decision(&seen)).await;
-    std::fs::remove_file(file).unwrap();
-}
-
-/// A route drops every packet, so no connection reports an error.
-pub(crate) async fn a_black_holed_connection_ends_leadership_and_makes_the_cache_stale(
-    server: Server,
-) {
-    dead_node(&server, "a", &[]).await;
-    let mut edge = Running::start(server.config(), short_lease());
-    let seen = edge.node("a").await;
-    edge.leads().await;
-    server.swallow().await;
-    let handle = edge.handle.clone();
-    until("leadership has expired", async || {
-        !handle.leadership().leads()
-    })
-    .await;
-    edge.handle.decide(decision(&seen)).unwrap();
-    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
-    edge.next("a stale Node cache", |input| {
-        (input == Input::NodeWatch(WatchHealth::Stale)).then_some(())
-    })
-    .await;
-    server.away().await.unwrap();
-    server.back().await.unwrap();
-    edge.next("a fresh Node cache", |input| {
-        (input == Input::NodeWatch(WatchHealth::Fresh)).then_some(())
-    })
-    .await;
-    edge.leads().await;
-    edge.write(&decision(&seen)).await;
-    assert_eq!(
-        ready_status(&server.client().unwrap(), "Node", "a").await,
-        "Unknown"
-    );
 }
 
 pub(crate) async fn an_expired_list_is_restarted(server: Server) {

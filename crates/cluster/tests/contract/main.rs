@@ -18,6 +18,7 @@ mod api_failures;
 mod election;
 mod heartbeats;
 mod leases;
+mod long_waits;
 mod mark_delay;
 mod marking;
 mod node_watch;
@@ -84,8 +85,6 @@ const CASES: &[Case] = cases! {
         html_responses_end_leadership_and_writes_until_the_server_recovers,
         the_node_is_read_back_after_an_html_response_to_its_patch,
         without_a_valid_token_no_node_is_marked,
-        a_rotated_token_file_is_reloaded,
-        a_black_holed_connection_ends_leadership_and_makes_the_cache_stale,
         an_expired_list_is_restarted,
         a_broken_watch_resumes_without_a_new_list,
     }
@@ -142,7 +141,6 @@ const CASES: &[Case] = cases! {
         a_pod_that_changes_meanwhile_is_read_again_and_marked,
         the_node_is_read_again_before_a_delayed_pod_patch,
         pods_are_all_marked_through_a_slow_server,
-        an_alive_verdict_delays_the_marking_of_pods,
         a_429_suspends_the_marking_of_pods,
         hanging_pod_patches_do_not_block_other_pods,
         pods_are_listed_from_the_api_servers_cache,
@@ -179,7 +177,6 @@ const CASES: &[Case] = cases! {
     }
     node_watch {
         a_node_missing_from_a_relist_is_reported_as_gone,
-        a_watch_from_a_future_version_causes_a_relist,
         an_undecodable_event_causes_a_relist,
         the_watch_retries_until_the_api_server_is_up,
     }
@@ -197,6 +194,16 @@ const CASES: &[Case] = cases! {
     }
 };
 
+/// `crates/swimlet/tests/program` runs these against the fake API server, while its own tests wait.
+const LONG_WAITS: &[Case] = cases! {
+    long_waits {
+        a_rotated_token_file_is_reloaded,
+        a_black_holed_connection_ends_leadership_and_makes_the_cache_stale,
+        a_watch_from_a_future_version_causes_a_relist,
+        an_alive_verdict_delays_the_marking_of_pods,
+    }
+};
+
 /// Cases that would be too slow on the real API server.
 const FAKE_ONLY_CASES: &[Case] = cases! {
     write_queue {
@@ -210,7 +217,7 @@ fn main() -> ExitCode {
     arguments.test_threads.get_or_insert(16);
     let mut trials = Vec::new();
     if std::env::var_os("SWIMLET_TEST_TIER").is_some_and(|tier| tier == "real") {
-        for &case in CASES {
+        for &case in CASES.iter().chain(LONG_WAITS) {
             let name = format!("real::{}", case.name);
             trials.push(Trial::test(name, move || on_the_real_server(case)));
         }

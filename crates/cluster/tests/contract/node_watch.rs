@@ -41,22 +41,6 @@ pub(crate) async fn a_node_missing_from_a_relist_is_reported_as_gone(server: Ser
     );
 }
 
-/// After etcd is restored from a backup, the server accepts a watch from a version that it has not
-/// reached, and sends nothing on it.
-pub(crate) async fn a_watch_from_a_future_version_causes_a_relist(server: Server) {
-    let ahead = json!({"kind": "NodeList", "apiVersion": "v1", "items": [],
-                       "metadata": {"resourceVersion": "900000000"}});
-    let ahead = Answer::json(StatusCode::OK, &ahead);
-    server.answer_next(1, request_to(Verb::List, "nodes"), ahead);
-    let mut edge = start(&server, Mode::Observe);
-    edge.next("the end of the list", |input| {
-        (input == Input::NodesListed).then_some(())
-    })
-    .await;
-    dead_node(&server, "a", &[]).await;
-    edge.node("a").await;
-}
-
 /// Resuming the watch would deliver the same event again.
 pub(crate) async fn an_undecodable_event_causes_a_relist(server: Server) {
     dead_node(&server, "a", &[]).await;

@@ -7,7 +7,7 @@ use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::json;
 use swimlet_cluster::{Clients, Mode};
 use swimlet_standin::{Answer, Verb};
-use swimlet_verdict::{Decision, Input, ReadyStatus, Regime, Verdict};
+use swimlet_verdict::{Input, ReadyStatus, Regime};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -143,35 +143,6 @@ pub(crate) async fn pods_are_all_marked_through_a_slow_server(server: Server) {
     assert_eq!(ready_status(&client, "Pod", "p25").await, "False");
     assert_eq!(value(&stats.marked), 16);
     assert!(value(&stats.rechecked) > 0);
-}
-
-/// After a partition heals, the judge finds the node alive before its kubelet reverts the mark. If
-/// the kubelet never does, the pods are marked after all.
-pub(crate) async fn an_alive_verdict_delays_the_marking_of_pods(server: Server) {
-    let Setup {
-        server,
-        client,
-        mut edge,
-        seen,
-    } = Setup::of(server, Mode::Enforce, &["web"]).await;
-    let mut hold = server.hold(request_to(Verb::List, "pods"));
-    let unreachable = decision(&seen);
-    edge.write(&unreachable).await;
-    reached(&mut hold).await;
-    let alive = Decision {
-        verdict: Verdict::Alive,
-        ..unreachable
-    };
-    edge.handle.decide(alive).unwrap();
-    hold.release();
-    let stats = edge.handle.stats().pods.clone();
-    until("the pass is interrupted", async || {
-        value(&stats.overtaken) > 0
-    })
-    .await;
-    assert_eq!(ready_status(&client, "Pod", "web").await, "True");
-    until("the delay has ended", async || value(&stats.nodes) == 1).await;
-    assert_eq!(ready_status(&client, "Pod", "web").await, "False");
 }
 
 /// Scenario 24, for pods.

@@ -14,7 +14,7 @@ use swimlet_standin::{
 };
 use swimlet_verdict::{NodeSeen, WriteOutcome};
 
-use crate::server::Server;
+use super::server::Server;
 use swimlet_fixtures::edge::{PATIENCE, RELAXED, Running, config, decision};
 
 /// A Node "a" whose kubelet has died, and a leader that has seen the Node.

@@ -1,4 +1,5 @@
-//! Tests of the `swimlet` binary. They share one target, so that they link once and wait at the same time.
+//! Tests of the `swimlet` binary, and others that mostly wait. They share one target, so that they link once
+//! and wait at the same time.
 
 #![allow(
     clippy::expect_used,
@@ -9,7 +10,9 @@
 
 mod ask;
 mod cli;
+mod contract;
 mod credentials;
 mod demo;
 mod mark_pods;
+mod network_probes;
 mod public_names;

@@ -1,7 +1,6 @@
 //! Probes, a relay and a leader on loopback addresses.
 
 #![cfg(target_os = "linux")]
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 use std::future::pending;
 use std::net::{IpAddr, SocketAddr};

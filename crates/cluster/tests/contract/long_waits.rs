@@ -1,0 +1,129 @@
+//! Cases that wait for a timer of 30 s or more.
+
+use k8s_openapi::api::core::v1::ServiceAccount;
+use kube::api::{Api, PostParams};
+use kube::config::AuthInfo;
+use serde_json::json;
+use swimlet_cluster::Mode;
+use swimlet_fixtures::edge::{Running, config, decision, until};
+use swimlet_standin::{Answer, RequestRecord, StatusCode, Verb};
+use swimlet_verdict::{Decision, Input, Verdict, WatchHealth, WriteOutcome};
+
+use super::server::Server;
+use super::support::{
+    Setup, USER_AGENT, dead_node, reached, ready_status, request_to, short_lease, start, value,
+};
+
+/// The token in the pod's volume has expired, and the kubelet replaces it late.
+pub(crate) async fn a_rotated_token_file_is_reloaded(server: Server) {
+    dead_node(&server, "a", &[]).await;
+    let file = std::env::temp_dir().join(format!("swimlet-token-{}", std::process::id()));
+    std::fs::write(&file, "run out").unwrap();
+    let mut kube = server.config();
+    kube.auth_info = AuthInfo {
+        token_file: Some(file.display().to_string()),
+        ..AuthInfo::default()
+    };
+    let mut edge = Running::start(kube, config("agg-0", Mode::Enforce));
+    let refused =
+        |request: &RequestRecord| request.user_agent.starts_with(USER_AGENT) && request.code == 401;
+    until("the expired token is rejected", async || {
+        server.requests().iter().any(refused)
+    })
+    .await;
+
+    let accounts = Api::<ServiceAccount>::namespaced(
+        server.client_named("kubelet").unwrap(),
+        "swimlet-system",
+    );
+    let request = json!({"metadata": {}, "spec": {"audiences": []}});
+    let request = serde_json::from_value(request).unwrap();
+    let answer = accounts
+        .create_token_request("swimlet-aggregator", &PostParams::default(), &request)
+        .await
+        .unwrap();
+    std::fs::write(&file, answer.status.unwrap().token).unwrap();
+    edge.leads().await;
+    let seen = edge.node("a").await;
+    edge.write(&decision(&seen)).await;
+    std::fs::remove_file(file).unwrap();
+}
+
+/// A route drops every packet, so no connection reports an error.
+pub(crate) async fn a_black_holed_connection_ends_leadership_and_makes_the_cache_stale(
+    server: Server,
+) {
+    dead_node(&server, "a", &[]).await;
+    let mut edge = Running::start(server.config(), short_lease());
+    let seen = edge.node("a").await;
+    edge.leads().await;
+    server.swallow().await;
+    let handle = edge.handle.clone();
+    until("leadership has expired", async || {
+        !handle.leadership().leads()
+    })
+    .await;
+    edge.handle.decide(decision(&seen)).unwrap();
+    assert_eq!(edge.outcome().await, WriteOutcome::Failed);
+    edge.next("a stale Node cache", |input| {
+        (input == Input::NodeWatch(WatchHealth::Stale)).then_some(())
+    })
+    .await;
+    server.away().await.unwrap();
+    server.back().await.unwrap();
+    edge.next("a fresh Node cache", |input| {
+        (input == Input::NodeWatch(WatchHealth::Fresh)).then_some(())
+    })
+    .await;
+    edge.leads().await;
+    edge.write(&decision(&seen)).await;
+    assert_eq!(
+        ready_status(&server.client().unwrap(), "Node", "a").await,
+        "Unknown"
+    );
+}
+
+/// After etcd is restored from a backup, the server accepts a watch from a version that it has not
+/// reached, and sends nothing on it.
+pub(crate) async fn a_watch_from_a_future_version_causes_a_relist(server: Server) {
+    let ahead = json!({"kind": "NodeList", "apiVersion": "v1", "items": [],
+                       "metadata": {"resourceVersion": "900000000"}});
+    let ahead = Answer::json(StatusCode::OK, &ahead);
+    server.answer_next(1, request_to(Verb::List, "nodes"), ahead);
+    let mut edge = start(&server, Mode::Observe);
+    edge.next("the end of the list", |input| {
+        (input == Input::NodesListed).then_some(())
+    })
+    .await;
+    dead_node(&server, "a", &[]).await;
+    edge.node("a").await;
+}
+
+/// After a partition heals, the judge finds the node alive before its kubelet reverts the mark. If
+/// the kubelet never does, the pods are marked after all.
+pub(crate) async fn an_alive_verdict_delays_the_marking_of_pods(server: Server) {
+    let Setup {
+        server,
+        client,
+        mut edge,
+        seen,
+    } = Setup::of(server, Mode::Enforce, &["web"]).await;
+    let mut hold = server.hold(request_to(Verb::List, "pods"));
+    let unreachable = decision(&seen);
+    edge.write(&unreachable).await;
+    reached(&mut hold).await;
+    let alive = Decision {
+        verdict: Verdict::Alive,
+        ..unreachable
+    };
+    edge.handle.decide(alive).unwrap();
+    hold.release();
+    let stats = edge.handle.stats().pods.clone();
+    until("the pass is interrupted", async || {
+        value(&stats.overtaken) > 0
+    })
+    .await;
+    assert_eq!(ready_status(&client, "Pod", "web").await, "True");
+    until("the delay has ended", async || value(&stats.nodes) == 1).await;
+    assert_eq!(ready_status(&client, "Pod", "web").await, "False");
+}
