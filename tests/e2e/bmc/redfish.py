@@ -18,7 +18,7 @@ from pathlib import Path
 
 import bcrypt
 import flask
-from sushy_tools.emulator import main
+from sushy_tools.emulator import main, memoize
 from sushy_tools.emulator.resources.systems.fakedriver import FakeDriver
 
 folder, (address, port, password) = Path(sys.argv[1]), sys.argv[2:]
@@ -51,6 +51,14 @@ def set_power_state(_driver, uuid, state):
         (folder / f"{uuid}.request").write_text({"On": "1", "ForceOff": "0"}[state])
 
 
+class InMemory(dict):
+    """Replaces the SQLite stores. Two first requests at once would both create one, and one would get HTTP 500."""
+
+    def make_permanent(self, _folder: str, _name: str) -> None:
+        pass
+
+
+memoize.PersistentDict = InMemory
 FakeDriver.get_power_state = get_power_state
 FakeDriver.set_power_state = set_power_state
 
@@ -61,7 +69,6 @@ systems = [
 ]
 settings = {
     "FAKE_SYSTEMS": systems,
-    "STATE_DIR": str(folder / "state"),
     "AUTH_FILE": str(folder / "users"),
     "SSL_CERT": str(folder / "tls.crt"),
     "SSL_KEY": str(folder / "tls.key"),
