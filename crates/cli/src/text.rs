@@ -212,4 +212,16 @@ mod tests {
         let ages = [900, 59_000, 300_000, 10_000_000, 900_000_000].map(age);
         assert_eq!(ages, ["0.9 s", "59 s", "5 min", "2 h", "10 days"]);
     }
+
+    /// Operators copy node names, so a name that does not fit moves to the next line whole.
+    #[test]
+    fn node_names_are_not_split_at_hyphens() {
+        let name = "ip-10-0-12-34.eu-west-1.compute.internal";
+        // Leaves room for half of the name on the first line.
+        let filler = "x".repeat(WIDTH - INDENT - name.len() / 2);
+        let mut page = Page::default();
+        page.row("Because", &format!("{filler} {name}"), Tone::Plain);
+        let text = page.plain();
+        assert_eq!(text.lines().nth(1).map(str::trim), Some(name), "{text}");
+    }
 }
