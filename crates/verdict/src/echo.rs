@@ -69,7 +69,8 @@ impl EchoTrack {
         let raised_from = before.map_or(observed, |old| old.generation);
         let ours = |attempt: &Attempt| attempt.generation == pod.requested;
         if pod.requested > raised_from {
-            let sent = self.attempt_ahead_of(raised_from).or(shown).filter(ours);
+            // The accepted request comes first: a repeat of it may not have got its conflict yet.
+            let sent = shown.or(self.attempt_ahead_of(raised_from)).filter(ours);
             self.lag = sent.map_or(Duration::ZERO, |it| now.since(it.at));
             self.open.get_or_insert(now);
             self.denied = self.denied.filter(|_| is_recent(self.attempt, now));

@@ -224,3 +224,12 @@ fn the_invariants_detect_a_false_positive_without_verification() {
     };
     assert!(run_all_seeds(&scenario).iter().any(has_false_positive));
 }
+
+/// With these seeds, the watch shows a request just after the leader has repeated it.
+#[test]
+fn a_repeated_request_does_not_hide_the_lag_of_a_watch() {
+    let scenario = load("loses-peers-twice-while-watches-lag");
+    for seed in [20, 32] {
+        assert!(run(&scenario, seed).unwrap().holds(), "seed {seed}");
+    }
+}
