@@ -18,7 +18,7 @@ pub struct Matcher {
     verb: Option<Verb>,
     resource: Option<String>,
     subresource: Option<Option<String>>,
-    namespace: Option<String>,
+    namespace: Option<Option<String>>,
     name: Option<String>,
     user_agent: Option<String>,
 }
@@ -60,7 +60,14 @@ impl Matcher {
     /// Only requests in this namespace.
     #[must_use]
     pub fn namespace(mut self, namespace: impl Into<String>) -> Self {
-        self.namespace = Some(namespace.into());
+        self.namespace = Some(Some(namespace.into()));
+        self
+    }
+
+    /// Only requests that name no namespace.
+    #[must_use]
+    pub fn all_namespaces(mut self) -> Self {
+        self.namespace = Some(None);
         self
     }
 
@@ -89,7 +96,10 @@ impl Matcher {
                 .subresource
                 .as_ref()
                 .is_none_or(|subresource| *subresource == request.subresource)
-            && (self.namespace.is_none() || self.namespace == request.namespace)
+            && self
+                .namespace
+                .as_ref()
+                .is_none_or(|namespace| *namespace == request.namespace)
             && (self.name.is_none() || self.name == request.name)
             && self
                 .user_agent

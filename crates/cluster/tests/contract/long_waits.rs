@@ -108,7 +108,7 @@ pub(crate) async fn an_alive_verdict_delays_the_marking_of_pods(server: Server) 
         mut edge,
         seen,
     } = Setup::of(server, Mode::Enforce, &["web"]).await;
-    let mut hold = server.hold(request_to(Verb::List, "pods"));
+    let mut hold = server.hold(request_to(Verb::List, "pods").all_namespaces());
     let unreachable = decision(&seen);
     edge.write(&unreachable).await;
     reached(&mut hold).await;

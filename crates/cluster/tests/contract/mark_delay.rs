@@ -82,7 +82,9 @@ pub(crate) async fn an_annotated_pod_waits_for_the_node(server: Server) {
 async fn marks_no_pod(server: Server, interrupt: impl AsyncFnOnce(&Setup)) {
     let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
     let decision = pods_only(&mut setup).await;
-    let mut hold = setup.server.hold(request_to(Verb::List, "pods"));
+    let mut hold = setup
+        .server
+        .hold(request_to(Verb::List, "pods").all_namespaces());
     setup
         .edge
         .assert_outcome(&decision, WriteOutcome::PodsOnly)

@@ -66,7 +66,7 @@ pub(crate) async fn an_answer_stops_the_marking_under_another_writers_unknown(se
         handle.confirm_unreachable(|_| false);
     }];
     for (refute, given_up) in ways.into_iter().zip(1..) {
-        let mut list = server.hold(request_to(Verb::List, "pods"));
+        let mut list = server.hold(request_to(Verb::List, "pods").all_namespaces());
         handle.confirm_unreachable(|_| true);
         reached(&mut list).await;
         refute();

@@ -40,7 +40,7 @@ pub(crate) async fn marking_stops_when_the_node_recovers(server: Server) {
         mut edge,
         seen,
     } = Setup::of(server, Mode::Enforce, &["web"]).await;
-    let mut hold = server.hold(request_to(Verb::List, "pods"));
+    let mut hold = server.hold(request_to(Verb::List, "pods").all_namespaces());
     edge.write(&decision(&seen)).await;
     reached(&mut hold).await;
     set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
@@ -216,7 +216,7 @@ pub(crate) async fn a_hold_stops_the_marking_of_pods(server: Server) {
     let mut edge = start(&server, Mode::Enforce);
     let seen = edge.node("a").await;
     edge.leads().await;
-    let mut list = server.hold(request_to(Verb::List, "pods"));
+    let mut list = server.hold(request_to(Verb::List, "pods").all_namespaces());
     edge.write(&decision(&seen)).await;
     reached(&mut list).await;
     annotate(&client, "a", json!({"swimlet.dev/hold": ""})).await;
