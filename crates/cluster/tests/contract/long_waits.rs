@@ -11,7 +11,8 @@ use swimlet_verdict::{Decision, Input, Verdict, WatchHealth, WriteOutcome};
 
 use super::server::Server;
 use super::support::{
-    Setup, USER_AGENT, dead_node, reached, ready_status, request_to, short_lease, start, value,
+    Setup, USER_AGENT, dead_node, pod_marker_list, reached, ready_status, request_to, short_lease,
+    start, value,
 };
 
 /// The token in the pod's volume has expired, and the kubelet replaces it late.
@@ -108,7 +109,7 @@ pub(crate) async fn an_alive_verdict_delays_the_marking_of_pods(server: Server) 
         mut edge,
         seen,
     } = Setup::of(server, Mode::Enforce, &["web"]).await;
-    let mut hold = server.hold(request_to(Verb::List, "pods").all_namespaces());
+    let mut hold = server.hold(pod_marker_list());
     let unreachable = decision(&seen);
     edge.write(&unreachable).await;
     reached(&mut hold).await;

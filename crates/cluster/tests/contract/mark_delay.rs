@@ -14,7 +14,7 @@ use swimlet_verdict::{Decision, LeaseRead, Verdict, WriteOutcome};
 use crate::leases::lease;
 use crate::server::Server;
 use crate::support::{
-    Setup, events, our_requests, reached, ready_status, request_to, set_ready, value,
+    Setup, events, our_requests, pod_marker_list, reached, ready_status, set_ready, value,
 };
 
 async fn pods_only(setup: &mut Setup) -> Decision {
@@ -82,9 +82,7 @@ pub(crate) async fn an_annotated_pod_waits_for_the_node(server: Server) {
 async fn marks_no_pod(server: Server, interrupt: impl AsyncFnOnce(&Setup)) {
     let mut setup = Setup::of(server, Mode::Enforce, &["web"]).await;
     let decision = pods_only(&mut setup).await;
-    let mut hold = setup
-        .server
-        .hold(request_to(Verb::List, "pods").all_namespaces());
+    let mut hold = setup.server.hold(pod_marker_list());
     setup
         .edge
         .assert_outcome(&decision, WriteOutcome::PodsOnly)

@@ -13,7 +13,7 @@ use swimlet_verdict::{Decision, Verdict};
 
 use crate::server::Server;
 use crate::support::{
-    annotate, dead_node, objects, our_requests, reached, ready_status, request_to, set_ready,
+    annotate, dead_node, objects, our_requests, pod_marker_list, reached, ready_status, set_ready,
     set_unknown, start, value,
 };
 use swimlet_fixtures::edge::{Running, decision, until};
@@ -55,18 +55,12 @@ pub(crate) async fn an_answer_stops_the_marking_under_another_writers_unknown(se
         ..decision(&edge.node("a").await)
     };
     edge.leads().await;
-    // Regime detection lists pods too, and must not be the request that is held below.
-    until("the controller manager's pods were listed", async || {
-        let lists = our_requests(&server, "pods", "", Verb::List);
-        lists.iter().any(|list| list.namespace.is_some())
-    })
-    .await;
     let handle = &edge.handle;
     let ways: [&dyn Fn(); 2] = [&|| handle.decide(answers.clone()).unwrap(), &|| {
         handle.confirm_unreachable(|_| false);
     }];
     for (refute, given_up) in ways.into_iter().zip(1..) {
-        let mut list = server.hold(request_to(Verb::List, "pods").all_namespaces());
+        let mut list = server.hold(pod_marker_list());
         handle.confirm_unreachable(|_| true);
         reached(&mut list).await;
         refute();

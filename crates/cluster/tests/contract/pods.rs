@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use crate::regime::serve_gauge;
 use crate::server::Server;
 use crate::support::{
-    Setup, annotate, dead_node, objects, our_requests, reached, read, ready_status, request_to,
-    set_ready, set_unknown, start, value,
+    Setup, annotate, dead_node, objects, our_requests, pod_marker_list, reached, read,
+    ready_status, request_to, set_ready, set_unknown, start, value,
 };
 use swimlet_fixtures::edge::{Running, condition, config, decision, until};
 
@@ -40,7 +40,7 @@ pub(crate) async fn marking_stops_when_the_node_recovers(server: Server) {
         mut edge,
         seen,
     } = Setup::of(server, Mode::Enforce, &["web"]).await;
-    let mut hold = server.hold(request_to(Verb::List, "pods").all_namespaces());
+    let mut hold = server.hold(pod_marker_list());
     edge.write(&decision(&seen)).await;
     reached(&mut hold).await;
     set_ready(&client, "a", "True", "KubeletReady", "2030-01-01T00:00:00Z").await;
@@ -196,10 +196,8 @@ pub(crate) async fn pods_are_listed_from_the_api_servers_cache(server: Server) {
     edge.write(&decision(&seen)).await;
     let stats = edge.handle.stats().pods.clone();
     until("the pods are handled", async || value(&stats.nodes) == 1).await;
-    let lists = our_requests(&server, "pods", "", Verb::List);
-    // The namespaced lists are regime detection's.
-    let of_all = lists.iter().filter(|list| list.namespace.is_none());
-    let of_all: Vec<_> = of_all.collect();
+    let mut of_all = server.requests();
+    of_all.retain(|request| pod_marker_list().matches(request));
     assert!(!of_all.is_empty());
     for list in of_all {
         let asked: Vec<&str> = list.query.split('&').collect();
@@ -216,7 +214,7 @@ pub(crate) async fn a_hold_stops_the_marking_of_pods(server: Server) {
     let mut edge = start(&server, Mode::Enforce);
     let seen = edge.node("a").await;
     edge.leads().await;
-    let mut list = server.hold(request_to(Verb::List, "pods").all_namespaces());
+    let mut list = server.hold(pod_marker_list());
     edge.write(&decision(&seen)).await;
     reached(&mut list).await;
     annotate(&client, "a", json!({"swimlet.dev/hold": ""})).await;

@@ -240,6 +240,11 @@ pub(crate) fn request_to(verb: Verb, resource: &str) -> Matcher {
         .user_agent(USER_AGENT)
 }
 
+/// Matches the pod marker's lists. Regime detection lists pods too, but in one namespace.
+pub(crate) fn pod_marker_list() -> Matcher {
+    request_to(Verb::List, "pods").all_namespaces()
+}
+
 pub(crate) async fn ready_status(client: &Client, kind: &str, name: &str) -> String {
     let object = read(client, kind, name).await;
     let ready = swimlet_fixtures::edge::condition(&object, "Ready");
