@@ -14,7 +14,7 @@ use swimlet_verdict::{Decision, HeartbeatRequest, LeaseRead, WriteOutcome};
 
 use crate::env::Env;
 use crate::event::{Event, Operation, Reply, Request, WatchEvent};
-use crate::fault::FaultCount;
+use crate::fault_count::FaultCount;
 use crate::host::Stalled;
 use crate::record::{MemberId, NodeId, What};
 use crate::units::Span;

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use swimlet_protocol::{Moment, NodeName, Zone};
 
 use crate::event::{ClientEvent, KubeletJob, Pid, PortCheck, Request};
-use crate::fault::FaultCount;
+use crate::fault_count::FaultCount;
 use crate::net::Nodes;
 use crate::packet::Packet;
 use crate::record::{MemberId, NodeId};

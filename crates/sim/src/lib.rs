@@ -29,7 +29,7 @@ mod directory;
 mod env;
 mod event;
 pub mod explore;
-pub mod fault;
+mod fault_count;
 mod host;
 mod inject;
 pub mod invariants;
@@ -46,16 +46,15 @@ pub mod record;
 mod recorder;
 pub mod scenario;
 mod scheduler;
-pub mod topology;
 mod trace;
 mod truth;
-pub mod units;
 pub mod world;
 
 pub use fault::{Block, Fault, KubeletState, Part, Port, Return, Target};
 pub use record::{
     Counters, FaultId, Frames, MemberId, MemberView, NodeId, Reach, Record, Traffic, Truth, What,
 };
+pub use swimlet_scenario::{fault, topology, units};
 pub use topology::{Guard, Latency, Network, Profile, Start, Topology, TopologyError};
 pub use units::{Ppm, Span, UnitError};
 pub use world::World;

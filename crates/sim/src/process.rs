@@ -17,7 +17,7 @@ use swimlet_protocol::{Bounded, Generation, Incarnation, MemberRecord, MemberSta
 
 use crate::env::Env;
 use crate::event::{Event, Pid, ProcessEvent};
-use crate::fault::FaultCount;
+use crate::fault_count::FaultCount;
 use crate::host::{KUBELET_PORT, zone_name};
 use crate::packet::Packet;
 use crate::record::{MemberId, What};

@@ -8,9 +8,7 @@ use swimlet_verdict::{Decision, Notice, StepDownReason, Verdict, WriteOutcome};
 
 use crate::fault::{Fault, KubeletState};
 
-/// A node's index in the world. IDs are never reused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-pub struct NodeId(pub u32);
+pub use swimlet_scenario::NodeId;
 
 /// The index of an agent or aggregator in the world. It stays the same across restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]

@@ -12,7 +12,7 @@ use swimlet_verdict::{
     WriteOutcome,
 };
 
-use crate::fault::FaultCount;
+use crate::fault_count::FaultCount;
 use crate::host::{KUBELET_PORT, wall_clock, zone_name};
 use crate::record::NodeId;
 

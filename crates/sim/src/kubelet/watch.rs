@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swimlet_protocol::Moment;
 
-use crate::fault::FaultCount;
+use crate::fault_count::FaultCount;
 use crate::net::Net;
 
 /// A watch whose API server lost power receives nothing until the HTTP/2 health check closes it,

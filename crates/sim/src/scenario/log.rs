@@ -6,9 +6,8 @@ use swimlet_checker::Tally;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_verdict::{Notice, Verdict};
 
-use super::Scenario;
-use super::expect::Of;
 use super::outcome::{Summary, WriteSeen};
+use super::{Of, Scenario};
 use crate::record::{MemberId, NodeId};
 use crate::units::Span;
 use crate::world::World;

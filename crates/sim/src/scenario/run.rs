@@ -7,10 +7,9 @@ use std::time::Duration;
 use swimlet_protocol::{MemberState, Moment};
 use swimlet_verdict::{ReadyStatus, Verdict};
 
-use super::expect::{Expect, Of};
 use super::log::{Log, since};
 use super::outcome::{Failure, Outcome};
-use super::{Scenario, verify};
+use super::{Expect, Of, Scenario, verify};
 use crate::invariants::{INNOCENT_FOR, Invariants, is_host_healthy};
 use crate::record::{FaultId, MemberId, NodeId, Reach, Record, What};
 use crate::topology::TopologyError;

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use swimlet_protocol::Moment;
 use swimlet_verdict::Verdict;
 
-use super::Scenario;
-use super::expect::{Expect, NoticeKind, Of};
 use super::log::{Log, since, subject};
 use super::outcome::Failure;
+use super::{Expect, NoticeKind, Of, Scenario, VerdictName};
 use crate::record::{MemberId, NodeId};
 use crate::units::Span;
 use crate::world::World;
@@ -61,7 +60,7 @@ impl Verifier<'_> {
                 within,
             } => self.may_be_marked(
                 of,
-                verdict.map(super::expect::VerdictName::verdict),
+                verdict.map(VerdictName::verdict),
                 (*after, *within),
                 *times,
             ),

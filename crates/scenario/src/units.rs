@@ -49,30 +49,35 @@ impl Span {
 
     /// Creates a span from microseconds.
     #[must_use]
+    #[inline]
     pub const fn from_micros(micros: u64) -> Self {
         Self(micros)
     }
 
     /// Creates a span from milliseconds.
     #[must_use]
+    #[inline]
     pub const fn from_millis(millis: u64) -> Self {
         Self(millis * 1_000)
     }
 
     /// Creates a span from seconds.
     #[must_use]
+    #[inline]
     pub const fn from_secs(secs: u64) -> Self {
         Self(secs * 1_000_000)
     }
 
     /// Returns the span in microseconds.
     #[must_use]
+    #[inline]
     pub const fn as_micros(self) -> u64 {
         self.0
     }
 
     /// Converts the span to a `Duration`.
     #[must_use]
+    #[inline]
     pub const fn duration(self) -> Duration {
         Duration::from_micros(self.0)
     }
@@ -86,18 +91,21 @@ impl Ppm {
 
     /// Creates a fraction from parts per million, clamped to 1,000,000.
     #[must_use]
+    #[inline]
     pub const fn new(ppm: u32) -> Self {
         Self(if ppm > 1_000_000 { 1_000_000 } else { ppm })
     }
 
     /// Creates a fraction from a percentage, clamped to 100.
     #[must_use]
+    #[inline]
     pub const fn percent(percent: u32) -> Self {
         Self::new(percent.saturating_mul(10_000))
     }
 
     /// Returns the fraction in parts per million, 0 to 1,000,000.
     #[must_use]
+    #[inline]
     pub const fn get(self) -> u32 {
         self.0
     }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::expect::{Expect, Of};
-use super::{Event, Scenario};
+use crate::expect::{Expect, Of};
 use crate::fault::{Fault, Target};
 use crate::topology::TopologyError;
 use crate::units::Span;
+use crate::{Event, Scenario};
 
 /// An error in a scenario file.
 #[derive(Debug, thiserror::Error)]
@@ -134,7 +134,8 @@ fn target_error(scenario: &Scenario, target: &Target) -> Option<String> {
 
 impl Expect {
     /// The nodes that the expectation applies to, if it selects any.
-    pub(super) const fn of(&self) -> Option<&Of> {
+    #[must_use]
+    pub const fn of(&self) -> Option<&Of> {
         match self {
             Self::Written { of, .. }
             | Self::PodsMarked { of, .. }

@@ -6,7 +6,7 @@ use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use swimlet_verdict::{Brake, Notice, Rule, Verdict};
 
-use crate::record::NodeId;
+use crate::NodeId;
 use crate::units::Span;
 
 /// An expected result of a run.
