@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::Path;
 
-use serde_json::Value;
+use yaml_rust2::{Yaml, YamlLoader};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -17,23 +17,26 @@ fn main() -> Result<()> {
     Ok(std::fs::write(path, format!("&[{}]", alerts.join(",\n")))?)
 }
 
-fn read(name: &str) -> Result<Value> {
+fn read(name: &str) -> Result<Yaml> {
     let path = format!("../../daemonset/monitoring/{name}");
     println!("cargo::rerun-if-changed={path}");
     let yaml = std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))?;
-    Ok(serde_saphyr::from_str(&yaml).map_err(|error| format!("{path}: {error}"))?)
+    let mut documents =
+        YamlLoader::load_from_str(&yaml).map_err(|error| format!("{path}: {error}"))?;
+    let document = documents.pop().filter(|_| documents.is_empty());
+    Ok(document.ok_or_else(|| format!("{path}: expected exactly one YAML document"))?)
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
-    list.as_array().into_iter().flatten()
+fn items(list: &Yaml) -> impl Iterator<Item = &Yaml> {
+    list.as_vec().into_iter().flatten()
 }
 
 /// An absent field is empty. `promtool` validates the files.
-fn text(value: &Value) -> &str {
+fn text(value: &Yaml) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-fn alert(rule: &Value, tests: &Value) -> Result<String> {
+fn alert(rule: &Yaml, tests: &Yaml) -> Result<String> {
     let name = text(&rule["alert"]);
     let severity = match text(&rule["labels"]["severity"]) {
         "critical" => "Critical",
@@ -43,7 +46,7 @@ fn alert(rule: &Value, tests: &Value) -> Result<String> {
     };
     let cases = items(&tests["tests"]).flat_map(|test| {
         items(&test["alert_rule_test"])
-            .filter(|check| check["alertname"] == name)
+            .filter(|check| text(&check["alertname"]) == name)
             .map(move |check| case(test, check))
     });
     Ok(format!(
@@ -57,24 +60,25 @@ fn alert(rule: &Value, tests: &Value) -> Result<String> {
     ))
 }
 
-fn case(test: &Value, check: &Value) -> String {
+fn case(test: &Yaml, check: &Yaml) -> String {
     let name = text(&test["name"]);
     let about = name.split_once(": ").map_or(name, |(_, about)| about);
     let series: Vec<_> = items(&test["input_series"])
         .map(|input| (text(&input["series"]), text(&input["values"])))
         .collect();
     let at = text(&check["eval_time"]);
-    let expected = check["exp_alerts"].get(0);
+    let expected = items(&check["exp_alerts"]).next();
     let fires = expected.map_or_else(|| "None".to_owned(), firing);
     format!("Case {{ about: {about:?}, series: &{series:?}, at: {at:?}, fires: {fires} }}")
 }
 
-fn firing(expected: &Value) -> String {
-    let labels = expected["exp_labels"].as_object().into_iter().flatten();
-    let labels: Vec<_> = labels
+fn firing(expected: &Yaml) -> String {
+    let labels = expected["exp_labels"].as_hash().into_iter().flatten();
+    let mut labels: Vec<_> = labels
+        .map(|(label, value)| (text(label), text(value)))
         .filter(|(label, _)| *label != "severity")
-        .map(|(label, value)| (label, text(value)))
         .collect();
+    labels.sort_unstable();
     let summary = text(&expected["exp_annotations"]["summary"]);
     format!("Some(Firing {{ labels: &{labels:?}, summary: {summary:?} }})")
 }
