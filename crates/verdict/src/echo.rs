@@ -242,6 +242,42 @@ mod tests {
     }
 
     #[test]
+    fn an_echo_is_the_requested_generation_on_the_same_pod() {
+        let pod = |generation, requested, observed| AgentPod {
+            uid: "pod".into(),
+            generation,
+            requested,
+            observed: Some(observed),
+        };
+        let echoes = |pods: &[Option<AgentPod>]| {
+            let mut track = EchoTrack::default();
+            let mut pods = [Some(pod(1, 0, 1))].into_iter().chain(pods.to_vec());
+            pods.any(|pod| track.update(Moment::ORIGIN, pod).is_some())
+        };
+        let asked = Some(pod(2, 2, 1));
+        assert!(echoes(&[asked.clone(), Some(pod(2, 2, 2))]));
+        assert!(echoes(&[Some(pod(2, 2, 2))]), "a relist shows both at once");
+        assert!(
+            !echoes(&[asked.clone(), Some(pod(3, 2, 1))]),
+            "still behind"
+        );
+        assert!(!echoes(&[Some(pod(2, 0, 2))]), "another client's change");
+        assert!(
+            !echoes(&[Some(pod(1, 2, 2))]),
+            "the generation did not rise"
+        );
+        assert!(
+            !echoes(&[asked.clone(), None, Some(pod(2, 2, 2))]),
+            "PodGC ended it"
+        );
+        let replaced = AgentPod {
+            uid: "other".into(),
+            ..pod(2, 2, 2)
+        };
+        assert!(!echoes(&[asked, Some(replaced)]));
+    }
+
+    #[test]
     fn a_request_that_was_shown_late_gets_that_time_again_unless_it_had_failed() {
         let in_transit_at = |failed, seconds| {
             let mut track = EchoTrack::default();

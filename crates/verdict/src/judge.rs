@@ -159,7 +159,7 @@ impl Judge {
     }
 
     /// Creates a judge with some safeguards disabled, for tests that show what each one prevents.
-    #[cfg(any(test, feature = "test-hooks"))]
+    #[cfg(feature = "test-hooks")]
     #[must_use]
     pub fn with_switches(now: Moment, config: Config, switches: Switches) -> Self {
         Self {

@@ -88,10 +88,7 @@ pub use request::{AgentPod, HeartbeatRequest, RequestStats, RequestStatus};
 pub use self_checks::ProofStatus;
 pub use silences::Silences;
 pub use standing::{Standing, Stats};
-#[cfg(any(test, feature = "test-hooks"))]
+#[cfg(feature = "test-hooks")]
 pub use switches::{Off, Switches};
 pub use verdict::{Rule, Verdict};
 pub use wait::Wait;
-
-#[cfg(test)]
-mod tests;

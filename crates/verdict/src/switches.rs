@@ -3,7 +3,7 @@
 //! Without the `test-hooks` feature the types are private, and everything is on.
 
 #![cfg_attr(
-    not(any(test, feature = "test-hooks")),
+    not(feature = "test-hooks"),
     expect(unreachable_pub, reason = "exported only as a test hook")
 )]
 
@@ -60,7 +60,7 @@ pub enum Off {
 
 impl Switches {
     /// Returns the switches with one more rule turned off.
-    #[cfg(any(test, feature = "test-hooks"))]
+    #[cfg(feature = "test-hooks")]
     #[must_use]
     pub const fn without(self, rule: Off) -> Self {
         let off = self.off | 1 << rule as u16;

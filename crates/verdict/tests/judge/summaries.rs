@@ -1,7 +1,8 @@
 //! The messages that operators see for a decision.
 
+use swimlet_verdict::{Profile, Rule};
+
 use super::fake_cluster::{AgentState, FakeCluster, Kubelet, node_name, secs};
-use crate::{Profile, Rule};
 
 /// Applies a fault to `n5`, and returns the rule and the text of the last decision about it. The
 /// node's standing must begin with the same sentence.

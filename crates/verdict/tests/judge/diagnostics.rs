@@ -1,8 +1,9 @@
 //! Diagnostics: `explain`, the count of unreported nodes and the statistics of transient outages.
 
+use swimlet_verdict::table::Port;
+use swimlet_verdict::{ApiHealth, Input, Notice, Profile, Rule, Verdict, WatchHealth};
+
 use super::fake_cluster::{FakeCluster, millis, node_name, secs};
-use crate::table::Port;
-use crate::{ApiHealth, Input, Notice, Profile, Rule, Verdict, WatchHealth};
 
 #[test]
 fn explain_lists_the_accusers_and_verifier_results_of_an_open_case() {

@@ -1,9 +1,9 @@
 //! Each test turns off one safeguard, and shows the mark that it prevents.
 
 use swimlet_protocol::Role;
+use swimlet_verdict::{Limit, Mode, Off, Policy, Profile, Switches};
 
 use super::fake_cluster::{FakeCluster, key, secs};
-use crate::{Limit, Mode, Off, Policy, Profile, Switches};
 
 /// The number of marks with all safeguards on, and with the switches `off`.
 fn with_and_without(off: Switches, count_marks: impl Fn(Switches) -> usize) -> (usize, usize) {

@@ -1,7 +1,8 @@
 //! Graceful node shutdowns, at moments that the simulator's scenarios do not reach.
 
+use swimlet_verdict::{Input, Lifecycle, Profile, ReadyStatus};
+
 use super::fake_cluster::{FakeCluster, millis, secs};
-use crate::{Input, Lifecycle, Profile, ReadyStatus};
 
 /// A cluster with slow Leases, in which `n5` has announced a shutdown and ended its agent's pod.
 fn shutting_down() -> FakeCluster {

@@ -1,10 +1,11 @@
 //! The heartbeat fallback for nodes that peers cannot check, in each regime.
 
-use super::fake_cluster::{AgentState, FakeCluster, millis, secs};
-use crate::{
+use swimlet_verdict::{
     ApiHealth, Input, Notice, Profile, ReadyStatus, Regime, RegimeSeen, Rule, Verdict, WatchHealth,
     WriteOutcome,
 };
+
+use super::fake_cluster::{AgentState, FakeCluster, millis, secs};
 
 /// Nine nodes, the first ones without an agent.
 fn cluster(agentless: usize, regime: Option<Regime>) -> FakeCluster {

@@ -1,9 +1,11 @@
 //! False failure reports, and nodes that only some members can reach.
 
-use super::fake_cluster::{AgentState, FakeCluster, key, millis, secs};
-use crate::{Finding, Input, Notice, Profile, Rule, Verdict};
 use std::time::Duration;
+
 use swimlet_protocol::Role;
+use swimlet_verdict::{Finding, Input, Notice, Profile, Rule, Verdict};
+
+use super::fake_cluster::{AgentState, FakeCluster, key, millis, secs};
 
 /// Scenario 4.
 #[test]
@@ -209,7 +211,7 @@ fn an_agent_in_a_restart_loop_causes_no_mark() {
         }
         cluster.run(secs(2));
         cluster.host("n3").agent = AgentState::Running;
-        cluster.membership("n3", crate::MemberChange::Joined);
+        cluster.membership("n3", swimlet_verdict::MemberChange::Joined);
         cluster.run(secs(3));
     }
     cluster.run(secs(20));

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use swimlet_protocol::frame::Check;
 use swimlet_protocol::{MemberKey, Role};
+use swimlet_verdict::constants::{ASKS_MAX, TAKEN_BACK_EXCUSED_WITHIN};
+use swimlet_verdict::{
+    Finding, Input, MemberChange, Notice, Output, Profile, ReadyStatus, Verdict,
+};
 
 use super::fake_cluster::{FakeCluster, Kubelet, key, millis, secs};
-use crate::constants::{ASKS_MAX, TAKEN_BACK_EXCUSED_WITHIN};
-use crate::{Finding, Input, MemberChange, Notice, Output, Profile, ReadyStatus, Verdict};
 
 /// Any answer resets the silence, even a false one. The missing heartbeats still mark the node,
 /// after the grace period.

@@ -3,12 +3,12 @@
 use proptest::prelude::{ProptestConfig, Strategy, any, prop, proptest};
 use swimlet_protocol::Role;
 use swimlet_protocol::frame::{AgentAnswer, Check, PortAnswer, SUBJECTS_MAX};
-
-use super::fake_cluster::{FakeCluster, Kubelet, key, secs};
-use crate::{
+use swimlet_verdict::{
     AnswerSeen, ApiHealth, Finding, Input, LeaseRead, MemberChange, Profile, WatchHealth,
     WriteOutcome,
 };
+
+use super::fake_cluster::{FakeCluster, Kubelet, key, secs};
 
 /// A fault or an unexpected input.
 #[derive(Clone, Copy, Debug)]
@@ -154,7 +154,7 @@ proptest! {
         let unreachable = cluster
             .decisions
             .iter()
-            .any(|(_, decision)| decision.verdict == crate::Verdict::Unreachable);
+            .any(|(_, decision)| decision.verdict == swimlet_verdict::Verdict::Unreachable);
         assert!(!unreachable, "{:?}", cluster.decisions);
     }
 }

@@ -1,7 +1,8 @@
 //! Policies: a profile for each pool, changes during a case, and the limit on marked nodes.
 
+use swimlet_verdict::{Input, Limit, Mode, Percent, Policy, Profile, Rule, Verdict};
+
 use super::fake_cluster::{FakeCluster, secs};
-use crate::{Input, Limit, Mode, Percent, Policy, Profile, Rule, Verdict};
 
 fn enforce(profile: Profile) -> Policy {
     Policy::new(Mode::Enforce, profile)
@@ -166,7 +167,7 @@ fn a_node_that_recovers_frees_its_place_in_the_limit() {
         [(Verdict::Withheld, Rule::PoolLimit)]
     );
     cluster.host("n0").power = true;
-    cluster.report_status("n0", crate::ReadyStatus::True);
+    cluster.report_status("n0", swimlet_verdict::ReadyStatus::True);
     cluster.run(secs(3));
     assert_eq!(cluster.marks("n1"), [Verdict::Unreachable]);
 }

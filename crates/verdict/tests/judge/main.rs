@@ -1,6 +1,13 @@
 //! Tests of the judge in a fake cluster with virtual time. Scenario numbers refer to
 //! docs/scenarios.md.
 
+#![allow(
+    clippy::expect_used,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "test helpers may panic"
+)]
+
 mod chaos;
 mod crash;
 mod delay;

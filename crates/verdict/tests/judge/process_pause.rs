@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use super::fake_cluster::{AgentState, FakeCluster, Kubelet, key, millis, node_name, secs};
-use crate::constants::{GRADED_WITHIN, IN_TREE_GRACE, LATE_LOOK, LATE_MAX};
-use crate::{Finding, Input, Profile, ReadyStatus, Rule, Verdict};
 use swimlet_protocol::Role;
+use swimlet_verdict::constants::{GRADED_WITHIN, IN_TREE_GRACE, LATE_LOOK, LATE_MAX};
+use swimlet_verdict::{Finding, Input, Profile, ReadyStatus, Rule, Verdict};
+
+use super::fake_cluster::{AgentState, FakeCluster, Kubelet, key, millis, node_name, secs};
 
 /// How the judge learns of its pause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,7 +161,7 @@ fn queued_inputs_are_handled_before_a_late_tick() {
     let node = cluster.node_ref("n3");
     cluster.feed(Input::Lease {
         node,
-        read: crate::LeaseRead::Renewed {
+        read: swimlet_verdict::LeaseRead::Renewed {
             fingerprint: cluster.hosts["n3"].lease.unwrap(),
             duration: Some(secs(40)),
             may_have_ended: false,

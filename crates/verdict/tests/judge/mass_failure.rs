@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use swimlet_protocol::Role;
 use swimlet_protocol::frame::Check;
+use swimlet_verdict::{Brake, Input, Notice, Profile, Rule, Verdict};
 
 use super::fake_cluster::{AgentState, FakeCluster, key, millis, secs};
-use crate::{Brake, Input, Notice, Profile, Rule, Verdict};
 
 /// Whether the judge has emitted a notice that the breaker tripped.
 fn tripped(cluster: &FakeCluster, brake: Brake) -> bool {
@@ -169,7 +169,8 @@ fn simultaneous_failures_in_a_single_zone_are_marked_after_heartbeats_stop() {
         cluster
             .decisions
             .iter()
-            .any(|(_, decision)| decision.evidence.weakness == Some(crate::Weakness::ManyAtOnce))
+            .any(|(_, decision)| decision.evidence.weakness
+                == Some(swimlet_verdict::Weakness::ManyAtOnce))
     );
 }
 
@@ -208,7 +209,7 @@ fn a_leader_in_a_minority_partition_marks_nothing_and_steps_down() {
     for _ in 0..60 {
         cluster.feed(Input::PeerView {
             aggregator: other,
-            seen: crate::SeenShare { alive: 16, of: 20 },
+            seen: swimlet_verdict::SeenShare { alive: 16, of: 20 },
         });
         cluster.run(secs(1));
     }
@@ -276,7 +277,7 @@ fn an_agent_rollout_marks_nothing() {
         cluster.leave(&name);
         cluster.run(secs(12));
         cluster.host(&name).agent = AgentState::Running;
-        cluster.membership(&name, crate::MemberChange::Joined);
+        cluster.membership(&name, swimlet_verdict::MemberChange::Joined);
         cluster.run(secs(3));
     }
     cluster.run(secs(15));
@@ -450,9 +451,9 @@ fn a_mass_failure_needs_a_witness_in_every_other_zone() {
 /// An empty cluster in which only zone confirmation holds back many nodes that cannot be asked.
 fn without_many_at_once() -> FakeCluster {
     let mut cluster = FakeCluster::empty(Profile::Default);
-    let config = crate::Config::new(key(Role::Aggregator, "agg-0"));
-    let switches = crate::Switches::default().without(crate::Off::ManyAtOnce);
-    cluster.judge = crate::Judge::with_switches(cluster.now, config, switches);
+    let config = swimlet_verdict::Config::new(key(Role::Aggregator, "agg-0"));
+    let switches = swimlet_verdict::Switches::default().without(swimlet_verdict::Off::ManyAtOnce);
+    cluster.judge = swimlet_verdict::Judge::with_switches(cluster.now, config, switches);
     cluster
 }
 
@@ -521,10 +522,10 @@ fn a_zone_must_still_confirm_after_the_mesh_declares_its_aggregator_down() {
         host.heartbeats_stopped,
     ) = (true, true, true);
     cluster.run(secs(3));
-    cluster.report_status("n30", crate::ReadyStatus::True);
+    cluster.report_status("n30", swimlet_verdict::ReadyStatus::True);
     cluster.feed(Input::Member {
         key: key(Role::Aggregator, "agg-2"),
-        change: crate::MemberChange::Gone,
+        change: swimlet_verdict::MemberChange::Gone,
         aggregator: true,
         host: None,
         heard_age: None,

@@ -1,9 +1,11 @@
 //! A queued decision is withdrawn as soon as anything forbids its write.
 
 use swimlet_protocol::Role;
+use swimlet_verdict::{
+    ApiHealth, Input, Profile, ReadyStatus, Rule, Verdict, WatchHealth, WriteOutcome,
+};
 
 use super::fake_cluster::{FakeCluster, key, millis, secs};
-use crate::{ApiHealth, Input, Profile, ReadyStatus, Rule, Verdict, WatchHealth, WriteOutcome};
 
 /// A cluster in which `n3` has crashed, and the decision to mark it is queued at a slow writer.
 fn with_queued_decision() -> FakeCluster {

@@ -1,8 +1,9 @@
 //! Agent and kubelet failures on a live host. None is marked sooner than by the in-tree controller.
 
-use super::fake_cluster::{AgentState, FakeCluster, Kubelet, secs};
-use crate::{Notice, Profile, Rule, Verdict, WriteOutcome};
 use swimlet_protocol::frame::Check;
+use swimlet_verdict::{Notice, Profile, Rule, Verdict, WriteOutcome};
+
+use super::fake_cluster::{AgentState, FakeCluster, Kubelet, secs};
 
 /// Scenario 13: only the agent is killed.
 #[test]

@@ -1,8 +1,9 @@
 //! Crashed nodes are marked in time and with the right evidence.
 
-use super::fake_cluster::{AgentState, FakeCluster, key, millis, node_name, secs};
-use crate::{Input, LeaseRead, Profile, Rule, Verdict};
 use swimlet_protocol::{Moment, Role};
+use swimlet_verdict::{Input, LeaseRead, Profile, Rule, Verdict};
+
+use super::fake_cluster::{AgentState, FakeCluster, key, millis, node_name, secs};
 
 /// Kills one node and returns the time until it is marked, in ms.
 fn crash(cluster: &mut FakeCluster, name: &str) -> u128 {
@@ -124,8 +125,8 @@ fn a_decision_carries_its_evidence() {
 fn ready_before_mark(
     cluster: &FakeCluster,
     name: &str,
-    decision: &crate::Decision,
-) -> Option<crate::ReadyCondition> {
+    decision: &swimlet_verdict::Decision,
+) -> Option<swimlet_verdict::ReadyCondition> {
     let now = cluster.hosts[name].ready.as_ref().unwrap();
     let seen = decision.evidence.ready.clone().unwrap();
     assert_eq!(

@@ -1,7 +1,8 @@
 //! What invalidates evidence: a status report, a new UID or a rejected write.
 
+use swimlet_verdict::{Input, Profile, ReadyStatus, Rule, Verdict, WriteOutcome};
+
 use super::fake_cluster::{FakeCluster, secs};
-use crate::{Input, Profile, ReadyStatus, Rule, Verdict, WriteOutcome};
 
 /// Scenario 22: the kubelet writes True between the evidence and the decision.
 #[test]
@@ -238,7 +239,7 @@ fn a_reverted_mark_of_a_previous_leader_is_not_repeated() {
     }
     cluster.feed(Input::Member {
         key: super::fake_cluster::key(swimlet_protocol::Role::Agent, "n3"),
-        change: crate::MemberChange::Joined,
+        change: swimlet_verdict::MemberChange::Joined,
         aggregator: false,
         host: None,
         heard_age: Some(secs(30)),

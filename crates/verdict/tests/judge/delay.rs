@@ -1,7 +1,8 @@
 //! The node mark delay: pods are marked on the verdict, and the Node later.
 
+use swimlet_verdict::{Input, Limit, Mode, Policy, Profile, Rule, Verdict};
+
 use super::fake_cluster::{FakeCluster, Kubelet, node_name, secs};
-use crate::{Input, Limit, Mode, Policy, Profile, Rule, Verdict};
 
 fn delayed(mode: Mode) -> Policy {
     let mut policy = Policy::new(mode, Profile::Default);
@@ -45,7 +46,7 @@ fn the_node_is_marked_when_the_delay_ends() {
 
 #[test]
 fn a_pause_a_stale_cache_or_a_lost_election_stops_the_pods_until_a_new_decision() {
-    use crate::WatchHealth::{Fresh, Stale};
+    use swimlet_verdict::WatchHealth::{Fresh, Stale};
     for (stop, resume) in [
         (Input::Paused(true), Input::Paused(false)),
         (Input::NodeWatch(Stale), Input::NodeWatch(Fresh)),
@@ -94,7 +95,10 @@ fn a_second_outage_gets_a_new_mark_and_a_whole_delay() {
         .iter()
         .rfind(|it| it.1.node_mark_in.is_some())
         .unwrap();
-    assert_eq!(second.evidence.weakness, Some(crate::Weakness::CameBack));
+    assert_eq!(
+        second.evidence.weakness,
+        Some(swimlet_verdict::Weakness::CameBack)
+    );
     assert!(cluster.marked_after("n3", failed_at).unwrap() >= secs(40));
 }
 

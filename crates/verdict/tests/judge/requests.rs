@@ -1,12 +1,9 @@
 //! Heartbeat requests: what counts as an echo, and what a missing one may decide.
 
-use swimlet_protocol::Moment;
+use swimlet_verdict::constants::{REQUEST_BURST, REQUEST_INTERVAL};
+use swimlet_verdict::{AgentPod, Input, Profile, ReadyStatus, RequestStatus, Rule, Verdict};
 
 use super::fake_cluster::{FakeCluster, node_name, secs};
-use crate::constants::{REQUEST_BURST, REQUEST_INTERVAL};
-use crate::echo::{Echo, EchoTrack};
-use crate::echo_health::EchoHealth;
-use crate::{AgentPod, Input, Profile, ReadyStatus, RequestStatus, Rule, Verdict};
 
 fn pod(generation: u64, requested: u64, observed: u64) -> AgentPod {
     AgentPod {
@@ -30,36 +27,6 @@ fn status(cluster: &FakeCluster, name: &str) -> RequestStatus {
 fn asked(cluster: &FakeCluster, name: &str) -> usize {
     let requests = cluster.requests.iter();
     requests.filter(|it| it.node.as_str() == name).count()
-}
-
-#[test]
-fn an_echo_is_the_requested_generation_on_the_same_pod() {
-    let echoes = |pods: &[Option<AgentPod>]| {
-        let mut track = EchoTrack::default();
-        let mut pods = [Some(pod(1, 0, 1))].into_iter().chain(pods.to_vec());
-        pods.any(|pod| track.update(Moment::ORIGIN, pod).is_some())
-    };
-    let asked = Some(pod(2, 2, 1));
-    assert!(echoes(&[asked.clone(), Some(pod(2, 2, 2))]));
-    assert!(echoes(&[Some(pod(2, 2, 2))]), "a relist shows both at once");
-    assert!(
-        !echoes(&[asked.clone(), Some(pod(3, 2, 1))]),
-        "still behind"
-    );
-    assert!(!echoes(&[Some(pod(2, 0, 2))]), "another client's change");
-    assert!(
-        !echoes(&[Some(pod(1, 2, 2))]),
-        "the generation did not rise"
-    );
-    assert!(
-        !echoes(&[asked.clone(), None, Some(pod(2, 2, 2))]),
-        "PodGC ended it"
-    );
-    let replaced = AgentPod {
-        uid: "other".into(),
-        ..pod(2, 2, 2)
-    };
-    assert!(!echoes(&[asked, Some(replaced)]));
 }
 
 #[test]
@@ -102,22 +69,6 @@ fn a_kubelet_that_refuted_the_witnesses_may_echo_late_but_is_marked_within_25_s(
         cluster.run(secs(4));
         assert_eq!(cluster.marks("n15"), [Verdict::Unreachable], "{profile:?}");
     }
-}
-
-#[test]
-fn the_time_after_a_step_down_counts_only_towards_the_long_wait() {
-    let at = |seconds| Moment::ORIGIN + secs(seconds);
-    let echo = |seconds| Echo {
-        asked: at(seconds),
-        seen: at(seconds),
-    };
-    let mut echoes = EchoHealth::default();
-    echoes.confirm(echo(3));
-    echoes.note_step_down(at(3));
-    echoes.note_election(at(15));
-    echoes.confirm(echo(16));
-    assert_eq!(echoes.trusted_for(at(0)), secs(0));
-    assert_eq!(echoes.worked_for(at(0)), secs(16));
 }
 
 #[test]

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use swimlet_protocol::frame::{AgentAnswer, Check, PortAnswer};
 use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
-
-use crate::{
+use swimlet_verdict::{
     AgentPod, AnswerSeen, Ask, Brakes, Config, Decision, Finding, HeartbeatRequest, Input, Judge,
     LeaseRead, Lifecycle, MemberChange, Mode, NodeRef, NodeSeen, Notice, Output, Policy, Profile,
     ReadyCondition, ReadyStatus, Rule, Switches, Verdict, WatchHealth, WriteOutcome,

@@ -1,11 +1,12 @@
 //! Leader changes, API outages, operator pauses and holds.
 
-use super::fake_cluster::{FakeCluster, key, millis, node_name, secs};
-use crate::{
+use swimlet_protocol::Role;
+use swimlet_verdict::{
     ApiHealth, Brake, Input, MemberChange, Notice, Profile, ReadyStatus, Rule, StepDownReason,
     Verdict, WatchHealth,
 };
-use swimlet_protocol::Role;
+
+use super::fake_cluster::{FakeCluster, key, millis, node_name, secs};
 
 #[test]
 fn a_follower_reads_no_lease_and_makes_no_decision() {
@@ -187,7 +188,9 @@ fn follower() -> FakeCluster {
 
 fn silent_hosts(cluster: &FakeCluster) -> Vec<Vec<String>> {
     let lists = cluster.outputs.iter().filter_map(|output| match output {
-        crate::Output::SilentHosts(hosts) => Some(hosts.iter().map(ToString::to_string).collect()),
+        swimlet_verdict::Output::SilentHosts(hosts) => {
+            Some(hosts.iter().map(ToString::to_string).collect())
+        }
         _ => None,
     });
     lists.collect()
@@ -259,7 +262,7 @@ fn an_isolated_leader_steps_down_once() {
         .filter(|output| {
             matches!(
                 output,
-                crate::Output::StepDown {
+                swimlet_verdict::Output::StepDown {
                     reason: StepDownReason::Isolated { .. }
                 }
             )
