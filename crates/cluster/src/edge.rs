@@ -274,7 +274,7 @@ async fn relay(
     out: mpsc::Sender<Input>,
     mut leadership: watch::Receiver<Leadership>,
     mut pause: watch::Receiver<Option<Arc<str>>>,
-    mut api: watch::Receiver<ApiHealth>,
+    mut api: watch::Receiver<Option<ApiHealth>>,
 ) {
     let mut sent = [None, None, None];
     loop {
@@ -284,12 +284,13 @@ async fn relay(
         // Sent in this order, so that the judge learns of an outage or pause before it learns that
         // it leads.
         let inputs = [
-            Input::Api(*api.borrow_and_update()),
-            Input::Paused(pause.borrow_and_update().is_some()),
-            Input::Leadership(now.leads()),
+            api.borrow_and_update().map(Input::Api),
+            Some(Input::Paused(pause.borrow_and_update().is_some())),
+            Some(Input::Leadership(now.leads())),
         ];
         for (last, input) in sent.iter_mut().zip(inputs) {
-            if last.replace(input.clone()).as_ref() != Some(&input)
+            if let Some(input) = input
+                && last.replace(input.clone()).as_ref() != Some(&input)
                 && out.send(input).await.is_err()
             {
                 return;

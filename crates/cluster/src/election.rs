@@ -85,8 +85,8 @@ pub(crate) struct ElectionStatus {
     /// The UID of the Lease, which Events about it need.
     pub(crate) uid: watch::Sender<Option<Arc<str>>>,
     /// The API server's health, from [`CallHealth`]. The election calls about every 2 s, so it
-    /// notices an outage first.
-    pub(crate) api: watch::Sender<ApiHealth>,
+    /// notices an outage first. `None` until its first call has ended.
+    pub(crate) api: watch::Sender<Option<ApiHealth>>,
 }
 
 impl ElectionStatus {
@@ -96,7 +96,7 @@ impl ElectionStatus {
             pause: watch::Sender::default(),
             holder: watch::Sender::default(),
             uid: watch::Sender::default(),
-            api: watch::Sender::new(ApiHealth::Failing),
+            api: watch::Sender::default(),
         }
     }
 }
@@ -263,7 +263,7 @@ impl Candidate {
         let health = self.health.note(self.clock.now(), answered);
         self.status
             .api
-            .send_if_modified(|seen| std::mem::replace(seen, health) != health);
+            .send_if_modified(|seen| seen.replace(health) != Some(health));
         match result {
             Ok(lease) => {
                 if action == Action::Renew {

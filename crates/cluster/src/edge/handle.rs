@@ -37,7 +37,7 @@ pub struct EdgeHandle {
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) pause: watch::Receiver<Option<Arc<str>>>,
     pub(super) holder: watch::Receiver<Option<Arc<str>>>,
-    pub(super) api: watch::Receiver<ApiHealth>,
+    pub(super) api: watch::Receiver<Option<ApiHealth>>,
     pub(super) watch: watch::Receiver<WatchHealth>,
     pub(super) access: watch::Receiver<Option<Arc<[Access]>>>,
     pub(super) regime: watch::Receiver<Arc<RegimeReport>>,
@@ -261,7 +261,7 @@ impl EdgeHandle {
     #[must_use]
     pub fn readiness(&self) -> Readiness {
         Readiness {
-            api: *self.api.borrow(),
+            api: self.api.borrow().unwrap_or(ApiHealth::Failing),
             watch: *self.watch.borrow(),
             missing: self.access.borrow().clone(),
         }

@@ -1,11 +1,11 @@
 //! Leader election, and the API server health that is derived from its calls.
 
 use swimlet_cluster::Mode;
-use swimlet_standin::Answer;
+use swimlet_standin::{Answer, Verb};
 use swimlet_verdict::{ApiHealth, Input};
 
 use crate::server::Server;
-use crate::support::{start, value};
+use crate::support::{reached, request_to, start, value};
 use swimlet_fixtures::edge::{PATIENCE, QUICK, Running, config, until};
 
 pub(crate) async fn a_stopped_leader_is_replaced(server: Server) {
@@ -75,11 +75,7 @@ pub(crate) async fn one_failed_call_is_no_outage_and_two_are(server: Server) {
             reported.push(health);
         }
     }
-    assert!(reported.ends_with(&[ApiHealth::Working]), "{reported:?}");
-    assert!(
-        !reported[1.min(reported.len() - 1)..].contains(&ApiHealth::Failing),
-        "{reported:?}"
-    );
+    assert_eq!(reported, [ApiHealth::Working]);
     server.answer_all(calls(), Answer::internal_error());
     for health in [ApiHealth::Failing, ApiHealth::Working] {
         edge.next("the change of API server health", |input| {
@@ -92,4 +88,23 @@ pub(crate) async fn one_failed_call_is_no_outage_and_two_are(server: Server) {
         edge.handle.leadership().leads(),
         "the renew deadline has not passed"
     );
+}
+
+/// The end of such an outage would make the judge distrust missing echoes for 50 s.
+pub(crate) async fn the_time_before_the_first_response_is_no_outage(server: Server) {
+    let mut first_read = server.hold(request_to(Verb::Get, "leases").name("swimlet-aggregator"));
+    let mut edge = start(&server, Mode::Observe);
+    reached(&mut first_read).await;
+    // Of the inputs about the election, this one comes last.
+    edge.next("the initial role", |input| {
+        assert!(!matches!(input, Input::Api(_)), "{input:?}");
+        (input == Input::Leadership(false)).then_some(())
+    })
+    .await;
+    assert_eq!(edge.handle.readiness().api, ApiHealth::Failing);
+    drop(first_read);
+    edge.next("a working API server", |input| {
+        (input == Input::Api(ApiHealth::Working)).then_some(())
+    })
+    .await;
 }

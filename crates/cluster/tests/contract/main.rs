@@ -92,6 +92,7 @@ const CASES: &[Case] = cases! {
         a_stopped_leader_is_replaced,
         a_leader_that_loses_the_api_server_stops_leading,
         one_failed_call_is_no_outage_and_two_are,
+        the_time_before_the_first_response_is_no_outage,
     }
     heartbeats {
         a_request_raises_the_generation_and_its_echo_is_reported,
