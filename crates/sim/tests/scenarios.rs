@@ -74,10 +74,13 @@ fn main() -> ExitCode {
             variants.push((format!("{name}::default_leases"), standard));
         }
         for seed in 1..=seeds.unwrap_or(scenario.seeds.into()) {
-            for (name, scenario) in &variants {
-                let scenario = scenario.clone();
+            for (name, variant) in &variants {
+                let is_variant = variant.topology != scenario.topology;
+                let scenario = variant.clone();
                 let name = format!("{name}::seed_{seed}");
-                trials.push(Trial::test(name, move || run_trial(&scenario, seed)));
+                trials.push(Trial::test(name, move || {
+                    run_trial(&scenario, is_variant, seed)
+                }));
             }
         }
     }
@@ -209,7 +212,7 @@ fn read(path: &Path) -> Result<Scenario, String> {
     }
 }
 
-fn run_trial(scenario: &Scenario, seed: u64) -> Result<(), Failed> {
+fn run_trial(scenario: &Scenario, is_variant: bool, seed: u64) -> Result<(), Failed> {
     let outcome = run(scenario, seed).map_err(|error| error.to_string())?;
     if outcome.holds() {
         return Ok(());
@@ -218,7 +221,7 @@ fn run_trial(scenario: &Scenario, seed: u64) -> Result<(), Failed> {
         "cargo run --release -p swimlet-sim -- run {} --seed {seed}",
         scenario.name
     );
-    if scenario.numbers.iter().any(|row| ANY_LEASE.contains(row)) {
+    if is_variant {
         text.push_str(&format!(" --lease {}", scenario.topology.lease));
     }
     for failure in &outcome.failures {
