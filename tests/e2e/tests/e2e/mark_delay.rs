@@ -42,8 +42,13 @@ pub(crate) async fn timed_outages(world: World) -> World {
     let (mut left, mut returned) = (Vec::new(), Vec::new());
     for (trial, seconds) in [12, 20, 30].into_iter().enumerate() {
         let times = outage(&world, &world.victim(trial), Duration::from_secs(seconds)).await;
-        left.push(times.0);
-        returned.push(times.1);
+        // The kubelet compares its pods' status with the API server's every 10 s.
+        assert!(
+            times.returned <= times.reconnected + Duration::from_secs(12),
+            "{times:?}"
+        );
+        left.push(times.left);
+        returned.push(times.returned);
     }
     assert!(
         median(left.clone()).unwrap() <= Duration::from_millis(6_500),
@@ -51,7 +56,8 @@ pub(crate) async fn timed_outages(world: World) -> World {
     );
     assert!(
         median(returned.clone()).unwrap() <= Duration::from_secs(12),
-        "{returned:?}"
+        "{returned:?}: each kubelet restored its pod in time once it had reconnected, so TCP's \
+         backoff caused this. See \"Node mark delay\" in docs/benchmarks.md"
     );
     world
 }
@@ -86,9 +92,18 @@ pub(crate) async fn crash_and_new_leader(world: World) -> World {
     world
 }
 
-/// Pulls a node's cable, and checks that its Node stays unchanged until after the delay. Returns how
-/// long its endpoint took to leave the Service, and to return once the cable was back.
-async fn outage(world: &World, node: &Node, lasts: Duration) -> (Duration, Duration) {
+#[derive(Debug)]
+struct OutageTimes {
+    /// From the cut until the endpoint left its Service.
+    left: Duration,
+    /// From the cable's return until the kubelet's watch worked again.
+    reconnected: Duration,
+    /// From the cable's return until the endpoint was ready.
+    returned: Duration,
+}
+
+/// Pulls a node's cable, and checks that its Node stays unchanged until after the delay.
+async fn outage(world: &World, node: &Node, lasts: Duration) -> OutageTimes {
     let (name, ledger) = (node.name(), Ledger::open(world));
     let transition = world.ready(name).await.unwrap().last_transition_time;
     let stays_ready = async |until: Instant| {
@@ -102,6 +117,7 @@ async fn outage(world: &World, node: &Node, lasts: Duration) -> (Duration, Durat
             .await
             .unwrap();
     };
+    let agent = world.pod(Role::Agent, node).await.unwrap();
     let cut = Instant::now();
     node.link_down().unwrap();
     world.wait_endpoint(node, false).await;
@@ -109,13 +125,29 @@ async fn outage(world: &World, node: &Node, lasts: Duration) -> (Duration, Durat
     stays_ready(cut + lasts).await;
     node.link_up().unwrap();
     let plugged = Instant::now();
+    wait_for_echo(world, node, agent.metadata.generation).await;
+    let reconnected = plugged.elapsed();
     world.wait_endpoint(node, true).await;
-    let returned = plugged.elapsed();
-    eprintln!("cable out for {lasts:?}: endpoint gone after {left:.1?}, back after {returned:.1?}");
+    let times = OutageTimes {
+        left,
+        reconnected,
+        returned: plugged.elapsed(),
+    };
+    eprintln!("cable out for {lasts:?}: {times:.1?}");
     stays_ready(cut + MARKED_BY).await;
     world.settled().await;
     ledger.check(world, &[]);
-    (left, returned)
+    times
+}
+
+/// Waits until the kubelet has answered a heartbeat request that raised its agent pod past `generation`.
+async fn wait_for_echo(world: &World, node: &Node, generation: Option<i64>) {
+    let has_echoed = async || {
+        let pod = world.pod(Role::Agent, node).await?;
+        let observed = pod.status.and_then(|it| it.observed_generation);
+        Ok((observed > generation).then_some(()))
+    };
+    eventually(SOON, "an echo", has_echoed).await.unwrap();
 }
 
 async fn wait_for_renewal(world: &World, node: &Node) {
