@@ -34,7 +34,9 @@ pub(super) fn report(
     };
     v1::NodeReport {
         because: because(&explanation),
-        changed_by: changed_by(&explanation, judge.request_status(name)),
+        changed_by: changed_by(&explanation, judge.request_status(name), |usual| {
+            judge.applicable_wait(name, usual)
+        }),
         zone: explanation.seen.zone.to_string(),
         ready: explanation.seen.ready.as_ref().map(|ready| v1::Ready {
             status: status(ready.status).to_owned(),
@@ -100,7 +102,11 @@ fn is_unconfirmed(explanation: &Explanation) -> bool {
 }
 
 /// Lists what would change the verdict.
-fn changed_by(explanation: &Explanation, request: RequestStatus) -> Vec<String> {
+fn changed_by(
+    explanation: &Explanation,
+    request: RequestStatus,
+    applicable: impl Fn(Wait) -> Wait,
+) -> Vec<String> {
     let standing = &explanation.standing;
     let is_marked = standing.verdict.reason().is_some();
     let change = match standing.verdict {
@@ -124,7 +130,7 @@ fn changed_by(explanation: &Explanation, request: RequestStatus) -> Vec<String> 
         verdict => Some(condition_to_change(verdict)),
     };
     let name = explanation.seen.node.name.as_str();
-    let change = change.map(|text| fill_silence(text, request).replace("NODE", name));
+    let change = change.map(|text| fill_silence(text, request, &applicable).replace("NODE", name));
     let mut changes: Vec<String> = change.into_iter().collect();
     if is_marked || explanation.seen.ready.is_none() {
         return changes;
@@ -139,7 +145,8 @@ fn changed_by(explanation: &Explanation, request: RequestStatus) -> Vec<String> 
             found.verdict,
             fill_silence(
                 &missing_evidence(found, explanation.persistence).join(", "),
-                request
+                request,
+                &applicable
             )
         ));
     }
@@ -154,13 +161,14 @@ fn changed_by(explanation: &Explanation, request: RequestStatus) -> Vec<String> 
 }
 
 /// Replaces each `SILENCE` placeholder with what shows that this node's kubelet has stopped.
-fn fill_silence(text: &str, request: RequestStatus) -> String {
+fn fill_silence(text: &str, request: RequestStatus, applicable: impl Fn(Wait) -> Wait) -> String {
     let intervals = "two heartbeat intervals without a heartbeat";
     let cannot_request = matches!(
         request,
         RequestStatus::NoPod | RequestStatus::Unsupported | RequestStatus::Failed { .. }
     );
-    let silence = |wait: Wait| {
+    let silence = |usual: Wait| {
+        let wait = applicable(usual);
         if cannot_request {
             intervals.to_owned()
         } else {
@@ -442,7 +450,7 @@ mod tests {
             ((standing.verdict, standing.rule), standing.suspected) = (last, true);
             let found = explanation.found.as_mut().unwrap();
             (found.ripe, found.evidence.agent, found.evidence.port) = (false, Agent::Silent, port);
-            let changes = changed_by(&explanation, RequestStatus::NotRequested);
+            let changes = changed_by(&explanation, RequestStatus::NotRequested, |it| it);
             format!("{} {}", because(&explanation), changes.join(" "))
         };
         let too_few = (Verdict::Unverifiable, Rule::TooFewVerifiers);
@@ -465,11 +473,23 @@ mod tests {
         assert!(unreached.contains("check the firewalls"), "{unreached}");
     }
 
+    #[test]
+    fn advice_names_the_wait_that_replaces_the_usual_one() {
+        let advice = condition_to_resume(Rule::BrakeMinority).unwrap();
+        let text = fill_silence(advice, RequestStatus::NotRequested, |_| Wait::ApiLoss);
+        assert!(text.contains("API-loss wait: at least 50 s"), "{text}");
+    }
+
     /// An operator must not wait for a request that swimlet cannot send.
     #[test]
     fn breaker_advice_mentions_heartbeat_requests_only_where_they_work() {
-        let text =
-            |request| fill_silence(condition_to_resume(Rule::BrakeMinority).unwrap(), request);
+        let text = |request| {
+            fill_silence(
+                condition_to_resume(Rule::BrakeMinority).unwrap(),
+                request,
+                |it| it,
+            )
+        };
         let supported = text(RequestStatus::NotRequested);
         assert!(
             supported.contains("breaker wait: at least 15 s without an answer"),

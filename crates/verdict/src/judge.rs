@@ -47,6 +47,7 @@ use crate::state::Node;
 use crate::switches::Switches;
 use crate::takeover::Takeover;
 use crate::verdict::Verdict;
+use crate::wait::Wait;
 use crate::world::{Aggregator, Census, World};
 
 /// The state machine that turns evidence about nodes into decisions; see the crate documentation.
@@ -286,6 +287,14 @@ impl Judge {
         self.rounds.add_to(&mut stats);
         self.leases.add_to(&mut stats);
         stats
+    }
+
+    /// Returns the `usual` wait, or the longer one that replaces it for this node after a partition or
+    /// the loss of an API server.
+    #[must_use]
+    pub fn applicable_wait(&self, node: &NodeName, usual: Wait) -> Wait {
+        let node = self.world.nodes.get(node);
+        node.map_or(usual, |node| self.view().applicable_wait(node, usual))
     }
 
     /// Returns the state of a node's latest heartbeat request.

@@ -133,37 +133,45 @@ impl View<'_> {
         if node.heartbeats.missed_two_periods(self.now) {
             return true;
         }
-        let is_missed = node.is_missed() || node.silence_confirmed.is_some();
-        if is_missed && self.echoes.deaf_watches_are_likely(self.now) {
-            return self.unanswered_without_proof(node) >= Wait::DeafWatch.duration();
+        let long = self.applicable_wait(node, Wait::Full);
+        if long == Wait::DeafWatch {
+            return self.unanswered_without_proof(node) >= long.duration();
         }
-        // After either of these, control requests would not reveal a single deaf watch.
-        let lost = self.echoes.api_server_was_lost(self.now);
-        let trusted = !lost && !self.echoes.is_partitioned(self.now);
         let unanswered = |since| self.echoes.trusted_for(self.after_outages(since));
         let since = node.unanswered_since();
+        let has_passed = |wait: Wait| {
+            self.applicable_wait(node, wait) == wait
+                && since.map(unanswered) >= Some(wait.duration())
+        };
         let soon = match support {
             Support::Witnesses => {
                 let since = since.or_else(|| self.echoes.sample_unanswered(node));
                 since.is_some_and(|it| unanswered(it) >= self.wait_with_witnesses(node))
                     && !self.awaits_renewal(node)
             }
-            Support::DistrustedWitnesses => {
-                trusted && since.map(unanswered) >= Some(Wait::Breaker.duration())
-            }
+            Support::DistrustedWitnesses => has_passed(Wait::Breaker),
             Support::NoPacket => {
                 let sees_most = self.census.seen.alive as usize * 2 > self.world.nodes.len();
                 let was_seen = sees_most || node.agent.heard.is_some();
-                trusted && was_seen && since.map(unanswered) >= Some(Wait::NoWitness.duration())
+                was_seen && has_passed(Wait::NoWitness)
             }
             Support::Nothing => false,
         };
-        let long = if is_missed && lost {
-            Wait::ApiLoss.duration()
-        } else {
-            Wait::Full.duration()
-        };
-        soon || self.unanswered_without_proof(node) >= long
+        soon || self.unanswered_without_proof(node) >= long.duration()
+    }
+
+    /// The `usual` wait, or the longer one that replaces it while the node's watch may be deaf.
+    pub(crate) fn applicable_wait(&self, node: &Node, usual: Wait) -> Wait {
+        let is_missed = node.is_missed() || node.silence_confirmed.is_some();
+        let lost = self.echoes.api_server_was_lost(self.now);
+        match usual {
+            _ if is_missed && self.echoes.deaf_watches_are_likely(self.now) => Wait::DeafWatch,
+            Wait::Witness | Wait::CutOff => usual,
+            _ if is_missed && lost => Wait::ApiLoss,
+            // After either of these, control requests would not reveal a single deaf watch.
+            _ if lost || self.echoes.is_partitioned(self.now) => Wait::Full,
+            _ => usual,
+        }
     }
 
     /// How long the kubelet may take to echo while witnesses find its host silent.

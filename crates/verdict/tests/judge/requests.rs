@@ -1,7 +1,7 @@
 //! Heartbeat requests: what counts as an echo, and what a missing one may decide.
 
 use swimlet_verdict::constants::{REQUEST_BURST, REQUEST_INTERVAL};
-use swimlet_verdict::{AgentPod, Input, Profile, ReadyStatus, RequestStatus, Rule, Verdict};
+use swimlet_verdict::{AgentPod, Input, Profile, ReadyStatus, RequestStatus, Rule, Verdict, Wait};
 
 use super::fake_cluster::{FakeCluster, node_name, secs};
 
@@ -115,6 +115,20 @@ fn no_circuit_breaker_is_lifted_for_50_s_after_an_api_server_was_lost() {
     };
     assert_eq!((marked(false, 14), marked(false, 35)), (0, 13));
     assert_eq!((marked(true, 49), marked(true, 60)), (0, 13));
+}
+
+#[test]
+fn a_lost_api_server_replaces_the_breaker_wait() {
+    let mut cluster = without_leases(20, &["a", "b", "c"]);
+    cluster.update_hosts(7..20, |host| host.power = false);
+    cluster.run(secs(10));
+    let waits = |cluster: &FakeCluster, name| {
+        [Wait::Witness, Wait::Breaker].map(|it| cluster.judge.applicable_wait(&node_name(name), it))
+    };
+    assert_eq!(waits(&cluster, "n15"), [Wait::Witness, Wait::Breaker]);
+    cluster.feed(Input::ApiServerLost);
+    assert_eq!(waits(&cluster, "n15"), [Wait::Witness, Wait::ApiLoss]);
+    assert_eq!(waits(&cluster, "n5"), [Wait::Witness, Wait::Full]);
 }
 
 #[test]
