@@ -177,7 +177,7 @@ async fn rested(
             Unit::BytesPerSecond,
             with_headers(datagrams, after.bytes - before.bytes) / seconds,
         )
-        .aim(1_000.0),
+        .aim(swimlet_sim::measure::plan::STEADY_BYTES_PER_S_MAX as f64),
         Figure::count("open files", descriptors),
         Figure::new(
             "times that the others' clocks go slower than its own",

@@ -108,7 +108,7 @@ pub(super) fn steady(run: &Steady) -> Vec<Limit> {
         ),
         Limit::at_most(
             "bytes sent per member and second",
-            1_000,
+            plan::STEADY_BYTES_PER_S_MAX,
             run.bytes_per_member_s,
         ),
         Limit::at_most(

@@ -36,3 +36,6 @@ pub const fn detection_max_ms(nodes: u32, profile: Profile) -> Option<[u64; 2]> 
 pub const fn threads(nodes: u32) -> usize {
     if nodes > 2_000 { 1 } else { usize::MAX }
 }
+
+/// The most that a member may send per second in steady state, with IP and UDP headers.
+pub const STEADY_BYTES_PER_S_MAX: u64 = 1_000;
