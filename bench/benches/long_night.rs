@@ -50,16 +50,16 @@ async fn main() {
     mesh.pause(Some("a drill")).await;
     mesh.kill(held).await;
     mesh.kill(dead).await;
-    night.tell("two nodes are dead, and nobody writes them");
+    night.tell("two nodes are dead and unmarked");
     night.wait(LONG, |firing| firing.contains(ALERT)).await;
     night.prometheus.until(UNREPORTED, "2").await;
     assert!(mesh.written().is_empty(), "{:?}", mesh.written());
 
     mesh.pause(None).await;
-    night.tell("the pause is taken away");
+    night.tell("the pause is removed");
     night.prometheus.until(UNREPORTED, "1").await;
     mesh.hold(held, None).await;
-    night.tell("and the hold");
+    night.tell("the hold is removed");
     night.wait(SOON, |firing| !firing.contains(ALERT)).await;
     assert_eq!(mesh.written().len(), 2, "{:?}", mesh.written());
 

@@ -39,7 +39,8 @@ pub(super) async fn run(
     orders: mpsc::Receiver<Order>,
 ) -> anyhow::Result<()> {
     let members = u32::try_from(cluster.members)?;
-    let config = Config::new_lan(NonZeroU32::new(members).context("a cluster has members")?);
+    let config =
+        Config::new_lan(NonZeroU32::new(members).context("at least one member is required")?);
     let all = Arc::new(Barrier::new(cluster.members));
     swimlet_peer_host::run(cluster, teller, orders, |index, lines, view| {
         live(index, members, all.clone(), config.clone(), lines, view)

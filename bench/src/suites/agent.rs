@@ -130,7 +130,7 @@ async fn measure(
     let bare = Alone::start(&others)?;
     progress.wait("the mesh settles", SETTLED.min(rest)).await;
     let span = Span::begin(tempo);
-    let rest = progress.wait("the mesh rests", rest).shared();
+    let rest = progress.wait("measuring the steady state", rest).shared();
     let watches = (agents.iter())
         .map(|(agent, admin)| rested(agent.0.id(), *admin, nodes, rest.clone(), &span));
     let figures = try_join_all(watches).await?;

@@ -27,9 +27,9 @@ pub(crate) fn run(how: &How) -> anyhow::Result<Findings> {
 fn count(quick: bool, progress: &mut Progress) -> anyhow::Result<Findings> {
     let valgrind = Command::new("valgrind").arg("--version").output();
     let valgrind = valgrind.context("cannot run valgrind; install it")?;
-    progress.begin("micro is built", 1);
+    progress.begin("building the microbenchmarks", 1);
     let pieces = output(cargo_bench("micro").args(["--", "--pieces"]))?.0;
-    progress.begin("pieces counted", pieces.lines().count() as u64);
+    progress.begin("counting instructions", pieces.lines().count() as u64);
     let watch = Watch::start();
     let mut figures = Vec::new();
     for piece in pieces.lines() {

@@ -89,7 +89,7 @@ fn detection(
         let micros = worlds.iter().flat_map(|world| &world.micros);
         series.push(distribution(&who, micros, never));
     }
-    let size = NonZeroU32::new(nodes).context("a cluster has nodes")?;
+    let size = NonZeroU32::new(nodes).context("at least one node is required")?;
     let who = "plain foca";
     let what = format!("{name} ({who})");
     let focas = in_steps(&what, seeds_of_foca, threads, progress, |seed, step| {

@@ -311,7 +311,8 @@ impl<'a> Run<'a> {
 
     /// Watches the mesh while nothing happens.
     async fn rest(&mut self, rest: Duration, bare_ms: f64) -> anyhow::Result<()> {
-        self.progress.begin("the mesh rests", rest.as_secs());
+        self.progress
+            .begin("measuring the steady state", rest.as_secs());
         self.swarm.probe_times(&[]);
         let (before, span) = (self.swarm.mesh().await, self.begin());
         self.pass(rest).await;

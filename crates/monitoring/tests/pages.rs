@@ -1,10 +1,6 @@
 //! Checks that the manual's links resolve, and that the tests and settings it names exist.
 
-#![allow(
-    clippy::panic,
-    clippy::unwrap_used,
-    reason = "helpers of tests are tests; clippy tells them apart by the attribute alone"
-)]
+#![allow(clippy::panic, clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod common;
 

@@ -151,7 +151,7 @@ impl Call {
             // There is no authorization here, so everybody may everything.
             Self::AccessReview => review().map(|mut asked| {
                 asked["status"] =
-                    json!({"allowed": true, "reason": "the stand-in forbids nothing"});
+                    json!({"allowed": true, "reason": "the fake API server allows everything"});
                 asked
             }),
             Self::Proxy {

@@ -24,9 +24,7 @@ pub(crate) enum PatchError {
         "the elements of {path} are of different types: a merged list holds either objects or plain values"
     )]
     MixedList { path: String },
-    #[error(
-        "{directive} at {path} is not the list it must be, or leaves out something that the patch sets"
-    )]
+    #[error("{directive} at {path} is not a valid list, or omits an item that the patch sets")]
     BadList {
         directive: &'static str,
         path: String,

@@ -1,5 +1,5 @@
-//! What makes a network namespace a machine: mount, PID, UTS, IPC and cgroup namespaces of its own,
-//! for the length of one boot. `node/machine` sets them up.
+//! A test node's mount, PID, UTS, IPC and cgroup namespaces, which last for one boot.
+//! `node/machine` sets them up.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};

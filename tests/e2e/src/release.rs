@@ -130,7 +130,10 @@ impl Release {
         // The Dockerfile expects `target` in its context, wherever Cargo keeps it.
         let context = releases()?.join(label).join("context");
         let copy = program_in(&context.join("target"));
-        fs::create_dir_all(copy.parent().context("a file has a folder")?)?;
+        fs::create_dir_all(
+            copy.parent()
+                .context("the binary has no parent directory")?,
+        )?;
         fs::copy(program, copy).with_context(|| format!("cannot copy {}", program.display()))?;
         fs::copy(tree.join("Dockerfile"), context.join("Dockerfile"))?;
 

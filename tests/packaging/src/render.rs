@@ -52,7 +52,9 @@ pub fn helm() -> Result<Command> {
 }
 
 fn run(mut command: Command) -> Result<String> {
-    let output = command.output().context("cannot run it")?;
+    let output = command
+        .output()
+        .with_context(|| format!("cannot run {command:?}"))?;
     if !output.status.success() {
         bail!("{}", String::from_utf8_lossy(&output.stderr).trim());
     }

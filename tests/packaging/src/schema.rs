@@ -79,7 +79,7 @@ impl Schemas {
             _ => true,
         };
         if !is_right {
-            faults.push(format!("{path}: {value} is no {}", schema["type"]));
+            faults.push(format!("{path}: {value} is not of type {}", schema["type"]));
         }
         for (index, item) in value.as_array().into_iter().flatten().enumerate() {
             self.check(&schema["items"], item, &format!("{path}[{index}]"), faults);

@@ -11,7 +11,7 @@
     clippy::expect_used,
     clippy::panic,
     clippy::unwrap_used,
-    reason = "helpers of tests are tests; clippy tells them apart by the attribute alone"
+    reason = "test helpers may panic"
 )]
 
 mod api_failures;

@@ -7,7 +7,7 @@
     clippy::unwrap_used,
     clippy::panic,
     clippy::print_stdout,
-    reason = "helpers of tests"
+    reason = "test helpers may panic"
 )]
 
 mod faults;

@@ -306,7 +306,7 @@ async fn accept(
                 });
             }
             Err(error) => {
-                tracing::debug!(%error, "a hollow kubelet could not accept a connection");
+                tracing::debug!(%error, "a fake kubelet could not accept a connection");
                 // Out of descriptors, most likely: trying again at once would spin.
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
@@ -321,7 +321,7 @@ async fn live_and_die(acceptor: TlsAcceptor, stream: TcpStream, mut mode: watch:
     tokio::select! {
         ended = &mut work => {
             if let Err(error) = ended {
-                tracing::trace!(%error, "a connection to a hollow kubelet ended");
+                tracing::trace!(%error, "a connection to a fake kubelet ended");
             }
             return;
         }

@@ -289,7 +289,7 @@ async fn a_deleted_node_stays_deleted() {
         .resource("nodes")
         .name("n1")
         .user_agent("kubelet/n1");
-    eventually("five looks in vain", async || {
+    eventually("five failed reads", async || {
         let count = standin
             .requests()
             .iter()

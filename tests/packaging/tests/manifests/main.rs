@@ -389,7 +389,10 @@ fn faults_are_found() {
     for (spec, fault) in [
         (json!({ "clusterIp": "None" }), "no field clusterIp"),
         (json!({ "ports": [{ "name": "a" }] }), "\"port\" is missing"),
-        (json!({ "ports": [{ "port": "1" }] }), "is no \"integer\""),
+        (
+            json!({ "ports": [{ "port": "1" }] }),
+            "is not of type \"integer\"",
+        ),
     ] {
         let faults = schemas.faults(&object(spec)).join("\n");
         assert!(faults.contains(fault), "{faults}");
