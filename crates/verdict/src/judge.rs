@@ -1,9 +1,9 @@
 //! The judge's state machine, with one method for input and one for output.
 //!
-//! [`Judge`] coordinates parts that each own their state. [`reports`] handles what mesh members
-//! report, and [`updates`] what the API server reports. [`tick`] runs the parts in order,
-//! [`evaluate`] decides about one node, and [`withdraw`] withdraws a decision. [`pod_mark`] follows
-//! a mark of pods whose Node must wait.
+//! [`Judge`] updates the nodes' state and decides when to mark them, by the rules in `rules.rs`.
+//! [`reports`] handles what mesh members report, and [`updates`] what the API server reports.
+//! [`tick`] runs the periodic work in order, [`evaluate`] decides about one node, and [`withdraw`]
+//! withdraws a decision. [`pod_mark`] follows a mark of pods whose Node must wait.
 
 mod evaluate;
 mod explain;
