@@ -18,9 +18,9 @@ e2e *arguments:
 chaos *options:
     tests/run --chaos {{options}}
 
-# The unit tests alone.
+# The unit tests and the judge's tests.
 fast:
-    cargo test --workspace --lib
+    cargo test --workspace --lib --test judge
 
 # Formatting and lints.
 lint:
