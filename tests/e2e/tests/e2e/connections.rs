@@ -96,22 +96,21 @@ async fn revive(world: &World, node: &Node) {
     wait_metric(world.places(), ADDRESSES, |it| it == 0.0).await;
 }
 
-/// Waits until `explain` prints "`verb` N connections", with an N of `at_least` or more.
+/// Waits until the rows "`verb` N connections" of `explain` add up to `at_least`. Each leader has
+/// its own row.
 async fn wait_explained(world: &World, node: &Node, verb: &str, at_least: usize) -> String {
     let explained = async || {
         let page = plugin(world, &["explain", node.name()]).await;
         let count = |rest: &str| {
-            rest.split_once(" connections")?
+            rest.split_once(" connection")?
                 .0
                 .trim()
                 .replace(',', "")
-                .parse()
+                .parse::<usize>()
                 .ok()
         };
-        ensure!(
-            page.split(verb).skip(1).find_map(count) >= Some(at_least),
-            "{page}"
-        );
+        let total: usize = page.split(verb).skip(1).filter_map(count).sum();
+        ensure!(total >= at_least, "{page}");
         Ok(Some(page))
     };
     eventually(SOON, "explain to count the connections", explained)
