@@ -99,10 +99,8 @@ impl World {
         }
     }
 
-    pub(crate) fn symptoms(&self, index: usize) -> Vec<Symptom> {
-        if self.repairs.is_none() {
-            return Vec::new();
-        }
+    /// The node's unhealthy conditions that a policy repairs, each with its onset.
+    fn conditions(&self, index: usize) -> impl Iterator<Item = (&'static str, Option<i64>)> {
         let api = &self.api[index];
         let onset = self.hosts[index].fault.map(|it| it.1);
         let ready = match api.node.ready {
@@ -111,12 +109,23 @@ impl World {
             Ready::Marked | Ready::Unknown => Some(("Ready=Unknown", onset)),
         };
         let problem = api.problem.map(|at| ("KernelDeadlock=True", Some(at)));
+        ready
+            .into_iter()
+            .chain(problem)
+            .filter(|_| self.repairs.is_some())
+    }
+
+    pub(crate) fn has_symptoms(&self, index: usize) -> bool {
+        self.conditions(index).next().is_some()
+    }
+
+    pub(crate) fn symptoms(&self, index: usize) -> Vec<Symptom> {
         let symptom = |(condition, onset): (&str, Option<i64>)| Symptom {
             condition: condition.to_owned(),
             onset: format!("{condition}/{onset:?}"),
             duration: seconds(DURATION_S),
         };
-        ready.into_iter().chain(problem).map(symptom).collect()
+        self.conditions(index).map(symptom).collect()
     }
 
     /// The other nodes of the node's pool.
@@ -135,7 +144,7 @@ impl World {
                 Peer::excused(self.api[other].fence.clone())
             } else {
                 Peer {
-                    matches: !self.symptoms(other).is_empty(),
+                    matches: self.has_symptoms(other),
                     ready: self.api[other].node.ready == Ready::True,
                     fence: self.api[other].fence.clone(),
                 }

@@ -459,12 +459,33 @@ fn simulate(seed: u64, world: World, coverage: &mut Coverage) {
     }
 }
 
+/// Runs the seeds on two threads, so that the longer test does not leave a core idle.
+fn simulate_a_thousand(world: fn(u64) -> World) -> Coverage {
+    let threads = [0..500, 500..1000].map(|seeds| {
+        std::thread::spawn(move || {
+            let mut coverage = Coverage::default();
+            seeds.for_each(|seed| simulate(seed, world(seed), &mut coverage));
+            coverage
+        })
+    });
+    let [a, b] = threads.map(|it| {
+        it.join()
+            .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    });
+    Coverage {
+        reasons: &a.reasons | &b.reasons,
+        killed_in: &a.killed_in | &b.killed_in,
+        recreated_in: &a.recreated_in | &b.recreated_in,
+        releases: a.releases + b.releases,
+        repairs: a.repairs + b.repairs,
+        deletions: a.deletions + b.deletions,
+        stalled: &a.stalled | &b.stalled,
+    }
+}
+
 #[test]
 fn a_thousand_random_schedules_keep_the_invariants() {
-    let mut coverage = Coverage::default();
-    for seed in 0..1000 {
-        simulate(seed, World::new(seed), &mut coverage);
-    }
+    let coverage = simulate_a_thousand(World::new);
     assert!(coverage.releases > 1000, "{} releases", coverage.releases);
     assert_eq!(coverage.killed_in.len(), 8, "{:?}", coverage.killed_in);
     assert_eq!(

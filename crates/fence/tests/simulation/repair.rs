@@ -4,7 +4,7 @@ use swimlet_fence::{Action, Fence, Phase, Power, PowerOn, Reason};
 
 use crate::faults::{DELETE_AFTER_S, DELETE_INTERVAL_S, DURATION_S, FENCER_HOSTS, Fault};
 use crate::world::{Bmc, World};
-use crate::{Coverage, Decided, Run, seconds, simulate};
+use crate::{Decided, Run, seconds, simulate_a_thousand};
 
 /// The reasons that only repairs and deletions have.
 pub(crate) const REASONS: [Reason; 12] = [
@@ -49,7 +49,7 @@ impl Run<'_> {
         require(node != FENCER_HOSTS[fencer], "no fencer cuts its own power");
         let recent = |at: Option<i64>| at.is_some_and(|at| world.now - at < 500);
         for other in world.peers(node) {
-            let matches = !world.symptoms(other).is_empty() && !world.is_excused(other);
+            let matches = world.has_symptoms(other) && !world.is_excused(other);
             require(!matches, "no other node in service matches");
             let repaired = recent(world.api[other].repaired_at);
             require(!repaired, "no other node was just repaired");
@@ -138,10 +138,7 @@ impl Run<'_> {
 
 #[test]
 fn a_thousand_random_schedules_with_repairs_and_deletions_keep_the_invariants() {
-    let mut coverage = Coverage::default();
-    for seed in 0..1000 {
-        simulate(seed, World::with_repairs(seed), &mut coverage);
-    }
+    let coverage = simulate_a_thousand(World::with_repairs);
     let (repairs, deletions) = (coverage.repairs, coverage.deletions);
     eprintln!("{repairs} repairs, {deletions} deletions");
     assert!(repairs > 100 && deletions > 100);

@@ -164,7 +164,7 @@ impl Run<'_> {
         let casts_doubt = |other: usize| {
             let fence = world.api[other].fence.as_ref();
             let repair = fence.filter(|it| it.repair.is_some() && !it.phase.has_ended());
-            let is_unhealthy = !world.symptoms(other).is_empty() || repair.is_some();
+            let is_unhealthy = world.has_symptoms(other) || repair.is_some();
             (is_unhealthy && !world.is_excused(other))
                 || repair.is_some_and(|it| it.phase != Phase::Pending)
                 || fence.is_some_and(|it| it.last_repair_time.is_some())
