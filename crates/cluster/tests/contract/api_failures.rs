@@ -16,33 +16,6 @@ use crate::support::{
 };
 use swimlet_fixtures::edge::{Running, config, decision, until};
 
-/// A proxy may return an HTML page with any status code.
-pub(crate) async fn html_responses_end_leadership_and_writes_until_the_server_recovers(
-    server: Server,
-) {
-    dead_node(&server, "a", &[]).await;
-    let mut edge = Running::start(server.config(), short_lease());
-    let seen = edge.node("a").await;
-    for code in [StatusCode::OK, StatusCode::BAD_GATEWAY] {
-        edge.leads().await;
-        server.answer_all(Matcher::any().user_agent(USER_AGENT), Answer::html(code));
-        let handle = edge.handle.clone();
-        until("leadership has expired", async || {
-            !handle.leadership().leads()
-        })
-        .await;
-        edge.handle.decide(decision(&seen)).unwrap();
-        assert_eq!(edge.outcome().await, WriteOutcome::Failed, "{code}");
-        assert_eq!(
-            handle.readiness().to_string(),
-            "the API server is not responding"
-        );
-        server.clear_answers();
-    }
-    edge.leads().await;
-    edge.write(&decision(&seen)).await;
-}
-
 /// The patch may have been applied, and only the Node can show that.
 pub(crate) async fn the_node_is_read_back_after_an_html_response_to_its_patch(server: Server) {
     dead_node(&server, "a", &[]).await;

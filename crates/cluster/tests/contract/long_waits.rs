@@ -1,4 +1,4 @@
-//! Cases that wait for a timer of 30 s or more.
+//! Cases that wait for timers for 15 s or more.
 
 use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::api::{Api, PostParams};
@@ -6,7 +6,7 @@ use kube::config::AuthInfo;
 use serde_json::json;
 use swimlet_cluster::Mode;
 use swimlet_fixtures::edge::{Running, config, decision, until};
-use swimlet_standin::{Answer, RequestRecord, StatusCode, Verb};
+use swimlet_standin::{Answer, Matcher, RequestRecord, StatusCode, Verb};
 use swimlet_verdict::{Decision, Input, Verdict, WatchHealth, WriteOutcome};
 
 use super::server::Server;
@@ -127,4 +127,31 @@ pub(crate) async fn an_alive_verdict_delays_the_marking_of_pods(server: Server) 
     assert_eq!(ready_status(&client, "Pod", "web").await, "True");
     until("the delay has ended", async || value(&stats.nodes) == 1).await;
     assert_eq!(ready_status(&client, "Pod", "web").await, "False");
+}
+
+/// A proxy may return an HTML page with any status code.
+pub(crate) async fn html_responses_end_leadership_and_writes_until_the_server_recovers(
+    server: Server,
+) {
+    dead_node(&server, "a", &[]).await;
+    let mut edge = Running::start(server.config(), short_lease());
+    let seen = edge.node("a").await;
+    for code in [StatusCode::OK, StatusCode::BAD_GATEWAY] {
+        edge.leads().await;
+        server.answer_all(Matcher::any().user_agent(USER_AGENT), Answer::html(code));
+        let handle = edge.handle.clone();
+        until("leadership has expired", async || {
+            !handle.leadership().leads()
+        })
+        .await;
+        edge.handle.decide(decision(&seen)).unwrap();
+        assert_eq!(edge.outcome().await, WriteOutcome::Failed, "{code}");
+        assert_eq!(
+            handle.readiness().to_string(),
+            "the API server is not responding"
+        );
+        server.clear_answers();
+    }
+    edge.leads().await;
+    edge.write(&decision(&seen)).await;
 }

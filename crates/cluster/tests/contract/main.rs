@@ -82,7 +82,6 @@ const CASES: &[Case] = cases! {
         a_streaming_list_delivers_the_initial_state_without_a_list_request,
     }
     api_failures {
-        html_responses_end_leadership_and_writes_until_the_server_recovers,
         the_node_is_read_back_after_an_html_response_to_its_patch,
         without_a_valid_token_no_node_is_marked,
         an_expired_list_is_restarted,
@@ -202,6 +201,7 @@ const LONG_WAITS: &[Case] = cases! {
         a_black_holed_connection_ends_leadership_and_makes_the_cache_stale,
         a_watch_from_a_future_version_causes_a_relist,
         an_alive_verdict_delays_the_marking_of_pods,
+        html_responses_end_leadership_and_writes_until_the_server_recovers,
     }
 };
 

@@ -24,4 +24,5 @@ tests! {
     a_black_holed_connection_ends_leadership_and_makes_the_cache_stale,
     a_watch_from_a_future_version_causes_a_relist,
     an_alive_verdict_delays_the_marking_of_pods,
+    html_responses_end_leadership_and_writes_until_the_server_recovers,
 }
