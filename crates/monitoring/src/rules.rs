@@ -114,5 +114,5 @@ fn quoted(text: &str) -> String {
 
 /// Writing to a String cannot fail.
 fn infallible(result: fmt::Result) {
-    debug_assert!(result.is_ok(), "writing to a String cannot fail");
+    assert!(result.is_ok(), "writing to a String cannot fail");
 }
