@@ -25,8 +25,8 @@ fast:
 # Formatting and lints.
 lint:
     cargo fmt --all -- --check
-    cargo clippy --workspace --all-targets -- -D warnings
-    cargo clippy --workspace --test '*' -- -D warnings
+    cargo clippy --workspace --features criterion --all-targets -- -D warnings
+    cargo clippy --workspace --features criterion --test '*' -- -D warnings
 
 # Run a benchmark and write its report to target/reports/: `just bench swarm --quick`; `just bench --help` lists the suites.
 bench *arguments:
@@ -34,7 +34,7 @@ bench *arguments:
 
 # Time the microbenchmarks. For instruction counts, run `just bench micro`.
 micro *arguments:
-    cargo bench --package swimlet-bench --bench micro -- {{arguments}}
+    cargo bench --package swimlet-bench --features criterion --bench micro -- {{arguments}}
 
 # Redraw the manual's benchmark charts.
 plots:

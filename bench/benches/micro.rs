@@ -15,7 +15,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use criterion::{BatchSize, Criterion};
 use swimlet_mesh::{Commons, Config as MeshConfig, Input, Mesh, Roster};
 use swimlet_protocol::codec::{decode_frame, encode_frame};
 use swimlet_protocol::frame::{AgentAnswer, PortAnswer, Probe, Update, VerifySubject};
@@ -379,7 +378,16 @@ fn build_a_link() -> Work {
     })
 }
 
-fn time(criterion: &mut Criterion) {
+#[cfg(not(feature = "criterion"))]
+fn time() {
+    panic!("timing needs the feature `criterion`; run `just micro`");
+}
+
+#[cfg(feature = "criterion")]
+fn time() {
+    use criterion::{BatchSize, Criterion};
+
+    let mut criterion = Criterion::default().configure_from_args();
     for piece in PIECES {
         criterion.bench_function(piece.name, |bencher| {
             if piece.anew {
@@ -389,6 +397,7 @@ fn time(criterion: &mut Criterion) {
             }
         });
     }
+    criterion.final_summary();
 }
 
 /// What callgrind looks at: it counts from the entrance of this function to its exit.
@@ -417,10 +426,6 @@ fn main() {
             }
             counted(&mut work);
         }
-        _ => {
-            let mut criterion = Criterion::default().configure_from_args();
-            time(&mut criterion);
-            criterion.final_summary();
-        }
+        _ => time(),
     }
 }
