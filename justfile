@@ -2,7 +2,7 @@
 default:
     @just --list
 
-# What must pass before a change lands.
+# Run the checks that must pass before a change is merged.
 ci:
     .ci/run
 
@@ -10,7 +10,7 @@ ci:
 test:
     cargo test --workspace
 
-# The tests with real parts, a whole cluster included; needs root and Go. `just e2e e2e zone` runs one.
+# Integration and end-to-end tests, including a real cluster; needs root and Go. `just e2e e2e zone` runs one.
 e2e *arguments:
     tests/run {{arguments}}
 
@@ -18,7 +18,7 @@ e2e *arguments:
 chaos *options:
     tests/run --chaos {{options}}
 
-# The unit tests and the judge's tests.
+# The unit tests and the tests of the verdict logic.
 fast:
     cargo test --workspace --lib --test judge
 
@@ -50,7 +50,7 @@ connections-report:
     tests/run --prepare
     cargo test --workspace --bench connections_report
 
-# From a crash to a StatefulSet's pod on another node, and 20 nodes that are cut off; ten minutes.
+# A StatefulSet's failover time after a crash, and the fencing of 20 partitioned nodes; ten minutes.
 fencing-report:
     tests/run --prepare
     cargo test --workspace --bench fencing_report

@@ -56,7 +56,7 @@ async fn measure() -> Value {
     setup.options.node_monitor_grace_period = GRACE;
     let world = World::start(setup, Mode::Enforce).await;
     let began = Timestamp::now();
-    println!("{} kubelets are watched for {WINDOW:?}", specs.len());
+    println!("measuring {} kubelets for {WINDOW:?}", specs.len());
     tokio::time::sleep(WINDOW).await;
 
     let audit = world.control_plane.audit().unwrap();

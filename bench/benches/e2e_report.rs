@@ -90,7 +90,7 @@ async fn tune() -> (Candidate, Vec<Value>) {
                 marked = candidate.false_positives().await;
             }
         }
-        eprintln!("grace period of {seconds} s: {marked} living nodes marked");
+        eprintln!("grace period of {seconds} s: {marked} healthy nodes marked");
         tried.push(json!({ "grace_period_s": seconds, "living_nodes_marked": marked }));
         if marked == 0 {
             return (candidate, tried);
@@ -164,7 +164,7 @@ impl Candidate {
         };
         let marked = self.since(began, sets_unknown).into_iter();
         let mut marked: BTreeSet<_> = marked.map(|it| it.name).collect();
-        assert!(marked.remove(node.name()), "the audit log misses markings");
+        assert!(marked.remove(node.name()), "the audit log lacks the mark");
         node.power_on().unwrap();
         self.world.reconnect().await;
         self.world.control_plane.wait_api_servers().await.unwrap();

@@ -1,7 +1,7 @@
-//! `swimlet impact` on a real API server with 5,000 Nodes and 150,000 pods, beside a bare paged
+//! `swimlet impact` on a real API server with 5,000 Nodes and 150,000 pods, compared with a bare paged
 //! listing of those Nodes and pods.
 //!
-//! `just impact-report` leaves `target/reports/impact.json`. It needs GNU `time`.
+//! `just impact-report` writes `target/reports/impact.json`. It needs GNU `time`.
 //! `IMPACT_REPORT_NODES` sets another size, and `IMPACT_REPORT_PROGRAM` names the binary to measure.
 //! The bare listing decodes only the start of each page, so its own build profile hardly matters.
 

@@ -116,7 +116,7 @@ async fn measure() -> Value {
         make_pod(&admin, node, pod, Some("True")).await
     })
     .await;
-    println!("{nodes} Nodes and {} pods are made", pods.len());
+    println!("created {nodes} Nodes and {} pods", pods.len());
 
     let watches = watch_nodes(&admin, watchers).await;
     // First, because the API server remembers a priority level's demand for minutes.

@@ -1,4 +1,4 @@
-//! What 5,000 idle nodes cost the API server and etcd with node Leases off, beside default Leases.
+//! What 5,000 idle nodes cost the API server and etcd with node Leases off, compared with default Leases.
 //!
 //! It measures the CPU time and the etcd writes of each kind of request on a real control plane, in
 //! alternating batches, and multiplies them by the rates at which 5,000 nodes send them.

@@ -309,7 +309,7 @@ mod tests {
         let series = Series::distribution("writes", vec![3.0, 1.0]);
         assert_eq!(series.points, [(1.0, 0.5), (3.0, 1.0)]);
         let series = Series::distribution("writes", vec![f64::INFINITY, 1.0]);
-        assert_eq!(series.points, [(1.0, 0.5)], "one was never written");
+        assert_eq!(series.points, [(1.0, 0.5)], "one was never marked");
         let series = Series::sums("falls", [(4, 1.0), (1, 2.0), (4, 5.0)]);
         assert_eq!(series.points, [(1.0, 2.0), (4.0, 6.0)]);
     }

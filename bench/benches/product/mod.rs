@@ -1,4 +1,4 @@
-//! The product, for benchmarks that run it as a process.
+//! The `swimlet` program, for benchmarks that run it as a process.
 
 use std::path::{Path, PathBuf};
 

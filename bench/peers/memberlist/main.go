@@ -1,9 +1,23 @@
 // A cluster of released memberlist members in one process, for the harness in bench/.
 //
-// It speaks a line at a time. On standard input: `kill I`, `deaf I`, `hold I`, `heal I`, `sent`; it
-// ends with its input. On standard output: `formed`, `did MS`, `sent DATAGRAMS BYTES`, and whenever a
-// member begins or ceases to hold another dead `down MS BY ABOUT` and `up MS BY ABOUT`. Times are
-// milliseconds since its start, members are numbers from 0 on. bench/peers/host has the same in Rust.
+// It reads one command per line from standard input, and exits when the input ends:
+//
+//	kill I   drop all packets of member I
+//	deaf I   drop its incoming packets
+//	hold I   queue its packets in both directions
+//	heal I   end its fault, and deliver the queued packets
+//	sent     print the traffic counters
+//
+// It prints one event per line to standard output:
+//
+//	formed                 every member knows all others
+//	did MS                 a command was applied
+//	sent DATAGRAMS BYTES   the traffic so far
+//	down MS BY ABOUT       member BY now considers member ABOUT dead
+//	up MS BY ABOUT         member BY no longer considers member ABOUT dead
+//
+// Times are milliseconds since the program started, and members are numbered from 0.
+// bench/peers/host implements the same protocol in Rust.
 package main
 
 import (
@@ -71,9 +85,9 @@ func (n *noticing) NotifyLeave(node *memberlist.Node) {
 func (n *noticing) NotifyUpdate(*memberlist.Node) {}
 
 func main() {
-	count := flag.Int("members", 50, "how many members there are")
-	network := flag.Int("network", 32, "second byte of their addresses in 127.0.0.0/8")
-	lean := flag.Bool("lean", false, "without compression, which is on by default")
+	count := flag.Int("members", 50, "number of members")
+	network := flag.Int("network", 32, "second octet of the members' addresses in 127.0.0.0/8")
+	lean := flag.Bool("lean", false, "disable compression, which is on by default")
 	flag.Parse()
 	if err := run(*count, *network, *lean); err != nil {
 		fmt.Fprintln(os.Stderr, "memberlist-peers:", err)
@@ -137,7 +151,7 @@ func join(members []*memberlist.Memberlist, network int) error {
 		// The type is public, the field is not.
 		field := reflect.ValueOf(member).Elem().FieldByName("broadcasts")
 		if !field.IsValid() || field.Type() != reflect.TypeOf(queues[i]) {
-			return errors.New("this release of memberlist keeps its broadcasts elsewhere")
+			return errors.New("this release of memberlist has no broadcasts field of the expected type")
 		}
 		queues[i] = (*memberlist.TransmitLimitedQueue)(field.UnsafePointer())
 	}
@@ -174,7 +188,7 @@ func obey(lines *lines) error {
 			say("sent %d %d", lines.datagrams.Load(), lines.bytes.Load())
 			continue
 		default:
-			return fmt.Errorf("unknown order %q", input.Text())
+			return fmt.Errorf("unknown command %q", input.Text())
 		}
 		say("did %d", sinceStart())
 	}

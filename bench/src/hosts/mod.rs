@@ -19,7 +19,7 @@ pub(crate) struct Host {
     cluster: Cluster,
 }
 
-/// Whose members they are.
+/// The implementation to run.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum Of {
     Swimlet,

@@ -29,10 +29,10 @@ pub(crate) const PRODUCT: &str = "swimlet";
 const SETTLED: Duration = Duration::from_mins(1);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(1));
 
-/// What meshes the agent is put into.
+/// The options of the `agent` suite.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Nodes; 50, 500 and 5,000, or 20 in a quick run.
+    /// The mesh sizes, in nodes; 50, 500 and 5,000, or 20 in a quick run.
     #[arg(long, value_delimiter = ',')]
     nodes: Vec<usize>,
     /// The measurement time for each size, in seconds; 300, or 10 in a quick run.

@@ -59,16 +59,16 @@ const PICTURE_STEP_S: u32 = 5;
 const SETTLED: Duration = Duration::from_secs(20);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(2));
 
-/// What is to be measured.
+/// The options of the `api` suite.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Nodes, each with its Lease and its agent; 5,000, or 60 in a quick run.
+    /// The number of nodes, each with its Lease and its agent; 5,000, or 60 in a quick run.
     #[arg(long)]
     nodes: Option<usize>,
     /// The duration of each measurement, in seconds; 200, or 20 in a quick run.
     #[arg(long)]
     rest: Option<u64>,
-    /// Leave out the loss of a zone.
+    /// Skip the zone failure.
     #[arg(long)]
     only_rest: bool,
 }

@@ -52,7 +52,7 @@ const ONE_AT_A_TIME_FROM: usize = 500;
 const HEAD_START: Duration = Duration::from_secs(3);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(6));
 
-/// What is to be compared.
+/// The options of the `peers` suite.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
     /// Sizes of the clusters; 50, 128, 200, 500 and 1000, or 20 in a quick run.
@@ -76,7 +76,7 @@ impl Options {
     }
 }
 
-/// Whom it is compared with, and itself.
+/// The implementations that the suite compares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 enum Peer {
     Swimlet,

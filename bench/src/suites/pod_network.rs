@@ -37,10 +37,10 @@ const START_INTERVAL: Duration = Duration::from_millis(20);
 /// The size of the group.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Probes; 1,000, or 20 in a quick run.
+    /// The number of probes; 1,000, or 20 in a quick run.
     #[arg(long, value_parser = clap::value_parser!(u16).range(2..))]
     nodes: Option<u16>,
-    /// The time that is measured, in seconds; 90, or 5 in a quick run. The warm-up is equally long.
+    /// The measurement time, in seconds; 90, or 5 in a quick run. The warm-up is equally long.
     #[arg(long)]
     rest: Option<u64>,
 }

@@ -138,7 +138,7 @@ impl Bench {
     fn run(&self, cargo: &mut Command, meanwhile: impl Fn()) -> anyhow::Result<()> {
         // What it prints is in its report.
         let running = cargo.stdout(Stdio::null()).spawn();
-        let mut running = running.context("cargo cannot be run")?;
+        let mut running = running.context("cannot run cargo")?;
         loop {
             match running.try_wait()? {
                 Some(status) if status.success() => return Ok(()),
@@ -316,7 +316,7 @@ mod tests {
     fn failed_requests_add_up_as_a_mean_over_the_losses() {
         let report = json!({ "in_tree": { "failed_requests_at_ms": [[100, 1_500], [1_900]] } });
         let [series] = &failed_requests(&report)[..] else {
-            panic!("one side was measured")
+            panic!("expected exactly one series")
         };
         assert_eq!(series.name, "Kubernetes alone");
         assert_eq!(

@@ -23,7 +23,7 @@ const REST_S: u64 = 60;
 const GRID_SEEDS: u64 = 3;
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(6));
 
-/// What is to be simulated.
+/// The options of the `sim` suite.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
     /// The random seed.

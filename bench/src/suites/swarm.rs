@@ -48,10 +48,10 @@ const RUN_MAX: Duration = Duration::from_hours(2);
 /// No run takes more memory, in megabytes, unless it is told to.
 const MEMORY_MAX_MB: f64 = 10_000.0;
 
-/// What is to be measured.
+/// The options of the `swarm` suite.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Nodes, each with its agent; 5,000, or 300 in a quick run.
+    /// The number of nodes, each with its agent; 5,000, or 300 in a quick run.
     #[arg(long)]
     nodes: Option<usize>,
     /// The duration of the steady-state measurement, in seconds; 600, or 5 in a quick run.
@@ -267,7 +267,7 @@ impl<'a> Run<'a> {
                 break;
             }
             if now() > deadline {
-                bail!("the judges were not ready: {judges:?} of {nodes} nodes");
+                bail!("the aggregators were not ready: {judges:?} of {nodes} nodes");
             }
             sleep(LOOK_EVERY).await;
         }

@@ -1,8 +1,7 @@
 //! Every row, panel and query of the dashboard.
 //!
-//! Each series is selected by the variable `cluster`, which matches everything where
-//! Prometheus adds no such label. What nodes are by verdict comes from the aggregator that
-//! leads, as in the alerts.
+//! Every query filters by the dashboard variable `cluster`, which matches all series if Prometheus
+//! adds no such label. As in the alerts, the node counts by verdict come from the leading aggregator.
 
 mod connections;
 mod fencing;

@@ -1,7 +1,7 @@
-//! The dashboard as Grafana's classic JSON model, which its sidecar and its import take.
+//! Renders the dashboard in Grafana's classic JSON model, which Grafana's sidecar and import accept.
 //!
-//! No more than what Grafana's own published types know (grafana-foundation-sdk for 10.1,
-//! Apache-2.0): read into those and written again, every field is still there.
+//! It uses only fields that Grafana's published types define (grafana-foundation-sdk for 10.1,
+//! Apache-2.0), so a round trip through those types loses no field.
 
 use serde_json::{Value, json};
 

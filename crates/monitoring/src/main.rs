@@ -14,7 +14,7 @@ fn main() -> anyhow::Result<()> {
     let old = std::fs::read_to_string(&page)
         .with_context(|| format!("cannot read {}", page.display()))?;
     let new = reference::renewed(&old)
-        .with_context(|| format!("{} has no table of metrics to renew", page.display()))?;
+        .with_context(|| format!("{} has no table of metrics to update", page.display()))?;
     write(&page, &new)
 }
 

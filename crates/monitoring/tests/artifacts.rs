@@ -77,7 +77,7 @@ fn each_alert_is_tested_both_ways_and_has_a_runbook() {
         assert!(name.starts_with("Swimlet"), "{name}");
         let fires = |wanted: bool| alert.cases.iter().any(|c| c.fires.is_some() == wanted);
         assert!(fires(true), "{name} has no case in which it fires");
-        assert!(fires(false), "{name} has no case in which it must not");
+        assert!(fires(false), "{name} has no case in which it is silent");
         let heading = format!("\n## {name}\n");
         let section = runbooks.split_once(&heading);
         let section = section.unwrap_or_else(|| panic!("no runbook for {name}")).1;
@@ -99,7 +99,7 @@ fn queries_name_metrics_and_labels_of_the_catalogue() {
         let found = selectors(&expr);
         assert!(
             !found.is_empty(),
-            "{} selects nothing of swimlet",
+            "{} selects no swimlet metric",
             alert.name
         );
         check(&found, alert.name);
@@ -109,7 +109,7 @@ fn queries_name_metrics_and_labels_of_the_catalogue() {
         check(&found, panel.title);
         for Selector { metric, matchers } in found {
             let by_cluster = matchers.contains(&("cluster", vec!["$cluster"]));
-            assert!(by_cluster, "{}: {metric} of every cluster", panel.title);
+            assert!(by_cluster, "{}: {metric} ignores $cluster", panel.title);
         }
     }
 }

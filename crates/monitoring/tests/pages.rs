@@ -157,7 +157,7 @@ fn links_lead_somewhere() {
         );
     }
     assert!(faults.is_empty(), "{faults:#?}");
-    assert!(followed > 100, "{followed} links were found");
+    assert!(followed > 100, "only {followed} links were found");
 }
 
 /// The tests that a table's last column names, each with its prefix.
@@ -205,7 +205,7 @@ fn every_test_that_a_table_names_exists() {
             checked += 1;
         }
     }
-    assert!(checked >= 60, "{checked} are named");
+    assert!(checked >= 60, "the manual names only {checked} tests");
 }
 
 /// A name without what differs between its spellings: `mesh-bind`, `MESH_BIND`, `MeshBind`.

@@ -1,44 +1,48 @@
 //! An in-process fake Kubernetes API server, for the demo and for fast tests.
 //!
-//! [`Standin::start`] serves nodes, pods, events, leases, secrets, config maps, namespaces and volume attachments over real
-//! HTTP/1.1 on loopback, to the same kube client that runs in production. Around that it offers what tests need: a request log ([`Standin::requests`]),
-//! staged faults ([`Standin::hold`], [`Standin::answer_next`], [`Standin::away`], [`Standin::compact`]), and hollow
-//! kubelets ([`Standin::kubelet`]) that treat their Node, Lease and Pods as a kubelet does and can die, silently or not.
+//! [`Standin::start`] serves nodes, pods, events, leases, secrets, config maps, namespaces and volume attachments over
+//! real HTTP/1.1 on loopback, to the same kube client that runs in production. For tests it also provides:
+//!
+//! - a request log ([`Standin::requests`]);
+//! - fault injection ([`Standin::hold`], [`Standin::answer_next`], [`Standin::away`], [`Standin::compact`]);
+//! - simulated kubelets ([`Standin::kubelet`]), which update their Node, Lease and Pods as a real kubelet does. A failed
+//!   one either drops or refuses connections.
 //!
 //! [`Standin::in_front_of`] proxies a real API server with the same request log, faults and kubelets.
 //! The contract tests (`crates/cluster/tests/contract`) run against both, which keeps the fake
 //! accurate.
 //!
-//! # What it promises
+//! # What it implements
 //!
-//! The behaviour of kube-apiserver 1.37 in what swimlet depends on; the code names the Go source it follows:
+//! It behaves like kube-apiserver 1.37 wherever swimlet depends on it. The code names the Go source that it follows.
 //!
 //! - **Writes**: one resource version counter; a stale version is 409; a write that changes nothing is not written and
-//!   keeps its version; `status` and the rest do not touch one another; `metadata.uid` is a precondition in a PUT (409)
-//!   and an immutable field in a PATCH (422, but 409 first if the version is stale too, as it is for a Node re-created
-//!   under its old name); a PUT without a version is refused for Leases, volume attachments and custom resources,
-//!   and unconditional elsewhere; a PUT creates missing Leases and Events only.
+//!   keeps its version; `status` and the rest of an object are updated separately;
+//!   `metadata.uid` is a precondition in a PUT (409) and an immutable field in a PATCH (422, but 409 first if the
+//!   version is stale too, as it is for a Node re-created under its old name); a PUT without a version is refused for
+//!   Leases, volume attachments and custom resources, and unconditional elsewhere;
+//!   a PUT creates missing Leases and Events only.
 //! - **Strategic merge patch** with the merge keys of `k8s.io/api` and its directives (`$patch`, `$setElementOrder`,
 //!   `$deleteFromPrimitiveList`, `$retainKeys`); JSON merge patch, which replaces lists.
-//! - **Watches**: the state first when no version is given, changes from a version otherwise, selectors seen as
-//!   `ADDED`/`DELETED`, bookmarks, watch-lists (`sendInitialEvents`), `timeoutSeconds`, and 410 as an `ERROR` event when
-//!   the version is older than the history.
-//! - **Errors** are `metav1.Status` with reason, code and details; media types are checked (415, 406), bodies bounded.
-//! - **Events** are one storage with two API versions, `v1` and `events.k8s.io/v1`, and are validated as there.
-//!
-//! - **Callers of other programs**: `serviceaccounts/token` gives tokens out, `tokenreviews` knows them by their
-//!   audience and names the node of the pod that they are bound to, and the pod proxy passes GETs and POSTs on without `Authorization`.
+//! - **Watches** start with the current state, or with the changes after a given version. An object that starts or stops
+//!   matching a selector is sent as `ADDED` or `DELETED`. Bookmarks, watch-lists (`sendInitialEvents`) and
+//!   `timeoutSeconds` are supported. A version older than the history gets 410 as an `ERROR` event.
+//! - **Errors** are `metav1.Status` with reason, code and details; media types are checked (415, 406), and body
+//!   sizes are limited.
+//! - **Events** are one storage with two API versions, `v1` and `events.k8s.io/v1`, and are validated as upstream.
+//! - **Tokens and the pod proxy**: `serviceaccounts/token` issues tokens. `tokenreviews` checks a token's audience, and
+//!   returns the node of the pod that it is bound to. The pod proxy forwards GETs and POSTs without `Authorization`.
 //!
 //! # Where it differs from the real server
 //!
 //! - No authentication except of its own tokens (anonymous requests are allowed), no authorization, admission (but
-//!   for the existence of a namespace), TLS, discovery or OpenAPI. So every ServiceAccount is assumed to exist, `subjectaccessreviews` allow everything, and `selfsubjectaccessreviews` are
-//!   not served (404).
+//!   for the existence of a namespace), TLS, discovery or OpenAPI. So every ServiceAccount is assumed to exist,
+//!   `subjectaccessreviews` allow everything, and `selfsubjectaccessreviews` are not served (404).
 //! - The pod proxy takes a port number, not a name, goes to loopback addresses too, and speaks plain HTTP.
 //! - A JSON patch may only `test`, and `add` to an object (else 422).
 //! - No server-side apply (415), hence no `managedFields`; no `dryRun`; a `labelSelector` may only
 //!   ask for equality (else 400).
-//! - Lists are always whole: `limit` is ignored, `continue` refused (400), `resourceVersionMatch=Exact` too.
+//! - Lists are not paginated: `limit` is ignored, `continue` refused (400), `resourceVersionMatch=Exact` too.
 //! - Resource version 0 reads the newest state, never an older cache; a list that must be newer than the newest version
 //!   is refused at once (504) instead of after three seconds.
 //! - Deletion is immediate: no grace period, finalizers or garbage collection, so a Lease outlives its Node. Namespaces

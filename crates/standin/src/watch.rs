@@ -1,4 +1,4 @@
-//! Watches: JSON documents, one a line, read straight from the store's history.
+//! Serves watches as newline-delimited JSON, directly from the store's history.
 //!
 //! A watch has no queue, only the last version that it sent. If a slow client falls behind the history,
 //! it gets 410 and must list again, as with a real server.

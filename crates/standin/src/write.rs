@@ -1,5 +1,6 @@
-//! What a write may do: the generic registry (`k8s.io/apiserver/pkg/registry/generic/registry/store.go` and
-//! `rest/{create,update}.go`) and the strategies of the served resources (`k8s.io/kubernetes/pkg/registry`).
+//! Validates and applies writes. It follows the generic registry
+//! (`k8s.io/apiserver/pkg/registry/generic/registry/store.go` and `rest/{create,update}.go`) and the strategies
+//! of the served resources (`k8s.io/kubernetes/pkg/registry`).
 
 use std::sync::Arc;
 

@@ -89,7 +89,7 @@ pub fn controlplane_binary() -> Result<PathBuf> {
     ]
     .map(|(name, value)| format!("-X k8s.io/component-base/version.{name}={value}"));
     let built = built("controlplane", ".", &flags.join(" "));
-    built.context("no control plane: build it, or set KUBEBUILDER_ASSETS for the parts it has")
+    built.context("cannot build Kubernetes; KUBEBUILDER_ASSETS can supply prebuilt binaries")
 }
 
 /// Helm, built if it is not there yet.

@@ -92,7 +92,7 @@ impl GoProgram<'_> {
             let module = self.module.display();
             bail!("`go build` of {name} in {module} failed ({status})");
         }
-        fs::rename(&unfinished, binary).context("cannot put the built binary in its place")?;
+        fs::rename(&unfinished, binary).context("cannot move the built binary into place")?;
         Ok(())
     }
 }

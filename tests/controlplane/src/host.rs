@@ -258,7 +258,7 @@ impl Host {
         {
             let mut machine = locked(&self.0.machine);
             if machine.is_some() {
-                bail!("{} has power already", self.name());
+                bail!("{} is already powered on", self.name());
             }
             leg.wire(self.name())?;
             let (name, folder) = (self.name(), self.folder());
@@ -288,7 +288,7 @@ impl Host {
     /// The process that was last started under `name`.
     pub(crate) fn service(&self, name: &str) -> Result<Process> {
         let last = self.lock().iter().rfind(|it| it.name() == name).cloned();
-        last.with_context(|| format!("{} runs no {name}", self.name()))
+        last.with_context(|| format!("{} has no process {name}", self.name()))
     }
 
     /// Kills a service, if it runs, and starts it again.
@@ -296,7 +296,7 @@ impl Host {
         self.service(name)?.kill()?;
         let services = locked(&self.0.services);
         let service = services.iter().find(|(other, _)| other == name);
-        self.spawn(name, &service.context("it is not a service")?.1)
+        self.spawn(name, &service.context("the process is not a service")?.1)
     }
 
     /// Every process here; on a node, those in containers too.
@@ -322,7 +322,7 @@ impl Host {
         match &self.0.place {
             Place::Namespace(leg) => Ok(leg),
             Place::Machine(_) => bail!(
-                "{} runs on the machine itself: faults of the network need Options::namespaces()",
+                "{} runs on the machine itself: network faults need Options::namespaces()",
                 self.name()
             ),
         }

@@ -1,4 +1,4 @@
-//! Network namespaces, by the `ip` and `nft` commands.
+//! Manages network namespaces with the `ip` and `nft` commands.
 
 use std::fs;
 use std::io::Write;

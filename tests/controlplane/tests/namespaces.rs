@@ -572,7 +572,7 @@ async fn a_killed_test_leaves_nothing() {
     assert_eq!(
         pids.len(),
         8,
-        "four of the control plane; containerd, kubelet, kube-proxy; a container"
+        "expected four control-plane processes, containerd, kubelet, kube-proxy and a container"
     );
     eventually(
         DEADLINE,

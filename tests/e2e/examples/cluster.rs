@@ -23,7 +23,7 @@ const USAGE: &str = "usage: cluster COMMAND
 
 const HELP: &str = "Commands, each followed by a node's name:
   kill       cut its power          revive   switch it on again
-  shutdown   shut it down in order  reboot   shut it down and boot it
+  shutdown   shut it down cleanly   reboot   shut it down and boot it
   unplug     pull its cable         plug     put the cable back
 End the input (Ctrl-D) to remove the cluster.";
 

@@ -31,8 +31,8 @@ const NODES: usize = 5;
 /// The Lease duration and the grace period with which no kubelet renews a Lease.
 const LEASES_OFF: (Duration, Duration) = (Duration::from_hours(24), Duration::from_mins(10));
 
-/// Injects random faults into a real cluster, and checks that swimlet marks no node late, wrongly or
-/// hastily.
+/// Injects random faults into a real cluster, and checks that swimlet marks failed nodes in time,
+/// never marks a healthy node, and never marks a node too early.
 #[derive(Clone, Copy, Debug, Parser)]
 #[command(bin_name = "tests/run --chaos")]
 pub struct Options {

@@ -114,7 +114,7 @@ pub async fn wait_fence(client: &Client, node: &str, phase: Phase, words: &str) 
         let status = fences.get(node).await?.status.unwrap_or_default();
         let text = format!("{}: {}", status.reason, status.message);
         let fits = status.phase == phase && text.contains(words);
-        ensure!(fits, "it is {:?} {text}", status.phase);
+        ensure!(fits, "the fence is {:?} {text}", status.phase);
         Ok(Some(status))
     })
     .await

@@ -29,14 +29,14 @@ impl Ledger {
             let writes = all - self.before.get(&name).copied().unwrap_or_default();
             assert!(
                 writes <= most,
-                "{name} was written {writes} times, and may be {most} times"
+                "{name} was marked {writes} times, expected at most {most}"
             );
         }
     }
 
     /// Watches for `duration` that it stays so.
     pub async fn holds(&self, world: &World, duration: Duration, allowed: &[(&str, usize)]) {
-        let what = "what may be written";
+        let what = "the limit on marks";
         holds(duration, what, async || {
             self.check(world, allowed);
             Ok(true)

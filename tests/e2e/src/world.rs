@@ -76,7 +76,7 @@ impl World {
                     let others = self.nodes.len() + AGGREGATORS - 1;
                     anyhow::ensure!(
                         alive as usize == others,
-                        "{} sees {alive} of {others}",
+                        "{} sees {alive} of {others} members alive",
                         node.name()
                     );
                     let paths = metric(&metrics, "swimlet_baseline_paths")?;
@@ -92,7 +92,7 @@ impl World {
                     let alive = metric(&metrics, "swimlet_nodes{verdict=\"Alive\"}")?;
                     anyhow::ensure!(
                         alive as usize == self.nodes.len(),
-                        "{alive} nodes are judged Alive"
+                        "{alive} nodes have the verdict Alive"
                     );
                     leaders += metric(&metrics, "swimlet_aggregator_leader").unwrap_or(0.0);
                 }
@@ -205,7 +205,7 @@ impl World {
             let ready = self.ready(name).await?;
             let fits =
                 ready.status == status && reason.is_none_or(|r| ready.reason.as_deref() == Some(r));
-            anyhow::ensure!(fits, "it is {} {:?}", ready.status, ready.reason);
+            anyhow::ensure!(fits, "Ready is {} {:?}", ready.status, ready.reason);
             Ok(Some(ready))
         })
         .await

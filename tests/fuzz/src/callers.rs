@@ -1,4 +1,4 @@
-//! Requests for `/v1`.
+//! Fuzzes HTTP requests to `/v1`.
 
 use std::convert::Infallible;
 

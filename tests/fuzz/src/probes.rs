@@ -1,4 +1,4 @@
-//! Datagrams in the pod network.
+//! Fuzzes the datagrams of the pod-network probes.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The objects that kustomize and Helm make.
+//! Renders the Kubernetes objects with kustomize and Helm.
 
 use std::path::Path;
 use std::process::Command;

@@ -65,7 +65,7 @@ fn each_target_that_cargo_test_leaves_out_is_listed_once() {
     listed.sort();
     assert_eq!(
         listed, left_out,
-        "tests/tiers, and the targets with `test = false`"
+        "tests/tiers must list exactly the targets with `test = false`"
     );
 }
 

@@ -31,13 +31,13 @@ const ORDERS_MAX: usize = 16;
 /// fall on one moment.
 const START_WITHIN: Duration = Duration::from_secs(1);
 
-/// What cluster is wanted.
+/// The cluster to run.
 #[derive(Clone, Debug, Args)]
 pub struct Cluster {
-    /// How many members there are.
+    /// The number of members.
     #[arg(long)]
     pub members: usize,
-    /// Second byte of their addresses in 127.0.0.0/8.
+    /// The second octet of the members' addresses in 127.0.0.0/8.
     #[arg(long, default_value_t = 32)]
     pub network: u8,
 }

@@ -107,9 +107,9 @@ impl Cluster {
             .spawn()
             .context("cannot start the cluster's process")?;
         let (orders, news) = (child.stdin.take(), child.stdout.take());
-        let news = BufReader::new(news.context("no output")?).lines();
+        let news = BufReader::new(news.context("no stdout pipe")?).lines();
         let mut cluster = Self {
-            orders: orders.context("no input")?,
+            orders: orders.context("no stdin pipe")?,
             news,
             child,
             members,

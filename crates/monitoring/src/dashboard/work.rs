@@ -1,4 +1,4 @@
-//! What swimlet finds, what it writes, and what that costs the API server.
+//! The rows about failure detection, swimlet's API writes, and their load on the API server.
 
 use super::{Kind, Panel, Row, Unit, by};
 

@@ -1,11 +1,11 @@
 //! A simulated kubelet port. It serves TLS with a self-signed certificate and answers 401, or it
 //! refuses or drops connections.
 //!
-//! **Silence on loopback.** A closed port answers RST, and a listening one completes handshakes in the kernel, so a
-//! death must be staged: the listener stays open with a backlog of 0 and its accept queue filled by connections of our
-//! own. Linux then drops further SYNs (`tcp_conn_request` while `sk_acceptq_is_full`, with `tcp_abort_on_overflow` at
-//! its default 0), and a connect hangs as towards a dead host. Connections established before stay open and unread:
-//! the kernel goes on to acknowledge what they carry, which a dead host would not, but no answer comes.
+//! **Simulating a dead host on loopback.** A closed port answers with RST, and for a listening port the kernel
+//! completes handshakes. So the listener stays open with a backlog of 0, and this module fills its accept queue.
+//! Linux then drops further SYNs (`tcp_conn_request` while `sk_acceptq_is_full`, with `tcp_abort_on_overflow` at its
+//! default 0), and `connect` hangs as it does for a dead host. Established connections stay open but get no response.
+//! Unlike a dead host, the kernel still acknowledges their data.
 
 use std::io;
 use std::net::SocketAddr;

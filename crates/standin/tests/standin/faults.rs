@@ -108,7 +108,7 @@ async fn answers_are_given_so_many_times() {
     nodes
         .get("n1")
         .await
-        .expect("the third is the server's own");
+        .expect("the third request gets the real response");
     assert_eq!(
         standin
             .requests()
@@ -140,7 +140,7 @@ async fn answers_are_given_so_many_times() {
     assert_eq!(
         ready(&nodes.get("n1").await.expect("reads")).status,
         "True",
-        "a refused write is none"
+        "a refused write must change nothing"
     );
     standin.answer_next(1, Matcher::any(), Answer::html(StatusCode::BAD_GATEWAY));
     assert_eq!(refusal(nodes.get("n1").await).0, 502);
@@ -191,7 +191,7 @@ async fn the_server_goes_away_and_comes_back() {
     let (severed, ()) = within("the end of the request under way", async {
         tokio::join!(nodes.list(&params), async {
             hold.reached().await.expect("arrives");
-            standin.away().await.expect("goes away");
+            standin.away().await.expect("the server stops");
         })
     })
     .await;
@@ -201,18 +201,18 @@ async fn the_server_goes_away_and_comes_back() {
     );
     let connected = tokio::net::TcpStream::connect(standin.address()).await;
     assert_eq!(
-        connected.expect_err("nobody listens").kind(),
+        connected.expect_err("the port is closed").kind(),
         std::io::ErrorKind::ConnectionRefused
     );
     assert!(nodes.get("n1").await.is_err());
-    standin.away().await.expect("away is away");
+    standin.away().await.expect("a second stop succeeds");
 
     for _ in 0..3 {
-        standin.back().await.expect("comes back");
+        standin.back().await.expect("the server restarts");
         assert_eq!(nodes.get("n1").await.expect("reads"), before);
-        standin.away().await.expect("goes away");
+        standin.away().await.expect("the server stops");
     }
-    standin.back().await.expect("comes back");
+    standin.back().await.expect("the server restarts");
     drop(hold);
     nodes.list(&params).await.expect("lists");
 }
@@ -286,8 +286,8 @@ async fn a_server_that_swallows_everything_says_nothing() {
     assert!(silence.is_err(), "{silence:?}");
     let connected = tokio::net::TcpStream::connect(standin.address()).await;
     assert!(connected.is_ok());
-    standin.away().await.expect("goes away");
-    standin.back().await.expect("comes back");
+    standin.away().await.expect("the server stops");
+    standin.back().await.expect("the server restarts");
     within("a read", nodes.get("n1")).await.expect("reads");
 }
 

@@ -152,7 +152,7 @@ async fn a_living_kubelet_takes_back_unknown_and_restores_its_pods() {
         .iter()
         .filter(|request| takes_back.matches(request))
         .count();
-    assert_eq!(count, 1, "once, and nothing while the condition is its own");
+    assert_eq!(count, 1, "the kubelet must revert the mark only once");
 }
 
 /// Guards a silent death and the return from it: no word to the server, no packet's answer on the port.
@@ -163,7 +163,7 @@ async fn a_stopped_kubelet_is_silent_until_it_resumes() {
     let metronome = started(&standin, "n2").await;
     let nodes = nodes(&standin);
     let address = SocketAddr::from(([127, 0, 0, 1], kubelet.port()));
-    let mut before = probe(address).await.expect("a living port");
+    let mut before = probe(address).await.expect("the port answers");
 
     kubelet.stop().await.expect("stops");
     let patch = Patch::Strategic(unknown(None));
@@ -187,17 +187,17 @@ async fn a_stopped_kubelet_is_silent_until_it_resumes() {
         let connected = tokio::time::timeout(hang, TcpStream::connect(address)).await;
         assert!(
             connected.is_err(),
-            "neither an answer nor a reset, but {connected:?}"
+            "expected the connection attempt to hang, got {connected:?}"
         );
     }
     before
         .write_all(b"GET /healthz HTTP/1.1\r\n\r\n")
         .await
-        .expect("goes into the dark");
+        .expect("the kernel accepts the data");
     let answer = tokio::time::timeout(hang, before.read_u8()).await;
     assert!(
         answer.is_err(),
-        "an established connection stays open and mute, not {answer:?}"
+        "expected the established connection to stay open without a response, got {answer:?}"
     );
 
     kubelet.resume().await.expect("resumes");
@@ -213,16 +213,16 @@ async fn a_stopped_kubelet_is_silent_until_it_resumes() {
         within("the old connection's end", before.read_u8())
             .await
             .is_err(),
-        "gone, as after a reboot"
+        "the old connection must be closed, as after a reboot"
     );
     within("an answer", probe(address))
         .await
-        .expect("a living port");
+        .expect("the port answers");
     kubelet.stop().await.expect("stops a second time");
     kubelet.resume().await.expect("resumes a second time");
     within("an answer", probe(address))
         .await
-        .expect("a living port");
+        .expect("the port answers");
     drop(metronome);
 }
 
@@ -232,11 +232,11 @@ async fn a_killed_kubelet_refuses() {
     let standin = standin().await;
     let kubelet = started(&standin, "n1").await;
     let address = SocketAddr::from(([127, 0, 0, 1], kubelet.port()));
-    let mut before = probe(address).await.expect("a living port");
+    let mut before = probe(address).await.expect("the port answers");
     kubelet.kill().await.expect("dies");
     let refused = TcpStream::connect(address)
         .await
-        .expect_err("nobody listens");
+        .expect_err("the port is closed");
     assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
     assert!(
         within("the connection's end", before.read_u8())
@@ -252,15 +252,15 @@ async fn a_killed_kubelet_refuses() {
     kubelet
         .kill()
         .await
-        .expect("the host lives again, without its kubelet");
+        .expect("the host restarts without its kubelet");
     let refused = TcpStream::connect(address)
         .await
-        .expect_err("nobody listens");
+        .expect_err("the port is closed");
     assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
     kubelet.resume().await.expect("resumes");
     within("an answer", probe(address))
         .await
-        .expect("a living port");
+        .expect("the port answers");
 }
 
 /// Guards the demo's exit after a node died in the middle of a port check.
@@ -306,8 +306,8 @@ async fn a_deleted_node_stays_deleted() {
 async fn a_kubelet_outlives_an_outage() {
     let standin = standin().await;
     let _kubelet = started(&standin, "n1").await;
-    standin.away().await.expect("goes away");
-    standin.back().await.expect("comes back");
+    standin.away().await.expect("the server stops");
+    standin.back().await.expect("the server restarts");
     let before = renewals(&standin, "n1");
     eventually("two renewals", async || {
         (renewals(&standin, "n1") >= before + 2).then_some(())

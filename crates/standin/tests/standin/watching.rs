@@ -20,7 +20,7 @@ where
     within("a watch event", events.try_next())
         .await
         .expect("a healthy stream")
-        .expect("a watch that goes on")
+        .expect("the watch is still open")
 }
 
 fn told<K: ResourceExt>(event: &WatchEvent<K>) -> (&'static str, String) {
@@ -150,8 +150,8 @@ async fn kubes_watcher_recovers_from_a_compaction() {
 
     // With its watch held back, the watcher cannot see what happens before the compaction.
     let mut hold = standin.hold(Matcher::any().verb(Verb::Watch).resource("nodes"));
-    standin.away().await.expect("goes away");
-    standin.back().await.expect("comes back");
+    standin.away().await.expect("the server stops");
+    standin.back().await.expect("the server restarts");
     let held = async { hold.reached().await.expect("a watch is tried again") };
     let drive = next(|event| matches!(event, watcher::Event::Init));
     tokio::select! {
@@ -196,7 +196,7 @@ async fn watches_end_with_their_clients() {
         let events = nodes
             .watch(&WatchParams::default(), "0")
             .await
-            .expect("a place for it");
+            .expect("the server accepts another watch");
         drop(events);
     }
     assert_eq!(standin.counters().refused_watches, 0);

@@ -24,7 +24,7 @@ fn whole_lines_are_read_and_a_half_one_is_left_for_later() {
     let line = EVENT.replace('\n', "");
     let events = read_text("half", &format!("{line}\n{}", &line[..100])).unwrap();
     let [event] = &events[..] else {
-        panic!("one whole line, but {events:?}");
+        panic!("expected one event, got {events:?}");
     };
     assert_eq!(event.stage, AuditStage::ResponseComplete);
     assert_eq!(event.received.to_string(), "2026-01-02T03:04:05.678901Z");

@@ -223,7 +223,7 @@ impl Pool {
             others.retain(|it| !it.starts_with(state));
             ensure!(
                 others.is_empty(),
-                "{} are not, such as: {}",
+                "{} clients are in another state, such as: {}",
                 others.len(),
                 others[0]
             );

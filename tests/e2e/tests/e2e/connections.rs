@@ -83,7 +83,7 @@ async fn wait_metric(nodes: &[Node], series: &str, is_reached: impl Fn(f64) -> b
     let reached = async || {
         for node in nodes {
             let value = cleaner_metric(node, series).await?;
-            ensure!(is_reached(value), "it is {value} on {}", node.name());
+            ensure!(is_reached(value), "got {value} on {}", node.name());
         }
         Ok(Some(()))
     };

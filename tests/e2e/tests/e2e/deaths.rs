@@ -74,7 +74,11 @@ pub(crate) async fn recovery_and_second_death(world: World) -> World {
     for death in 1..=2 {
         world.kill(&node);
         world.wait_unreachable(&name).await;
-        assert_eq!(world.writes_to(&name), written + death, "one write a death");
+        assert_eq!(
+            world.writes_to(&name),
+            written + death,
+            "expected one mark per crash"
+        );
         world.revive(&node).await;
     }
     // Nobody but the kubelet has ever said Ready=True.
@@ -104,7 +108,7 @@ pub(crate) async fn leader_killed(world: World) -> World {
     assert_eq!(
         world.writes().len(),
         before,
-        "a change of the leader wrote something"
+        "the leader change caused an API write"
     );
 
     let node = world.victim(2);
@@ -208,7 +212,7 @@ fn only_written(world: &World, names: &[&str]) {
     {
         assert!(
             names.contains(&write.name.as_str()),
-            "{} was written",
+            "{} was marked unexpectedly",
             write.name
         );
     }

@@ -421,7 +421,7 @@ pub(crate) async fn operator(world: World) -> World {
         );
         assert!(
             !plugin(&world, &["fence", node.name()]).await,
-            "the prompt has no answer"
+            "the command must fail without a confirmation"
         );
         nothing_is_released(&world, &node, &pod).await;
         assert!(plugin(&world, &["fence", "--yes", node.name()]).await);

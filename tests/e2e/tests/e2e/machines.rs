@@ -1,4 +1,4 @@
-//! What happens to machines: a zone without power, a suspended guest, a reused address, a scale-down.
+//! Infrastructure events: a zone without power, a suspended guest, a reused address, a scale-down.
 
 use std::time::Duration;
 

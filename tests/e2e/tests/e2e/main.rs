@@ -1,4 +1,4 @@
-//! swimlet's job on a real cluster: the image from the Dockerfile, installed by the README's Helm
+//! End-to-end tests on a real cluster: the image from the Dockerfile, installed by the README's Helm
 //! command and run by real kubelets. `tests/run e2e [NAME]` runs these tests.
 
 #![expect(

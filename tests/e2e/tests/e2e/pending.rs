@@ -1,4 +1,4 @@
-//! Pods that neither Kubernetes nor a paused swimlet marks.
+//! Pods that stay Ready on a failed node, because Kubernetes skips them and swimlet is paused.
 
 use std::process::Stdio;
 

@@ -147,5 +147,8 @@ fn renewals_are_slower(world: &World, slow: &str, usual: &str) {
         gaps.min().expect("two renewals").as_secs_f64()
     };
     let (slow, usual) = (shortest(slow), shortest(usual));
-    assert!(slow > 11.0 && usual < 11.0, "{slow} s and {usual} s");
+    assert!(
+        slow > 11.0 && usual < 11.0,
+        "shortest Lease renewal intervals: {slow} s and {usual} s"
+    );
 }

@@ -105,7 +105,7 @@ async fn blocked_repairs(world: &World, count: usize) {
             let seen = page.and_then(|page| metric(&page, "swimlet_fence_repairs_blocked"));
             most = most.max(seen.unwrap_or(0.0));
         }
-        ensure!(most == count as f64, "they are {most}");
+        ensure!(most == count as f64, "{most} repairs are blocked");
         Ok(Some(()))
     });
     blocked.await.unwrap();

@@ -185,7 +185,7 @@ impl Lab {
         eventually(SOON, &format!("{series} to be {value}"), async || {
             let page = http_get(ports(&self.cluster, 1), "/metrics").await?;
             let seen = metric(&page, series)?;
-            anyhow::ensure!(seen == value as f64, "it is {seen}");
+            anyhow::ensure!(seen == value as f64, "the metric is {seen}");
             Ok(Some(()))
         })
         .await

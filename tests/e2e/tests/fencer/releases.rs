@@ -1,4 +1,4 @@
-//! Dead nodes that nothing may keep from being released.
+//! Stopped cloud instances are released together, whether swimlet or Kubernetes marked them.
 
 use serde_json::json;
 use swimlet_e2e::fencing::{kubectl, wait_fence};

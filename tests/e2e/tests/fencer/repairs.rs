@@ -1,4 +1,4 @@
-//! Unhealthy conditions and Node deletions, as far as they need no waiting.
+//! Repairs of nodes with unhealthy conditions, and Node deletions: the cases that need no long wait.
 
 use std::time::Duration;
 

@@ -378,7 +378,7 @@ fn every_supported_release_knows_every_field() {
             }
         }
     }
-    assert!(checked > 500, "only {checked} objects were looked at");
+    assert!(checked > 500, "only {checked} objects were checked");
 }
 
 /// The check above can fail, and the schemas are those of their releases.

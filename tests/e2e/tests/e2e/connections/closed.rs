@@ -1,4 +1,4 @@
-//! A node dies, and the cleaner frees the clients of its pods.
+//! A node fails, and the cleaner closes the clients' stuck connections to its pods.
 
 use std::process::Command;
 use std::time::Duration;

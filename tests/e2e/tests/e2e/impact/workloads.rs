@@ -95,7 +95,7 @@ pub(super) async fn place(world: &World) {
         );
         ensure!(
             pods.iter().any(|it| holder.starts_with(&it.name_any())),
-            "{holder} leads"
+            "the Lease holder {holder} is not a current pod"
         );
         admit(world).await.map(Some)
     };
