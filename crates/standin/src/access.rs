@@ -16,14 +16,14 @@ use crate::requests::{RequestRecord, Verb};
 use crate::resource::Resource;
 use crate::store::Store;
 
-/// Tokens that are remembered; the oldest goes first.
+/// The number of tokens to keep. The oldest is evicted first.
 const TOKENS_MAX: usize = 1_024;
-/// The shortest life that may be asked for (`validateTokenRequest`).
+/// The shortest token lifetime that a client may request (`validateTokenRequest`).
 const SECONDS_MIN: i64 = 600;
-/// An hour, if none is asked for.
+/// The default token lifetime.
 const SECONDS_DEFAULT: i64 = 3_600;
 
-/// What this module answers.
+/// A request that this module handles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
     /// POST `…/serviceaccounts/NAME/token`.
@@ -41,7 +41,7 @@ pub(crate) enum Call {
     },
 }
 
-/// The tokens given out.
+/// The issued tokens.
 #[derive(Debug, Default)]
 pub(crate) struct Tokens(Mutex<VecDeque<Token>>);
 
@@ -51,7 +51,7 @@ struct Token {
     username: String,
     namespace: String,
     audiences: Vec<String>,
-    /// Where the pod runs that it is bound to.
+    /// The pod that the token is bound to, and its node.
     extra: Value,
     expires: Timestamp,
 }
@@ -101,7 +101,7 @@ impl Call {
         }
     }
 
-    /// How the request stands in the log, and is matched by staged faults.
+    /// The request's log entry, against which injected faults are matched.
     pub(crate) fn record(&self, method: &Method, user_agent: &str) -> RequestRecord {
         let own = |text: &str| Some(text.to_owned());
         let (resource, subresource, namespace, name) = match self {
@@ -131,7 +131,7 @@ impl Call {
         }
     }
 
-    /// Answers it.
+    /// Handles the request.
     pub(crate) async fn answer(
         &self,
         store: &Store,
@@ -148,7 +148,7 @@ impl Call {
                 review().and_then(|asked| tokens.issue(store, namespace, account, asked))
             }
             Self::TokenReview => review().map(|asked| tokens.review(asked)),
-            // There is no authorization here, so everybody may everything.
+            // The fake API server has no authorization, so it allows everything.
             Self::AccessReview => review().map(|mut asked| {
                 asked["status"] =
                     json!({"allowed": true, "reason": "the fake API server allows everything"});
@@ -172,8 +172,8 @@ impl Call {
 }
 
 impl Tokens {
-    /// Whether a request with this `Authorization` is let in: without a token everybody is, with one
-    /// only who got it here and not too long ago.
+    /// Whether to accept a request with this `Authorization` header. Anonymous requests are accepted. A token must have
+    /// been issued here and must not have expired.
     pub(crate) fn admit(&self, credential: &str) -> bool {
         credential
             .strip_prefix("Bearer ")
@@ -187,7 +187,7 @@ impl Tokens {
         known.cloned()
     }
 
-    /// Every account there could be is assumed to exist.
+    /// Issues a token. Every ServiceAccount is assumed to exist.
     fn issue(
         &self,
         store: &Store,
@@ -222,7 +222,8 @@ impl Tokens {
         Ok(asked)
     }
 
-    /// As the ServiceAccount authenticator answers: a token counts for the audiences that it shares with the question.
+    /// Reviews a token as the ServiceAccount authenticator does: it is valid for the audiences that it shares with the
+    /// request.
     fn review(&self, mut asked: Value) -> Value {
         let text = asked["spec"]["token"].as_str().unwrap_or_default();
         let wanted = texts(&asked["spec"]["audiences"]);
@@ -269,7 +270,7 @@ fn place_of(store: &Store, namespace: &str, bound: &Value) -> Value {
     })
 }
 
-/// Passes a request on to a pod, without the caller's credential, and its answer back.
+/// Proxies a request to a pod, without the caller's credential.
 async fn pass_on(
     store: &Store,
     (namespace, pod): (&str, &str),

@@ -5,11 +5,11 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 
-/// client-go and kube compare reasons, people read messages; both are those of 1.37.
+/// The message of a conflict. client-go and kube compare reasons, and users read messages. Both match Kubernetes 1.37.
 const OPTIMISTIC_LOCK: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
-/// A refusal, on its way to becoming a response or the object of an `ERROR` watch event.
+/// An error that becomes a response, or the object of an `ERROR` watch event.
 #[derive(Clone, Debug)]
 pub(crate) struct ApiError {
     code: StatusCode,
@@ -24,7 +24,7 @@ impl ApiError {
         Self::new(StatusCode::BAD_REQUEST, "BadRequest", message.into())
     }
 
-    /// The request bears a token, but none that counts.
+    /// The request has an invalid token.
     pub(crate) fn unauthorized() -> Self {
         Self::new(
             StatusCode::UNAUTHORIZED,
@@ -133,7 +133,7 @@ impl ApiError {
         Self::new(StatusCode::GONE, "Expired", message)
     }
 
-    /// The version that a list must be as new as has not been written yet (`storage.NewTooLargeResourceVersionError`).
+    /// A list requires a resource version that does not exist yet (`storage.NewTooLargeResourceVersionError`).
     pub(crate) fn version_in_the_future(wanted: u64, current: u64) -> Self {
         let message = format!("Timeout: Too large resource version: {wanted}, current: {current}");
         let mut error = Self::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", message);
@@ -196,7 +196,7 @@ impl ApiError {
         Self::new(StatusCode::CONFLICT, "Conflict", message).about(group_resource, name)
     }
 
-    /// `details.kind` is the plural resource there, not the kind, and the group stands apart.
+    /// Sets `details`. Its `kind` is the plural resource, not the kind, and the group is a separate field.
     fn about(mut self, group_resource: &str, name: &str) -> Self {
         self.details = match group_resource.split_once('.') {
             Some((plural, group)) => json!({"name": name, "group": group, "kind": plural}),

@@ -85,7 +85,7 @@ impl Matcher {
         self
     }
 
-    /// Whether a request is meant; also handy to filter [`Standin::requests`](crate::Standin::requests).
+    /// Whether the request matches. Also useful for filtering [`Standin::requests`](crate::Standin::requests).
     pub fn matches(&self, request: &RequestRecord) -> bool {
         self.verb.is_none_or(|verb| verb == request.verb)
             && self
@@ -108,9 +108,9 @@ impl Matcher {
     }
 }
 
-/// One request held back before it touches the store. Dropping it releases the request.
+/// Blocks one request before it reaches the store. Dropping this releases the request.
 ///
-/// A client that gives up while its request is held takes the request back: it is not carried out then.
+/// If the client cancels a request while it is blocked, the request is not executed.
 #[derive(Debug)]
 pub struct Hold {
     reached: Option<oneshot::Receiver<RequestRecord>>,
@@ -118,26 +118,26 @@ pub struct Hold {
 }
 
 impl Hold {
-    /// Waits until a matching request has arrived and tells which; its `code` is 0.
+    /// Waits for a matching request and returns it. Its `code` is 0.
     ///
-    /// Returns `None` when it was told already, or when the server has gone without seeing one.
+    /// Returns `None` if the request was already returned, or if the server stopped before one arrived.
     pub async fn reached(&mut self) -> Option<RequestRecord> {
         self.reached.take()?.await.ok()
     }
 
-    /// Lets the request go on; if none has arrived yet, none will be held.
+    /// Releases the request. If none has arrived yet, none will be blocked.
     pub fn release(self) {
-        // The held side may have gone already, with its client or with the server.
+        // The request may have ended already, because its client or the server stopped.
         let _ = self.release.send(None);
     }
 
-    /// Gives the request this answer: it touches no store.
+    /// Responds to the request with `answer`, without touching the store.
     pub fn answer(self, answer: Answer) {
         let _ = self.release.send(Some(answer));
     }
 }
 
-/// An answer given in place of the server's own.
+/// An injected response that replaces the server's own.
 #[derive(Clone, Debug)]
 pub struct Answer {
     code: StatusCode,
@@ -172,25 +172,25 @@ impl Answer {
         }
     }
 
-    /// 500, as etcd without a leader gives it.
+    /// 500, as when etcd has no leader.
     pub fn internal_error() -> Self {
         let message = "Internal error occurred: etcdserver: leader changed";
         Self::status(StatusCode::INTERNAL_SERVER_ERROR, "InternalError", message)
     }
 
-    /// 401, as a token gets it that is expired or was never one.
+    /// 401, as for an expired or invalid token.
     pub fn unauthorized() -> Self {
         Self::status(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized")
     }
 
-    /// 410, as a list gets it whose `continue` token is too old.
+    /// 410, as for a list whose `continue` token is too old.
     pub fn gone() -> Self {
         let message =
             "The provided continue parameter is too old to display a consistent list result.";
         Self::status(StatusCode::GONE, "Expired", message)
     }
 
-    /// What a watch gets that asks for a version that is too old: 200, and an `ERROR` event of code 410.
+    /// The response to a watch from a version that is too old: 200, and an `ERROR` event with code 410.
     pub fn watch_expired() -> Self {
         let status = json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
@@ -204,7 +204,7 @@ impl Answer {
         }
     }
 
-    /// 403, as RBAC without the verb gives it.
+    /// 403, as when RBAC does not allow the verb.
     pub fn forbidden(message: &str) -> Self {
         Self::status(StatusCode::FORBIDDEN, "Forbidden", message)
     }
@@ -254,7 +254,7 @@ impl IntoResponse for Answer {
     }
 }
 
-/// What meets a request.
+/// The fault to apply to a request.
 pub(crate) enum Fault {
     Held {
         reached: oneshot::Sender<RequestRecord>,
@@ -264,10 +264,10 @@ pub(crate) enum Fault {
     Delayed(Duration),
 }
 
-/// The faults that wait for their requests. A test sets up a handful; this is as many as a loop gone wrong may.
+/// The limit on pending faults. A test needs only a few, so only a runaway loop reaches it.
 const FAULTS_MAX: usize = 1_024;
 
-/// The faults in waiting, the oldest first.
+/// The pending faults, oldest first.
 #[derive(Default)]
 pub(crate) struct Faults {
     waiting: Mutex<Vec<(Matcher, Waiting)>>,
@@ -318,10 +318,10 @@ impl Faults {
             .retain(|(_, waiting)| matches!(waiting, Waiting::Hold { .. }));
     }
 
-    /// The fault for this request, if one waits for it.
+    /// Returns the pending fault that matches this request, if any.
     pub(crate) fn meet(&self, request: &RequestRecord) -> Option<Fault> {
         let mut faults = self.lock();
-        // A hold whose owner has let go holds nothing any more.
+        // Remove holds that were released or dropped.
         faults.retain_mut(|(_, waiting)| match waiting {
             Waiting::Hold { released, .. } => matches!(
                 released.try_recv(),
@@ -353,7 +353,7 @@ impl Faults {
 
     fn add(&self, matcher: Matcher, waiting: Waiting) {
         let mut faults = self.lock();
-        // Beyond the bound the oldest goes: a hold let go is a request not held, which its test notices.
+        // At the limit, evict the oldest fault. If it is a hold, its request is not blocked, which its test notices.
         if faults.len() == FAULTS_MAX {
             faults.remove(0);
             self.dropped.fetch_add(1, Ordering::Relaxed);

@@ -37,7 +37,7 @@ const REPORT_PERIOD: Duration = Duration::from_secs(300);
 /// The jitter on both loops (`nodeStatusUpdateJitter`, `wait.JitterUntil(…, 0.04)`).
 const JITTER: f64 = 0.04;
 
-/// Back-off while the server does not take a Lease (`backoffEnsureLease`: doubled from 100 ms up to 7 s).
+/// The back-off while Lease writes fail (`backoffEnsureLease`: doubled from 100 ms up to 7 s).
 const BACKOFF_FIRST: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(7);
 
@@ -58,13 +58,13 @@ pub struct KubeletSpec {
     pub serve: bool,
     /// Pods to put on the Node.
     pub pods: Vec<HollowPod>,
-    /// The time between two looks at the Node, and between two renewals of the Lease. 10 s, as a kubelet's defaults
-    /// have it; shorter only where a test would otherwise wait.
+    /// The interval of both Node status checks and Lease renewals. The default is a kubelet's 10 s. Shorten it only if
+    /// a test would otherwise wait.
     pub period: Duration,
     /// `leaseDurationSeconds` of the Lease, in seconds; 40 by default.
     pub lease_duration_s: i32,
-    /// The time from its start to the first renewal of its Lease; `None` for a whole period. Kubelets that start
-    /// together would otherwise renew together, as those of a cluster do not.
+    /// The delay of the first Lease renewal; `None` means a whole period. It keeps kubelets that start together from
+    /// renewing in step, which real kubelets do not do.
     pub first_renewal: Option<Duration>,
 }
 
@@ -103,7 +103,7 @@ pub enum KubeletError {
     /// The kubelet's port could not be set up.
     #[error(transparent)]
     Port(#[from] PortError),
-    /// The server did not take what the kubelet registers.
+    /// The server rejected an object that the kubelet registers.
     #[error("the simulated kubelet {name} cannot write {what} to the API server: {source}")]
     Register {
         /// The kind of object that could not be created: Node, Pod or Lease.
@@ -117,10 +117,10 @@ pub enum KubeletError {
 
 /// A running hollow kubelet. Dropped, it stops as by [`kill`](Self::kill).
 ///
-/// Towards the server it does what a kubelet of 1.37 does (`pkg/kubelet/kubelet_node_status.go`, `pkg/kubelet/status`,
-/// `component-helpers/apimachinery/lease`): it registers its Node, renews its Lease, takes back a foreign `Ready`
-/// with a strategic merge patch of the whole condition and without a resourceVersion, and restores its Pods' `Ready`.
-/// It never re-registers a Node that was deleted while it ran.
+/// It makes the same API requests as a 1.37 kubelet (`pkg/kubelet/kubelet_node_status.go`, `pkg/kubelet/status`,
+/// `component-helpers/apimachinery/lease`). It registers its Node, renews its Lease, and restores its Pods' `Ready`. It
+/// reverts another writer's `Ready` with a strategic merge patch of the whole condition, without a resourceVersion. It
+/// never re-registers a Node that was deleted while it ran.
 pub struct HollowKubelet {
     agent: Arc<Agent>,
     port: Option<KubeletPort>,
@@ -149,7 +149,7 @@ impl HollowKubelet {
             spec.port = served.address().port();
             port = Some(served);
         }
-        // Kubelets of one seed differ by their names, so that they do not march in step.
+        // Mix the name into the seed, so that kubelets with the same seed get different jitter.
         let seed = spec.name.bytes().fold(seed, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01B3)
         });
@@ -180,8 +180,8 @@ impl HollowKubelet {
         self.agent.spec.port
     }
 
-    /// Dies as a host dies, without a word: no more requests, and the port swallows what comes. New connections hang
-    /// in their handshake, established ones get no answer and are not closed.
+    /// Simulates a host crash: requests stop, and the port drops all traffic. New connections hang in their handshake.
+    /// Established ones get no response and are not closed.
     ///
     /// A request that was already on its way may still arrive.
     ///
@@ -196,11 +196,11 @@ impl HollowKubelet {
         }
     }
 
-    /// Dies as a process dies on a living host: no more requests, connections are closed, and the port refuses.
+    /// Simulates a process crash on a running host: requests stop, connections close, and the port refuses new ones.
     ///
     /// # Errors
     ///
-    /// [`PortError`] if the port was lost to another socket on the way.
+    /// [`PortError`] if another socket took the port in the meantime.
     pub async fn kill(&self) -> Result<(), PortError> {
         self.halt().await;
         match &self.port {
@@ -266,12 +266,12 @@ impl Drop for HollowKubelet {
     }
 }
 
-/// The kubelet's work.
+/// The state of the kubelet's background task.
 struct Agent {
     spec: KubeletSpec,
     client: Client,
     jitter: std::sync::Mutex<SplitMix64>,
-    /// When its Pods became ready, which is what it restores them with.
+    /// When its Pods became Ready. It restores their condition with this transition time.
     pods_ready_at: Time,
     reboots: AtomicU32,
 }
@@ -288,7 +288,7 @@ impl Agent {
         }
     }
 
-    /// The Node and the Pods, as far as they are not there yet.
+    /// Creates the Node and the Pods, unless they exist.
     async fn register(&self) -> Result<(), KubeletError> {
         let nodes: Api<Node> = Api::all(self.client.clone());
         created(
@@ -310,7 +310,7 @@ impl Agent {
             .map_err(|source| self.refused("a Pod's status", source))
     }
 
-    /// `fresh` says that everything has just been written.
+    /// `fresh` means that all objects have just been written.
     async fn run(&self, lease: Option<Lease>, fresh: bool) {
         tokio::join!(self.keep_lease(lease), self.keep_status(fresh));
     }
@@ -328,7 +328,7 @@ impl Agent {
         }
     }
 
-    /// First with the Lease as it was written last, then from what the server has, until it takes it.
+    /// Renews the Lease from the cached copy. If that fails, it retries with a live read until it succeeds.
     async fn renew(&self, held: Option<Lease>) -> Option<Lease> {
         if let Some(lease) = held {
             match self.put_lease(lease).await {
@@ -351,7 +351,7 @@ impl Agent {
         }
     }
 
-    /// Renews the Lease that is there or creates it; none if the Node is gone, whose owner it would have to name.
+    /// Renews or creates the Lease. Returns `None` if the Node, which a new Lease needs as its owner, is gone.
     async fn ensure_lease(&self) -> Result<Option<Lease>, kube::Error> {
         let leases: Api<Lease> = Api::namespaced(self.client.clone(), LEASE_NAMESPACE);
         if let Some(lease) = leases.get_opt(&self.spec.name).await? {
@@ -408,7 +408,7 @@ impl Agent {
         }
     }
 
-    /// Writes the Ready condition if it is not True, or if a report is due. Says whether it did.
+    /// Writes the Ready condition if it is not True, or if a report is due. Returns whether it wrote.
     async fn sync_node(&self, due: bool) -> Result<bool, kube::Error> {
         let nodes: Api<Node> = Api::all(self.client.clone());
         let Some(node) = nodes.get_opt(&self.spec.name).await? else {
@@ -444,8 +444,8 @@ impl Agent {
         Ok(true)
     }
 
-    /// Makes every Pod bound to the Node Running and Ready again, with the older transition time it remembers. The
-    /// Pod's UID is in the patch, as in the status manager's, so that a namesake is left alone.
+    /// Makes every Pod on the Node Running and Ready again, with its original transition time. Like the status
+    /// manager's, the patch has the Pod's UID, so it does not change a new Pod of the same name.
     async fn sync_pods(&self) -> Result<(), kube::Error> {
         let pods: Api<Pod> = Api::all(self.client.clone());
         let mine = ListParams::default().fields(&format!("spec.nodeName={}", self.spec.name));
@@ -536,7 +536,7 @@ fn ready_condition(since: &Time) -> serde_json::Value {
     })
 }
 
-/// Something of that name being there already is as good.
+/// Treats `AlreadyExists` as success.
 fn created<T>(result: Result<T, kube::Error>) -> Result<(), kube::Error> {
     match result {
         Ok(_) => Ok(()),

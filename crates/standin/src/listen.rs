@@ -16,26 +16,25 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 /// Connections that wait to be accepted; as many as the kernel allows by default.
 const BACKLOG: u32 = 4_096;
 
-/// The copies of a socket in programs that start are closed within microseconds, or seconds on a busy machine.
+/// A child process closes its inherited copy of a socket within microseconds, or seconds on a busy machine.
 const COPIES_CLOSED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Takes `address` without listening: connections to it are refused, and nobody else gets it.
+/// Binds `address` without listening: connections are refused, and no other socket can take it.
 ///
-/// Loopback ports are also handed out as ephemeral ports of outgoing connections, so a port that was only remembered
-/// could be gone at the return.
+/// Without the reservation, the kernel could assign the port to an outgoing connection before the server listens again.
 pub(crate) fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() {
         TcpSocket::new_v4()?
     } else {
         TcpSocket::new_v6()?
     };
-    // Connections of before in TIME_WAIT do not hinder a bind with it.
+    // This allows the bind while earlier connections are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     Ok(socket)
 }
 
-/// Takes the address of a socket of ours that has just been closed.
+/// Reserves the address of a socket that this process has just closed.
 ///
 /// A program that this process is starting has copies of our sockets until its `exec` closes them, and
 /// `Command::spawn` may return a little before: the port is in use for that moment.
@@ -56,7 +55,7 @@ pub(crate) fn listen(socket: TcpSocket) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// A listener whose connections all die with a token, or fall silent with another.
+/// A listener with two cancellation tokens: one resets all its connections, and the other makes them hang.
 pub(crate) struct SeverableListener {
     pub(crate) listener: TcpListener,
     pub(crate) severed: CancellationToken,
@@ -100,8 +99,8 @@ pub(crate) struct Severable {
 }
 
 impl Severable {
-    /// Ready if the connection works. One that is swallowed waits for its end alone: what wakes it before finds
-    /// nothing to do.
+    /// Returns `Ready` if the connection works or was reset. A blackholed connection stays `Pending` until it is reset,
+    /// whatever wakes it earlier.
     fn check(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.severed.is_cancelled() || self.ended.as_mut().poll(cx).is_ready() {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
@@ -150,7 +149,7 @@ mod tests {
 
     use super::*;
 
-    /// Guards the outage of scenario 23 beside programs that are being started.
+    /// Guards the outage of scenario 23 while child processes are starting.
     #[tokio::test]
     async fn a_port_is_had_again_once_the_last_copy_of_its_socket_is_closed() {
         let copy = listen(reserve("127.0.0.1:0".parse().unwrap()).unwrap()).unwrap();

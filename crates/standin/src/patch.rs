@@ -230,8 +230,8 @@ impl Merge {
         }
     }
 
-    /// `mergeSlice` for lists of objects: deletions first, then each element into its namesake or to the end, then the
-    /// order of the patch for what it names and the old order for the rest.
+    /// `mergeSlice` for lists of objects. It applies deletions, then merges each element by its key or appends it.
+    /// Elements in the patch take the patch's order, and the others keep their old order.
     fn keyed_list(
         &self,
         mut original: Vec<Value>,
@@ -292,8 +292,8 @@ impl Merge {
     }
 }
 
-/// `normalizeElementOrder` and `mergeSortedSlice`: the elements named by `order` in its order, the others in the
-/// server's, and the two woven together so that an element keeps its old place relative to those it had one to.
+/// `normalizeElementOrder` and `mergeSortedSlice`. Elements in `order` follow that order, and the others the server's.
+/// The two lists are interleaved so that existing elements keep their relative positions.
 fn arrange(
     items: Vec<Value>,
     order: &[Value],
@@ -379,7 +379,7 @@ fn delete_values(
     Ok(())
 }
 
-/// What is new takes the patch's value, without its directives and nulls; a value that *is* a directive vanishes.
+/// Strips directives and nulls from a newly added value. A value that *is* a directive is dropped.
 fn without_directives(value: Value) -> Option<Value> {
     match value {
         Value::Object(map) if map.contains_key(DIRECTIVE) => None,

@@ -31,7 +31,7 @@ pub(crate) struct ListOptions {
     /// None for "the most recent", which 0 ("any") is treated as too: there is no older cache here.
     pub(crate) version: Option<u64>,
     pub(crate) bookmarks: bool,
-    /// A watch-list: the state first, then a bookmark that says so, then the changes (KEP-3157).
+    /// A watch-list: the current state, a bookmark that marks its end, then the changes (KEP-3157).
     pub(crate) initial_events: bool,
     pub(crate) timeout: Option<Duration>,
 }

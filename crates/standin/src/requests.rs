@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 
-/// What a request wants done; the verbs of Kubernetes' authorization and audit, not of HTTP.
+/// A request's verb, as in Kubernetes' authorization and audit. This is not the HTTP method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Verb {
     /// Read one object.
@@ -21,7 +21,7 @@ pub enum Verb {
     Patch,
     /// DELETE an object.
     Delete,
-    /// DELETE a collection; the stand-in refuses it.
+    /// DELETE a collection. The fake API server rejects it.
     DeleteCollection,
 }
 

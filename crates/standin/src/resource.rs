@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-/// A resource that the stand-in stores.
+/// A resource that the fake API server stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Resource {
     Nodes,
@@ -58,8 +58,8 @@ impl Resource {
             )
     }
 
-    /// Whether a PUT without a resource version is taken as "whatever is there now" (`AllowUnconditionalUpdate` of
-    /// the strategies in `pkg/registry`): everywhere but for Leases, attachments and custom resources.
+    /// Whether a PUT without a resource version overwrites the current object (`AllowUnconditionalUpdate` of the
+    /// strategies in `pkg/registry`). It does except for Leases, attachments and custom resources.
     pub(crate) fn allows_unconditional_update(self) -> bool {
         !self.is_custom() && !matches!(self, Self::Leases | Self::VolumeAttachments)
     }
@@ -104,7 +104,7 @@ impl Resource {
     }
 }
 
-/// A resource as one API group shows it. Events have two spellings over one storage, as in Kubernetes.
+/// A resource in one API group. As in Kubernetes, Events have two representations that share one storage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) resource: Resource,
@@ -116,7 +116,7 @@ pub(crate) struct Endpoint {
     group: &'static str,
 }
 
-/// The whole surface; for a resource with two spellings the stored one stands first.
+/// All served endpoints. For a resource with two representations, the stored one comes first.
 const ENDPOINTS: [Endpoint; 11] = [
     endpoint(Resource::Secrets, "", "v1", "Secret", "secrets", "secrets"),
     endpoint(
@@ -215,7 +215,7 @@ impl Endpoint {
         self.group == "events.k8s.io"
     }
 
-    /// The endpoint in whose spelling the resource is stored.
+    /// The endpoint whose representation is used for storage.
     pub(crate) fn storage(&self) -> Self {
         ENDPOINTS
             .into_iter()
@@ -223,9 +223,9 @@ impl Endpoint {
             .unwrap_or(*self)
     }
 
-    /// From the wire into the storage's spelling and Kubernetes' canonical form: unknown fields go, times lose what
-    /// their type cannot hold, absent and empty become one. Everything stored has been through here, so that "nothing
-    /// changed" is plain equality.
+    /// Converts a request's object to the stored representation in Kubernetes' canonical form. It drops unknown fields,
+    /// truncates times to their type's precision, and treats absent and empty alike. Every stored object is canonical,
+    /// so plain equality detects a no-op write.
     pub(crate) fn inward(&self, mut object: Value) -> Result<Value, serde_json::Error> {
         if let Some(map) = object.as_object_mut() {
             map.insert("apiVersion".into(), self.group_version.into());
@@ -254,7 +254,7 @@ impl Endpoint {
         }
     }
 
-    /// From the storage's spelling to this endpoint's.
+    /// Converts a stored object to this endpoint's representation.
     pub(crate) fn outward(&self, stored: &Value) -> Value {
         let mut object = stored.clone();
         if self.is_events_v1() {
@@ -278,7 +278,7 @@ pub(crate) struct Target {
 impl Target {
     /// Reads `/api/v1/…` and `/apis/GROUP/VERSION/…`; anything else is no resource path.
     ///
-    /// Names are taken as they stand: those of Kubernetes objects need no percent-encoding.
+    /// Names are not decoded, because those of Kubernetes objects need no percent-encoding.
     pub(crate) fn parse(path: &str) -> Option<Self> {
         let mut parts = path
             .split('/')
@@ -374,7 +374,7 @@ mod tests {
         Some((endpoint.resource, target.namespace, target.name))
     }
 
-    /// Guards the way from paths to resources, the look-alikes of `namespaces` above all.
+    /// Guards the parsing of resource paths, especially ambiguous ones with `namespaces`.
     #[test]
     fn paths_name_resources() {
         let own = |text: &str| Some(text.to_owned());

@@ -99,7 +99,7 @@ pub(crate) async fn handle(State(shared): State<Arc<Shared>>, request: Request) 
     response
 }
 
-/// Answers what concerns the callers of other programs.
+/// Handles token requests, token and access reviews, and the pod proxy.
 async fn vouch(shared: &Shared, call: &access::Call, parts: &Parts, body: Body) -> Response {
     let user_agent = text_of(&parts.headers, header::USER_AGENT);
     let mut record = call.record(&parts.method, user_agent);
@@ -125,7 +125,7 @@ async fn vouch(shared: &Shared, call: &access::Call, parts: &Parts, body: Body) 
     response
 }
 
-/// Refuses a token that does not count; anonymous requests are allowed.
+/// Rejects an invalid token. Anonymous requests are allowed.
 fn admit(shared: &Shared, parts: &Parts) -> Result<(), ApiError> {
     let credential = text_of(&parts.headers, header::AUTHORIZATION);
     match shared.tokens.admit(credential) {
@@ -140,7 +140,7 @@ async fn read_body(body: Body) -> Result<Bytes, ApiError> {
         .map_err(|_| ApiError::too_large(BODY_BYTES_MAX))
 }
 
-/// Waits out a hold or a delay, or gives the answer that a test has set in place of the server's.
+/// Applies an injected fault: waits for a hold or a delay to end, or returns the injected response.
 async fn meet_fault(shared: &Shared, record: &RequestRecord) -> Option<Response> {
     match shared.faults.meet(record)? {
         Fault::Answered(answer) => Some(answer.into_response()),
@@ -338,7 +338,7 @@ fn verb_of(method: &Method, named: bool, is_watch: bool) -> Option<Verb> {
     }
 }
 
-/// The paths beside the resources that clients look at.
+/// Serves the non-resource paths that clients request.
 fn without_resource(parts: &Parts) -> Response {
     match parts.uri.path() {
         "/healthz" | "/livez" | "/readyz" => "ok".into_response(),

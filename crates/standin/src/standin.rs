@@ -29,15 +29,15 @@ use crate::store::Store;
 use crate::upstream::Upstream;
 use crate::write::{self, Place};
 
-/// Changes kept per resource. A hundred nodes renew ten Leases a second: more than six minutes of them, longer than
-/// any watch of kube's lives (295 s) and than a client stays away in a demo. At 3 KB an object and two objects a
+/// Changes kept per resource. At 100 nodes (10 Lease renewals a second) this covers more than six minutes, which is
+/// longer than a kube watch lasts (295 s) or a demo client is disconnected. At 3 KB per object and two objects per
 /// change, all five resources together stay below 130 MB even when full of Nodes.
 const HISTORY_PER_RESOURCE: usize = 4_096;
 
-/// Watches open at a time: three aggregators hold a handful each, a test some dozens; 1,024 is a leak.
+/// The limit on open watches. Each aggregator needs a few and a test a few dozen, so reaching it indicates a leak.
 const WATCHES_MAX: usize = 1_024;
 
-/// Requests remembered: an hour of a demo with 12 nodes, ten minutes with a hundred, 15 MB.
+/// The request log's capacity: an hour of a demo with 12 nodes, or ten minutes with 100. It takes 15 MB.
 const REQUESTS_MAX: usize = 65_536;
 
 /// The namespaces that every cluster has.
@@ -56,8 +56,9 @@ pub struct Options {
     pub namespaces: Vec<String>,
     /// Seeds UIDs, generated names and the kubelets' jitter, so that runs repeat.
     pub seed: u64,
-    /// Lets who brings no credentials speak as the door's own user, [in front of](Standin::in_front_of) another
-    /// server. Kubernetes' own programs send none over plain HTTP, whatever their kubeconfig holds.
+    /// When running [in front of](Standin::in_front_of) another server, forwards anonymous requests with the
+    /// credentials of that server's configured user. Kubernetes components send no credentials over plain HTTP,
+    /// whatever their kubeconfig contains.
     pub lend_credentials: bool,
 }
 
@@ -74,7 +75,7 @@ impl Default for Options {
     }
 }
 
-/// Why a [`Standin`] could not start, or come back.
+/// Why a [`Standin`] could not start or restart.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The address could not be listened on.
@@ -100,7 +101,7 @@ pub enum StartError {
     Upstream(#[source] kube::Error),
 }
 
-/// Figures of a [`Standin`], among them one for each bound that was hit.
+/// The counters of a [`Standin`], including one for each limit that can be hit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// The newest resource version.
@@ -111,7 +112,7 @@ pub struct Counters {
     pub dropped_changes: u64,
     /// Requests that left the request log because it was full.
     pub dropped_requests: u64,
-    /// Faults that were given up because too many waited.
+    /// Faults that were evicted because too many were pending.
     pub dropped_faults: u64,
     /// Watches refused because too many were open.
     pub refused_watches: u64,
@@ -125,7 +126,7 @@ pub struct Standin {
     presence: Mutex<Presence>,
     tasks: TaskTracker,
     seed: u64,
-    /// As whom its own clients speak to the server behind it.
+    /// The credentials that its own clients use for the upstream server.
     auth: AuthInfo,
 }
 
@@ -139,17 +140,18 @@ impl Standin {
         Self::open(options, None, AuthInfo::default()).await
     }
 
-    /// Starts a door before another API server: requests and their credentials are passed on to it, and its answers
-    /// back, unless a fault meets them.
+    /// Starts a proxy in front of another API server. It forwards requests, with their credentials, and responses,
+    /// unless an injected fault matches.
     ///
-    /// Clients made here speak as the user of `server`, by token; the door itself has no credentials, unless it
-    /// [lends](Options::lend_credentials) that user's. [`Options`] of the store, [`compact`](Self::compact) and most [`Counters`] mean nothing here.
+    /// Clients created here authenticate by token as the user of `server`. The proxy adds no credentials unless it
+    /// [lends](Options::lend_credentials) that user's. The store's [`Options`], [`compact`](Self::compact) and most
+    /// [`Counters`] do not apply to a proxy.
     ///
     /// # Errors
     ///
-    /// [`StartError`] if the address cannot be listened on or the configuration makes no sense.
+    /// [`StartError`] if the address cannot be listened on or the configuration is invalid.
     pub async fn in_front_of(mut server: Config, options: Options) -> Result<Self, StartError> {
-        // A test is to see each answer as it was given.
+        // Disable retries, so that a test sees every response.
         server.default_retry = false;
         let lender = options.lend_credentials.then(|| server.clone());
         let auth = std::mem::take(&mut server.auth_info);
@@ -227,13 +229,13 @@ impl Standin {
         self.uri.clone()
     }
 
-    /// A client's configuration: plain HTTP, no credentials of the stand-in's own, and without the retry layer that kube 5 has by default,
-    /// which would replay 429, 503 and 504 unseen.
+    /// A client configuration with plain HTTP and no credentials of the fake API server's own. It disables kube 5's
+    /// default retry layer, which would silently retry 429, 503 and 504.
     pub fn config(&self, user_agent: &str) -> Config {
         let mut config = Config::new(self.url());
         config.default_retry = false;
         config.auth_info = self.auth.clone();
-        // A name that is no header value shows as no name in the request log.
+        // A name that is not a valid header value appears as empty in the request log.
         config.headers.extend(
             HeaderValue::from_str(user_agent)
                 .ok()
@@ -251,7 +253,7 @@ impl Standin {
         self.client_named("standin-client")
     }
 
-    /// A client whose requests bear `user_agent` in the request log. Needs a Tokio runtime around it.
+    /// A client whose requests have `user_agent` in the request log. Must be called within a Tokio runtime.
     ///
     /// # Errors
     ///
@@ -282,9 +284,9 @@ impl Standin {
         }
     }
 
-    /// Holds the next matching request, one, before it touches the store, until the [`Hold`] is released or dropped.
+    /// Blocks the next matching request before it reaches the store, until the [`Hold`] is released or dropped.
     ///
-    /// Faults are met in the order in which they were set.
+    /// Faults are matched in the order in which they were set.
     pub fn hold(&self, matcher: Matcher) -> Hold {
         self.shared.faults.hold(matcher)
     }
@@ -316,11 +318,12 @@ impl Standin {
         self.shared.store.compact();
     }
 
-    /// Goes away: severs every connection and refuses new ones until [`back`](Self::back). What is stored stays.
+    /// Simulates an outage: resets every connection and refuses new ones until [`back`](Self::back). Stored objects are
+    /// kept.
     ///
     /// # Errors
     ///
-    /// [`StartError::Listen`] if the port was lost in that moment; the server is away all the same.
+    /// [`StartError::Listen`] if another socket took the port. The server is stopped even then.
     pub async fn away(&self) -> Result<(), StartError> {
         let mut presence = self.presence.lock().await;
         let Presence::Here(present) = std::mem::replace(&mut *presence, Presence::Away(None))
@@ -334,8 +337,8 @@ impl Standin {
         Ok(())
     }
 
-    /// Falls silent, as behind a router that drops every packet: connections stay open and say nothing, new ones are
-    /// taken and say nothing either. [`away`](Self::away) and [`back`](Self::back) end it.
+    /// Simulates a router that drops every packet: connections stay open and new ones are accepted, but none gets a
+    /// response. [`away`](Self::away) and [`back`](Self::back) end this state.
     pub async fn swallow(&self) {
         if let Presence::Here(present) = &*self.presence.lock().await {
             present.swallowed.cancel();
@@ -368,7 +371,7 @@ impl Standin {
     ///
     /// # Errors
     ///
-    /// [`KubeletError`] if its port cannot be had or the server does not take its Node.
+    /// [`KubeletError`] if its port is unavailable or the server rejects its Node.
     pub async fn kubelet(&self, spec: KubeletSpec) -> Result<HollowKubelet, KubeletError> {
         let client = self
             .client_named(&format!("kubelet/{}", spec.name))
@@ -376,8 +379,8 @@ impl Standin {
         self.kubelet_through(client, spec).await
     }
 
-    /// The same through a client that it may share with others: thousands of kubelets would otherwise need as many
-    /// connections. The request log knows them by the client's name.
+    /// Like [`kubelet`](Self::kubelet), with a client that kubelets can share, so that thousands of them do not need a
+    /// connection each. The request log shows the client's name for all of them.
     ///
     /// # Errors
     ///
@@ -420,11 +423,11 @@ impl Drop for Standin {
 
 enum Presence {
     Here(Present),
-    /// With the port, unless it was lost on the way.
+    /// Keeps the port reserved, unless another socket took it.
     Away(Option<tokio::net::TcpSocket>),
 }
 
-/// One stretch of being there.
+/// The server's state from one start to the next outage.
 struct Present {
     severed: CancellationToken,
     swallowed: CancellationToken,
@@ -461,7 +464,7 @@ impl Present {
         }
     }
 
-    /// Returns when nobody listens any more and every connection has been told to end.
+    /// Returns once the listener is closed and every connection has been cancelled.
     async fn end(self) {
         self.severed.cancel();
         if let Err(error) = self.accepting.await {

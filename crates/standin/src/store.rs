@@ -61,8 +61,8 @@ impl Store {
         self.lock().shelf(resource).objects.get(key).cloned()
     }
 
-    /// The objects of one namespace, or of all, in the order of their keys, and the version at which they stood so.
-    /// With `node`, only those that are bound to it.
+    /// Lists the objects of one namespace, or of all, in key order, with the list's resource version. With `node`, it
+    /// lists only those that are bound to that node.
     pub(crate) fn list(
         &self,
         resource: Resource,
@@ -99,12 +99,12 @@ impl Store {
         Ok((inner.version.max(seen), changes))
     }
 
-    /// Tells of every new version and of every compaction.
+    /// Notifies the receiver of every new version and every compaction.
     pub(crate) fn subscribe(&self) -> watch::Receiver<u64> {
         self.newest.subscribe()
     }
 
-    /// Creates what `prepare` makes of a fresh identity.
+    /// Creates the object that `prepare` builds with newly generated identifiers.
     pub(crate) fn create(
         &self,
         endpoint: &Endpoint,
@@ -119,8 +119,8 @@ impl Store {
         Ok(self.put(&mut inner, endpoint.resource, key, None, object))
     }
 
-    /// Replaces an object by what `change` makes of it; what differs in nothing is not written, as in
-    /// `GuaranteedUpdate` of the etcd3 store. `None` if there is no such object.
+    /// Replaces an object with the result of `change`. It skips a no-op write, like `GuaranteedUpdate` of the etcd3
+    /// store. Returns `None` if there is no such object.
     pub(crate) fn update(
         &self,
         endpoint: &Endpoint,

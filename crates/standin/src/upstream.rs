@@ -6,14 +6,14 @@ use http::request::Parts;
 use http::{Request, StatusCode, header};
 use kube::Client;
 
-/// The real server takes 3 MB; what is larger is its to refuse, and a little more shows it that.
+/// Slightly above the real server's limit of 3 MB, so that the real server is the one to reject a large body.
 const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Passes requests on as they came, credentials included, and answers back as they are given.
+/// Forwards requests, with their credentials, and responses unchanged.
 pub(crate) struct Upstream {
-    /// Knows the way and the server's certificate, and nobody's credentials.
+    /// A client with the server's address and certificate, but no credentials.
     pub(crate) client: Client,
-    /// Speaks for who brings no credentials, if anybody does.
+    /// The client for anonymous requests, if the proxy lends its credentials.
     pub(crate) lender: Option<Client>,
 }
 
@@ -26,7 +26,7 @@ impl Upstream {
         *request.method_mut() = parts.method.clone();
         *request.uri_mut() = parts.uri.clone();
         *request.headers_mut() = parts.headers.clone();
-        // They belong to the connection that the request came over.
+        // These headers apply only to the incoming connection.
         for of_the_hop in [
             header::HOST,
             header::CONNECTION,

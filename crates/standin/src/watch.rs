@@ -26,8 +26,8 @@ use crate::store::{Change, Expired, Store};
 /// twice that.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
-/// A last bookmark comes this long before the timeout, as in `cacheWatcher.nextBookmarkTime`, so that a client goes on
-/// from where it stands.
+/// A last bookmark is sent this long before the timeout, as in `cacheWatcher.nextBookmarkTime`, so that a client can
+/// resume from the current version.
 const LAST_BOOKMARK_BEFORE_END: Duration = Duration::from_secs(2);
 
 /// What a watch needs besides its query.
@@ -101,7 +101,7 @@ impl Watch {
                     self.stage = Stage::Follow;
                     self.schedule_bookmark();
                     self.begin(&mut lines);
-                    // What happened since the version asked for is told before any wait.
+                    // Send the changes since the requested version before waiting.
                     if lines.is_empty() {
                         continue;
                     }
@@ -127,7 +127,7 @@ impl Watch {
                 }
                 () = sleep_until(self.next_bookmark), if self.options.bookmarks => {
                     self.schedule_bookmark();
-                    // Only what is newer than the version asked for is told (`cacheWatcher.process`).
+                    // Send a bookmark only if it is newer than the requested version (`cacheWatcher.process`).
                     if self.options.version.is_none_or(|version| self.seen > version) {
                         return Some(self.bookmark(false).into());
                     }
@@ -138,7 +138,7 @@ impl Watch {
         }
     }
 
-    /// Without a version the watch begins with the state as it is, told as `ADDED`; a watch-list does so from any.
+    /// Without a version, a watch starts with the current state as `ADDED` events. A watch-list always does.
     fn begin(&mut self, lines: &mut String) {
         match self.options.version {
             Some(version) if !self.options.initial_events => self.seen = version,

@@ -80,7 +80,7 @@ pub(crate) fn create(
             ));
         }
         ("", prefix) => {
-            // A dash may stand at its end, as a character that is yet to come (`maskTrailingDash`).
+            // A prefix may end with a dash, because a suffix follows (`maskTrailingDash`).
             let masked = prefix.strip_suffix('-').map(|stem| format!("{stem}a"));
             if !is_dns_subdomain(masked.as_deref().unwrap_or(prefix)) {
                 return Err(place.invalid("metadata.generateName", NO_SUBDOMAIN));
@@ -110,7 +110,7 @@ pub(crate) fn create(
     })
 }
 
-/// PUT. Says whether the object was created by it.
+/// PUT. Also returns whether it created the object.
 pub(crate) fn replace(
     store: &Store,
     place: &Place,
@@ -263,7 +263,7 @@ fn succeed(place: &Place, current: &Value, mut next: Value) -> Result<Value, Api
         (_, false) if resource.has_status() => copy(&mut next, current, &["status"]),
         _ => {}
     }
-    // Copied parts may be absent on both sides; the canonical form makes that one.
+    // Copied fields may be absent on both sides. The canonical form treats absent and empty alike.
     let mut next = decode(&place.endpoint.storage(), next)?;
     if resource == Resource::Pods || resource.is_custom() {
         // `updatePodGeneration` in `pkg/registry/core/pod/strategy.go`; custom resources follow the same rule.
@@ -275,7 +275,7 @@ fn succeed(place: &Place, current: &Value, mut next: Value) -> Result<Value, Api
     Ok(next)
 }
 
-/// `rest.BeforeCreate`: identity and birth are the server's to give; so is the first status of a Pod.
+/// `rest.BeforeCreate`: the server sets the UID, the creation time, and a Pod's initial status.
 fn born(place: &Place, mut object: Value, ids: &mut SplitMix64) -> Value {
     let metadata = &mut object["metadata"];
     metadata["name"] = place.name.clone().into();
@@ -304,7 +304,7 @@ fn born(place: &Place, mut object: Value, ids: &mut SplitMix64) -> Value {
     object
 }
 
-/// The validation that a client of ours could run into.
+/// Runs the validations that swimlet's clients could fail.
 fn validate(place: &Place, object: &Value) -> Result<(), ApiError> {
     match place.endpoint.resource {
         Resource::Leases => validate_lease(place, object),
@@ -337,8 +337,8 @@ fn validate_lease(place: &Place, lease: &Value) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// `ValidateEventCreate` in `pkg/apis/core/validation/events.go`: an Event lives beside what it is about, and one
-/// about a cluster-scoped object lives in `default`.
+/// `ValidateEventCreate` in `pkg/apis/core/validation/events.go`: an Event must be in its object's namespace, or in
+/// `default` if the object is cluster-scoped.
 fn validate_event(place: &Place, event: &Value) -> Result<(), ApiError> {
     let about = event["involvedObject"]["namespace"]
         .as_str()
@@ -476,7 +476,7 @@ fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object["metadata"][field].as_str().unwrap_or_default()
 }
 
-/// Makes `path` in `target` what it is in `source`, absence included.
+/// Copies `path` from `source` to `target`, or removes it if `source` lacks it.
 fn copy(target: &mut Value, source: &Value, path: &[&str]) {
     let Some((last, parents)) = path.split_last() else {
         return;

@@ -36,7 +36,7 @@ pub struct AuditEvent {
     pub received: jiff::Timestamp,
     /// Who asked, for instance `system:node:a`.
     pub user: String,
-    /// The client program's own word about itself.
+    /// The `User-Agent` that the client reported.
     pub user_agent: String,
     /// `get`, `list`, `watch`, `create`, `update`, `patch`, `delete`, ...
     pub verb: String,

@@ -25,7 +25,7 @@ pub struct GoProgram<'a> {
     pub module: &'a Path,
     /// Its package, seen from there.
     pub package: &'a str,
-    /// How long a build takes, for whoever waits.
+    /// How long a build takes, for the progress message.
     pub takes: &'a str,
 }
 

@@ -29,7 +29,7 @@ pub async fn http_get(address: SocketAddr, path: &str) -> Result<String> {
         .with_context(|| format!("{path} failed"))
 }
 
-/// What an answer says in JSON.
+/// Parses the body of an HTTP response as JSON.
 ///
 /// # Errors
 /// If it has no body, or that is none.

@@ -85,7 +85,7 @@ fn name(common_name: &str, organization: Option<&str>) -> DistinguishedName {
     name
 }
 
-/// A token that nobody guesses, in hexadecimal.
+/// An unguessable token, in hexadecimal.
 pub(crate) fn random_token() -> Result<String> {
     let mut bytes = [0_u8; 16];
     File::open("/dev/urandom")

@@ -11,8 +11,8 @@ use swimlet_rig::{ControlPlane, Options, User, eventually};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Guards what every API test builds on: objects can be made and patched, a
-/// stale resourceVersion is a conflict, and the audit log tells who did what.
+/// Guards what every API test relies on: objects can be created and patched, a stale resourceVersion is a conflict, and
+/// the audit log records each request's user.
 #[tokio::test]
 async fn a_node_can_be_made_and_patched_and_the_audit_log_shows_it() {
     let control_plane = ControlPlane::start(Options::machine()).await.unwrap();

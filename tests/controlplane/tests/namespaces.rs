@@ -29,7 +29,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 /// machine answers within a millisecond.
 const SILENCE: Duration = Duration::from_secs(2);
 
-/// What a TCP port says to a connection attempt.
+/// The result of a connection attempt to a TCP port.
 #[derive(Debug, PartialEq, Eq)]
 enum Port {
     Accepts,
@@ -222,7 +222,7 @@ async fn nodes_run_pods_behind_a_service() {
 
     reaches_the_service(&control_plane).await;
 
-    // Enrolment rests on this: the token of a pod names the pod's node.
+    // Enrolment relies on this: a pod's token names the pod's node.
     let pods: Api<Pod> = Api::namespaced(client.clone(), "default");
     let pod = pods.get("web-a").await.unwrap();
     let token = control_plane
@@ -261,8 +261,8 @@ async fn reaches_the_service(control_plane: &ControlPlane) {
     .unwrap();
 }
 
-/// Guards the difference that the product turns on: a dead host is silent, a
-/// living one whose kubelet died answers RST, a frozen kubelet still accepts.
+/// Guards the distinction that swimlet relies on: a dead host does not respond, a live host whose kubelet died sends
+/// RST, and a frozen kubelet still accepts connections.
 #[tokio::test]
 async fn a_dead_host_is_silent_and_a_living_one_refuses() {
     let (control_plane, nodes) = two_nodes().await;
@@ -308,7 +308,7 @@ async fn a_dead_host_is_silent_and_a_living_one_refuses() {
     port_comes_to(b.address(), kubelet, Port::Accepts).await;
 }
 
-/// The controllers are there and look: a node whose Ready is Unknown is tainted.
+/// Checks that the controllers run: a node with `Ready=Unknown` is tainted.
 async fn controllers_taint(control_plane: &ControlPlane, node: &Node) {
     let nodes: Api<ApiNode> = Api::all(control_plane.client(&User::Admin).await.unwrap());
     let unknown = Patch::Strategic(json!({
@@ -334,7 +334,7 @@ async fn controllers_taint(control_plane: &ControlPlane, node: &Node) {
     .unwrap();
 }
 
-/// Guards the network's faults: each does what it says, and heals.
+/// Guards that each network fault has its documented effect and can be undone.
 #[tokio::test]
 async fn faults_of_the_network_come_and_go() {
     let control_plane = ControlPlane::start(Options::namespaces()).await.unwrap();
@@ -514,7 +514,7 @@ fn traces_of(rig: &str) -> Vec<String> {
     traces
 }
 
-/// The path of a file by which [`victim`] tells its rig, and that it is to be one.
+/// The variable that enables [`victim`]. Its value is the file in which that test reports its rig.
 const VICTIM: &str = "SWIMLET_RIG_VICTIM";
 
 /// Not a guard by itself: the process that [`a_killed_test_leaves_nothing`]
@@ -587,7 +587,7 @@ async fn a_killed_test_leaves_nothing() {
     .await
     .unwrap();
 
-    // Any start sweeps; one without namespaces is the quickest.
+    // Every start removes leftover rigs. A start without namespaces is the quickest.
     drop(ControlPlane::start(Options::machine()).await.unwrap());
     assert!(!folder.exists());
     assert_eq!(traces_of(rig), Vec::<String>::new());

@@ -7,21 +7,21 @@ use swimlet_rig::holds;
 
 use crate::world::World;
 
-/// The successful writes to each Node until a scenario began.
+/// The number of successful writes to each Node before a scenario began.
 pub struct Ledger {
     before: BTreeMap<String, usize>,
 }
 
 impl Ledger {
-    /// Begins to count.
+    /// Records the current counts as the baseline.
     pub fn open(world: &World) -> Self {
         Self {
             before: writes_by_node(world),
         }
     }
 
-    /// Fails if any Node was written more often since then than `allowed` says: not at all, if it
-    /// is not named there.
+    /// Fails if a Node was marked more often since the baseline than `allowed` permits. The limit for a Node that is
+    /// not listed is 0.
     pub fn check(&self, world: &World, allowed: &[(&str, usize)]) {
         for (name, all) in writes_by_node(world) {
             let most = allowed.iter().find(|(of, _)| *of == name);
@@ -34,7 +34,7 @@ impl Ledger {
         }
     }
 
-    /// Watches for `duration` that it stays so.
+    /// Repeats [`Self::check`] for `duration`.
     pub async fn holds(&self, world: &World, duration: Duration, allowed: &[(&str, usize)]) {
         let what = "the limit on marks";
         holds(duration, what, async || {

@@ -11,7 +11,7 @@ use crate::world::{SOON, World};
 
 /// Kubernetes alone takes up to a minute.
 const DEADLINE: Duration = Duration::from_mins(2);
-/// With the time of the API reads, the resolution of every figure.
+/// This interval plus the latency of the API reads is the resolution of every measurement.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long requests go on after the endpoint is gone: kube-proxy has yet to act on that.
 const TAIL: Duration = Duration::from_secs(5);

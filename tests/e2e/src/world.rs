@@ -104,8 +104,8 @@ impl World {
         .unwrap();
     }
 
-    /// Kubelet ports that a node's agent surely watches: with up to 11 members those of all
-    /// others. Above that it watches ten or a few less, aggregators perhaps among them.
+    /// The minimum number of kubelet ports that an agent monitors. With up to 11 members, it monitors all other nodes.
+    /// Above that it monitors about ten members, which may include aggregators.
     fn paths_of_a_node(&self) -> usize {
         const FULL_MESH: usize = 11;
         const SURELY: usize = 5;
@@ -135,7 +135,7 @@ impl World {
         .unwrap()
     }
 
-    /// What `/v1/verdicts` of the first aggregator answers on its own host, and elsewhere.
+    /// The first aggregator's responses to `/v1/verdicts`: from its own host, and from another host.
     pub async fn verdicts_page(&self) -> (String, String) {
         const GET: &str = "exec 3<>/dev/tcp/127.0.0.1/10273; \
             printf 'GET /v1/verdicts HTTP/1.0\\r\\n\\r\\n' >&3; cat <&3";
@@ -159,7 +159,7 @@ impl World {
         http_get((host.address(), port).into(), path).await
     }
 
-    /// Whether each aggregator shows 1 for a metric.
+    /// Whether the metric is 1 on every aggregator.
     pub async fn all_show(&self, series: &str) -> Result<bool> {
         for place in self.places() {
             let metrics = self.scrape(Role::Aggregator, place).await?;
@@ -170,7 +170,7 @@ impl World {
         Ok(true)
     }
 
-    /// A sum over all aggregators of one metric; one that has just started shows none.
+    /// Sums a metric over all aggregators. An aggregator that has just started does not export it yet.
     pub async fn sum(&self, series: &str) -> f64 {
         let mut sum = 0.0;
         for place in self.places() {
@@ -212,7 +212,7 @@ impl World {
         .unwrap()
     }
 
-    /// Waits for the node to carry our Unknown.
+    /// Waits until swimlet has marked the node `Ready=Unknown`.
     pub async fn wait_unreachable(&self, name: &str) -> NodeCondition {
         self.wait_ready(name, "Unknown", Some("NodeUnreachableFromPeers"))
             .await
@@ -320,7 +320,7 @@ impl World {
         }
     }
 
-    /// The taints on that Node that the controller manager puts on unreachable ones.
+    /// The Node's `unreachable` taints, which the controller manager sets.
     pub async fn unreachable_taints(&self, name: &str) -> Result<Vec<String>> {
         let node = self.node(name).await?;
         let taints = node.spec.and_then(|s| s.taints).unwrap_or_default();
@@ -337,8 +337,8 @@ pub fn ready_of(node: &ApiNode) -> Option<NodeCondition> {
     conditions.iter().find(|c| c.type_ == "Ready").cloned()
 }
 
-/// A Node without what its own kubelet, the controller manager and the API server
-/// change all the time: what must stay as it is.
+/// The parts of a Node that must not change. Omits the fields that its kubelet, the controller manager and the API
+/// server update all the time.
 pub fn untouched(node: &ApiNode) -> serde_json::Value {
     let mut node = node.clone();
     node.metadata.resource_version = None;

@@ -9,11 +9,11 @@ use kube::Client;
 use tokio::runtime::Builder;
 use tower::{ServiceExt, service_fn};
 
-/// A request for `/v1`: a line each for the path, the token, and what the API server answers when
-/// it is asked whose token that is and whether he may.
+/// Sends a request to `/v1`. The input has one line each for the path, the token, and the API server's responses to the
+/// TokenReview and the SubjectAccessReview.
 ///
 /// # Panics
-/// If somebody gets in to whom the API server did not say yes.
+/// If a request succeeds although the API server did not authorize it.
 pub fn callers(bytes: &[u8]) {
     let mut lines = bytes.splitn(4, |&byte| byte == b'\n').map(<[u8]>::to_vec);
     let [path, token, whose, may] = [(); 4].map(|()| lines.next().unwrap_or_default());
@@ -37,7 +37,7 @@ pub fn callers(bytes: &[u8]) {
     assert!(allowed || answer.status() != StatusCode::OK);
 }
 
-/// An API server that has two answers.
+/// A fake API server that answers a TokenReview with `whose`, and any other request with `may`.
 fn api_server(whose: Vec<u8>, may: Vec<u8>) -> Client {
     let answer = move |request: Request<kube::client::Body>| {
         let is_first = request.uri().path().ends_with("/tokenreviews");

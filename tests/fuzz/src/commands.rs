@@ -4,10 +4,10 @@ use swimlet_agent::config::AgentConfig;
 use swimlet_aggregator::config::AggregatorConfig;
 use swimlet_process::settings::{Errors, For, Layers};
 
-/// A settings file, as either role reads it.
+/// Parses a settings file for each role.
 ///
 /// # Panics
-/// If it is refused without a word.
+/// If the file is rejected without an error message.
 pub(crate) fn settings(file: &str) {
     for role in [For::Agent, For::Aggregator] {
         let mut errors = Errors::default();
@@ -20,17 +20,17 @@ pub(crate) fn settings(file: &str) {
     }
 }
 
-/// What `swimlet status` and `swimlet explain` make of an aggregator's answer.
+/// Renders an aggregator's response as `swimlet status` and `swimlet explain` do.
 ///
 /// # Panics
-/// If a terminal would do more with it than show it in colour.
+/// If the output has a control sequence other than a newline or a colour.
 pub(crate) fn shown(answer: &[u8]) {
     for page in swimlet_cli::pages(answer) {
         assert!(is_harmless(&page), "{page:?}");
     }
 }
 
-/// Whether all that a terminal would obey are line ends and colours, which are ours.
+/// Whether the only control sequences in `page` are newlines and colours, which swimlet prints itself.
 fn is_harmless(page: &str) -> bool {
     let is_colour = |code: &str| {
         let end = code.trim_start_matches(|c: char| c == '[' || c == ';' || c.is_ascii_digit());

@@ -19,7 +19,7 @@ mod probes;
 pub use callers::callers;
 pub use probes::probes;
 
-/// Something that takes any bytes.
+/// A fuzz target, which accepts arbitrary bytes.
 pub type Target = fn(&[u8]);
 
 /// Every function here, by the name of its target and of its corpus.
@@ -33,8 +33,7 @@ pub const TARGETS: [(&str, Target); 7] = [
     ("settings", settings),
 ];
 
-/// Datagrams, stream messages and enrolments. What is taken goes out again as a message that is
-/// taken for the same.
+/// Fuzzes datagrams, stream messages and enrolments. A decoded message must survive a round trip.
 ///
 /// # Panics
 /// If it does not.
@@ -58,7 +57,7 @@ fn comes_back<T: Debug + PartialEq, D: Debug + PartialEq, E: Debug>(
     }
 }
 
-/// Certificates of peers and of kubelets' ports, signing requests, and what a kubelet's port says.
+/// Fuzzes the certificates of peers and kubelets, signing requests, and responses from a kubelet's port.
 pub fn certificates(bytes: &[u8]) {
     use std::sync::LazyLock;
     use std::time::Duration;
@@ -77,12 +76,12 @@ pub fn certificates(bytes: &[u8]) {
     }
 }
 
-/// Answers of the API server: Nodes, Leases, reviews of tokens, refusals.
+/// Fuzzes API server responses: Nodes, Leases, TokenReviews and errors.
 pub fn answers(bytes: &[u8]) {
     swimlet_cluster::fuzzing::answer(bytes);
 }
 
-/// What an aggregator answers to people, or whoever sits in its place.
+/// Fuzzes the responses that the CLI gets from an aggregator, or from an impostor.
 pub fn pages(bytes: &[u8]) {
     commands::shown(bytes);
 }

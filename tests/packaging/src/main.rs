@@ -33,7 +33,7 @@ fn sources(patch: &str) -> Result<PathBuf> {
     let module = format!("k8s.io/kubernetes@v{patch}");
     let output = Command::new("go")
         .args(["mod", "download", "-json", &module])
-        // Outside of any module, so that it is about none.
+        // Run outside any Go module, so that no `go.mod` affects the result.
         .current_dir(std::env::temp_dir())
         .output()
         .context("cannot run go")?;
@@ -44,7 +44,7 @@ fn sources(patch: &str) -> Result<PathBuf> {
     }
 }
 
-/// So that a change shows as what it is.
+/// Writes one definition per line, which keeps diffs readable.
 fn a_line_each(definitions: &BTreeMap<String, Value>) -> Result<String> {
     let mut text = String::from("{\n");
     for (index, (name, definition)) in definitions.iter().enumerate() {

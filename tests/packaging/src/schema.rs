@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use serde_json::{Map, Value};
 
-/// The releases that must take our objects, oldest first, and the patch whose schema we have.
+/// The releases that must accept our objects, oldest first, and the patch version of each stored schema.
 pub const RELEASES: [(&str, &str); 5] = [
     ("1.33", "1.33.13"),
     ("1.34", "1.34.4"),
@@ -126,7 +126,7 @@ pub fn reduce(swagger: &Value, objects: &[Value]) -> Result<BTreeMap<String, Val
         let mut definition = definition
             .with_context(|| format!("there is no {name}"))?
             .clone();
-        // Nobody applies it, and it has half of all definitions.
+        // No manifest sets `status`, and it refers to half of all definitions.
         if let Some(properties) = definition["properties"].as_object_mut() {
             properties.retain(|key, _| key != "status");
         }
@@ -136,7 +136,7 @@ pub fn reduce(swagger: &Value, objects: &[Value]) -> Result<BTreeMap<String, Val
     Ok(found)
 }
 
-/// Leaves what [`Schemas::check`] reads, and notes what is referred to.
+/// Keeps only what [`Schemas::check`] reads, and collects the referenced definitions.
 fn strip(schema: &mut Value, wanted: &mut Vec<String>) {
     const READ: [&str; 7] = [
         "$ref",

@@ -26,22 +26,22 @@ use tokio_util::task::TaskTracker;
 
 use crate::listen;
 
-/// Connections served at a time; beyond it they wait in the accept queue, so nothing is lost and nothing to count.
+/// The limit on concurrent connections. Further ones wait in the accept queue, so there are no drops to count.
 const CONNECTIONS_MAX: usize = 256;
 
-/// What waits to be accepted while the port is served.
+/// The length of the accept queue while the port is served.
 const BACKLOG: i32 = 128;
 
 /// The shortest accept queue. macOS takes 0 to mean the longest.
 const BACKLOG_MIN: i32 = if cfg!(target_os = "linux") { 0 } else { 1 };
 
-/// A connection that says nothing for so long is closed, lest forgotten ones use up [`CONNECTIONS_MAX`].
+/// The idle timeout, which keeps abandoned connections from using up [`CONNECTIONS_MAX`].
 const IDLE_MAX: Duration = Duration::from_secs(90);
 
-/// A request's head; probes send a few hundred bytes.
+/// The size limit of a request head. Probes send a few hundred bytes.
 const HEAD_BYTES_MAX: usize = 8 * 1024;
 
-/// The queue is full when a connect to loopback has hung for so long, twice running: once may be a busy machine.
+/// The queue counts as full when two consecutive connects hang for this long. One could be due to a busy machine.
 const FULL_AFTER: Duration = Duration::from_millis(250);
 
 /// Connections with which to fill a queue of backlog 0: one by the kernel's rule, the rest for those still in
@@ -110,7 +110,7 @@ enum State {
         listener: Arc<TcpListener>,
         fillers: Vec<TcpStream>,
     },
-    /// With the port, unless it was lost on the way.
+    /// Keeps the port reserved, unless another socket took it.
     Refusing { reserved: Option<TcpSocket> },
 }
 
@@ -146,7 +146,7 @@ impl KubeletPort {
         self.address
     }
 
-    /// Accepts and answers. Connections of before the death are gone, as after a reboot.
+    /// Accepts connections and responds. Connections from before the failure are closed, as after a reboot.
     pub(crate) async fn serve(&self) -> Result<(), PortError> {
         let mut state = self.state.lock().await;
         let listener = match &mut *state {
@@ -187,7 +187,7 @@ impl KubeletPort {
         Ok(())
     }
 
-    /// Swallows everything; see the module's text.
+    /// Drops all traffic; see the module documentation.
     pub(crate) async fn silence(&self) -> Result<(), PortError> {
         let mut state = self.state.lock().await;
         self.mode.send_replace(Mode::Silent);
@@ -277,7 +277,7 @@ async fn finish(end: CancellationToken, accepting: JoinHandle<()>) {
     }
 }
 
-/// Accepts until `end`; the connections themselves live on with the mode, until `stopping`.
+/// Accepts connections until `end`. Accepted connections keep following the mode until `stopping`.
 async fn accept(
     listener: Arc<TcpListener>,
     acceptor: TlsAcceptor,

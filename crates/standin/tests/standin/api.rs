@@ -69,7 +69,7 @@ async fn lists_select_by_field_and_by_equal_labels() {
     );
 }
 
-/// Guards the media types and bodies: what the stand-in cannot read or write it says so, with the real server's codes.
+/// Guards that unsupported media types and bodies are rejected with the real server's codes.
 #[tokio::test]
 async fn media_types_and_bodies_are_checked() {
     const NODE: &str = "/api/v1/nodes/n1";

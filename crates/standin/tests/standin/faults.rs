@@ -19,8 +19,8 @@ fn status_patch() -> Matcher {
         .subresource("status")
 }
 
-/// Guards the staging of scenario 22: the kubelet's write lands between the aggregator's read and its patch, every
-/// time, and the patch is refused without a trace.
+/// Guards the setup of scenario 22: the kubelet's write always lands between the aggregator's read and its patch, and
+/// the patch is rejected without changing anything.
 #[tokio::test]
 async fn a_held_patch_loses_against_the_write_that_overtook_it() {
     let standin = standin().await;
@@ -146,8 +146,7 @@ async fn answers_are_given_so_many_times() {
     assert_eq!(refusal(nodes.get("n1").await).0, 502);
 }
 
-/// Guards the staging of a slow server: every matching request takes its time and is carried out, the others are not
-/// kept.
+/// Guards the simulation of a slow server: matching requests are delayed and then executed, and others are not delayed.
 #[tokio::test]
 async fn delayed_requests_are_carried_out_after_their_time() {
     const DELAY: Duration = Duration::from_millis(200);
@@ -169,7 +168,7 @@ async fn delayed_requests_are_carried_out_after_their_time() {
         "Unknown"
     );
     standin.clear_answers();
-    // A delay that was not taken back would end the test by its own time.
+    // If this delay were not cleared, the test would time out.
     standin.delay_all(status_patch().name("n2"), Duration::from_secs(3_600));
     within(
         "a patch of another Node",
@@ -179,7 +178,7 @@ async fn delayed_requests_are_carried_out_after_their_time() {
     .expect("patches");
 }
 
-/// Guards the outage of scenario 23: connections die, new ones are refused, and afterwards all is where it was.
+/// Guards the outage of scenario 23: connections are reset, new ones are refused, and no state is lost.
 #[tokio::test]
 async fn the_server_goes_away_and_comes_back() {
     let standin = standin().await;
@@ -233,8 +232,8 @@ async fn shutdown_ends_everything() {
     assert!(tokio::net::TcpStream::connect(address).await.is_err());
 }
 
-/// Guards the door before another API server, here another stand-in: what is asked and answered goes
-/// through it as it is, watches too, and faults meet the requests at the door.
+/// Guards proxy mode, here in front of another fake API server: requests, responses and watches pass unchanged, and
+/// injected faults apply at the proxy.
 #[tokio::test]
 async fn a_door_before_another_server_passes_on_and_stages_faults() {
     let behind = standin().await;
@@ -274,8 +273,7 @@ async fn a_door_before_another_server_passes_on_and_stages_faults() {
     assert_eq!(refusal(nodes.get("n1").await).0, 502);
 }
 
-/// Guards the staging of a route that drops every packet: nothing breaks and nothing answers, until the
-/// server is back.
+/// Guards the simulation of a route that drops every packet: requests hang without an error until the server is back.
 #[tokio::test]
 async fn a_server_that_swallows_everything_says_nothing() {
     let standin = standin().await;

@@ -19,7 +19,7 @@ use tokio_rustls::client::TlsStream;
 
 use crate::support::{eventually, nodes, ready, standin, unknown, within};
 
-/// A kubelet in a hurry: what takes ten seconds in a cluster takes 20 ms.
+/// A kubelet with a period of 20 ms instead of 10 s.
 fn hasty(name: &str) -> KubeletSpec {
     KubeletSpec {
         zone: Some("zone-a".into()),
@@ -103,8 +103,8 @@ async fn a_kubelet_registers_its_node_its_lease_and_its_pods() {
     );
 }
 
-/// Guards the kubelet's word: it renews its Lease, takes back a foreign Unknown as a whole condition, and makes its
-/// Pods ready again.
+/// Guards that a running kubelet renews its Lease, reverts another writer's Unknown by replacing the whole condition,
+/// and makes its Pods Ready again.
 #[tokio::test]
 async fn a_living_kubelet_takes_back_unknown_and_restores_its_pods() {
     let standin = standin().await;
@@ -155,7 +155,7 @@ async fn a_living_kubelet_takes_back_unknown_and_restores_its_pods() {
     assert_eq!(count, 1, "the kubelet must revert the mark only once");
 }
 
-/// Guards a silent death and the return from it: no word to the server, no packet's answer on the port.
+/// Guards a host crash and the recovery from it: the kubelet sends no request, and its port does not respond.
 #[tokio::test]
 async fn a_stopped_kubelet_is_silent_until_it_resumes() {
     let standin = standin().await;
@@ -226,7 +226,7 @@ async fn a_stopped_kubelet_is_silent_until_it_resumes() {
     drop(metronome);
 }
 
-/// Guards the other death: a process gone from a living host, whose port refuses (scenario 31).
+/// Guards a process crash on a running host, whose port refuses connections (scenario 31).
 #[tokio::test]
 async fn a_killed_kubelet_refuses() {
     let standin = standin().await;
@@ -274,7 +274,7 @@ async fn a_connection_to_a_silent_port_does_not_block_shutdown() {
     within("the shutdown", standin.shutdown()).await;
 }
 
-/// Guards a kubelet's indifference: a Node deleted under it is not registered again before a restart.
+/// Guards that a running kubelet does not register a deleted Node again until it restarts.
 #[tokio::test]
 async fn a_deleted_node_stays_deleted() {
     let standin = standin().await;
@@ -301,7 +301,7 @@ async fn a_deleted_node_stays_deleted() {
     assert!(nodes.get_opt("n1").await.expect("answers").is_none());
 }
 
-/// Guards that a kubelet survives an outage of the server and says so afterwards.
+/// Guards that a kubelet survives an API server outage and reports again afterwards.
 #[tokio::test]
 async fn a_kubelet_outlives_an_outage() {
     let standin = standin().await;

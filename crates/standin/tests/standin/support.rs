@@ -18,7 +18,7 @@ pub(crate) fn object<T: DeserializeOwned>(json: Value) -> T {
     serde_json::from_value(json).expect("fits its type")
 }
 
-/// Waits for what must happen, looking often; the wait ends with the event and not with a clock.
+/// Polls until the expected event happens, so that tests need no fixed sleep.
 pub(crate) async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut look: impl FnMut() -> F,

@@ -56,7 +56,7 @@ async fn bookmarks_carry_the_newest_version_and_watches_end_at_their_timeout() {
     let version = newest(&nodes).await;
     let params = WatchParams::default().timeout(1);
     let mut events = pin!(nodes.watch(&params, &version).await.expect("watches"));
-    // None tells the version that was asked for. A change of another resource moves it on too.
+    // No bookmark repeats the requested version. A change of another resource also advances the version.
     let leases: Api<Pod> = Api::namespaced(standin.client().expect("client"), "default");
     let pod = object(json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c"}]}}));
     let pod = leases
@@ -187,7 +187,7 @@ async fn a_compaction_ends_open_watches() {
     assert_eq!(told(&next(&mut events).await), event("ERROR", "410"));
 }
 
-/// Guards that a watch's place is given back when its client goes.
+/// Guards that a watch's slot is freed when its client disconnects.
 #[tokio::test]
 async fn watches_end_with_their_clients() {
     let standin = standin().await;

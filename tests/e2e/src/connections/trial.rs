@@ -91,7 +91,7 @@ impl Workload {
         };
         let affected = open("affected", AFFECTED_CONNECTIONS, &victim).await;
         self.survivor.label(world, &labels).await;
-        // One each waits for kube-proxy, or hundreds would retry.
+        // Opening one connection per client and address first waits for kube-proxy. Otherwise hundreds would retry.
         open("first", 1, &self.survivor).await;
         let healthy = open("healthy", HEALTHY_CONNECTIONS, &self.survivor).await;
         wait_for(&apps, "still connected", |it| it.is_served_by(&victim.name)).await;

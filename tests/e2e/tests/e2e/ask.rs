@@ -16,9 +16,9 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 use tokio::time::Instant;
 
-/// A node dies. kubectl finds the plugin on the PATH, and by the API server's pod proxy it tells
-/// who leads and why the node was written, and serves the status page: to the admin, to whoever has
-/// the shipped Role, and not to anybody else, who is told what he lacks.
+/// A node fails. kubectl finds the plugin on the PATH. Through the API server's pod proxy, the plugin shows the leader
+/// and why the node was marked, and serves the status page. This works for the admin and for users with the shipped
+/// Role. Other users get an error that names the missing permission.
 pub(crate) async fn a_person_asks(world: World) -> World {
     let programs = programs(&world);
     let admin = world.control_plane.kubeconfig(&User::Admin).await.unwrap();
@@ -102,7 +102,7 @@ async fn wait_written(programs: &Path, kubeconfig: &Path, node: &str, since: Ins
     written.await.unwrap();
 }
 
-/// What the page shows comes through the API server's proxy, the answers that wait for news too.
+/// The status page gets its data through the API server's proxy, including long polls.
 async fn the_status_page_shows(programs: &Path, kubeconfig: &Path, dead: &str) {
     let flags = ["dashboard", "--no-open", "-o", "json"];
     let mut dashboard = plugin(programs, kubeconfig, &flags)
@@ -130,7 +130,7 @@ async fn the_status_page_shows(programs: &Path, kubeconfig: &Path, dead: &str) {
     let episodes = live["episodes"].as_array().unwrap();
     let tells = |episode: &Value| episode["names"].as_array().unwrap().contains(&json!(dead));
     assert!(episodes.iter().any(tells), "{live:#}");
-    // What has changed since is asked for until something has.
+    // Polls for changes since this revision until there is one.
     let revision = live["revision"].as_str().unwrap();
     let news = read(&format!("live?after={revision}")).await.unwrap();
     assert_eq!(news["whole"], false, "{news:#}");

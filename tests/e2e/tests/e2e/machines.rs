@@ -35,8 +35,8 @@ pub(crate) async fn zone_lost(world: World) -> World {
     world
 }
 
-/// Scenario 32: two guests are suspended, one as for a live migration, the other for as long as a
-/// reboot takes. Each is written once at most, and Ready again by its kubelet's word.
+/// Scenario 32: two guests are suspended, one as for a live migration, the other for as long as a reboot takes. Each is
+/// marked at most once, and its kubelet makes it Ready again.
 pub(crate) async fn suspended(world: World) -> World {
     const MIGRATION: Duration = Duration::from_secs(10);
     const REBOOT: Duration = Duration::from_secs(35);
@@ -56,7 +56,7 @@ pub(crate) async fn suspended(world: World) -> World {
     world
 }
 
-/// Scenario 34: the address of a dead node is a living one's, whose answers say nothing about the dead.
+/// Scenario 34: a live node has a dead node's address. Its responses are no evidence about the dead node.
 pub(crate) async fn address_reused(world: World) -> World {
     let ledger = Ledger::open(&world);
     let (dead, alive) = (world.victim(4), world.victim(5));

@@ -4,7 +4,7 @@ use swimlet_e2e::{SOON, World};
 use swimlet_protocol::Role;
 use swimlet_rig::eventually;
 
-/// A node dies. The in-tree controller writes it in the end; swimlet only says so.
+/// A node fails. Kubernetes eventually marks it, and swimlet only reports it.
 pub(crate) async fn death(world: World) -> World {
     let node = world.victim(0);
     let name = node.name().to_owned();
@@ -33,7 +33,7 @@ pub(crate) async fn death(world: World) -> World {
         Ok((log.contains(&name) && log.contains("Unreachable")).then_some(()))
     });
     logged.await.unwrap();
-    // The in-tree controller notices too, much later, and by its own reason.
+    // Kubernetes marks it much later, with its own reason.
     let ready = world.wait_ready(&name, "Unknown", None).await;
     assert_eq!(ready.reason.as_deref(), Some("NodeStatusUnknown"));
     let writes = world.writes();

@@ -9,9 +9,9 @@ use swimlet_rig::{Signal, eventually};
 
 /// Longer than swimlet takes to mark a node.
 const OUTAGE: Duration = Duration::from_secs(12);
-/// Longer than the Lease of a leader lives, shorter than the in-tree controller's patience.
+/// Longer than the leader's Lease duration, and shorter than Kubernetes' grace period.
 const STANDSTILL: Duration = Duration::from_secs(25);
-/// Longer than any aggregator that saw a death would take to write it too.
+/// Longer than another aggregator that saw the failure would take to mark the node too.
 const SETTLED: Duration = Duration::from_secs(5);
 
 /// A managed control plane. Its controller manager waits 90 s, so that it is not first to mark a
@@ -22,7 +22,7 @@ pub(crate) async fn cluster() -> World {
     World::start(setup, Mode::Enforce).await
 }
 
-/// Scenario 23: a node dies while the API server is away. Afterwards it is written, and nothing else.
+/// Scenario 23: a node fails during an API server outage. Afterwards only that node is marked.
 pub(crate) async fn api_server_away(world: World) -> World {
     let ledger = Ledger::open(&world);
     let node = world.victim(1);
@@ -54,8 +54,8 @@ pub(crate) async fn etcd_frozen(world: World) -> World {
     world
 }
 
-/// A controller manager that starts anew takes the taints away and puts them on again. That, and a
-/// Lease that somebody else touches, is no news about the node.
+/// A restarted controller manager removes the taints and adds them again. Neither that nor a Lease update by another
+/// client is evidence about the node.
 pub(crate) async fn controller_manager_restarted(world: World) -> World {
     let ledger = Ledger::open(&world);
     let node = world.victim(3);
@@ -80,8 +80,8 @@ pub(crate) async fn controller_manager_restarted(world: World) -> World {
     world
 }
 
-/// The leader loses the API server, and its kubelet too, for less than anybody's patience: another
-/// leads, and nothing is written.
+/// The leader and its kubelet lose the API server, too briefly for the node to be marked. Another aggregator takes
+/// over, and no node is marked.
 pub(crate) async fn leader_without_api_server(world: World) -> World {
     let ledger = Ledger::open(&world);
     let node = world.leader().await;
@@ -98,7 +98,7 @@ pub(crate) async fn leader_without_api_server(world: World) -> World {
     world
 }
 
-/// Scenario 21: the leader is frozen as it is about to write, another takes over, and the first goes on.
+/// Scenario 21: the leader is frozen just before it marks a node. Another takes over, and the first resumes.
 pub(crate) async fn leader_frozen(world: World) -> World {
     let ledger = Ledger::open(&world);
     let leader = world.leader().await;
@@ -110,7 +110,7 @@ pub(crate) async fn leader_frozen(world: World) -> World {
     };
     let before = looks();
     world.kill(&node);
-    // It reads the Lease of whom it suspects; the write would follow within seconds.
+    // The leader reads the Lease of a suspected node, seconds before it would mark it.
     eventually(SOON, "the leader to suspect it", async || {
         Ok((looks() > before).then_some(()))
     })

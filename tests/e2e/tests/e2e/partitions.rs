@@ -7,7 +7,7 @@ use swimlet_e2e::{Ledger, NAMESPACE, SOON, World};
 use swimlet_rig::{Node, eventually};
 
 const MESH_PORT: u16 = 10_270;
-/// Well beyond any detection, shorter than what the in-tree controller waits.
+/// Much longer than swimlet's detection time, and shorter than Kubernetes' grace period.
 const CUT: Duration = Duration::from_secs(25);
 
 /// Scenarios 17 and 18: the leader and one more node of nine are cut off from the others,

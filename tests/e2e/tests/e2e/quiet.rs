@@ -10,10 +10,10 @@ use swimlet_rig::Signal;
 
 /// Long enough for three heartbeats, six election renewals and thirty probes of each node.
 const WATCHED: Duration = Duration::from_secs(30);
-/// Longer than any death takes to be written, shorter than the in-tree 40 to 50 s.
+/// Longer than swimlet takes to mark a failed node, and shorter than Kubernetes' 40 to 50 s.
 const WELL_BEYOND_A_DETECTION: Duration = Duration::from_secs(20);
 
-/// Steady state: no write to any Node or Pod, few writes in all, and no word of an agent.
+/// Steady state: no write to any Node or Pod, few writes in all, and no API request from an agent.
 pub(crate) async fn steady_state(world: World) -> World {
     let began = Timestamp::now();
     let heartbeat_requests = world.heartbeat_requests().len();
@@ -43,7 +43,7 @@ pub(crate) async fn steady_state(world: World) -> World {
             "{event:?}"
         );
     }
-    // `/v1` wants to know who asks, also on the aggregator's own host.
+    // `/v1` requires authentication, even on the aggregator's own host.
     let (here, elsewhere) = world.verdicts_page().await;
     assert!(here.contains("401 Unauthorized"), "{here}");
     assert!(elsewhere.contains("401 Unauthorized"), "{elsewhere}");
@@ -88,7 +88,7 @@ pub(crate) async fn unprivileged(world: World) -> World {
     world
 }
 
-/// Scenario 13: an agent restarts politely, then is killed and stays away. Its node lives.
+/// Scenario 13: an agent restarts gracefully, then is killed and stays down. Its node stays healthy.
 pub(crate) async fn agent_restart(world: World) -> World {
     let node = world.victim(0);
     let before = world.writes().len();
@@ -109,8 +109,8 @@ pub(crate) async fn agent_restart(world: World) -> World {
     world
 }
 
-/// Scenario 31: a runtime upgrade takes agent and kubelet away together. The host's
-/// refusals are packets: it lives.
+/// Scenario 31: a runtime upgrade stops the agent and the kubelet together. The host refuses connections, which shows
+/// that it is alive.
 pub(crate) async fn both_restart(world: World) -> World {
     let node = world.victim(1);
     let before = world.writes().len();

@@ -8,7 +8,7 @@ use swimlet_protocol::Role;
 use swimlet_rig::{AuditEvent, Node, NodeSpec, eventually};
 use tokio::time::Instant;
 
-/// `--node-monitor-grace-period`, and time for the controller to look.
+/// `--node-monitor-grace-period`, and time for the controller's next check.
 const GRACE: Duration = Duration::from_secs(90);
 const GIVEN_UP: Duration = Duration::from_secs(130);
 
@@ -17,8 +17,7 @@ pub(crate) async fn with_slow_leases() -> World {
     World::start(setup, Mode::Enforce).await
 }
 
-/// Dead nodes are written by swimlet, with and without an agent; without swimlet the in-tree
-/// controller still catches them.
+/// swimlet marks dead nodes, with and without an agent. Without swimlet, Kubernetes still marks them.
 pub(crate) async fn relaxed(world: World) -> World {
     // A node that never had an agent, and keeps Kubernetes' default Lease.
     let mut spec = NodeSpec::new("virtual");
@@ -27,7 +26,7 @@ pub(crate) async fn relaxed(world: World) -> World {
     let alone = alone[0].clone();
     wait_metric(&world, "swimlet_regime{regime=\"relaxed\"}").await;
     let [victim, without_kubelet, last] = [0, 1, 2].map(|from_last| world.victim(from_last));
-    // By itself: several at once would be a shared cause.
+    // This node fails alone, because several failures at once would count as a shared cause.
     cut_off_from_the_api_server(&world, &last).await;
 
     let ledger = Ledger::open(&world);
@@ -35,7 +34,7 @@ pub(crate) async fn relaxed(world: World) -> World {
     world.wait_unreachable(victim.name()).await;
     let began = Instant::now();
     without_kubelet.kubelet().kill().unwrap();
-    // Its pace is known after three live looks, a renewal apart.
+    // Its renewal interval is known after three live reads, one renewal apart.
     let looks = || {
         let is_live = |it: &AuditEvent| !it.uri.contains("resourceVersion=0");
         world
@@ -76,8 +75,8 @@ pub(crate) async fn relaxed(world: World) -> World {
     world
 }
 
-/// 14 and 15: the node lives, its heartbeats have ended since `began`. It is written with a reason of its
-/// own, and not before the in-tree controller with its defaults would have done it.
+/// Scenarios 14 and 15: the node is alive, but its heartbeats stopped at `began`. It is marked with a distinct reason,
+/// and no sooner than Kubernetes would mark it with default settings.
 async fn written_in_its_time(world: &World, node: &Node, began: Instant, reason: &str) {
     const IN_TREE: Duration = Duration::from_secs(50);
     let ready = eventually(GIVEN_UP, reason, async || {
@@ -90,7 +89,7 @@ async fn written_in_its_time(world: &World, node: &Node, began: Instant, reason:
     assert!(after >= IN_TREE, "{reason} after {after:?}");
 }
 
-/// 15: a kubelet loses the API server, and is there again afterwards.
+/// Scenario 15: a kubelet loses the API server, and then reconnects.
 async fn cut_off_from_the_api_server(world: &World, node: &Node) {
     let began = Instant::now();
     let control_plane = world.control_plane.host().address();
@@ -112,7 +111,7 @@ pub(crate) async fn with_unsafe_leases() -> World {
     world
 }
 
-/// 35: the aggregators need no agent to see it.
+/// Scenario 35: the aggregators detect unsafe Lease settings without any agent.
 pub(crate) async fn unsafe_leases(world: World) -> World {
     wait_metric(&world, "swimlet_unsafe_leases").await;
     let event = world.wait_event("Lease", "swimlet-aggregator", "UnsafeLeases");
@@ -132,7 +131,7 @@ async fn wait_metric(world: &World, metric: &str) {
     .unwrap();
 }
 
-/// What the regime is for: by the audit log, the shortest time between two renewals.
+/// Checks that relaxed Leases are renewed less often, by the shortest renewal interval in the audit log.
 fn renewals_are_slower(world: &World, slow: &str, usual: &str) {
     let shortest = |node: &str| {
         let audit = world.control_plane.audit().unwrap().into_iter();

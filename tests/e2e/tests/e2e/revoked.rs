@@ -8,14 +8,14 @@ use swimlet_e2e::World;
 use swimlet_protocol::Role;
 use swimlet_rig::{Signal, eventually};
 
-/// An agent looks for a refused certificate once a minute, and asks again within half a minute.
+/// An agent checks for a rejected certificate once a minute, and requests a new one within half a minute.
 const LATER: Duration = Duration::from_secs(180);
 const CLOSED: &str = "swimlet_transport_total{what=\"links_closed_revoked\"}";
 const SIGNED: &str = "swimlet_transport_total{what=\"enrolments_signed\"}";
 const REFUSED: &str = "swimlet_transport_total{what=\"enrolments_refused\"}";
 
-/// Somebody deletes the Node of a living machine, and its kubelet makes it again: the agent is cut
-/// off, gets no certificate meanwhile, and comes back by itself. Nobody is written.
+/// An operator deletes the Node of a running machine, and its kubelet registers it again. The agent is disconnected,
+/// gets no certificate in between, and recovers by itself. No node is marked.
 pub(crate) async fn node_deleted_and_made_again(world: World) -> World {
     let node = world.victim(0);
     let name = node.name();

@@ -68,8 +68,8 @@ async fn run_helm(cluster: &ControlPlane, command: &str, arguments: &[&str]) -> 
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The API server takes each installation over the one before, with every field known. Its own
-/// admission finds the pods `restricted` in everything but their hosts' network.
+/// The API server accepts each installation on top of the previous one, with no unknown field. Pod Security admission
+/// rates the pods `restricted` except for the host network.
 #[tokio::test]
 async fn the_api_server_takes_every_installation() {
     let cluster = ControlPlane::start(Options::machine()).await.unwrap();

@@ -108,7 +108,7 @@ fn assert_same(what: &str, ours: &Objects, theirs: &Objects) {
     }
 }
 
-/// Who installs with Helm has what who installs with kustomize has. Helm makes the namespace itself.
+/// Helm and kustomize install the same objects. Helm creates the namespace itself.
 #[test]
 fn the_chart_and_kustomize_make_the_same_objects() {
     for (folder, values, _) in INSTALLATIONS {
@@ -136,8 +136,7 @@ fn the_chart_and_kustomize_make_the_same_objects() {
     }
 }
 
-/// Settings are read at the start, so `helm upgrade` replaces whoever reads one that changed, and nobody
-/// else.
+/// Settings are read at startup, so `helm upgrade` replaces exactly the pods whose settings changed.
 #[test]
 fn another_mode_replaces_the_aggregators_alone() {
     let pods = |values: &str, name: &str| {
@@ -244,7 +243,7 @@ fn no_deployment_has_an_empty_dir_except_for_the_spiffe_sidecar() {
     }
 }
 
-/// The same with what watches swimlet.
+/// The chart and kustomize also agree on the monitoring objects.
 #[test]
 fn the_chart_brings_the_monitoring_too() {
     let without = by_name(template("{}").unwrap());
@@ -266,7 +265,7 @@ fn no_manifest_has_a_variable_that_flux_would_substitute() {
     }
 }
 
-/// Guards alerts against an operator that looks at objects with its own label alone.
+/// Guards alerts against a Prometheus Operator that selects only objects with its own label.
 #[test]
 fn what_the_operator_reads_bears_the_labels_that_it_wants() {
     let values = r#"{"monitoring": true, "monitoringLabels": {"release": "kps"}}"#;

@@ -36,7 +36,7 @@ pub(crate) async fn crash(world: World) -> World {
     world
 }
 
-/// The bars for the slowest of 80 clients, at the median of six power losses.
+/// Checks the time limits for the slowest of 80 clients, at the median of six power losses.
 pub(crate) async fn timed_crashes(world: World) -> World {
     let workload = workload(&world).await;
     let (mut after_crash, mut after_mark) = (Vec::new(), Vec::new());
