@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 /// Kubelets of each kind.
 const EACH: usize = 6;
-/// `nodeLeaseDurationSeconds` as Kubernetes has it, and in the relaxed regime.
+/// The default `nodeLeaseDurationSeconds`, and its value in the relaxed regime (long Leases).
 const LEASES: [(&str, Duration); 2] = [
     ("standard", Duration::from_secs(40)),
     ("relaxed", Duration::from_secs(480)),
@@ -33,7 +33,7 @@ const LEASES: [(&str, Duration); 2] = [
 const GRACE: Duration = Duration::from_mins(10);
 /// Four renewals of a slow Lease: one each quarter of it, up to 4 % late.
 const WINDOW: Duration = Duration::from_secs(500);
-/// The size that the figures are told for.
+/// The cluster size to which the figures are scaled.
 const NODES: f64 = 5_000.0;
 
 fn main() -> ExitCode {
@@ -94,13 +94,13 @@ async fn measure() -> Value {
         "watched_s": took,
         "at_5000_nodes": kubelets,
         "relaxed_of_standard": leases(1) / leases(0),
-        // The same at any size: the Lease of the aggregator that leads.
+        // Independent of the cluster size: only the leading aggregator renews its Lease.
         "swimlet_writes_per_s": swimlet,
         "kubelet_killed": kubelet_killed(&world).await,
     })
 }
 
-/// A kubelet dies on a node that lives, an agent on another.
+/// Kills the kubelet on one running node, and the agent on another.
 async fn kubelet_killed(world: &World) -> Value {
     let [without_kubelet, without_agent] = [3, 4].map(|index| world.nodes[index].clone());
     world.crash_member(Role::Agent, &without_agent).await;

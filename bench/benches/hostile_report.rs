@@ -29,13 +29,13 @@ use tokio::time::{Instant, sleep, timeout};
 const NODES: usize = 500;
 /// Probes that are measured, before the flood and during it.
 const PROBES: u64 = 1_000;
-/// Between two of them.
+/// The interval between two probes.
 const PROBE_EVERY: Duration = Duration::from_millis(10);
-/// A probe without an answer is lost after this: what a member waits for one.
+/// A probe counts as lost after this time, which is a member's probe timeout.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// First packets of handshakes that the attacker has; he sends them again and again.
+/// The number of initial handshake packets that the attacker replays in a loop.
 const FIRST_PACKETS: usize = 512;
-/// Packets that he sends each millisecond or so.
+/// The packets that the attacker sends about every millisecond.
 const AT_ONCE: usize = 10;
 
 fn main() -> ExitCode {
@@ -55,8 +55,8 @@ fn main() -> ExitCode {
     run.finish(&[])
 }
 
-/// All come from one address, of which two are let in at a time. The API server's part is left out:
-/// an aggregator has 50 tokens a second reviewed.
+/// Measures enrolment. All requests come from one address, which may have two in progress at a time. The API
+/// server's part is left out: an aggregator requests 50 token reviews per second.
 async fn enrolment() -> Value {
     let authority = authority();
     let name = identity("spiffe://test/aggregator/hub");
@@ -121,7 +121,7 @@ async fn flood() -> Value {
     })
 }
 
-/// A frame to the other one and one back, again and again.
+/// Measures repeated round trips of a frame between two members.
 async fn round_trips(a: &mut Member, b: &mut Member) -> Value {
     let mut took = Vec::new();
     let mut lost = 0;
@@ -153,10 +153,10 @@ async fn hears(member: &mut Member, number: u64) {
     member.wait(is_it).await;
 }
 
-/// Processor time of this process so far.
+/// Returns the CPU time of this process so far.
 fn cpu_ms() -> u64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
-    // Behind the name, which may hold anything: utime and stime are fields 14 and 15, in 1/100 s.
+    // Skip the command name, which may contain anything. utime and stime are fields 14 and 15, in 1/100 s.
     let fields: Vec<_> = stat.rsplit_once(')').unwrap().1.split(' ').collect();
     fields[12..14]
         .iter()
@@ -164,7 +164,7 @@ fn cpu_ms() -> u64 {
         .sum()
 }
 
-/// The most memory that this process held.
+/// Returns the peak memory use of this process.
 fn peak_mb() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));

@@ -27,11 +27,11 @@ use swimlet_fixtures::prometheus::{Prometheus, SOON};
 const NODES: usize = 6;
 const ALERT: &str = "SwimletNodesUnreported";
 const RULES: &str = include_str!("../../daemonset/monitoring/alerts.yaml");
-/// 22.5 minutes until such a node counts, 5 more until the alert fires, and as much again for a busy
-/// machine: time in which a process did not run counts for nothing, and the 5 begin anew with each
-/// moment without a leader.
+/// 22.5 minutes until a node counts as unreported, 5 more until the alert fires, and as much again for a busy
+/// machine: time in which a process did not run is not counted, and the 5 minutes restart whenever there is no
+/// leader.
 const LONG: Duration = Duration::from_secs(55 * 60);
-/// What the alert looks at.
+/// The query on which the alert is based.
 const UNREPORTED: &str =
     "max(swimlet_nodes_unreported and on (instance) swimlet_aggregator_leader == 1)";
 
@@ -76,7 +76,7 @@ struct Night {
 }
 
 impl Night {
-    /// Waits until the alerts that fire are as wanted, and tells each change of them.
+    /// Waits until the set of firing alerts satisfies `wanted`, and prints each change of the set.
     async fn wait(&self, deadline: Duration, wanted: impl Fn(&BTreeSet<String>) -> bool) {
         let mut before = None;
         let seen = eventually(deadline, "the alerts", async || {

@@ -58,7 +58,7 @@ const REST: Duration = Duration::from_secs(60);
 const PODS_EACH: usize = 10;
 /// As a kubelet reports them by default (`nodeStatusMaxImages`).
 const IMAGES: usize = 50;
-/// Requests under way, in the bare loop as in the writer.
+/// The number of concurrent requests, in both the baseline loop and swimlet's writer.
 const AT_ONCE: usize = 16;
 /// Names the kubeconfig for the process that only watches.
 const WATCH: &str = "MASS_REPORT_WATCH";
@@ -148,15 +148,15 @@ async fn measure() -> Value {
     })
 }
 
-/// How fast the node lifecycle controller marks the pods of Nodes that it gives up itself. Few Nodes:
-/// it has 20 requests a second for all that it does.
+/// Measures how fast the node lifecycle controller marks the pods of Nodes that it detects as failed itself. Uses
+/// few Nodes, because the controller is limited to 20 requests per second in total.
 async fn in_tree() -> Value {
     const SILENT: usize = 60;
     let options = Options::machine().node_controllers();
     let cluster = ControlPlane::start(options).await.unwrap();
     let admin = cluster.client(&User::Admin).await.unwrap();
     let names: Vec<String> = (0..SILENT).map(|index| format!("node-{index}")).collect();
-    // Nothing is heard of them after this.
+    // These Nodes send no heartbeats after their creation.
     side_by_side(&names, async |name| {
         make_node(&admin, name).await;
         for pod in 0..PODS_EACH {
@@ -166,7 +166,7 @@ async fn in_tree() -> Value {
     .await;
     let marked = || {
         let events = cluster.audit().unwrap().into_iter();
-        // It alone updates them; here they are made by patches.
+        // Only the controller uses `update` on pod status; this benchmark uses patches.
         let marked = events.filter(|event| {
             (event.resource.as_str(), event.subresource.as_str()) == ("pods", "status")
                 && event.verb == "update"
@@ -216,11 +216,11 @@ async fn open_watch(admin: &Client) -> Pin<Box<dyn AsyncBufRead + Send>> {
     Box::pin(events.await.unwrap())
 }
 
-/// What the failure of a zone took.
+/// The measurements of a zone failure.
 struct Fell {
-    /// From the decisions to the last Node.
+    /// The time from the decisions until the last Node is marked.
     nodes: Duration,
-    /// From the decisions to the last pod.
+    /// The time from the decisions until the last pod is marked.
     pods: Duration,
     /// The seats of swimlet's priority level just before the failure.
     seats: f64,
@@ -228,11 +228,11 @@ struct Fell {
     watchers_charged: f64,
     /// The total time that swimlet's requests waited for seats.
     queued_s: f64,
-    /// How often the leader lost its Lease, from the start of the rest to the last pod.
+    /// How often the leader lost its Lease, from the start of the idle period until the last pod was marked.
     leadership_lost: usize,
 }
 
-/// Rests, and then decides all of them at once, as a judge does that finds a zone dead.
+/// Idles, and then submits the decisions for all these Nodes at once, as the judge does when a zone fails.
 async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
     let admin = cluster.client(&User::Admin).await.unwrap();
     let mut config = config("agg-0", Mode::Enforce);
@@ -266,7 +266,7 @@ async fn fall(cluster: &ControlPlane, names: &[String]) -> Fell {
         };
         match edge.next("an outcome", pick).await {
             (_, WriteOutcome::Written) => left -= 1,
-            // It waited for too long: the judge looks again, and decides anew.
+            // The write waited too long. Decide again, as the judge would after checking the node again.
             (name, WriteOutcome::Superseded | WriteOutcome::Failed) => {
                 edge.handle.decide(decision(&seen[name.as_str()])).unwrap();
             }
@@ -318,7 +318,7 @@ async fn all_nodes(edge: &mut Running) -> BTreeMap<String, NodeSeen> {
     all
 }
 
-/// Nothing but a fresh read and the patch that follows from it.
+/// The baseline: only a live read and the resulting patch for each Node.
 async fn bare_loop(client: &Client, names: &[String]) -> Duration {
     let nodes: Api<Node> = Api::all(client.clone());
     let began = Instant::now();
@@ -346,7 +346,7 @@ async fn bare_loop(client: &Client, names: &[String]) -> Duration {
     began.elapsed()
 }
 
-/// What came after what, by the API server's own log.
+/// Counts the pod patches and Events that preceded the last Node patch, from the API server's audit log.
 fn order(cluster: &ControlPlane) -> Value {
     let events = cluster.audit().unwrap();
     let of_edge = |resource: &str, verb: &str| {
@@ -372,7 +372,7 @@ fn order(cluster: &ControlPlane) -> Value {
     })
 }
 
-/// Watches the same Nodes in a process of its own, and says what that takes.
+/// Watches the same Nodes in a separate process, and returns that process's resource use.
 async fn watched_by_a_process(cluster: &ControlPlane) -> Value {
     let kubeconfig = cluster.kubeconfig(&aggregator()).await.unwrap();
     let told = tokio::task::spawn_blocking(move || {

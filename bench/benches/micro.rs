@@ -30,15 +30,15 @@ use swimlet_verdict::{
 };
 use tokio::runtime::Builder;
 
-/// Does a piece once.
+/// Runs one iteration of a microbenchmark.
 type Work = Box<dyn FnMut()>;
 
-/// A piece.
+/// A microbenchmark.
 struct Piece {
     name: &'static str,
-    /// Makes all that it needs.
+    /// Builds the benchmark's state.
     make: fn() -> Work,
-    /// Whether that is made anew each time, since the second time is no first time.
+    /// Whether the state is rebuilt for each iteration, because a repeat would do different work.
     anew: bool,
 }
 
@@ -70,9 +70,9 @@ const fn once(name: &'static str, make: fn() -> Work) -> Piece {
     }
 }
 
-/// As many members know each other as in a large cluster.
+/// The number of members, as in a large cluster.
 const MEMBERS: u64 = 5_000;
-/// Changes that fill a datagram.
+/// The number of updates that fill a datagram.
 const UPDATES: usize = 24;
 
 fn cluster() -> ClusterId {
@@ -104,7 +104,7 @@ fn key(index: u64) -> MemberKey {
     record(index).key(&cluster())
 }
 
-/// Others say that these are down, which takes part in a frame each.
+/// Builds a gossip frame full of reports that members are suspected, starting with member `first`.
 fn updates(first: u64) -> Frame {
     let update = |subject: u64| Update::Changed {
         subject: key(subject),
@@ -139,7 +139,7 @@ fn decode(frame: &Frame) -> Work {
     })
 }
 
-/// A member of a large mesh, to which one other is linked.
+/// Builds a member of a large mesh that has one link.
 fn member() -> Mesh {
     let commons = Commons::of((0..MEMBERS).map(key));
     let records = (0..MEMBERS).map(|index| Arc::new(record(index)));
@@ -185,7 +185,7 @@ fn hear_accusations() -> Work {
     })
 }
 
-/// The end of a roll-out, which is to cost no more than its beginning.
+/// Processes restarts at the end of a rollout, which must cost no more than at its beginning.
 fn hear_restarts() -> Work {
     let (mut mesh, from) = (member(), key(1));
     let restart = |&index: &u64| Update::Joined {
@@ -239,7 +239,7 @@ fn node(index: u64) -> NodeSeen {
     }
 }
 
-/// A leader that knows 5,000 nodes, a zone of which two others each have just accused.
+/// Builds a leader that knows 5,000 nodes. Two peers have just reported each node of one zone as failed.
 fn judge_a_zone() -> Work {
     let mut now = Moment::ORIGIN + Duration::from_hours(1);
     let mut judge = Judge::new(now, JudgeConfig::new(aggregator(0)));
@@ -294,8 +294,8 @@ fn judge_a_zone() -> Work {
     })
 }
 
-/// Lets it judge, and has everybody that it asks answer that they hear nothing. Gives how many
-/// questions there were.
+/// Runs the judge until `end`, and answers each of its requests with a failed probe. Returns the number of
+/// requests.
 fn judge_until(judge: &mut Judge, end: Moment) -> usize {
     let mut asked = 0;
     while let Some(now) = judge.next_wake().filter(|now| *now <= end) {
@@ -359,7 +359,7 @@ async fn until(events: &mut EventReceiver, wanted: impl Fn(&Event) -> bool) {
     panic!("the transport is gone");
 }
 
-/// A link with certificates on both sides: built, told of at both ends, and closed.
+/// Opens a link with mutual TLS, waits until both ends report it, and closes it.
 fn build_a_link() -> Work {
     // On one thread, so that all of it can be counted.
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
@@ -400,11 +400,11 @@ fn time() {
     criterion.final_summary();
 }
 
-/// What callgrind looks at: it counts from the entrance of this function to its exit.
+/// callgrind counts the instructions between this function's entry and exit.
 #[inline(never)]
 fn counted(work: &mut Work) {
     work();
-    // Otherwise its end could become that of `work`.
+    // Prevents a tail call, which would merge this function's exit with that of `work`.
     black_box(());
 }
 
@@ -421,7 +421,7 @@ fn main() {
             let piece = PIECES.iter().find(|piece| piece.name == name).unwrap();
             let mut work = (piece.make)();
             if !piece.anew {
-                // What is done at the first time alone is not part of it.
+                // Warm up, so that one-time initialisation is not counted.
                 work();
             }
             counted(&mut work);

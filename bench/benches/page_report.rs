@@ -35,7 +35,7 @@ const NODES: usize = 5_000;
 /// Nodes that change in each update: a tenth of them dies within five seconds.
 const CHANGED: usize = 50;
 const UPDATES: usize = 40;
-/// As often as an aggregator tells news.
+/// The interval at which an aggregator sends updates.
 const BETWEEN_UPDATES: Duration = Duration::from_millis(500);
 const DEATHS: usize = 5;
 
@@ -90,10 +90,10 @@ async fn updates() -> (Value, Value) {
     (figures, weight)
 }
 
-/// What comes after script and layout.
+/// The browser's rendering stages after script and layout.
 const PAINTING: [&str; 3] = ["Paint", "Layerize", "Commit"];
 
-/// Processor time of the page's main thread from each update to the next without painting, in ms.
+/// Returns the CPU time of the page's main thread from each update to the next, without painting, in ms.
 fn cost(events: &[Value]) -> Vec<f64> {
     let number = |event: &Value, key: &str| event[key].as_f64().unwrap_or_default();
     let marks = events.iter().filter(|event| event["name"] == "update");
@@ -118,7 +118,7 @@ fn cost(events: &[Value]) -> Vec<f64> {
     starts.windows(2).map(between).collect()
 }
 
-/// From the patch of a dead Node to its place on the page, in ms.
+/// Measures the time from the patch of a dead Node until the page shows it, in ms.
 async fn from_verdict_to_page() -> Value {
     let mesh = Mesh::start(6, &product::program()).await;
     for (index, address) in mesh.targets().into_iter().skip(6).enumerate() {
@@ -171,7 +171,7 @@ fn summary(mut figures: Vec<f64>) -> Value {
     })
 }
 
-/// The page in the states that matter, for whoever looks at it.
+/// Saves screenshots of the page's main states for visual review.
 async fn pictures() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/reports");
     std::fs::create_dir_all(&folder).unwrap();

@@ -12,12 +12,12 @@ use crate::table::shown;
 /// A report that was read back.
 pub(crate) struct Report {
     suite: String,
-    /// Processors and their kind.
+    /// The number of CPUs and their model.
     machine: [Value; 2],
     pub(crate) findings: Findings,
 }
 
-/// Reads two reports of the same suite, and tells what is different.
+/// Reads two reports of the same suite, and describes their differences.
 pub(crate) fn compare(old: &Path, new: &Path) -> anyhow::Result<String> {
     let (old, new) = (Report::read(old)?, Report::read(new)?);
     if old.suite != new.suite || old.findings.quick != new.findings.quick {
@@ -87,7 +87,7 @@ fn figures(report: &Report) -> impl Iterator<Item = (&Phase, &Figure)> {
     phases.flat_map(|phase| phase.figures.iter().map(move |figure| (phase, figure)))
 }
 
-/// The figure of another report that tells the same.
+/// Finds the corresponding figure in another report.
 fn same_as<'a>(
     report: &'a Report,
     phase: &Phase,
@@ -146,7 +146,7 @@ mod tests {
         }
     }
 
-    /// Guards who looks for a regression: noise is none, and a busy machine or another one proves none.
+    /// Noise is not a regression, and results from a busy or different machine do not prove one.
     #[test]
     fn only_changes_beyond_noise_are_told() {
         let old = report(100.0, 0.0);
@@ -162,7 +162,7 @@ mod tests {
         assert!(text.contains("changed  steady: sent") && text.contains("(another machine)"));
     }
 
-    /// Guards the simulator's ratios: a busy machine changes none, another seed may.
+    /// Simulated results do not depend on the machine's load, but may depend on the seed.
     #[test]
     fn what_was_simulated_changes_on_any_machine() {
         let simulated = |value, seed| {
@@ -175,7 +175,7 @@ mod tests {
         assert!(changes(&old, &simulated(150.0, 2)).contains("steady: CPU (another seed)"));
     }
 
-    /// Guards a run that broke off, or measured less: it did not stay the same.
+    /// A run that was aborted or measured less must not be reported as unchanged.
     #[test]
     fn what_is_missing_is_told() {
         let (old, mut new) = (report(100.0, 0.0), report(100.0, 0.0));

@@ -7,95 +7,94 @@ use swimlet_report::Limit;
 
 use crate::machine::Load;
 
-/// All that one run of a suite found.
+/// The results of one run of a suite.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Findings {
-    /// The random seed, where that can be decided.
+    /// The random seed, if the suite has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) seed: Option<u64>,
     /// Whether it was a small run, whose figures mean little.
     pub(crate) quick: bool,
     /// Other programs that took part, with their versions.
     pub(crate) versions: Vec<String>,
-    /// What was done, in order.
+    /// The phases of the run, in order.
     pub(crate) phases: Vec<Phase>,
-    /// Why it was aborted, if it did.
+    /// Why the run was aborted, if it was.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) broken_off: Option<String>,
 }
 
-/// One thing that was done, and what it led to.
+/// One step of a run, and its results.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Phase {
     pub(crate) name: String,
     pub(crate) figures: Vec<Figure>,
-    /// What pictures are drawn of.
+    /// The data for plots.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) series: Vec<Series>,
-    /// What the machine did meanwhile.
+    /// The machine's load during the phase.
     pub(crate) load: Load,
 }
 
-/// A line of a picture, from left to right.
+/// One line of a plot, with its points from left to right.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Series {
     pub(crate) name: String,
     pub(crate) points: Vec<(f64, f64)>,
 }
 
-/// A figure.
+/// One measured value.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Figure {
     pub(crate) name: String,
-    /// `None`: it never came to it.
+    /// `None` if there is no measurement, for example because the event never happened.
     pub(crate) value: Option<f64>,
     pub(crate) unit: Unit,
     pub(crate) bar: Option<Bar>,
 }
 
-/// What a figure counts, and so how far two runs of the same code lie apart.
+/// The unit of a figure, which also determines the expected noise between two runs of the same code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Unit {
     /// Events, members, nodes.
     Count,
-    /// Seconds on the clock of the wall. How long a death takes to be noticed depends on where it falls in the
-    /// probes' periods.
+    /// Wall-clock seconds. A detection time depends on when in the probe period the crash happens.
     Seconds,
-    /// Milliseconds on the clock of the wall.
+    /// Wall-clock milliseconds.
     Millis,
-    /// Milliseconds of a simulated world, which a machine's mood does not change.
+    /// Simulated milliseconds, which do not depend on the machine's load.
     SimulatedMillis,
     /// Busy processor cores.
     Cores,
-    /// Instructions of the processor, which a machine's mood does not change either.
+    /// CPU instructions, which do not depend on the machine's load.
     Instructions,
     /// Milliseconds of one core.
     CpuMillis,
-    /// Memory.
+    /// Megabytes of memory.
     Megabytes,
     /// Kilobytes of memory.
     Kilobytes,
     /// Bytes a second.
     BytesPerSecond,
-    /// Anything a second.
+    /// Events per second.
     PerSecond,
-    /// The same where it is as much as the machine gets done.
+    /// Events per second, at the highest rate that the machine can sustain.
     Throughput,
-    /// One figure by another.
+    /// One figure divided by another.
     Ratio,
 }
 
-/// What a figure has to reach.
+/// The upper limit for a figure.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Bar {
     pub(crate) most: f64,
-    /// Whether a run fails that does not reach it. Only what no busy machine can excuse does.
+    /// Whether exceeding the limit fails the run. Set only for limits that must hold even on a busy machine.
     pub(crate) must: bool,
 }
 
 impl Findings {
-    /// An error does not take away what was found before it. Where that is nothing, there is the error alone.
+    /// Records the run's outcome. An error keeps the results so far; if there are none, the error is returned.
     pub(crate) fn after(self, outcome: anyhow::Result<()>) -> anyhow::Result<Self> {
         match outcome {
             Err(error) if self.phases.is_empty() => Err(error),
@@ -106,7 +105,8 @@ impl Findings {
         }
     }
 
-    /// Whether it ran in simulated time, of which no machine changes a figure: that alone has a seed.
+    /// Returns whether the run used simulated time, so that no figure depends on the machine. Only such runs have a
+    /// seed.
     pub(crate) const fn is_simulated(&self) -> bool {
         self.seed.is_some()
     }
@@ -124,14 +124,15 @@ impl Findings {
 }
 
 impl Phase {
-    /// That of the figure of this name, if it came to it.
+    /// Returns the value of the figure with this name, if it was measured.
     pub(crate) fn value(&self, name: &str) -> Option<f64> {
         self.figures.iter().find(|it| it.name == name)?.value
     }
 }
 
 impl Series {
-    /// What part of these had come after how many seconds. What never came took infinitely long.
+    /// Builds the cumulative distribution of these times. An infinite time is an event that never happened: it
+    /// counts towards the total, but gets no point.
     pub(crate) fn distribution(name: impl Into<String>, mut seconds: Vec<f64>) -> Self {
         seconds.sort_unstable_by(f64::total_cmp);
         let all = seconds.len() as f64;
@@ -143,7 +144,7 @@ impl Series {
         }
     }
 
-    /// The sum of all y at each x, of which there are whole ones alone.
+    /// Builds a series of the sum of all y values at each integer x.
     pub(crate) fn sums(
         name: impl Into<String>,
         points: impl IntoIterator<Item = (u32, f64)>,
@@ -161,7 +162,7 @@ impl Series {
 }
 
 impl Figure {
-    /// A figure that has no bar yet. What took infinitely long never came.
+    /// Creates a figure without a limit. An infinite value means that the event never happened.
     pub(crate) fn new(name: impl Into<String>, unit: Unit, value: impl Into<Option<f64>>) -> Self {
         Self {
             name: name.into(),
@@ -176,19 +177,19 @@ impl Figure {
         Self::new(name, Unit::Count, value as f64)
     }
 
-    /// It is to be at most this on an idle machine.
+    /// Sets an upper limit that is a target for an idle machine.
     pub(crate) fn aim(mut self, most: f64) -> Self {
         self.bar = Some(Bar { most, must: false });
         self
     }
 
-    /// It is to be at most this on any machine.
+    /// Sets an upper limit that must hold on any machine.
     pub(crate) fn must(mut self, most: f64) -> Self {
         self.bar = Some(Bar { most, must: true });
         self
     }
 
-    /// Whether it is as it should be; true without a bar.
+    /// Returns whether the figure meets its limit; true if it has none.
     pub(crate) fn holds(&self) -> bool {
         self.limit().is_none_or(|it| it.holds())
     }
@@ -199,8 +200,8 @@ impl Figure {
 }
 
 impl Unit {
-    /// Two figures of the same code differ by up to this part of them. Seen in repeated runs on
-    /// an otherwise idle machine with two cores.
+    /// The largest relative difference between two runs of the same code, as seen in repeated runs on an otherwise
+    /// idle machine with two cores.
     pub(crate) const fn noise(self) -> f64 {
         match self {
             Self::SimulatedMillis => 0.0,
@@ -212,7 +213,7 @@ impl Unit {
         }
     }
 
-    /// Whether other programs' work changes it.
+    /// Returns whether load from other processes affects figures of this unit.
     pub(crate) const fn is_disturbed(self) -> bool {
         matches!(
             self,
@@ -225,7 +226,7 @@ impl Unit {
         )
     }
 
-    /// What stands behind the number.
+    /// Returns the suffix that is printed after the number.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Count | Self::Instructions | Self::Ratio => "",
@@ -242,12 +243,12 @@ impl Unit {
     }
 }
 
-/// Bytes on the wire of so many datagrams: 20 of IPv4's and 8 of UDP's headers stand before each payload.
+/// Returns the bytes on the wire: the payload, plus a 20-byte IPv4 header and an 8-byte UDP header per datagram.
 pub(crate) fn with_headers(datagrams: f64, payload_bytes: f64) -> f64 {
     payload_bytes + datagrams * 28.0
 }
 
-/// The nearest rank: one of the values. `None` if there are none.
+/// Returns the nearest-rank percentile, which is always one of the values, or `None` if there are none.
 pub(crate) fn percentile(values: &[f64], percent: usize) -> Option<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_unstable_by(f64::total_cmp);
@@ -279,7 +280,7 @@ mod tests {
         }
     }
 
-    /// Guards a run that fails for what a busy machine excuses, or passes with a false write.
+    /// A target missed on a busy machine must not fail a run, but a false positive must.
     #[test]
     fn only_what_must_hold_fails_a_run() {
         let slow = Figure::new("write", Unit::Seconds, 9.0).aim(6.0);
@@ -289,7 +290,7 @@ mod tests {
         assert!(Figure::new("write", Unit::Seconds, None).must(60.0).fails());
     }
 
-    /// Guards who waits an hour for a run that breaks off at its end.
+    /// An error at the end of an hour-long run must not discard its results.
     #[test]
     fn an_error_leaves_what_was_found_before() {
         let error = || Err(anyhow::anyhow!("the mesh has not converged"));

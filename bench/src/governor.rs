@@ -12,27 +12,27 @@ use tokio::time::sleep;
 
 use crate::machine::Ticks;
 
-/// Well below the quarter of a second after which a member holds an answer for late.
+/// The sampling interval: well below the 250 ms after which a member considers a reply late.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// With less than this part of the processors to spare the machine is full.
+/// The machine counts as saturated if less than this fraction of the CPUs is free.
 const SPARE_MIN: f64 = 0.075;
-/// That happens for a moment now and then, so the clocks go a little slower …
+/// The slowdown after one saturated sample. It is small, because brief saturation is common.
 const TOUCH: f64 = 1.1;
-/// … and so much with each further look in a row: where a zone dies they all but stand before they have gone on
-/// for half a second.
+/// The slowdown after each further consecutive saturated sample. When a zone fails, the clocks almost stop before
+/// they have advanced half a second.
 const BRAKE: f64 = 2.0;
-/// They go faster by what there is to spare, and by this part at most. Work comes in bursts, as when an aggregator
-/// tells everybody something, and between them the machine would idle.
+/// The clocks speed up by the free fraction of the CPUs, but at most by this much per sample. Work comes in bursts,
+/// as when an aggregator broadcasts an update, and the machine would otherwise idle between them.
 const RELEASE_MAX: f64 = 0.3;
 
 struct Governor {
     fastest: f64,
-    /// At the last look.
+    /// Whether the machine was saturated at the previous sample.
     was_full: bool,
 }
 
-/// Lets a run go on with clocks that go as fast as this machine carries, and slower than its own by that much
-/// at least.
+/// Drives `run` with the members' clocks as fast as this machine can sustain, but at least `fastest` times slower
+/// than the wall clock.
 pub(crate) async fn governed<T>(tempo: &Tempo, fastest: f64, run: impl Future<Output = T>) -> T {
     tokio::select! {
         outcome = run => outcome,
@@ -55,7 +55,7 @@ async fn govern(tempo: &Tempo, fastest: f64) -> Infallible {
 }
 
 impl Governor {
-    /// How many times slower the clocks go after a look that found this part of the processors to spare.
+    /// Returns the next slowdown factor, given the current one and the fraction of the CPUs that was free.
     fn next(&mut self, slower: f64, spare: f64) -> f64 {
         let is_full = spare < SPARE_MIN;
         let was_full = std::mem::replace(&mut self.was_full, is_full);
@@ -72,7 +72,7 @@ impl Governor {
 mod tests {
     use super::*;
 
-    /// The pace after each look at members that would keep so many machines busy with clocks like the machine's.
+    /// Returns the slowdown after each sample, for members that would need `wanted` machines at full clock speed.
     fn paces(wanted: f64, slower: f64) -> Vec<f64> {
         let mut governor = Governor {
             fastest: 1.0,
@@ -84,7 +84,7 @@ mod tests {
             .collect()
     }
 
-    /// Guards small machines: members that miss each other's probes for want of processor time never stop.
+    /// On a small machine, members that start to miss probes for lack of CPU never recover.
     #[test]
     fn clocks_go_slower_before_a_probe_is_missed() {
         let braking = paces(100.0, 1.0).into_iter();
@@ -93,7 +93,7 @@ mod tests {
         assert!(passed < Duration::from_millis(500), "{passed:?}");
     }
 
-    /// Guards figures of rest, which are of no one pace where it swings widely.
+    /// The slowdown must not swing widely, or steady-state figures would mix different clock speeds.
     #[test]
     fn clocks_settle_at_what_the_machine_carries() {
         assert_eq!(paces(0.5, Tempo::SLOWEST).last(), Some(&1.0));

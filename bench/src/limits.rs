@@ -12,16 +12,16 @@ use crate::progress::Progress;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// How much a run may take.
+/// The time and memory limits of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) time: Duration,
-    /// Memory of this process and of those that it started, in megabytes.
+    /// The resident memory of this process and its descendants, in megabytes.
     pub(crate) memory_mb: f64,
 }
 
 impl Limits {
-    /// So much time, and the memory that the largest suites take, with the servers that they start.
+    /// Sets the given time limit, and a memory limit that fits the largest suites and the servers they start.
     pub(crate) const fn of_time(time: Duration) -> Self {
         Self {
             time,
@@ -30,11 +30,11 @@ impl Limits {
     }
 }
 
-/// Lets a run go on until it is done, has taken too much, or is interrupted. It is dropped then, with what it
-/// left on this machine.
+/// Drives `run` until it finishes, exceeds a limit, or is interrupted. The future is then dropped, which cleans up
+/// what it created on this machine.
 ///
 /// # Errors
-/// Those of the run, and what ended it.
+/// Returns the run's own error, or the reason why it was aborted.
 pub(crate) async fn within<T>(
     limits: Limits,
     run: impl Future<Output = anyhow::Result<T>>,
@@ -50,11 +50,11 @@ pub(crate) async fn within<T>(
     }
 }
 
-/// As [`within`], for a run that computes or waits for other programs. These are killed then, and its thread ends
-/// with this process.
+/// Like [`within`], for a run that blocks on computation or on other programs. On an error those programs are
+/// killed; the run's thread ends only with this process.
 ///
 /// # Errors
-/// Those of the run, and what ended it.
+/// Returns the run's own error, or the reason why it was aborted.
 pub(crate) fn blocking_within<T: Send + 'static>(
     limits: Limits,
     run: impl FnOnce(&mut Progress) -> anyhow::Result<T> + Send + 'static,
@@ -67,7 +67,7 @@ pub(crate) fn blocking_within<T: Send + 'static>(
     runtime.shutdown_background();
     if outcome.is_err() {
         for process in descendants().filter_map(|it| Pid::from_raw(it.cast_signed())) {
-            // It may have ended by itself.
+            // The process may have exited already.
             let _ = kill_process(process, Signal::KILL);
         }
         // A control plane counts as abandoned once its owner is gone.
@@ -77,7 +77,7 @@ pub(crate) fn blocking_within<T: Send + 'static>(
     outcome
 }
 
-/// Returns when too much memory is taken.
+/// Returns once this process and its descendants use more than `memory_mb`.
 async fn outgrown(memory_mb: f64) {
     while resident_of_all_mb() <= memory_mb {
         sleep(LOOK_EVERY).await;
@@ -88,7 +88,7 @@ async fn outgrown(memory_mb: f64) {
 mod tests {
     use super::*;
 
-    /// Guards machines on which a run would never end, or take all there is.
+    /// Without limits, a run could hang forever or use all of the machine's memory.
     #[tokio::test]
     async fn a_run_ends_with_its_limits() {
         let enough = Limits {

@@ -7,24 +7,24 @@ use procfs::process::{Process, Stat, all_processes};
 use procfs::{CurrentSI, KernelStats};
 use serde::{Deserialize, Serialize};
 
-/// Where others take more than this part of the machine, times and processor time mean little.
+/// If other processes use more than this fraction of the machine, timings and CPU times are unreliable.
 const OTHERS_MAX: f64 = 0.15;
-/// Where all of the machine together is busier than this, everybody waits for the processor.
+/// Above this total CPU utilisation, all processes wait for CPU.
 const ALL_MAX: f64 = 0.8;
 
-/// What the processors did over a time, in cores.
+/// The CPU use over an interval, in cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Load {
     pub(crate) seconds: f64,
-    /// Processors that there are.
+    /// The number of available cores.
     pub(crate) cores: f64,
-    /// Busy with this run, the programs that it started included.
+    /// The cores used by this run, including the programs that it started.
     pub(crate) own: f64,
-    /// Busy with anything else.
+    /// The cores used by other processes.
     pub(crate) others: f64,
 }
 
-/// Looks at the processors from its making on.
+/// Measures CPU use, starting when this value is created.
 #[derive(Debug)]
 pub(crate) struct Watch {
     began: Instant,
@@ -43,12 +43,12 @@ impl Watch {
         }
     }
 
-    /// How long that is ago, and never nothing.
+    /// Returns the seconds since the start, at least 0.001.
     pub(crate) fn seconds(&self) -> f64 {
         now().duration_since(self.began).as_secs_f64().max(0.001)
     }
 
-    /// What they did since.
+    /// Returns the CPU use since the start.
     pub(crate) fn load(&self) -> Load {
         let seconds = self.seconds();
         let own = (own_cpu_s() - self.own).max(0.0) / seconds;
@@ -62,7 +62,7 @@ impl Watch {
         }
     }
 
-    /// Cores that the threads of that name kept busy since.
+    /// Returns the average number of cores that the threads with this name have used since the start.
     pub(crate) fn threads(&self, name: &str) -> f64 {
         let before = self.threads.get(name).copied().unwrap_or_default();
         let after = threads_cpu_s(std::process::id())
@@ -73,7 +73,7 @@ impl Watch {
     }
 }
 
-/// Looks at another process from its making on.
+/// Measures another process's CPU use, starting when this value is created.
 #[derive(Debug)]
 pub(crate) struct ProcessWatch {
     process: u32,
@@ -86,7 +86,8 @@ impl ProcessWatch {
         Self { process, threads }
     }
 
-    /// Processor time since of the threads of that name, or of all where none bears it.
+    /// Returns the CPU seconds since the start of the threads with this name, or of all threads if none has the
+    /// name.
     pub(crate) fn cpu_s(&self, name: &str) -> f64 {
         let after = threads_cpu_s(self.process);
         let counts = |thread: &str| thread == name || !after.contains_key(name);
@@ -99,12 +100,12 @@ impl ProcessWatch {
 }
 
 impl Load {
-    /// Whether what is measured took so much by itself that it waited for the processor.
+    /// Returns whether the run alone used so much CPU that it had to wait for it.
     pub(crate) fn fills_the_machine(&self) -> bool {
         self.own / self.cores > ALL_MAX
     }
 
-    /// Why times and processor time of this run are not to be trusted, if they are not.
+    /// Returns why this run's timings and CPU times are unreliable, or `None` if they are reliable.
     pub(crate) fn distrust(&self) -> Option<String> {
         let (own, others) = (self.own / self.cores, self.others / self.cores);
         if others > OTHERS_MAX {
@@ -123,31 +124,31 @@ impl Load {
     }
 }
 
-/// Processors that this process may use.
+/// Returns the number of cores that this process may use.
 pub(crate) fn cores() -> f64 {
     std::thread::available_parallelism().map_or(1.0, |n| n.get() as f64)
 }
 
-/// Memory that this process holds now, in megabytes.
+/// Returns the resident memory of this process, in megabytes.
 pub(crate) fn resident_mb() -> f64 {
     resident_of_mb(std::process::id())
 }
 
-/// The same of another process.
+/// Returns the resident memory of the given process, in megabytes.
 pub(crate) fn resident_of_mb(process: u32) -> f64 {
     let status = Process::new(process.cast_signed()).and_then(|it| it.status());
     let kib = status.ok().and_then(|status| status.vmrss);
     kib.unwrap_or_default() as f64 * 1_024.0 / 1_000_000.0
 }
 
-/// What all processors together did since the machine's start, in hundredths of a second.
+/// The total time of all CPUs since boot, in hundredths of a second.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ticks {
     all: f64,
     idle: f64,
-    /// Work that gives way to any other.
+    /// Time spent on low-priority (`nice`) work, which yields to any other.
     nice: f64,
-    /// This process' part of it, in seconds.
+    /// The CPU time of this process, in seconds.
     own_s: f64,
     at: Instant,
 }
@@ -170,11 +171,11 @@ impl Ticks {
         }
     }
 
-    /// The part of the processors that was still to be had.
+    /// Returns the fraction of the CPUs that was still available since `before`.
     pub(crate) fn spare_since(self, before: Self) -> f64 {
         let spare = self.idle + self.nice - before.idle - before.nice;
         let of_machine = spare / (self.all - before.all).max(1.0);
-        // It may not be allowed all processors, or be the one that gives way.
+        // This process may be restricted to some CPUs, or may itself run under `nice`.
         let allowed_s = self.at.duration_since(before.at).as_secs_f64() * cores();
         of_machine.min(1.0 - (self.own_s - before.own_s) / allowed_s)
     }
@@ -184,7 +185,7 @@ impl Ticks {
     }
 }
 
-/// Memory that this process and those that it started hold now, in megabytes.
+/// Returns the resident memory of this process and its descendants, in megabytes.
 pub(crate) fn resident_of_all_mb() -> f64 {
     let own = own_processes();
     own.keys().map(|process| resident_of_mb(*process)).sum()
@@ -196,7 +197,7 @@ pub(crate) fn descendants() -> impl Iterator<Item = u32> {
     own.filter(|process| *process != std::process::id())
 }
 
-/// Processor time of this process and of those that it started, the ended ones included.
+/// Returns the CPU time of this process and its descendants, including those that have exited.
 fn own_cpu_s() -> f64 {
     let own = own_processes();
     let ticks = |stat: &Stat| (stat.utime + stat.stime) as f64 + (stat.cutime + stat.cstime) as f64;
@@ -248,7 +249,7 @@ pub(crate) fn now() -> Instant {
 mod tests {
     use super::*;
 
-    /// Guards the notice that a run cannot be trusted.
+    /// A run on a busy machine must be flagged as unreliable.
     #[test]
     fn others_work_is_told_from_ours() {
         let quiet = Load {
@@ -272,7 +273,7 @@ mod tests {
         assert!(full.distrust().unwrap().contains("95 % busy"));
     }
 
-    /// Guards runs under `nice` or `taskset`, beside which the machine seems to have room.
+    /// Under `nice` or `taskset`, the machine can appear to have free CPU that the run cannot use.
     #[test]
     fn nothing_is_to_spare_for_who_takes_all_that_it_may() {
         let before = Ticks::now();
@@ -301,7 +302,7 @@ mod tests {
         assert!(resident_mb() > 1.0);
     }
 
-    /// Guards runs whose work is done by servers that they started: that is not others' work.
+    /// Servers that a run starts must count as its own load, not as load from other processes.
     #[test]
     fn children_are_our_own_while_they_run() {
         let mut child = std::process::Command::new("/bin/sh")

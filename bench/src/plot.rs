@@ -13,9 +13,9 @@ use plotters::style::{BLACK, Color, RGBColor, WHITE};
 use crate::compare::Report;
 use crate::figures::{Findings, Series};
 
-/// In pixels; pages are some 700 wide.
+/// The size in pixels. Documentation pages are about 700 wide.
 const SIZE: (u32, u32) = (700, 380);
-/// Told apart by readers who see colours otherwise (Okabe and Ito, 2008).
+/// A palette that colour-blind readers can distinguish (Okabe and Ito, 2008).
 const COLOURS: [RGBColor; 5] = [
     RGBColor(0, 114, 178),
     RGBColor(213, 94, 0),
@@ -25,14 +25,14 @@ const COLOURS: [RGBColor; 5] = [
 ];
 const LINE_PIXELS: u32 = 2;
 
-/// A picture, before it is drawn.
+/// The data and labels of a plot.
 struct Picture {
-    /// Its file's name, without the ending.
+    /// The file name, without the extension.
     name: &'static str,
     title: String,
     x: &'static str,
     y: &'static str,
-    /// Where no line runs.
+    /// The legend's position, chosen so that it covers no line.
     legend: SeriesLabelPosition,
     lines: Vec<Series>,
 }
@@ -47,7 +47,7 @@ pub(crate) fn plot(folder: &Path, into: &Path) -> anyhow::Result<Vec<PathBuf>> {
     Ok(drawn)
 }
 
-/// The pictures of the reports in `folder`, and where they belong.
+/// Renders the plots of the reports in `folder`, and returns each with its output path.
 fn pictures(folder: &Path, into: &Path) -> anyhow::Result<Vec<(PathBuf, String)>> {
     let mut pictures = Vec::new();
     for (suite, of) in [
@@ -85,7 +85,7 @@ fn reports_of(suite: &str, folder: &Path) -> anyhow::Result<Findings> {
     Ok(all)
 }
 
-/// The last phase with that in its name: the largest cluster comes last.
+/// Finds the last phase whose name contains `name`. The largest cluster comes last.
 fn last_of(findings: &Findings, name: &str) -> Option<(String, Vec<Series>)> {
     let mut phases = findings.phases.iter().rev();
     let phase = phases.find(|phase| phase.name.contains(name))?;
@@ -93,7 +93,7 @@ fn last_of(findings: &Findings, name: &str) -> Option<(String, Vec<Series>)> {
 }
 
 fn of_sim(findings: &Findings) -> Vec<Picture> {
-    // In larger ones fewer die.
+    // Larger clusters have fewer crashes to plot.
     let detection = last_of(findings, "5000 simulated nodes lose power");
     let detection = detection.map(|(title, lines)| Picture {
         name: "detection",
@@ -129,7 +129,7 @@ fn of_e2e(findings: &Findings) -> Vec<Picture> {
 fn of_api(findings: &Findings) -> Vec<Picture> {
     let phases = findings.phases.iter();
     let watched = phases.filter(|phase| phase.name.contains(" nodes with "));
-    // Its line would hide ours.
+    // The line of the run without failure detection would hide swimlet's.
     let watched = watched.filter(|phase| !phase.name.contains("nobody"));
     let lines: Vec<Series> = watched.flat_map(|phase| phase.series.clone()).collect();
     let writes = (!lines.is_empty()).then_some(Picture {
@@ -148,7 +148,7 @@ fn of_peers(findings: &Findings) -> Vec<Picture> {
         let (members, peer) = name.split_once(" members of ")?;
         Some((members.parse::<u32>().ok()?, peer.to_owned()))
     };
-    // On a busy machine everybody is slow, and no two equally so.
+    // Skip results from a busy machine, which slows each implementation by a different amount.
     let trusted = findings.phases.iter();
     let trusted = trusted.filter(|phase| phase.load.distrust().is_none());
     let clusters = trusted.filter_map(|phase| {
@@ -156,7 +156,7 @@ fn of_peers(findings: &Findings) -> Vec<Picture> {
         Some((members, peer, phase))
     });
     let clusters: Vec<_> = clusters.collect();
-    // The largest size of which there are deaths to compare.
+    // Use the largest cluster size that has detection times to compare.
     let theirs = clusters.iter().filter(|(_, peer, phase)| {
         peer != "swimlet" && phase.series.iter().any(|line| line.points.len() > 1)
     });

@@ -21,30 +21,30 @@ use crate::figures::{Figure, Unit};
 use crate::hosts::runtime;
 use crate::machine::Watch;
 
-/// Of these threads.
+/// The name of the endpoints' threads.
 const THREADS: &str = "quic";
 const NAME: &str = "endpoint";
-/// Each endpoint builds so many links, to the next ones by these steps, and so has twice as many.
+/// Each endpoint connects to the endpoints at these index offsets. With incoming links, it has twice as many.
 const STEPS: [usize; 5] = [1, 7, 31, 111, 203];
-/// Over each of them it probes once in this time, so once a second in all.
+/// The probe interval of each outgoing link, so that an endpoint sends one probe per second in total.
 const PERIOD: Duration = Duration::from_secs(STEPS.len() as u64);
-/// The one on a thread of its own probes once in this time.
+/// The probe interval of the [`Alone`] endpoint.
 const TURN: Duration = Duration::from_secs(1);
-/// As many bytes as one of ours has on average.
+/// A payload of the average size of a swimlet probe.
 const PROBE: &[u8] = &[0; 30];
-/// How many times as much a member may take: 5,000 endpoints took 0.38 of a processor where as many members were
-/// to take one at most.
+/// The target for a member's CPU time, as a multiple of a bare endpoint's: 5,000 endpoints used 0.38 cores, and the
+/// target for 5,000 members is at most one core.
 const MEMBER_TIMES: f64 = 2.6;
 
-/// One of them on a thread of its own, as an agent's process has one, which probes one of ten others each second.
-/// It has the timers and sockets that quinn brings for tokio, which wake it more often than an agent's own.
+/// A bare endpoint on its own thread, like an agent in its process. It probes one of ten peers each second. It uses
+/// quinn's timers and sockets for tokio, which wake it more often than an agent's own do.
 pub(crate) struct Alone {
     thread: JoinHandle<anyhow::Result<()>>,
     stop: oneshot::Sender<()>,
     _others: JoinSet<()>,
 }
 
-/// What such an endpoint takes beside a member's milliseconds of a processor in a second.
+/// Returns the figures that compare a member with a bare endpoint. Both arguments are CPU milliseconds per second.
 pub(crate) fn beside(member_ms: f64, endpoint_ms: f64) -> [Figure; 2] {
     [
         Figure::new(
@@ -61,7 +61,7 @@ pub(crate) fn beside(member_ms: f64, endpoint_ms: f64) -> [Figure; 2] {
     ]
 }
 
-/// Milliseconds of a processor that one of so many endpoints takes in a second, over so many rounds of probes.
+/// Runs `endpoints` endpoints for `rounds` probe rounds, and returns the CPU milliseconds per endpoint and second.
 pub(crate) fn cpu_ms(endpoints: usize, rounds: u32) -> anyhow::Result<f64> {
     let runtime = runtime(THREADS)?;
     let outcome = runtime.block_on(async {
@@ -75,7 +75,7 @@ pub(crate) fn cpu_ms(endpoints: usize, rounds: u32) -> anyhow::Result<f64> {
     outcome
 }
 
-/// Starts them all, each linked to others and probing.
+/// Starts `count` endpoints that connect to and probe each other.
 async fn start(count: usize) -> anyhow::Result<JoinSet<()>> {
     let (server, client) = settings()?;
     let mut tasks = JoinSet::new();
@@ -116,7 +116,7 @@ impl Alone {
     pub(crate) const THREAD: &str = "alone";
     const LINKS: usize = 10;
 
-    /// Starts it; the others run `beside` it.
+    /// Starts the endpoint. Its peers run on the runtime `beside`.
     pub(crate) fn start(beside: &Handle) -> anyhow::Result<Self> {
         let _context = beside.enter();
         let (server, client) = settings()?;
@@ -143,10 +143,10 @@ impl Alone {
         })
     }
 
-    /// Ends it.
+    /// Stops the endpoint.
     ///
     /// # Errors
-    /// If it has not probed until now.
+    /// If it stopped probing before this call.
     pub(crate) fn end(self) -> anyhow::Result<()> {
         drop(self.stop);
         let ended = self.thread.join();
@@ -165,13 +165,13 @@ async fn probe_each_second(others: &[SocketAddr], client: ClientConfig) -> anyho
     for link in links.iter().cycle() {
         turns.tick().await;
         link.send_datagram(Bytes::from_static(PROBE))?;
-        // One that is lost is not waited for; that a link is closed shows at the next probe.
+        // Ignore a lost reply. A closed link is detected at the next probe.
         let _ = timeout(TURN, link.read_datagram()).await;
     }
     Ok(())
 }
 
-/// An endpoint that answers probes, in one of these tasks.
+/// Creates an endpoint that answers probes, in a task added to `tasks`.
 fn listen(server: &ServerConfig, tasks: &mut JoinSet<()>) -> anyhow::Result<Endpoint> {
     let endpoint = Endpoint::server(server.clone(), (Ipv4Addr::LOCALHOST, 0).into())?;
     tasks.spawn(accept(endpoint.clone()));

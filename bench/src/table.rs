@@ -39,7 +39,7 @@ pub(crate) fn of(findings: &Findings) -> String {
     text
 }
 
-/// What a figure has to reach; of a quick run only what holds at any pace.
+/// Formats a figure's limit. A quick run shows only the limits that must hold on any machine.
 fn bar(figure: &Figure, quick: bool) -> String {
     let Some(bar) = figure.bar.filter(|bar| bar.must || !quick) else {
         return String::new();
@@ -52,7 +52,7 @@ fn bar(figure: &Figure, quick: bool) -> String {
     format!("≤ {}: {verdict}", shown(Some(bar.most), figure.unit))
 }
 
-/// A number with its unit, and no more digits than it is worth.
+/// Formats a number with its unit, without insignificant digits.
 pub(crate) fn shown(value: Option<f64>, unit: Unit) -> String {
     let Some(value) = value else {
         return "never".to_owned();

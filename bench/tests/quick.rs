@@ -17,13 +17,13 @@ const SUITES: [&str; 5] = ["sim", "swarm", "api", "peers", "pod-network"];
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
-    // Each is a crowd, which needs the machine for itself.
+    // Each suite runs many members, and needs the whole machine.
     arguments.test_threads = Some(1);
     let trial = |suite| Trial::test(suite, move || quick(suite));
     libtest_mimic::run(&arguments, SUITES.map(trial).into()).exit_code()
 }
 
-/// Guards that the suite runs from end to end, that no living node is written and every dead one is.
+/// Checks that the suite runs to completion, marks every dead node, and marks no live one.
 fn quick(suite: &str) -> Result<(), Failed> {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{suite}.json"));
     let report = path.to_str().expect("cargo's folders have readable names");
@@ -40,7 +40,7 @@ fn quick(suite: &str) -> Result<(), Failed> {
     Ok(())
 }
 
-/// Runs the harness, and gives what it prints.
+/// Runs the harness, and returns its output.
 fn harness(arguments: &[&str]) -> Result<String, Failed> {
     let output = Command::new(env!("CARGO_BIN_EXE_swimlet-bench"))
         .args(arguments)

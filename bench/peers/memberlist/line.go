@@ -17,29 +17,29 @@ import (
 // port is memberlist's default.
 const port = 7946
 
-// What a member's line lets through.
+// The states of a member's simulated link.
 const (
 	open int32 = iota
-	// deaf: the member hears nothing, and what it says arrives.
+	// deaf: incoming packets are dropped, and outgoing packets are delivered.
 	deaf
-	// held: what comes in and what would go out passes when the member is healed.
+	// held: packets in both directions are queued until the member is healed.
 	held
-	// dead: nothing passes. Its sockets stay, because a closed port would answer for it.
+	// dead: all packets are dropped. The sockets stay open, because the kernel would answer for a closed port.
 	dead
 )
 
-// heldMax is how much is kept back while a member is held, in both directions together: a minute of
-// the busiest one's packets. The oldest go first.
+// heldMax is the queue limit of a held member, for both directions together: one minute of the busiest member's
+// packets. The oldest are dropped first.
 const heldMax = 8192
 
-// gate is the switch before a member, and what waits behind it.
+// gate holds a member's fault state and its queued packets.
 type gate struct {
 	state   atomic.Int32
 	mutex   sync.Mutex
 	waiting []func()
 }
 
-// set changes what is let through. What waits passes if everything does now, and else is lost.
+// set changes the fault state. Queued packets are delivered if the new state is open, and dropped otherwise.
 func (g *gate) set(state int32) {
 	g.mutex.Lock()
 	defer g.mutex.Unlock()
@@ -54,7 +54,7 @@ func (g *gate) set(state int32) {
 	g.waiting = nil
 }
 
-// keeps has something pass later if the member is held, and says whether it is.
+// keeps queues pass for later if the member is held, and reports whether it did.
 func (g *gate) keeps(pass func()) bool {
 	if g.state.Load() != held {
 		return false
@@ -71,11 +71,11 @@ func (g *gate) keeps(pass func()) bool {
 	return true
 }
 
-// lines are the ways of all members to each other.
+// lines holds the simulated links of all members.
 type lines struct {
 	network int
 	gates   map[string]*gate
-	// What all members sent; of streams the payload alone.
+	// The traffic totals of all members. For streams, only the payload is counted.
 	datagrams, bytes atomic.Int64
 }
 
@@ -97,7 +97,7 @@ func (l *lines) set(member int, state int32) {
 	}
 }
 
-// isGone says whether nobody answers at an address, not even the system.
+// isGone reports whether nothing answers at an address, not even the kernel.
 func (l *lines) isGone(ip string) bool {
 	gate, ok := l.gates[ip]
 	if !ok {
@@ -107,7 +107,7 @@ func (l *lines) isGone(ip string) bool {
 	return state == deaf || state == dead
 }
 
-// line is a member's way: memberlist's own transport, with a switch before it.
+// line is a member's simulated link: memberlist's own transport behind a gate.
 type line struct {
 	*memberlist.NetTransport
 	*gate
@@ -116,7 +116,7 @@ type line struct {
 	streams chan net.Conn
 }
 
-// Not memberlist's NodeAwareTransport: its methods would pass by the switch.
+// plain must not implement memberlist's NodeAwareTransport, whose methods would bypass the gate.
 var _ memberlist.Transport = (*plain)(nil)
 
 type plain struct{ line *line }
@@ -142,7 +142,7 @@ func (l *lines) open(member int) (memberlist.Transport, error) {
 	return &plain{line}, nil
 }
 
-// hear passes on what comes in while the line is open.
+// hear forwards incoming packets and streams while the line is open.
 func (l *line) hear() {
 	for {
 		select {
@@ -159,7 +159,7 @@ func (l *line) hear() {
 			if l.state.Load() == open {
 				pass()
 			} else {
-				// The other end waits until it gives up, as for a dead host.
+				// The peer waits until it times out, as it would for a dead host.
 				time.AfterFunc(time.Minute, func() { stream.Close() })
 			}
 		}
@@ -195,15 +195,15 @@ func (l *line) send(b []byte, addr string) (time.Time, error) {
 	return l.WriteTo(b, addr)
 }
 
-// DialTimeout fails after its time if either end hears nothing: there is no handshake then. A held
-// end has its system's answer, and no other.
+// DialTimeout times out if either end drops incoming packets, because no handshake can complete. If the remote end
+// is held, its kernel accepts the connection but the member does not respond.
 func (p *plain) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
 	deadline := time.Now().Add(timeout)
-	// A system that hears nothing tries again after a second, and then later and later.
+	// Like a kernel that gets no reply, retry after one second and then back off exponentially.
 	for pause := time.Second; p.line.state.Load() != open || p.line.all.isGone(host); pause *= 2 {
 		left := time.Until(deadline)
 		if left <= pause {

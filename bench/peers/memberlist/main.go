@@ -36,7 +36,7 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// All members are made within so long.
+// startWithin is the period over which the members' starts are spread.
 const startWithin = time.Second
 
 var (
@@ -47,7 +47,7 @@ var (
 	}{Writer: bufio.NewWriter(os.Stdout)}
 )
 
-// say writes a line with the time.
+// say prints one event line and flushes it.
 func say(format string, rest ...any) {
 	out.Lock()
 	defer out.Unlock()
@@ -59,7 +59,7 @@ func sinceStart() int64 {
 	return time.Since(began).Milliseconds()
 }
 
-// noticing tells what one member holds of the others.
+// noticing reports changes in one member's view of the others.
 type noticing struct {
 	by     int
 	formed *sync.WaitGroup
@@ -116,10 +116,10 @@ func run(count, network int, lean bool) error {
 		if members[i], err = memberlist.Create(config); err != nil {
 			return err
 		}
-		// What each does by its clock then does not fall on one moment.
+		// Stagger the starts, so that the members' timers do not fire together.
 		time.Sleep(startWithin / time.Duration(count))
 	}
-	// Orders are read meanwhile: whoever gives up waiting ends the input.
+	// Read commands while the cluster forms: the harness closes the input if it gives up waiting.
 	formation := make(chan error, 1)
 	go func() {
 		err := join(members, network)
@@ -140,10 +140,10 @@ func run(count, network int, lean bool) error {
 	}
 }
 
-// join has each member exchange its table with the first, twice: then everybody knows everybody.
+// join has each member exchange its member list with the first member. After two passes, all know each other.
 //
-// What they would gossip about that is dropped. Each would pass on each join 12 times or more, and
-// 500 members that do so on two cores miss their probes and never come to rest. Forming is not measured.
+// The resulting gossip is discarded. Each member would retransmit each join 12 times or more, and 500 members doing
+// so on two cores miss their probes and never reach a steady state. Cluster formation is not measured.
 func join(members []*memberlist.Memberlist, network int) error {
 	seed := []string{fmt.Sprintf("%s:%d", address(network, 0), port)}
 	queues := make([]*memberlist.TransmitLimitedQueue, len(members))
@@ -168,7 +168,7 @@ func join(members []*memberlist.Memberlist, network int) error {
 	return nil
 }
 
-// obey does what the harness asks for until its input ends.
+// obey runs the harness's commands until standard input ends.
 func obey(lines *lines) error {
 	input := bufio.NewScanner(os.Stdin)
 	for input.Scan() {

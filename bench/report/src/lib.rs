@@ -19,8 +19,7 @@ pub use run::Run;
 /// The checkout from which this program was built.
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 
-/// Writes `target/reports/NAME.json`, and says where that is. `command` is what one types to
-/// repeat it.
+/// Writes `target/reports/NAME.json`, and returns its path. `command` is the command line that repeats the run.
 ///
 /// # Errors
 /// If the file cannot be written, with its path.
@@ -71,11 +70,11 @@ fn told(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), text)
 }
 
-/// Linux tells processor time in hundredths of a second on every machine (`USER_HZ`).
+/// Linux reports CPU time in hundredths of a second on every machine (`USER_HZ`).
 pub const TICKS_PER_S: f64 = 100.0;
 
-/// CPU time of this process so far, in seconds: what a run costs on cores that are shared.
-/// Zero where `/proc` does not tell.
+/// Returns the CPU time of this process so far, in seconds, which measures a run's cost even on shared cores.
+/// Returns zero if `/proc` does not report it.
 #[must_use]
 pub fn cpu_s() -> f64 {
     cpu_of_s(&read("/proc/self/stat"), 2)
@@ -92,7 +91,7 @@ pub fn cpu_of_s(stat: &str, fields: usize) -> f64 {
     ticks.sum::<f64>() / TICKS_PER_S
 }
 
-/// The most memory that this process ever held, in megabytes, where `/proc` tells it.
+/// Returns the peak memory use of this process in megabytes, if `/proc` reports it.
 #[must_use]
 pub fn peak_memory_mb() -> Option<u64> {
     let peak = field(&read("/proc/self/status"), "VmHWM")?;
@@ -141,7 +140,7 @@ fn field(text: &str, name: &str) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Guards a report that nobody could repeat.
+    /// A report must contain what is needed to repeat the run.
     #[test]
     fn a_report_tells_its_command_and_its_machine() {
         let path = write("test-of-reports", "cargo test", &json!({ "answer": 42 })).unwrap();
@@ -155,7 +154,7 @@ mod tests {
         assert!(peak_memory_mb() > Some(0));
     }
 
-    /// Guards a build from a source archive, which must still write its reports.
+    /// A build from a source archive must still write its reports.
     #[test]
     fn there_is_no_commit_outside_a_checkout() {
         assert_eq!(commit(Path::new("/")), None);

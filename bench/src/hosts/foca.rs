@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 struct Member {
     foca: Foca<Id, Wire, Xoshiro256PlusPlus, NoCustomBroadcast>,
     wanted: AccumulatingRuntime<Id>,
-    /// The next one first.
+    /// The pending timers, earliest first.
     timers: BinaryHeap<Reverse<(Instant, Timer<Id>)>>,
     lines: Arc<Lines>,
     line: Line<Udp>,
@@ -48,7 +48,7 @@ pub(super) async fn run(
     .await
 }
 
-/// The life of one member.
+/// Runs one member.
 async fn live(
     index: usize,
     members: u32,
@@ -72,7 +72,7 @@ async fn live(
         line,
         view,
     };
-    // They know each other from the start, as from a file: joins cost more than this machine has.
+    // Preload the member list, as if from a file: real joins need more CPU than this machine has.
     let others = (0..members).filter(|other| *other != member.foca.identity().node);
     let others: Vec<_> = others
         .map(|other| foca::Member::alive(Id::new(other)))
@@ -80,15 +80,15 @@ async fn live(
     member
         .foca
         .apply_many(others.into_iter(), false, &mut member.wanted)?;
-    // Whoever began before the others are there would hold them dead, and all at once none would
-    // have time.
+    // A member that started before the others would consider them dead. The starts are then staggered, because
+    // starting all at once would starve them of CPU.
     all.wait().await;
     sleep(probe_period * u32::try_from(index)? / members).await;
     member.carry_out().await?;
     loop {
         let due = member.timers.peek().map(|Reverse((at, _))| *at);
         let (foca, wanted) = (&mut member.foca, &mut member.wanted);
-        // An error is of one packet or one timer: foca goes on, and so do those who use it.
+        // An error concerns only one packet or timer. foca continues after it, and so do its users.
         let _ = tokio::select! {
             packet = member.line.receive() => foca.handle_data(&packet?, wanted),
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
@@ -103,7 +103,7 @@ async fn live(
 }
 
 impl Member {
-    /// Does what foca wanted of the world.
+    /// Carries out the actions that foca has requested.
     async fn carry_out(&mut self) -> anyhow::Result<()> {
         while let Some((to, packet)) = self.wanted.to_send() {
             let address = self.lines.address(usize::try_from(to.node)?);

@@ -8,7 +8,7 @@ use clap::{Args, ValueEnum};
 use swimlet_peer_host::{Cluster, serve};
 pub(crate) use swimlet_peer_host::{MEMBERS, runtime};
 
-/// The threads around the members, whose processor time does not count as theirs.
+/// The name of the supporting threads, whose CPU time is not counted as the members'.
 pub(crate) const BESIDE: &str = "beside";
 
 /// A cluster in this process.
@@ -35,7 +35,7 @@ pub(crate) fn run(host: &Host) -> anyhow::Result<()> {
             let served = serve(async |teller, orders| {
                 swimlet::run(cluster, beside.handle().clone(), teller, orders).await
             });
-            // The process ends, and with it all of it.
+            // The process is about to exit, which ends all remaining tasks.
             beside.shutdown_background();
             served
         }

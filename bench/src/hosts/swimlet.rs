@@ -10,9 +10,9 @@ use tokio::time::sleep;
 
 use super::MEMBERS;
 
-/// How often it is looked what members noticed: the resolution of the figures.
+/// How often membership changes are polled, which is the resolution of the figures.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How often all members are asked while they form, which is work for them.
+/// How often all members are queried while the mesh forms. Each query costs them CPU time.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(
@@ -58,7 +58,7 @@ pub(super) async fn run(
     }
 }
 
-/// Whether everybody knows everybody, and the judges know the way to every kubelet.
+/// Returns whether the mesh has converged, and the aggregators are ready to judge every node.
 async fn is_ready(swarm: &Swarm) -> bool {
     let mesh = swarm.mesh().await;
     mesh.is_whole() && swarm.judges().await.are_ready(swarm.nodes())
@@ -67,7 +67,7 @@ async fn is_ready(swarm: &Swarm) -> bool {
 async fn obey(swarm: &mut Swarm, teller: Teller, order: Order) -> anyhow::Result<()> {
     match order {
         Order::Kill(member) => {
-            // It is dead before its kubelet's port is.
+            // Report the time first: the agent goes silent immediately, before its kubelet's port does.
             teller.did();
             return swarm.crash(&[member]).await;
         }

@@ -23,9 +23,9 @@ use crate::progress::Progress;
 use crate::quic::{self, Alone};
 use crate::suites::How;
 
-/// By this name this program is the product.
+/// When it is invoked under this name, this program runs as the product.
 pub(crate) const PRODUCT: &str = "swimlet";
-/// Links of the start are closed by then, and the ways to kubelets known; what is measured is rest.
+/// The wait for the steady state: by then the startup links are closed and the kubelets have been reached.
 const SETTLED: Duration = Duration::from_mins(1);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(1));
 
@@ -48,10 +48,10 @@ fn existing_file(path: &str) -> Result<PathBuf, String> {
     (absolute.filter(|path| path.is_file())).ok_or_else(|| "there is no such file".to_owned())
 }
 
-/// The agent's process, ended with this value.
+/// The agent's process, which is killed on drop.
 pub(super) struct Agent(pub(super) Child);
 
-/// A folder for its certificate, removed with this value.
+/// A folder for the agent's certificate, which is removed on drop.
 pub(super) struct Folder(pub(super) PathBuf);
 
 pub(crate) fn run(
@@ -147,7 +147,7 @@ async fn measure(
     Ok(phases.collect())
 }
 
-/// What its process takes while nothing happens.
+/// Measures the agent process's resource use in steady state.
 async fn rested(
     process: u32,
     admin: SocketAddr,
@@ -194,7 +194,7 @@ impl Agent {
         Self::spawn(&std::env::current_exe()?, folder, arguments)
     }
 
-    /// Starts `program` so that the kernel ends it with this process, whatever ends that.
+    /// Starts `program` so that the kernel kills it when this process exits for any reason.
     fn spawn(program: &Path, folder: &Path, arguments: &[String]) -> anyhow::Result<Self> {
         let product = folder.join(PRODUCT);
         symlink(program, &product)?;
@@ -216,7 +216,7 @@ impl Agent {
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -233,7 +233,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What is left is in the system's folder for such things.
+        // Anything left over is in the system's temporary folder.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
@@ -242,14 +242,14 @@ fn shown(path: &Path) -> String {
     format!("{} cannot be made", path.display())
 }
 
-/// What a process says that it sent.
+/// The traffic counters that a process reports.
 struct Sent {
     datagrams: f64,
     bytes: f64,
 }
 
 impl Sent {
-    /// Asks its `/metrics`.
+    /// Reads the counters from the process's `/metrics`.
     async fn ask(admin: SocketAddr) -> anyhow::Result<Self> {
         let page = http_get(admin, "/metrics").await?;
         let value = |what| {

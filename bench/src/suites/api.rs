@@ -47,15 +47,15 @@ const LEASES: [Regime; 2] = [
         period: Duration::from_secs(120),
     },
 ];
-/// Kubelets that leave liveness to others: none renews anything while it is looked at.
+/// The kubelet period when swimlet detects failures: long enough that no Lease is renewed during a measurement.
 const NO_LEASES: Duration = Duration::from_hours(24);
 const LEASE_NAMESPACE: &str = "kube-node-lease";
-/// Somebody else writes so often.
+/// The interval between the background client's writes.
 const NEIGHBOUR_EVERY: Duration = Duration::from_millis(100);
 const NEIGHBOUR: &str = "somebody-else";
-/// Between two points of the picture, in seconds.
+/// The interval between two points of the plot, in seconds.
 const PICTURE_STEP_S: u32 = 5;
-/// Before requests are counted: what was written before is compacted then.
+/// The wait before requests are counted, in which etcd compacts earlier writes.
 const SETTLED: Duration = Duration::from_secs(20);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(2));
 
@@ -98,7 +98,7 @@ pub(crate) fn run(
     findings.after(outcome)
 }
 
-/// The same Nodes watched by swimlet, then by nobody, and then by their Leases.
+/// Measures the same Nodes with swimlet, then without failure detection, and then with Leases.
 async fn measure(
     how: &How,
     options: &Options,
@@ -117,7 +117,8 @@ async fn measure(
     for regime in LEASES.iter().take(if how.quick { 1 } else { 2 }) {
         let _renewing = stage.renew_all(regime.period).await?;
         let leases = stage.with(regime.name, phases, progress).await?;
-        // What is less than the servers' own ups and downs is nothing. Whose clocks go slower asks for less.
+        // A cost below the idle baseline is noise and counts as zero. Slowed clocks send fewer requests, so scale
+        // by the slowdown.
         let liveness = |cost: &Cost| (cost.cores() - nobody.cores()).max(0.0) * cost.slower;
         ratio = ratio.or(Some(liveness(&swimlet) / liveness(&leases)));
     }
@@ -135,14 +136,14 @@ async fn measure(
     Ok(())
 }
 
-/// A real API server, and somebody else who writes to it.
+/// A real API server, and a background client that writes to it.
 struct Stage {
     cluster: ControlPlane,
     client: Client,
     neighbour: Neighbour,
     beside: Handle,
     nodes: usize,
-    /// For how long requests are counted each time.
+    /// The duration of each measurement.
     rest: Duration,
     only_rest: bool,
 }
@@ -151,7 +152,7 @@ impl Stage {
     async fn build(how: &How, options: &Options, beside: &Handle) -> anyhow::Result<Self> {
         let cluster = ControlPlane::start(RigOptions {
             audit_bodies: false,
-            // So that what is written in a phase is compacted in it, too.
+            // Compact often, so that a phase includes the compaction of its own writes.
             api_server_flags: vec![format!("--etcd-compaction-interval={}s", SETTLED.as_secs())],
             ..RigOptions::machine()
         })
@@ -171,7 +172,8 @@ impl Stage {
         })
     }
 
-    /// Lets swimlet watch the nodes, and a zone of them die. Tells what the servers did before that.
+    /// Runs swimlet on the nodes, and then crashes a zone unless `only_rest` is set. Returns the servers'
+    /// steady-state cost, measured before the crash.
     async fn with_swimlet(
         &self,
         tempo: &'static Tempo,
@@ -208,7 +210,7 @@ impl Stage {
         Ok(cost)
     }
 
-    /// Tells what the servers do while the nodes are watched by something else.
+    /// Measures the servers' cost in a phase without swimlet.
     async fn with(
         &self,
         what: &str,
@@ -236,8 +238,8 @@ impl Stage {
         Servers::watch(&self.cluster, &self.neighbour).await
     }
 
-    /// Renews the Leases of all nodes as their kubelets would, and follows them as the controller manager would
-    /// that judges nodes by them, until the value is dropped.
+    /// Renews the Leases of all nodes as their kubelets would, and watches them as the controller manager would,
+    /// until the returned set is dropped.
     async fn renew_all(&self, period: Duration) -> anyhow::Result<JoinSet<()>> {
         let leases: Api<Lease> = Api::namespaced(self.client.clone(), LEASE_NAMESPACE);
         let all = leases.list(&ListParams::default()).await?.items;
@@ -267,7 +269,7 @@ async fn renew(leases: Api<Lease>, mut lease: Lease, period: Duration, first: Du
     loop {
         let spec = lease.spec.get_or_insert_default();
         spec.renew_time = Some(MicroTime(Timestamp::now()));
-        // One that fails is tried again a period later, with what the server has.
+        // A failed renewal is retried one period later, with the server's current version of the Lease.
         let renewed = leases.replace(&name, &how, &lease).await;
         match renewed {
             Ok(renewed) => lease = renewed,
@@ -277,7 +279,7 @@ async fn renew(leases: Api<Lease>, mut lease: Lease, period: Duration, first: Du
     }
 }
 
-/// Looks at the API server and etcd from its making on.
+/// Measures the API server and etcd, starting when this value is created.
 struct Servers<'a> {
     cluster: &'a ControlPlane,
     began: Timestamp,
@@ -286,17 +288,17 @@ struct Servers<'a> {
     logged_bytes: f64,
 }
 
-/// What they did in a second.
+/// The load on the API server and etcd, per second.
 struct Cost {
-    /// When somebody wrote for the sake of liveness, in seconds since the beginning.
+    /// The time of each write for failure detection, in seconds since the measurement began.
     writes_s: Vec<f64>,
     seconds: f64,
     logged_bytes: f64,
     api_server_cores: f64,
     etcd_cores: f64,
-    /// How long somebody else's writes took, in milliseconds.
+    /// The latencies of the background client's writes, in milliseconds.
     neighbour_ms: Vec<f64>,
-    /// How many times slower than the machine's the clocks went of those who were served.
+    /// How many times slower than the wall clock the clients' clocks ran.
     slower: f64,
 }
 
@@ -368,15 +370,15 @@ impl Cost {
     }
 }
 
-/// What etcd appended to its log since its start.
+/// Returns the bytes that etcd has appended to its write-ahead log since it started.
 async fn logged_bytes(cluster: &ControlPlane) -> anyhow::Result<f64> {
     let page = http_get(cluster.etcd_address(), "/metrics").await?;
     metric(&page, "etcd_disk_wal_write_bytes_total")
 }
 
-/// Somebody else who writes to the same API server, and minds how long that takes.
+/// A background client that writes to the same API server and records its latency.
 struct Neighbour {
-    /// In milliseconds, since somebody asked.
+    /// The write latencies since they were last read, in milliseconds.
     times: Arc<Mutex<Vec<f64>>>,
     task: JoinHandle<()>,
 }
@@ -393,7 +395,7 @@ impl Neighbour {
         Ok(Self { times, task })
     }
 
-    /// How long its writes took since the last call.
+    /// Returns the write latencies since the last call.
     async fn times(&self) -> Vec<f64> {
         std::mem::take(&mut *self.times.lock().await)
     }
@@ -411,7 +413,7 @@ async fn write(maps: Api<ConfigMap>, times: Arc<Mutex<Vec<f64>>>) {
         let patch = Patch::Merge(json!({ "data": { "count": count.to_string() } }));
         let written = maps.patch(NEIGHBOUR, &PatchParams::default(), &patch).await;
         let took = now().duration_since(began).as_secs_f64() * 1_000.0;
-        // One that fails was not quick.
+        // A failed write counts as infinitely slow.
         let took = written.map_or(f64::INFINITY, |_| took);
         times.lock().await.push(took);
         sleep(NEIGHBOUR_EVERY).await;

@@ -12,7 +12,7 @@ use crate::machine::Watch;
 use crate::progress::Progress;
 use crate::suites::How;
 
-/// Counts between the entrance to the bench's function of that name and its exit.
+/// Counts the instructions between the entry and exit of the benchmark's function `counted`.
 ///
 /// gungraun does the same with a second program, whose version has to match, and leaves reports that
 /// `compare` does not read.
@@ -52,7 +52,7 @@ fn count(quick: bool, progress: &mut Progress) -> anyhow::Result<Findings> {
     })
 }
 
-/// What it says, on both ways.
+/// Runs the command, and returns its standard output and standard error.
 fn output(command: &mut Command) -> anyhow::Result<(String, String)> {
     let output = command
         .stdin(Stdio::null())
@@ -76,7 +76,7 @@ fn collected(told: &str) -> Option<f64> {
 mod tests {
     use super::*;
 
-    /// Guards a count that callgrind did not make: it is no zero.
+    /// A missing callgrind count must not be read as zero.
     #[test]
     fn a_count_is_read_from_what_callgrind_tells() {
         let told = "==7== Events    : Ir\n==7== Collected : 1234\n==7== \n";

@@ -32,23 +32,24 @@ use crate::suites::reports::cargo;
 use cluster::{Anomaly, Cluster, Harm, Patience, Rest, Wronged};
 use rounds::Entrant;
 
-/// Members that are sick at once where many are; an eighth of a small cluster.
+/// The maximum number of members that are degraded at once. A small cluster degrades an eighth of its members.
 const SICK_MAX: usize = 16;
 
-/// Within so many seconds all is well again after an anomaly, on an idle machine.
+/// The target for the recovery time after an anomaly on an idle machine, in seconds.
 const HEALED_AIM_S: f64 = 15.0;
-/// For the start's news to be told to everybody.
+/// The time allowed for the gossip from startup to reach all members.
 const SETTLED: Duration = Duration::from_secs(15);
-/// The next cluster starts when this part of the processors was to spare …
+/// The next cluster starts once this fraction of the CPUs has been free for [`SPARE_FOR`].
 const SPARE_TO_START: f64 = 0.4;
-/// … for so long, which is longer than any of them takes to get busy …
+/// How long free CPU is sampled. This is longer than any cluster takes to become busy.
 const SPARE_FOR: Duration = Duration::from_secs(3);
-/// … or after so long for each member of the largest, on a machine that has other work.
+/// On a machine with other load, the next cluster starts anyway after this time per member of the largest cluster.
 const TURN_MAX_EACH: Duration = Duration::from_millis(200);
-/// From this size on a cluster that forms, or tells of a death, wants a processor or more. Where two do that at
-/// once, their members miss their probes and never come to rest again.
+/// From this size on, a cluster needs a core or more while it forms or gossips a failure. If two do so at once,
+/// their members miss probes and never return to a steady state.
 const ONE_AT_A_TIME_FROM: usize = 500;
-/// By so much ours is first at that: after another one that did not recover, nothing may be left to measure.
+/// swimlet's head start for the crash trials: after another cluster fails to recover, it may be impossible to
+/// measure anything.
 const HEAD_START: Duration = Duration::from_secs(3);
 const LIMITS: Limits = Limits::of_time(Duration::from_hours(6));
 
@@ -88,43 +89,43 @@ enum Peer {
     Chitchat,
 }
 
-/// How much is done to each cluster.
+/// The workload and faults applied to each cluster.
 struct Effort {
-    /// For how long it is watched at rest.
+    /// The duration of the steady-state measurement.
     rest: Duration,
-    /// What its members suffer from, in turn.
+    /// The faults to inject, in order.
     anomalies: Vec<(String, Anomaly)>,
     patience: Patience,
-    /// Members that die, one after the other.
+    /// The number of members to crash, one after the other.
     deaths: usize,
 }
 
-/// What clusters share that run at the same time.
+/// The state shared by clusters that run at the same time.
 struct Round<'a> {
-    /// Held by the one that starts next.
+    /// Held by the cluster that starts next.
     turn: Mutex<()>,
-    /// For how long that waits for room at most.
+    /// The longest time that the next cluster waits for free CPU.
     turn_max: Duration,
-    /// Nothing is measured while one of them forms.
+    /// Delays all measurements until no cluster is still forming.
     formed: Barrier,
-    /// Held by the large one whose members die.
+    /// Held by the large cluster that is running its crash trials.
     dying: Mutex<()>,
     steps_done: Cell<u64>,
     progress: &'a Progress,
 }
 
-/// What one cluster showed; what all figures of it are made of.
+/// The raw measurements of one cluster, from which its figures are computed.
 struct Seen {
     rest: Rest,
-    /// What each anomaly did.
+    /// The effect of each anomaly.
     harms: Vec<(String, Harm)>,
-    /// Seconds from each death to its notice; infinitely many if there was none.
+    /// The detection time of each crash, in seconds; infinite if it was not detected.
     deaths: Vec<f64>,
-    /// How many more were planned.
+    /// The number of planned crashes that were skipped.
     left_out: usize,
-    /// What befell the living at rest, and at each death of another.
+    /// The false positives in steady state, and during each crash of another member.
     wronged: Vec<Wronged>,
-    /// What the machine did while it was measured: at rest, in each anomaly, and while members died.
+    /// The machine's load in steady state, during each anomaly, and during the crashes.
     loads: Vec<Load>,
 }
 
@@ -138,7 +139,7 @@ impl Effort {
             pause: Duration::ZERO,
             times: 1,
         };
-        // Lifeguard's (arXiv 1707.00788 §V): a slow process, and a machine with no time for it.
+        // The anomalies from Lifeguard (arXiv 1707.00788 §V): a slow process, and a CPU-starved machine.
         let one = Anomaly {
             begin: Order::Hold,
             sick: 1,
@@ -173,26 +174,26 @@ impl Effort {
         }
     }
 
-    /// What progress is told by.
+    /// Returns the number of steps for the progress bar.
     fn steps(&self) -> u64 {
         (1 + self.anomalies.len() + self.deaths) as u64
     }
 
-    /// How many are sick at once.
+    /// Returns the largest number of members that are degraded at once.
     fn sick_max(&self) -> usize {
         let sick = self.anomalies.iter().map(|(_, anomaly)| anomaly.sick);
         sick.max().unwrap_or_default()
     }
 
-    /// How many members it takes: as many as fall ill or die stay well.
+    /// Returns the minimum cluster size, at which more members stay healthy than are degraded or crashed.
     fn members_min(&self) -> usize {
         2 * (self.deaths + self.sick_max()) + 2
     }
 }
 
 impl Round<'_> {
-    /// Waits until there is room for one more to form. That takes far more than to rest, and clusters that all
-    /// do it at once miss their probes and never come to an end.
+    /// Waits until there is enough free CPU for another cluster to form. Forming costs far more than the steady
+    /// state, and clusters that all form at once miss their probes and never finish.
     async fn wait_for_turn(&self) -> MutexGuard<'_, ()> {
         let turn = self.turn.lock().await;
         let room = async {
@@ -204,7 +205,7 @@ impl Round<'_> {
                 }
             }
         };
-        // If there is none, the report tells how busy the machine was.
+        // On a timeout the cluster starts anyway, and the report shows how busy the machine was.
         let _ = timeout(self.turn_max, room).await;
         turn
     }
@@ -216,7 +217,7 @@ impl Round<'_> {
 }
 
 impl Anomaly {
-    /// What it is called where members are held.
+    /// Returns the label of an anomaly that blocks members.
     fn blocked(&self) -> String {
         let (lasts, all) = (self.lasts, self.lasts + self.pause);
         let [lasts, all] = [lasts, all].map(|time| time.as_secs_f64());
@@ -237,7 +238,8 @@ impl Peer {
         }
     }
 
-    /// Starts a cluster of them, at that place in its round; builds it first where need be.
+    /// Returns the command that starts a cluster of this implementation, building the program first if necessary.
+    /// `place` is the cluster's index in its round.
     fn command(self, members: usize, place: usize) -> anyhow::Result<Command> {
         let host = |of| {
             let mut command = Command::new(std::env::current_exe()?);
@@ -253,7 +255,7 @@ impl Peer {
         if self == Self::MemberlistLean {
             command.arg("--lean");
         }
-        // Each has a network of its own, below those of ours.
+        // Each cluster gets its own loopback subnet, numbered below those that swimlet's swarms use.
         let network = 1 + (std::process::id() as usize + place) % 63;
         let (members, network) = (members.to_string(), network.to_string());
         command.args(["--members", &members, "--network", &network]);
@@ -261,7 +263,7 @@ impl Peer {
     }
 }
 
-/// The released memberlist in a program of ours, built if it is not there yet.
+/// Returns the path of our wrapper around the released memberlist, and builds it if it is missing.
 fn memberlist() -> anyhow::Result<PathBuf> {
     let program = GoProgram {
         name: "memberlist-peers",
@@ -272,7 +274,7 @@ fn memberlist() -> anyhow::Result<PathBuf> {
     program.path()
 }
 
-/// The released chitchat in a program of ours. Cargo sees whether there is anything to build.
+/// Builds our wrapper around the released chitchat, and returns its path. Cargo skips the build if it is current.
 fn chitchat() -> anyhow::Result<PathBuf> {
     let bench = Path::new(env!("CARGO_MANIFEST_DIR"));
     let target = bench.join("../target/chitchat-peers");
@@ -348,13 +350,13 @@ async fn round(
     measured: &mut Vec<(Entrant, Phase)>,
     progress: &mut Progress,
 ) -> anyhow::Result<()> {
-    // What is built for them is not their work.
+    // Build the programs first, so that the build is not counted as the clusters' load.
     let mut ready = Vec::new();
     for (place, &entrant) in entrants.iter().enumerate() {
         let command = entrant.peer.command(entrant.members, place)?;
         ready.push((entrant, command, Effort::of(how, options, entrant.members)));
     }
-    // The largest form first, while there is most room; ours last, which does it at an even pace.
+    // The largest clusters form first, while most CPU is free. swimlet goes last, because it paces its startup.
     ready.sort_by_key(|(entrant, ..)| Reverse(*entrant));
     let largest = ready.first().map_or(0, |(entrant, ..)| entrant.members);
     let what = format!("{} clusters of up to {largest} members", entrants.len());
@@ -384,7 +386,7 @@ fn left_out(entrant: Entrant) -> Phase {
     }
 }
 
-/// One cluster, from its start to its end.
+/// Starts, measures and stops one cluster.
 async fn cluster(
     entrant: Entrant,
     command: Command,
@@ -411,7 +413,8 @@ async fn cluster(
     })
 }
 
-/// What is told of a cluster that did not form: on a small machine large ones need not, but ours.
+/// Returns the figure for a cluster that did not form. That fails the run only for swimlet: large clusters of the
+/// other libraries may not form on a small machine.
 fn unformed(peer: Peer) -> Figure {
     let formed = Figure::new("until everybody knew everybody", Unit::Seconds, None);
     match peer {
@@ -420,7 +423,7 @@ fn unformed(peer: Peer) -> Figure {
     }
 }
 
-/// Ours by memberlist's: what a busy machine changes least.
+/// Returns swimlet's figures divided by memberlist's. A busy machine affects these ratios least.
 fn side_by_side(members: usize, phases: &[Phase]) -> Option<Phase> {
     let of = |peer| {
         let name = Entrant { members, peer }.name();
@@ -436,7 +439,7 @@ fn side_by_side(members: usize, phases: &[Phase]) -> Option<Phase> {
             ratio,
         )
     };
-    // Its detection slows with the logarithm of its size, ours does not.
+    // memberlist's detection time grows with the logarithm of the cluster size; swimlet's does not.
     let most = if members >= 500 { 0.45 } else { 0.65 };
     let busier = theirs.load.distrust().map_or(ours.load, |_| theirs.load);
     Some(Phase {
@@ -456,7 +459,7 @@ const MEDIAN: &str = "death to notice, median";
 const BYTES: &str = "bytes that it sends, IP and UDP headers included";
 
 impl Seen {
-    /// That of the first part of which nothing is to be trusted, if there is one.
+    /// Returns the load of the first unreliable measurement, or of the first measurement if all are reliable.
     fn load(&self) -> Load {
         let mut loads = self.loads.iter().copied();
         let distrusted = loads.find(|load| load.distrust().is_some());
@@ -511,8 +514,8 @@ impl Seen {
     }
 }
 
-/// Whom the healthy ones took for dead while that happened, and who was written. Members do miss each
-/// other on a machine that cannot carry them all; a write has to be right there too.
+/// Returns the false positives during `what`: healthy members considered dead, and healthy Nodes marked. Members do
+/// miss each other's probes on an overloaded machine, but no healthy Node may be marked even then.
 fn wrongs(what: &str, wronged: Wronged, peer: Peer) -> Vec<Figure> {
     let held = format!("{what}: healthy members held dead");
     let held = Figure::count(held, wronged.held_dead);
@@ -565,7 +568,7 @@ async fn measure(
         wronged: vec![at_rest],
         loads,
     };
-    // foca's news costs little.
+    // foca's gossip is cheap, so it need not wait for its turn.
     let turn = if is_large && peer != Peer::Foca {
         if peer != Peer::Swimlet {
             cluster.wait(HEAD_START).await?;
@@ -575,11 +578,12 @@ async fn measure(
         None
     };
     let (watch, mut load) = (Watch::start(), None);
-    // Neither the seeds and hosts of our aggregators, which are the first, nor who was sick.
+    // Spare the first members, which are the seeds and host swimlet's aggregators, and those that were degraded.
     for victim in (0..members - effort.sick_max()).rev().take(effort.deaths) {
         let meanwhile = Watch::start();
         let noticed = cluster.kill(victim, peer == Peer::Swimlet).await?;
-        // It would only get worse. Ours has to be right on a full machine too.
+        // More crashes would only worsen the overload. swimlet continues, because it must be correct under overload
+        // too.
         if turn.is_some() && peer != Peer::Swimlet && meanwhile.load().fills_the_machine() {
             break;
         }

@@ -17,7 +17,7 @@ use crate::machine::Watch;
 use crate::progress::Progress;
 use crate::suites::How;
 
-/// Members are watched at rest for so many seconds.
+/// The duration of the steady-state measurement, in seconds.
 const REST_S: u64 = 60;
 /// Seeds of each of the 120 cells.
 const GRID_SEEDS: u64 = 3;
@@ -55,7 +55,7 @@ fn simulate(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<F
     })
 }
 
-/// Crashes in clusters of one size that lose 1 % of their packets, ours and foca's.
+/// Measures crash detection by swimlet and foca in clusters of one size with 1% packet loss.
 fn detection(
     nodes: u32,
     crashes: u32,
@@ -112,7 +112,7 @@ fn detection(
     })
 }
 
-/// What members send when nothing happens.
+/// Measures the members' steady-state traffic.
 fn rest(nodes: u32, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase> {
     let name = format!("{nodes} simulated nodes at rest");
     progress.begin(&name, 1);
@@ -161,7 +161,7 @@ fn times(who: &str, what: &str, times: &Times) -> [Figure; 2] {
     })
 }
 
-/// Lifeguard's anomalies (arXiv 1707.00788 §V) in clusters of 128, beside foca's.
+/// Runs Lifeguard's anomalies (arXiv 1707.00788 §V) in clusters of 128, for swimlet and foca.
 fn grid(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase> {
     let mut cells = cells(seed, if quick { 1 } else { GRID_SEEDS });
     if quick {
@@ -200,7 +200,7 @@ fn grid(quick: bool, seed: u64, progress: &mut Progress) -> anyhow::Result<Phase
     })
 }
 
-/// [`measure::each`] of worlds that may take minutes, and so tell of each step.
+/// Like [`measure::each`], for simulations that may take minutes and so report progress after each step.
 fn in_steps<R: Send>(
     what: &str,
     seeds: &[u64],

@@ -19,33 +19,33 @@ use crate::progress::Progress;
 use crate::quic;
 use crate::suites::How;
 
-/// How often members are asked what they see: asking thousands costs a little too.
+/// How often the members' views are polled. Polling thousands of members has a small cost too.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// For the mesh to become one after anything.
+/// The timeout for the mesh to converge after any change.
 const WHOLE_MAX: Duration = Duration::from_mins(20);
-/// Members whose gaps are told where the mesh does not become one.
+/// The number of members whose missing peers are listed if the mesh does not converge.
 const GAPS_TOLD: usize = 5;
-/// In a quick run the members' clocks go so many times slower: any machine is to carry 300 of them,
-/// built without optimisation and beside other work.
+/// The clock slowdown in a quick run, so that any machine can run 300 members in an unoptimised build and beside
+/// other work.
 const SLOWER_QUICK: f64 = 3.0;
-/// With which clocks the first nodes start.
+/// The clock slowdown with which the first nodes start.
 const SLOWER_STARTING: f64 = 4.0;
-/// Time for baselines and late news before anything is measured, if it is not a quick run. Judges are slower
-/// with a node that has come back for as long.
+/// The wait for baselines and late updates before a measurement, except in a quick run. For the same time after a
+/// node recovers, the aggregators are slower to mark it.
 const SETTLED: Duration = Duration::from_secs(30);
-/// After its return a node may be written for what was seen of it before.
+/// For this long after a node recovers, marking it is not a false positive: the evidence may predate the recovery.
 const INNOCENT_AFTER: Duration = Duration::from_secs(10);
-/// Members that a roll-out replaces at a time, as a part of them all: 5 %.
+/// The number of batches in a rollout: each replaces 5% of the agents.
 const ROLLED_PART: usize = 20;
-/// The first nodes host the aggregators, and stay.
+/// The first nodes host the aggregators, and are never crashed.
 const HOSTS: usize = 3;
-/// QUIC endpoints without anything else that are measured beside ours, at most: more of them cost as much each.
+/// The maximum number of bare QUIC endpoints measured as a baseline. With more, the cost per endpoint is the same.
 const BARE_MAX: usize = 1_000;
-/// Over so many rounds of probes, or one in a quick run.
+/// The number of probe rounds for that baseline. A quick run uses one.
 const BARE_ROUNDS: u32 = 4;
-/// No run takes longer.
+/// The time limit of a run.
 const RUN_MAX: Duration = Duration::from_hours(2);
-/// No run takes more memory, in megabytes, unless it is told to.
+/// The default memory limit of a run, in megabytes.
 const MEMORY_MAX_MB: f64 = 10_000.0;
 
 /// The options of the `swarm` suite.
@@ -79,12 +79,12 @@ pub(super) struct Run<'a> {
     pub(super) swarm: Swarm,
     pub(super) progress: &'a mut Progress,
     phases: &'a mut Vec<Phase>,
-    /// Since when nodes are dead, or alive again, by the members' clocks.
+    /// When each node crashed (`dead`) or recovered (`back`), by the members' clocks.
     dead: BTreeMap<usize, Duration>,
     back: BTreeMap<usize, Duration>,
 }
 
-/// A phase under way, by the machine's clock and by the members'.
+/// Times a running phase, by both the wall clock and the members' clocks.
 pub(super) struct Span {
     pub(super) watch: Watch,
     tempo: &'static Tempo,
@@ -100,7 +100,7 @@ pub(crate) fn run(
         .get_or_init(|| usize::from(options.receive_buffer) * 1_024);
     let bare_ms = bare(options.nodes(how), how, progress)?;
     let (members, beside) = (runtime(MEMBERS)?, runtime(BESIDE)?);
-    // While they start they have less room than ever after.
+    // Start with slow clocks: CPU is scarcer during startup than at any later time.
     let tempo = Tempo::new(SLOWER_STARTING);
     let mut phases = Vec::new();
     let outcome = {
@@ -124,7 +124,7 @@ pub(crate) fn run(
     findings.after(outcome)
 }
 
-/// Processor time of a QUIC endpoint that only probes.
+/// Measures the CPU time of a QUIC endpoint that only sends and answers probes.
 fn bare(nodes: usize, how: &How, progress: &mut Progress) -> anyhow::Result<f64> {
     let rounds = if how.quick { 1 } else { BARE_ROUNDS };
     progress.begin("QUIC endpoints without members probe each other", 1);
@@ -162,7 +162,7 @@ async fn measure(
         let one = format!("one of {nodes} nodes dies");
         run.die(&one, &victims(HOSTS, 1), 6.0).await?;
         if !how.quick {
-            // Brakes count who fell lately, so few die in a small mesh.
+            // The circuit breakers count recent failures, so crash only a few nodes in a small mesh.
             let few = 10.min(nodes / 25).max(2);
             run.settle().await;
             let some = format!("{few} of {nodes} nodes die");
@@ -179,7 +179,7 @@ async fn measure(
     Ok(())
 }
 
-/// Waits until every running member holds every other alive.
+/// Waits until every running member considers all others alive.
 pub(super) async fn whole(swarm: &Swarm, progress: &Progress) -> anyhow::Result<Mesh> {
     let deadline = now() + WHOLE_MAX;
     loop {
@@ -196,7 +196,7 @@ pub(super) async fn whole(swarm: &Swarm, progress: &Progress) -> anyhow::Result<
     }
 }
 
-/// What members take at rest, and how that compares to bare QUIC endpoints on this machine.
+/// Returns the members' steady-state CPU use, and its ratio to that of bare QUIC endpoints on this machine.
 fn processor_time(cores: f64, members: f64, bare_ms: f64) -> Vec<Figure> {
     let member_ms = cores * 1_000.0 / members;
     let mut figures = vec![
@@ -220,12 +220,12 @@ impl Span {
         }
     }
 
-    /// How long it has taken by the members' clocks, in seconds.
+    /// Returns the elapsed time by the members' clocks, in seconds.
     fn seconds(&self) -> f64 {
         (self.tempo.elapsed() - self.began).as_secs_f64()
     }
 
-    /// How many times slower than the machine's they have gone.
+    /// Returns how many times slower than the wall clock the members' clocks have run.
     pub(super) fn slower(&self) -> f64 {
         self.watch.seconds() / self.seconds().max(0.001)
     }
@@ -299,7 +299,7 @@ impl<'a> Run<'a> {
                 Figure::new("memory", Unit::Megabytes, resident_mb()),
             ],
         );
-        // A new leader watches for this long before it writes.
+        // A new leader waits this long before it marks any node.
         self.pass(self.swarm.detection()).await;
         Ok(())
     }
@@ -309,7 +309,7 @@ impl<'a> Run<'a> {
         self.pass(SETTLED).await;
     }
 
-    /// Watches the mesh while nothing happens.
+    /// Measures the mesh in steady state.
     async fn rest(&mut self, rest: Duration, bare_ms: f64) -> anyhow::Result<()> {
         self.progress
             .begin("measuring the steady state", rest.as_secs());
@@ -317,7 +317,7 @@ impl<'a> Run<'a> {
         let (before, span) = (self.swarm.mesh().await, self.begin());
         self.pass(rest).await;
         let seconds = span.seconds();
-        // If the members' clocks went like the machine's.
+        // Scale to the CPU use that the members would have with clocks at full speed.
         let cores = |threads| span.watch.threads(threads) * span.slower();
         let (members_cores, beside) = (cores(MEMBERS), cores(BESIDE));
         let after = self.swarm.mesh().await;
@@ -372,7 +372,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Kills these nodes at once, waits until they are written, and switches them on again.
+    /// Crashes these nodes at once, waits until they are marked, and boots them again.
     async fn die(&mut self, what: &str, victims: &[usize], median_s: f64) -> anyhow::Result<()> {
         self.progress.begin(what, victims.len() as u64);
         let span = self.begin();
@@ -391,7 +391,7 @@ impl<'a> Run<'a> {
                     Some(took) => {
                         written.entry(change.node).or_insert(took.as_secs_f64());
                     }
-                    // About the living, or somebody who was still alive then.
+                    // The node is alive, or was still alive when it was marked.
                     None => false_writes += self.is_false(&change),
                 }
             }
@@ -438,7 +438,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// One of three zones loses its power, but for the host of an aggregator.
+    /// Simulates a power loss in one of three zones, except on the node that hosts an aggregator.
     pub(super) async fn zone_dies(&mut self) -> anyhow::Result<()> {
         let zone: Vec<usize> = self.swarm.zone(2).filter(|node| *node >= HOSTS).collect();
         let nodes = self.swarm.nodes();
@@ -468,13 +468,13 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Waits until every running member holds every other alive.
+    /// Waits until every running member considers all others alive.
     async fn whole(&mut self, what: &str) -> anyhow::Result<Mesh> {
         self.progress.begin(what, self.swarm.nodes() as u64);
         whole(&self.swarm, self.progress).await
     }
 
-    /// Lets time pass by the members' clocks, and tells how much.
+    /// Waits for `time` by the members' clocks, and reports progress.
     pub(super) async fn pass(&self, time: Duration) {
         let began = self.swarm.tempo().elapsed();
         while let Some(left) = time.checked_sub(self.swarm.tempo().elapsed() - began) {
@@ -483,7 +483,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Whether a write is about a node with which nothing is wrong.
+    /// Returns 1 if the change is a false positive (a healthy node was marked), and 0 otherwise.
     fn is_false(&self, change: &Change) -> usize {
         let back = self.back.get(&change.node);
         let innocent = back.is_none_or(|back| change.at.saturating_sub(*back) > INNOCENT_AFTER);
@@ -494,14 +494,14 @@ impl<'a> Run<'a> {
         Span::begin(self.swarm.tempo())
     }
 
-    /// Adds a line to the picture of the last phase.
+    /// Adds a series to the plot of the last phase.
     pub(super) fn picture(&mut self, line: Series) {
         if let Some(phase) = self.phases.last_mut() {
             phase.series.push(line);
         }
     }
 
-    /// Adds a phase, with the writes that nobody has looked at yet.
+    /// Records a phase, and counts the false positives among the Node changes that have not been read yet.
     pub(super) fn end_phase(&mut self, name: String, span: Span, mut figures: Vec<Figure>) {
         let changes = self.swarm.changes();
         let others: usize = changes.iter().map(|change| self.is_false(change)).sum();

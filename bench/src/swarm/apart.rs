@@ -11,14 +11,14 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// A runtime beside the others. It ends with this, which may be dropped anywhere.
+/// A separate runtime that shuts down when this value is dropped. Dropping it is safe in async code too.
 pub(super) struct Apart {
     handle: Handle,
     _end: DropGuard,
 }
 
 impl Apart {
-    /// So many threads, which bear that name.
+    /// Starts a runtime with `workers` threads, all named `threads`.
     pub(super) fn new(threads: &str, workers: usize) -> io::Result<Self> {
         let mut builder = Builder::new_multi_thread();
         builder.enable_all().worker_threads(workers);
@@ -26,12 +26,12 @@ impl Apart {
         Self::of(threads, move || builder.build())
     }
 
-    /// One thread of that name, with the runtime that an agent has in production.
+    /// Starts one thread with the given name, running the runtime that an agent uses in production.
     pub(super) fn as_agent(thread: &str) -> io::Result<Self> {
         Self::of(thread, single_threaded)
     }
 
-    /// The runtime belongs to a thread of its own.
+    /// Builds the runtime on a dedicated thread, which owns it.
     fn of(
         thread: &str,
         build: impl FnOnce() -> io::Result<Runtime> + Send + 'static,
@@ -43,7 +43,7 @@ impl Apart {
         thread.spawn(move || {
             let runtime = build();
             let handle = runtime.as_ref().map(|runtime| runtime.handle().clone());
-            // Nobody waits for it if the thread was not started.
+            // The send fails only if the caller no longer waits for the handle.
             let _ = sender.send(handle.map_err(|error| io::Error::from(error.kind())));
             if let Ok(runtime) = runtime {
                 runtime.block_on(ends.cancelled());
@@ -57,7 +57,7 @@ impl Apart {
         })
     }
 
-    /// Runs a future there, and what it spawns.
+    /// Runs a future on this runtime. Tasks that it spawns run there too.
     pub(super) fn spawn<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,

@@ -26,12 +26,12 @@ use swimlet_demo::AgentPods;
 use swimlet_demo::loopback::NAMESPACE;
 use swimlet_member::config::Seed;
 
-/// A Lease outlives so many of its renewals, as Kubernetes has it.
+/// The Lease duration in renewal periods, as in Kubernetes.
 const RENEWALS_EACH: u32 = 4;
-/// Changes of Nodes that wait to be looked at, for each node: a crash, a return, and room.
+/// The buffer size for Node changes, per node: enough for a crash and a recovery, with a margin.
 const CHANGES_EACH: usize = 8;
-/// Kubelets that say on one port that they are well. A port for each would be a third of the open files, and one
-/// for all would leave its clients no ports of their own.
+/// The number of kubelets that share one healthz port. One port each would take a third of the open files, and a
+/// single port for all would exhaust its clients' ephemeral ports.
 const HEALTHZ_SHARED_BY: usize = 50;
 const WELL: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nok";
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -43,23 +43,23 @@ pub(crate) struct Change {
     pub(crate) node: usize,
     /// `True`, `False` or `Unknown`.
     pub(crate) status: String,
-    /// When the API server's watch told it, by the members' clocks.
+    /// When the watch delivered the change, by the members' clocks.
     pub(crate) at: Duration,
 }
 
 /// The configuration of the API server and the hollow kubelets.
 #[derive(Clone, Debug)]
 pub(crate) struct Server {
-    /// The admin's kubeconfig of a real API server, which has the namespace `swimlet-system`; without
-    /// it there is a stand-in in this process.
+    /// The admin kubeconfig of a real API server, which has the namespace `swimlet-system`. If `None`, a fake API
+    /// server runs in this process.
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// How often each kubelet looks at its Node and renews its Lease.
+    /// How often each kubelet checks its Node and renews its Lease.
     pub(crate) kubelet_period: Duration,
 }
 
 impl Default for Server {
-    /// A stand-in, and kubelets as in the relaxed regime (docs/operate/relaxed.md): most of what this
-    /// process does is the mesh's work.
+    /// A fake API server, and kubelets that renew their Leases rarely (docs/operate/relaxed.md), so that most of
+    /// this process's work is the mesh's.
     fn default() -> Self {
         Self {
             kubeconfig: None,
@@ -68,18 +68,18 @@ impl Default for Server {
     }
 }
 
-/// The API server's side.
+/// The API server and the simulated kubelets of a swarm.
 pub(super) struct ApiSide {
     beside: Runtime,
-    /// Where agents look whether the API server is there.
+    /// The address at which agents check that the API server is reachable.
     seed: Seed,
     kubelet_period: Duration,
     standin: Arc<Standin>,
-    /// What all kubelets speak through.
+    /// The client that all kubelets share.
     client: Client,
     pods: AgentPods,
     changes: mpsc::Receiver<Change>,
-    /// What stands for the kubelets' `:10248`.
+    /// The listeners that simulate the kubelets' healthz port, `:10248`.
     healthz: Vec<SocketAddr>,
     tasks: JoinSet<()>,
 }
@@ -92,7 +92,7 @@ pub(super) struct Kubelet {
 }
 
 impl ApiSide {
-    /// Starts it for so many nodes on the runtime `beside`.
+    /// Starts the API server side for `nodes` nodes on the runtime `beside`.
     pub(super) async fn start(
         beside: Runtime,
         nodes: usize,
@@ -155,12 +155,12 @@ impl ApiSide {
         self.standin.config("swimlet")
     }
 
-    /// Where agents look whether the API server is there.
+    /// Returns the address at which agents check that the API server is reachable.
     pub(super) fn seed(&self) -> Seed {
         self.seed.clone()
     }
 
-    /// Where the agent of that node asks whether its kubelet is well.
+    /// Returns the address at which this node's agent checks its kubelet's health.
     pub(super) fn healthz(&self, index: usize) -> SocketAddr {
         self.healthz[index % self.healthz.len()]
     }
@@ -183,7 +183,7 @@ impl ApiSide {
         let (standin, client) = (self.standin.clone(), self.client.clone());
         let pods = self.pods.clone();
         let starting = async move {
-            // First, so that the kubelet starts the pod when it registers.
+            // Create the pod first, so that the kubelet starts it when it registers.
             pods.create(&spec.name).await?;
             anyhow::Ok(standin.kubelet_through(client, spec).await?)
         };
@@ -195,12 +195,12 @@ impl ApiSide {
         })
     }
 
-    /// What happened to the Nodes since the last call.
+    /// Returns the changes of the Nodes' Ready status since the last call.
     pub(super) fn changes(&mut self) -> Vec<Change> {
         std::iter::from_fn(|| self.changes.try_recv().ok()).collect()
     }
 
-    /// Stops it, and all kubelets.
+    /// Stops the API server side and all kubelets.
     pub(super) async fn stop(mut self) {
         self.tasks.abort_all();
         if let Some(standin) = Arc::into_inner(self.standin) {
@@ -222,14 +222,14 @@ impl Kubelet {
         self.pods.power_off(self.hollow.name());
     }
 
-    /// Dies without a word; its port swallows what comes.
+    /// Stops the kubelet abruptly. Its port then drops all incoming traffic.
     pub(super) async fn crash(&self) -> anyhow::Result<()> {
         let hollow = self.hollow.clone();
         let stopping = self.beside.spawn(async move { hollow.stop().await });
         stopping.await?.context("cannot stop a simulated kubelet")
     }
 
-    /// Is there again, and says so.
+    /// Restarts the kubelet, which then reports to the API server again.
     pub(super) async fn boot(&self) -> anyhow::Result<()> {
         let (hollow, pods) = (self.hollow.clone(), self.pods.clone());
         let resuming = self.beside.spawn(async move {
@@ -242,13 +242,14 @@ impl Kubelet {
     }
 }
 
-/// Says that a kubelet is well, as it does in the clear to its own host. The agent of a dead one does not ask.
+/// Answers every health check with `ok`, in plain HTTP as a kubelet does on localhost. The agent of a dead node
+/// sends no checks.
 async fn serve_healthz(listener: TcpListener) {
-    // One for each of its agents at most.
+    // Holds at most one task for each agent that uses this port.
     let mut answering = JoinSet::new();
     loop {
         let Ok((mut stream, _)) = listener.accept().await else {
-            // Out of descriptors, most likely: trying again at once would spin.
+            // Most likely out of file descriptors: an immediate retry would spin.
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
@@ -256,20 +257,20 @@ async fn serve_healthz(listener: TcpListener) {
         answering.spawn(async move {
             let mut request = [0; 512];
             if stream.read(&mut request).await.is_ok() {
-                // Whoever goes away before the answer needs none.
+                // A client that has disconnected needs no response.
                 let _ = stream.write_all(WELL).await;
             }
         });
     }
 }
 
-/// The configuration of that kubeconfig.
+/// Loads a client configuration from a kubeconfig file.
 async fn admin(kubeconfig: &Path) -> anyhow::Result<Config> {
     let file = Kubeconfig::read_from(kubeconfig)?;
     Ok(Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?)
 }
 
-/// Tells each change of a Ready status until nobody listens.
+/// Sends each change of a Node's Ready status to `changes`, until the receiver is dropped.
 async fn watch(client: Client, tempo: &'static Tempo, changes: mpsc::Sender<Change>) {
     let nodes = watcher(Api::<Node>::all(client), watcher::Config::default());
     let mut nodes = std::pin::pin!(nodes.default_backoff().applied_objects());

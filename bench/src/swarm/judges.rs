@@ -12,8 +12,9 @@ pub(crate) struct Judges {
 }
 
 impl Judges {
-    /// Whether all of so many nodes are judged, and nearly all kubelets were reached by each aggregator.
-    /// One whose first check came to nothing is tried again ten minutes later, and others know the way.
+    /// Returns whether there is a leader, and each aggregator considers all `nodes` nodes alive and has reached at
+    /// least 90% of the kubelets. That is enough: a failed first check is retried only ten minutes later, and other
+    /// members have reached that kubelet.
     #[must_use]
     pub(crate) const fn are_ready(&self, nodes: usize) -> bool {
         self.led && self.alive == nodes && self.paths * 10 >= nodes * 9

@@ -41,15 +41,16 @@ pub(crate) use api::{Change, Server};
 pub(crate) use judges::Judges;
 pub(crate) use swimlet_telemetry::Tempo;
 
-/// Zones, in turn.
+/// The zones, which are assigned to nodes round-robin.
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
-/// Most nodes: two bytes of their addresses tell them apart.
+/// The maximum number of nodes: their addresses differ in only two bytes.
 const NODES_MAX: usize = 60_000;
-/// Descriptors of one node: its mesh socket and its kubelet's port. A dead one has one more.
+/// File descriptors per node: its mesh socket and its kubelet's port. A dead node uses one more.
 const DESCRIPTORS_EACH: usize = 2;
-/// Descriptors beside the nodes'.
+/// File descriptors reserved for everything other than the nodes.
 const DESCRIPTORS_MORE: usize = 1_000;
-/// What members notice and nobody has looked at yet. More is missed, so a large mesh is not told of.
+/// The capacity of the queue of unread member notifications. Further ones are dropped, so large meshes do not
+/// record them.
 const NOTICED_MAX: usize = 262_144;
 
 /// The configuration of the cluster to start.
@@ -64,8 +65,8 @@ pub(crate) struct Plan {
     pub(crate) threads: &'static str,
     /// Whether to record membership changes for [`Swarm::held`].
     pub(crate) noting: bool,
-    /// How fast the members' clocks go. A machine that has too little processor time for so many carries them
-    /// at a slower pace.
+    /// The speed of the members' clocks. Slower clocks let a machine run more members than its CPUs otherwise
+    /// could.
     pub(crate) tempo: &'static Tempo,
 }
 
@@ -78,18 +79,18 @@ pub(crate) struct Swarm {
     /// The aggregators' tasks.
     tasks: Vec<Tasks>,
     apart: Apart,
-    /// Agents in processes of their own.
+    /// The number of agents that run in their own processes.
     outside: usize,
     pace: Pace,
     noticed: mpsc::Receiver<Notification>,
     numbers: HashMap<MemberKey, usize>,
 }
 
-/// What nodes are made with.
+/// The shared resources from which nodes are built.
 struct Builder {
     hosts: Loopback,
     shared: Shared,
-    /// A thread for each processor, among which the agents are dealt out.
+    /// One thread per CPU. The agents are distributed among them.
     lanes: Vec<Apart>,
 }
 
@@ -104,7 +105,7 @@ pub(crate) struct Held {
     pub(crate) down: bool,
 }
 
-/// How an agent is run in a process of its own.
+/// The settings for running an agent in its own process.
 #[derive(Clone, Debug)]
 pub(crate) struct Outside {
     /// The command line, without the program's name.
@@ -113,12 +114,12 @@ pub(crate) struct Outside {
     pub(crate) admin: SocketAddr,
 }
 
-/// The mesh at one moment.
+/// A snapshot of the mesh.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Mesh {
-    /// Members that run, aggregators included.
+    /// The number of running members, including aggregators.
     pub(crate) members: usize,
-    /// The fewest others that one of them holds alive.
+    /// The smallest number of peers that any member considers alive.
     pub(crate) alive_min: usize,
     /// Links, each counted at both ends.
     pub(crate) links: u64,
@@ -126,7 +127,7 @@ pub(crate) struct Mesh {
     pub(crate) probes: u64,
     /// Probes that went unanswered.
     pub(crate) misses: u64,
-    /// What all transports sent since their starts.
+    /// The total traffic of all transports since they started.
     pub(crate) sent: Sent,
 }
 
@@ -142,7 +143,7 @@ pub(crate) struct Sent {
 }
 
 impl Mesh {
-    /// Whether everybody that runs holds everybody alive.
+    /// Returns whether every running member considers all others alive.
     #[must_use]
     pub(crate) const fn is_whole(&self) -> bool {
         self.alive_min + 1 == self.members
@@ -150,10 +151,10 @@ impl Mesh {
 }
 
 impl Swarm {
-    /// Starts the API server's side, and three aggregators. The nodes come by [`Self::add_nodes`].
+    /// Starts the API server side and three aggregators. Add the nodes with [`Self::add_nodes`].
     ///
     /// # Errors
-    /// If this machine has no room for so many, or something cannot be started.
+    /// If the number of nodes is out of range or exceeds the open file limit, or a component fails to start.
     pub(crate) async fn start(plan: Plan) -> anyhow::Result<Self> {
         let Plan {
             nodes,
@@ -211,8 +212,8 @@ impl Swarm {
         Ok(swarm)
     }
 
-    /// Starts so many more nodes, each with its kubelet and its agent, as fast as this machine can. It is
-    /// told how many have `begun`.
+    /// Starts `count` more nodes, each with its kubelet and agent, as fast as this machine allows. Calls `begun`
+    /// with the number of nodes whose start has begun.
     ///
     /// # Errors
     /// If one of them cannot be started.
@@ -238,7 +239,7 @@ impl Swarm {
     /// Its certificate goes to `folder`.
     ///
     /// # Errors
-    /// If its kubelet cannot be started, or a file not be written.
+    /// If its kubelet cannot be started, or a file cannot be written.
     pub(crate) async fn add_process(&mut self, folder: &Path) -> anyhow::Result<Outside> {
         let index = self.nodes.len();
         let node = Node::without_agent(self.builder.clone(), &self.api, index).await?;
@@ -251,7 +252,7 @@ impl Swarm {
         Ok(outside)
     }
 
-    /// How fast the members' clocks go.
+    /// Returns the speed control of the members' clocks.
     #[must_use]
     pub(crate) fn tempo(&self) -> &'static Tempo {
         self.builder.shared.tempo
@@ -268,8 +269,8 @@ impl Swarm {
         (0..self.nodes.len()).filter(move |index| index % ZONES.len() == zone)
     }
 
-    /// These nodes lose power at once: their agents and kubelets stop without a word, and their
-    /// sockets stay and discard, because a closed port would answer for them.
+    /// Simulates a simultaneous power loss of these nodes: their agents and kubelets stop abruptly. Their sockets
+    /// stay open and drop packets, because the kernel would answer for a closed port.
     ///
     /// # Errors
     /// If a kubelet's port cannot be silenced.
@@ -282,10 +283,11 @@ impl Swarm {
         self.each(indexes, Node::crash).await
     }
 
-    /// These dead nodes are switched on again, as fast as this machine can. It is told how many have `begun`.
+    /// Boots these crashed nodes as fast as this machine allows. Calls `begun` with the number of nodes whose boot
+    /// has begun.
     ///
     /// # Errors
-    /// If a port is not to be had again.
+    /// If a port cannot be bound again.
     pub(crate) async fn boot(
         &mut self,
         indexes: &[usize],
@@ -297,10 +299,10 @@ impl Swarm {
         Ok(())
     }
 
-    /// The agents of these nodes are replaced, as in a roll-out: a goodbye, and a new process.
+    /// Replaces the agents of these nodes, as in a rollout: each leaves gracefully, and a new one starts.
     ///
     /// # Errors
-    /// If a port is not to be had again.
+    /// If a port cannot be bound again.
     pub(crate) async fn roll(&mut self, indexes: &[usize]) -> anyhow::Result<()> {
         let Self { nodes, pace, .. } = self;
         let restarting = chosen(nodes, indexes).map(Node::restart_agent);
@@ -309,12 +311,12 @@ impl Swarm {
         Ok(())
     }
 
-    /// What the API server's Nodes went through since the last call, oldest first.
+    /// Returns the changes of the Nodes' Ready status since the last call, oldest first.
     pub(crate) fn changes(&mut self) -> Vec<Change> {
         self.api.changes()
     }
 
-    /// Who began or ceased to hold whom down since the last call, as far as there was room to note it.
+    /// Returns the membership changes since the last call, except those dropped because the queue was full.
     pub(crate) fn held(&mut self) -> Vec<Held> {
         let numbers = &self.numbers;
         let held = |Notification { by, what }| {
@@ -337,23 +339,22 @@ impl Swarm {
         noticed.filter_map(held).collect()
     }
 
-    /// This node's agent hears nothing any more; what it says arrives.
+    /// Drops the incoming packets of this node's agent. Its outgoing packets are still delivered.
     pub(crate) fn deafen(&self, index: usize) {
         self.with_transport(index, Transport::fall_deaf);
     }
 
-    /// What this node's agent sends is kept back, and so is what others send it; its timers go on.
+    /// Queues the packets of this node's agent in both directions. Its timers keep running.
     pub(crate) fn hold(&self, index: usize) {
         self.with_transport(index, Transport::hold);
     }
 
-    /// Ends [`deafen`](Self::deafen) and [`hold`](Self::hold); what was kept back arrives.
+    /// Ends [`deafen`](Self::deafen) and [`hold`](Self::hold), and delivers the queued packets.
     pub(crate) fn heal(&self, index: usize) {
         self.with_transport(index, Transport::wake_up);
     }
 
-    /// Within what time so many percent of the probes were answered that were answered since the
-    /// last call.
+    /// Returns the given percentiles of the round-trip time of the probes answered since the last call.
     pub(crate) fn probe_times(&self, percents: &[u64]) -> Vec<Option<Duration>> {
         self.builder.shared.round_trips.take(percents)
     }
@@ -382,8 +383,8 @@ impl Swarm {
         mesh
     }
 
-    /// Who does not hold everybody alive that runs, and whom, a line for each of the first `most`:
-    /// for who wonders why the mesh has not converged.
+    /// Explains why the mesh has not converged: returns one line for each member that does not consider all running
+    /// members alive, up to `most` lines. Each line names the first missing peer.
     pub(crate) async fn gaps(&self, most: usize) -> Vec<String> {
         let agents = self.nodes.iter().enumerate();
         let agents = agents.filter_map(|(index, node)| Some((node_name(index), node.member()?.0)));
@@ -431,7 +432,7 @@ impl Swarm {
         judges
     }
 
-    /// How long a new leader watches before it may write, by its clock.
+    /// Returns how long a new leader waits before it may mark nodes, by its own clock.
     #[must_use]
     pub(crate) fn detection(&self) -> Duration {
         Profile::Default.detection()
@@ -450,14 +451,14 @@ impl Swarm {
         self.api.stop().await;
     }
 
-    /// Does something to the sockets of a running agent.
+    /// Applies `change` to the transport of this node's agent, if the agent is running.
     fn with_transport(&self, index: usize, change: impl Fn(&Transport)) {
         if let Some((_, transport)) = self.nodes.get(index).and_then(Node::member) {
             change(transport);
         }
     }
 
-    /// Does something to all of these nodes at once.
+    /// Runs `work` on all of these nodes concurrently.
     async fn each(
         &mut self,
         indexes: &[usize],
@@ -494,7 +495,7 @@ impl Sent {
 }
 
 impl Builder {
-    /// No task yet, of a member that is one of many.
+    /// Returns an empty task set for a member that shares resources with the others.
     fn tasks(&self) -> Tasks {
         Tasks {
             shared: Some(self.shared.clone()),
@@ -503,14 +504,15 @@ impl Builder {
     }
 }
 
-/// These nodes, in the order of their indexes.
+/// Returns the nodes with these indexes, in index order.
 fn chosen<'a>(nodes: &'a mut [Node], indexes: &[usize]) -> impl Iterator<Item = &'a mut Node> {
     let indexes: HashSet<usize> = indexes.iter().copied().collect();
     let nodes = nodes.iter_mut().enumerate();
     nodes.filter_map(move |(index, node)| indexes.contains(&index).then_some(node))
 }
 
-/// Descriptors that so many nodes leave while a zone of them is dead; one for each node at least.
+/// Returns how many file descriptors remain free with `nodes` nodes while one zone is down. Fails if that is less
+/// than one per node.
 fn spare_descriptors(nodes: usize) -> anyhow::Result<usize> {
     raise_descriptor_limit();
     let limit = descriptor_limit();
@@ -528,7 +530,7 @@ fn processors() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-/// Where the node of that index is, or an aggregator on it.
+/// Returns the placement of the node with this index, or of an aggregator on that node.
 fn place(name: String, index: usize) -> anyhow::Result<Place> {
     Ok(Place {
         name: name.parse()?,
@@ -545,7 +547,7 @@ fn node_name(index: usize) -> String {
     format!("node-{index:05}")
 }
 
-/// The node of that name.
+/// Returns the index of the node with this name.
 fn index_of(name: &str) -> Option<usize> {
     name.strip_prefix("node-")?.parse().ok()
 }

@@ -17,13 +17,13 @@ use swimlet_member::config::Seed;
 use swimlet_member::handle::Handle;
 use swimlet_member::start::{self, Tasks};
 
-/// The socket of a former life is closed a moment after it.
+/// Binding is retried, because the previous agent's socket closes shortly after that agent stops.
 const BIND_TRIES: usize = 600;
 const BIND_PAUSE: Duration = Duration::from_millis(50);
-/// A started agent has this long to build its links before the next ones start all the same.
+/// How many times a new agent's links are polled. After that, the next agents start even if links are missing.
 const LINK_LOOKS: usize = 200;
 const LINK_PAUSE: Duration = Duration::from_millis(50);
-/// Of agents that run in processes of their own.
+/// The admin port of agents that run in their own processes.
 const ADMIN_PORT: u16 = 10_272;
 
 /// One node.
@@ -36,12 +36,12 @@ pub(super) struct Node {
     agent: Agent,
 }
 
-/// Its agent.
+/// The state of a node's agent.
 enum Agent {
     Runs(Running),
-    /// Of the dead only the socket is left, which discards.
+    /// The agent has crashed. Only its socket remains, and drops all packets.
     Dead(Transport),
-    /// Between two processes.
+    /// No agent runs in this process, for example during a restart.
     Gone,
 }
 
@@ -52,7 +52,7 @@ struct Running {
 }
 
 impl Node {
-    /// Switches the node on.
+    /// Starts the node with its kubelet and agent.
     pub(super) async fn start(
         builder: Arc<Builder>,
         api: &ApiSide,
@@ -63,7 +63,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Switches the node on, with its kubelet alone.
+    /// Starts the node with only its kubelet.
     pub(super) async fn without_agent(
         builder: Arc<Builder>,
         api: &ApiSide,
@@ -118,7 +118,7 @@ impl Node {
         Ok(arguments)
     }
 
-    /// Where a process of its own serves its metrics.
+    /// Returns the metrics address of an agent that runs in its own process.
     pub(super) fn admin(&self) -> SocketAddr {
         SocketAddr::new(self.builder.hosts.address(host_of(self.index)), ADMIN_PORT)
     }
@@ -131,7 +131,7 @@ impl Node {
         }
     }
 
-    /// Nothing goes out from now on, and nothing is heard.
+    /// Stops all of the agent's traffic in both directions, and the kubelet's heartbeat echoes.
     pub(super) fn fall_silent(&self) {
         self.kubelet.stop_echoing();
         if let Agent::Runs(running) = &self.agent {
@@ -139,7 +139,7 @@ impl Node {
         }
     }
 
-    /// Loses power.
+    /// Simulates a power loss.
     pub(super) async fn crash(&mut self) -> anyhow::Result<()> {
         self.fall_silent();
         if let Agent::Runs(running) = std::mem::replace(&mut self.agent, Agent::Gone) {
@@ -159,13 +159,13 @@ impl Node {
         self.start_agent().await
     }
 
-    /// Replaces the agent's process, which says goodbye.
+    /// Restarts the agent. The old one leaves gracefully.
     pub(super) async fn restart_agent(&mut self) -> anyhow::Result<()> {
         self.stop_agent().await;
         self.start_agent().await
     }
 
-    /// Stops the agent for good; the kubelet goes with the API server's side.
+    /// Stops the agent permanently. The kubelet stops with the API server side.
     pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
         self.stop_agent().await;
         Ok(())

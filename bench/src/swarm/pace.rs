@@ -8,18 +8,18 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use swimlet_telemetry::Tempo;
 
-/// Even a busy machine builds the links of so many in time.
+/// Even a busy machine can establish the links of this many nodes in time.
 const AT_ONCE_MIN: usize = 8;
-/// More together are no faster: three aggregators hand out 60 tables of 5,000 in a second.
+/// More concurrency is no faster: three aggregators serve 60 member tables of 5,000 entries per second.
 const AT_ONCE_MAX: usize = 40;
-/// A node that took no longer by the members' clocks leaves room for one more: on a machine at rest a
-/// member has its links after 0.7 s, most of which it waits for others …
+/// A start that takes at most this long, by the members' clocks, raises the concurrency by one. On an idle machine
+/// a member has its links after 0.7 s, most of it spent waiting for peers.
 const QUICK: Duration = Duration::from_millis(900);
-/// … and where one takes as long there are too many: all others wait for the processor meanwhile, and
-/// members that wait longer for an answer hold the others for missing.
+/// A start that takes at least this long lowers the concurrency by one. All other members are then waiting for CPU,
+/// and a member that waits any longer for a reply counts the probe as missed.
 const SLOW: Duration = Duration::from_millis(1_500);
 
-/// So many.
+/// The current limit on concurrent node starts.
 #[derive(Debug)]
 pub(super) struct Pace(usize);
 
@@ -30,8 +30,8 @@ impl Default for Pace {
 }
 
 impl Pace {
-    /// Has each node started by its future, as many at a time as it can be; gives what came of them, in their
-    /// order. It is told how many have `begun`.
+    /// Runs the futures in `starts`, up to the current limit at a time, and returns their results in the original
+    /// order. Calls `begun` with the number of starts that have begun.
     pub(super) async fn each<T>(
         &mut self,
         tempo: &Tempo,
@@ -52,8 +52,8 @@ impl Pace {
             let Some((place, outcome, time)) = starting.next().await else {
                 break;
             };
-            // Clocks that cannot go slower leave no room to find out what is too much: members that once miss
-            // each other's probes dial still more for it.
+            // Adapt the limit only if the clocks can slow down. Otherwise overshooting is unsafe: members that miss
+            // each other's probes open even more connections.
             if !tempo.is_fixed() {
                 self.took(time);
             }
@@ -63,7 +63,7 @@ impl Pace {
         Ok(started.into_iter().map(|(_, outcome)| outcome).collect())
     }
 
-    /// So long it took until one had its links.
+    /// Adjusts the limit, given how long one node took to establish its links.
     fn took(&mut self, time: Duration) {
         if time <= QUICK {
             self.0 = (self.0 + 1).min(AT_ONCE_MAX);
@@ -77,7 +77,7 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// Guards a machine that cannot build the links of all nodes at once, and one that can.
+    /// The limit must suit both a machine that can connect all nodes at once and one that cannot.
     #[test]
     fn as_many_start_as_the_machine_carries() {
         let mut pace = Pace::default();

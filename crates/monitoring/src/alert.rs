@@ -26,7 +26,7 @@ pub struct Alert {
     pub summary: &'static str,
     /// The impact and likely cause, without templates.
     pub description: &'static str,
-    /// Where it must fire, and where it must not.
+    /// Test cases in which the alert must or must not fire.
     pub cases: &'static [Case],
 }
 
@@ -39,7 +39,7 @@ pub struct Case {
     pub series: &'static [(&'static str, &'static str)],
     /// The evaluation time, as a Prometheus duration.
     pub at: &'static str,
-    /// What fires then; `None` for nothing.
+    /// The alert expected at that time; `None` if it must not fire.
     pub fires: Option<Firing>,
 }
 

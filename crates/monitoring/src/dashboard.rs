@@ -13,7 +13,7 @@ mod work;
 /// A dashboard.
 #[derive(Clone, Copy, Debug)]
 pub struct Dashboard {
-    /// What Grafana knows it by; never changed, so that links stay.
+    /// The dashboard's Grafana UID. It never changes, so that links keep working.
     pub uid: &'static str,
     /// Its title.
     pub title: &'static str,
@@ -35,7 +35,7 @@ pub struct Row {
 pub struct Panel {
     /// Its title.
     pub title: &'static str,
-    /// What it means, and what is right and wrong.
+    /// The description: what the panel shows, and which values are healthy.
     pub about: &'static str,
     /// How it is drawn.
     pub kind: Kind,
@@ -43,39 +43,39 @@ pub struct Panel {
     pub unit: Unit,
     /// Its width in columns, of which there are 24.
     pub width: u32,
-    /// What stands there where there is no data.
+    /// The text shown when there is no data.
     pub empty: &'static str,
-    /// What it asks.
+    /// The panel's queries.
     pub queries: &'static [Query],
 }
 
 /// How a panel is drawn.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Kind {
-    /// The newest value, coloured from the first bound on that it reaches.
+    /// The latest value, in the colour of the highest threshold that it reaches.
     Stat(&'static [Bound]),
     /// Lines over time.
     Lines,
-    /// Areas over time, one upon the other.
+    /// Stacked areas over time.
     Stacked,
     /// The newest values, a bar each.
     Ranked,
 }
 
-/// From this value on, this colour.
+/// A threshold, and the colour of values at or above it.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bound(pub f64, pub Colour);
 
-/// A colour that means something.
+/// A status colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Colour {
-    /// Says nothing of right or wrong.
+    /// Neither healthy nor unhealthy.
     Neutral,
-    /// As it should be.
+    /// Healthy.
     Right,
-    /// Worth a look.
+    /// May need attention.
     Doubtful,
-    /// Wrong.
+    /// Unhealthy.
     Wrong,
 }
 
@@ -86,22 +86,22 @@ pub enum Unit {
     Count,
     /// Seconds.
     Seconds,
-    /// Things a second.
+    /// A rate per second.
     PerSecond,
-    /// A share of 1.
+    /// A fraction from 0 to 1.
     Share,
     /// 1 for yes, 0 for no.
     YesNo,
-    /// Milliseconds since 1970, shown as how long from now.
+    /// Milliseconds since 1970, shown relative to now.
     FromNow,
 }
 
-/// A question to Prometheus.
+/// A Prometheus query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Query {
     /// In PromQL, with Grafana's variables.
     pub expr: &'static str,
-    /// What each series is called.
+    /// The legend template for each series.
     pub legend: &'static str,
 }
 
@@ -121,7 +121,7 @@ pub const SWIMLET: Dashboard = Dashboard {
     ],
 };
 
-/// The query's series by a label.
+/// Builds a query with a legend template.
 const fn by(expr: &'static str, legend: &'static str) -> Query {
     Query { expr, legend }
 }
@@ -154,7 +154,7 @@ impl Colour {
     }
 }
 
-/// Every query with the panel that asks it.
+/// Returns every query with its panel.
 pub fn queries(dashboard: &Dashboard) -> impl Iterator<Item = (&'static Panel, Query)> {
     let panels = dashboard.rows.iter().flat_map(|row| row.panels);
     panels.flat_map(|panel| panel.queries.iter().map(move |query| (panel, *query)))

@@ -72,7 +72,7 @@ fn variables() -> Value {
             "sort": 1,
             "multi": true,
             "includeAll": true,
-            // Matches the absent label, too: with one cluster nothing need be set.
+            // Also matches series without the label, so a single cluster needs no configuration.
             "allValue": ".*",
             "current": {"selected": true, "text": ["All"], "value": ["$__all"]},
             "hide": 0,

@@ -8,7 +8,7 @@
 pub struct Selector<'a> {
     /// The metric's name.
     pub metric: &'a str,
-    /// Label and the text that it is matched with, alternatives of a regular expression apart.
+    /// Each label with the values that it is matched against. A regular expression is split into its alternatives.
     pub matchers: Vec<(&'a str, Vec<&'a str>)>,
 }
 
@@ -38,7 +38,7 @@ fn is_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// Splits `a="b",c=~"d|e"`; a value that holds a comma is none of ours.
+/// Splits `a="b",c=~"d|e"`. Values with commas are not supported, and swimlet's queries have none.
 fn matchers(inside: &str) -> Vec<(&str, Vec<&str>)> {
     let matcher = |text: &'_ str| -> Option<(usize, usize)> {
         let end = text.find(|c| !is_name(c))?;

@@ -8,7 +8,7 @@ const HEAD: &str = "| name | kind | labels | on | meaning |\n| --- | --- | --- |
 /// More values than this are listed under the table.
 const INLINE_MAX: usize = 12;
 
-/// The page with its table made anew; `None` if it has none.
+/// Returns the page with its table regenerated, or `None` if it has no table.
 #[must_use]
 pub fn renewed(page: &str) -> Option<String> {
     let (before, rest) = page.split_once(HEAD)?;

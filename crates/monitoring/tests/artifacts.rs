@@ -28,7 +28,7 @@ fn files_in_the_repository_are_those_of_the_tables() {
     for artifact in artifacts() {
         let (old, new) = (read(artifact.path), artifact.content);
         let same = match Path::new(artifact.path).extension() {
-            // The order of JSON's keys says nothing.
+            // The order of JSON keys does not matter.
             Some(json) if json == "json" => {
                 let parsed = |text: &str| serde_json::from_str::<Value>(text).unwrap();
                 parsed(&old) == parsed(&new)
@@ -49,7 +49,7 @@ fn files_in_the_repository_are_those_of_the_tables() {
     );
 }
 
-/// Rules as people read them and rules as the operator reads them are the same rules.
+/// The plain rules file and the `PrometheusRule` object contain the same rules.
 #[test]
 fn the_object_holds_the_plain_rules() {
     let yaml = |path: &str| -> Value { serde_saphyr::from_str(&read(path)).unwrap() };
@@ -114,7 +114,7 @@ fn queries_name_metrics_and_labels_of_the_catalogue() {
     }
 }
 
-/// What the catalogue says of labels' values is what the judge calls them.
+/// The label values in the metrics catalogue match the names that the judge uses.
 #[test]
 fn the_catalogue_has_the_judges_words() {
     let values = |metric: &str| {
@@ -144,7 +144,7 @@ fn the_catalogue_has_the_judges_words() {
     assert_eq!(values("swimlet_brake_engaged"), brakes);
 }
 
-/// A page that an operator reads at night must not send them after a metric that is not there.
+/// The documentation must not refer operators to a metric that does not exist.
 #[test]
 fn pages_name_metrics_of_the_catalogue() {
     for (page, text) in pages().into_iter().filter(|(page, _)| !is_history(page)) {
@@ -152,7 +152,7 @@ fn pages_name_metrics_of_the_catalogue() {
     }
 }
 
-/// Who asks why a node was written, or was not, finds every answer that swimlet gives.
+/// An operator who asks why a node was or was not marked finds every verdict and reason explained.
 #[test]
 fn the_first_page_explains_every_verdict_and_reason() {
     let page = read("docs/operate/README.md");
@@ -202,7 +202,7 @@ fn check(found: &[Selector<'_>], at: &str) {
     for Selector { metric, matchers } in found {
         let known = known(metric).unwrap_or_else(|| panic!("{at}: there is no {metric}"));
         for (label, values) in matchers {
-            // What a scrape adds.
+            // Prometheus adds these labels when it scrapes.
             if ["cluster", "instance"].contains(label) {
                 continue;
             }
@@ -216,7 +216,7 @@ fn check(found: &[Selector<'_>], at: &str) {
     }
 }
 
-/// The metric of a series: a histogram has three.
+/// Returns the metric to which a series belongs. A histogram has three series names.
 fn known(series: &str) -> Option<&'static Metric> {
     let mut all = ALL
         .iter()

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use common::{files, is_history, pages, read, root};
 
-/// Where the tests of a prefix are.
+/// The folder with the tests for each test name prefix.
 const ROOMS: [(&str, &str); 19] = [
     ("mesh", "crates/mesh"),
     ("verdict", "crates/verdict"),
@@ -32,7 +32,7 @@ const ROOMS: [(&str, &str); 19] = [
     ("e2e", "tests/e2e/tests/e2e"),
 ];
 
-/// Names of others, and what stands for any name.
+/// Names from other projects, and placeholders.
 const OTHERS: [&str; 10] = [
     "ExternalNodeLivenessDetection",
     "ImagePullBackOff",
@@ -69,7 +69,7 @@ fn parts(page: &str) -> (String, Vec<&str>) {
     (text, code)
 }
 
-/// The links in a text without code: what is shown, and where it leads.
+/// Returns the text and target of each link in a text without code.
 fn links(text: &str) -> Vec<(&str, &str)> {
     let ends = text.match_indices("](");
     let link = |(at, _): (usize, &str)| {
@@ -111,7 +111,7 @@ fn has_test(text: &str, test: &str) -> bool {
     text.contains(&format!("fn {test}(")) || text.contains(&format!("\"{test}\""))
 }
 
-/// Whether a word may be a test's name: they are sentences.
+/// Returns whether a word looks like a test name, which is a sentence in snake case.
 fn is_sentence(word: &str) -> bool {
     let is_letter = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     word.matches('_').count() > 1 && word.chars().all(is_letter)
@@ -141,7 +141,7 @@ fn fault(page: &str, shown: &str, link: &str) -> Option<String> {
         .then(|| format!("{page}: there is no test {shown} in {path}"))
 }
 
-/// Guards whoever follows a link at three in the morning, and claims that rest on a test.
+/// Links must resolve, including those that cite a test as evidence.
 #[test]
 fn links_lead_somewhere() {
     let mut faults = Vec::new();
@@ -178,8 +178,7 @@ fn named(line: &str) -> Vec<(&str, &str)> {
     named
 }
 
-/// Guards tables against tests that were renamed or dropped: a claim that names its test is worth
-/// what the test is.
+/// Tables cite tests as evidence, so they must not name a test that was renamed or removed.
 #[test]
 fn every_test_that_a_table_names_exists() {
     let sources = |room: &str| -> String {
@@ -208,7 +207,7 @@ fn every_test_that_a_table_names_exists() {
     assert!(checked >= 60, "the manual names only {checked} tests");
 }
 
-/// A name without what differs between its spellings: `mesh-bind`, `MESH_BIND`, `MeshBind`.
+/// Normalises a name, so that `mesh-bind`, `MESH_BIND` and `MeshBind` are equal.
 fn plain(name: &str) -> String {
     let letters = name.chars().filter(char::is_ascii_alphanumeric);
     letters.collect::<String>().to_lowercase()
@@ -226,8 +225,8 @@ fn is_name(code: &str) -> bool {
         && (inner.contains(['-', '_']) || code.as_bytes().windows(2).any(is_hump))
 }
 
-/// Guards settings, flags, metrics, verdicts, reasons, alerts and objects that were renamed: what a
-/// page shows as a name occurs in the code or in the manifests.
+/// Every name that a page shows must occur in the code or the manifests. This catches renamed settings, flags,
+/// metrics, verdicts, reasons, alerts and objects.
 #[test]
 fn names_on_the_pages_are_names_in_the_code() {
     let mut known: BTreeSet<String> = OTHERS.map(plain).into();

@@ -40,8 +40,8 @@ fn alerts_fire_where_they_should_and_nowhere_else() {
     promtool(&["test", "rules", "alerts.test.yaml"]);
 }
 
-/// Debian builds Prometheus without its discovery of pods: that block, which is Prometheus'
-/// own example, is left out.
+/// Debian builds Prometheus without Kubernetes pod discovery, so the check omits that block, which is Prometheus'
+/// own example.
 #[test]
 fn the_scrape_configuration_is_one() {
     let folder = folder();
@@ -68,7 +68,7 @@ fn queries_of_the_dashboard_are_promql() {
         let expr = expr
             .replace("$__rate_interval", "1m")
             .replace("$__range", "1h");
-        // JSON's strings are YAML's.
+        // A JSON string is also a valid YAML string.
         let expr = serde_json::Value::from(expr);
         writeln!(rules, "  - record: panel:{index}\n    expr: {expr}").unwrap();
     }
@@ -76,7 +76,7 @@ fn queries_of_the_dashboard_are_promql() {
     promtool(&["check", "rules", file.path()]);
 }
 
-/// A file that goes with its owner.
+/// A temporary file that is removed on drop.
 struct Temporary(PathBuf);
 
 impl Temporary {

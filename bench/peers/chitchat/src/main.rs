@@ -16,7 +16,7 @@ use swimlet_peer_host::{Cluster, Line, Lines, View, line};
 
 /// As Quickwit runs it; the library has no default of its own.
 const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
-/// For how long a deleted key is remembered. Nobody has keys here.
+/// How long a deleted key is remembered. The members in this benchmark have no keys.
 const KEYS_KEPT: Duration = Duration::from_hours(1);
 
 /// Runs a cluster of chitchat members for the benchmark harness.
@@ -47,7 +47,7 @@ fn main() -> anyhow::Result<()> {
     })
 }
 
-/// The life of one member.
+/// Runs one member.
 async fn live(member: usize, lines: Arc<Lines>, mut view: View) -> anyhow::Result<()> {
     let address = lines.address(member);
     let config = ChitchatConfig {
@@ -57,7 +57,7 @@ async fn live(member: usize, lines: Arc<Lines>, mut view: View) -> anyhow::Resul
         listen_addr: address,
         seed_nodes: vec![lines.address(0).to_string()],
         failure_detector_config: FailureDetectorConfig::default(),
-        // The latest, which compresses what is most of it.
+        // The latest version, which compresses the bulk of each message.
         protocol_version: ProtocolVersion::V1,
         marked_for_deletion_grace_period: KEYS_KEPT,
         catchup_callback: None,

@@ -23,12 +23,11 @@ pub use line::{Line, Lines, Socket};
 pub use protocol::{News, Order, Teller};
 pub use views::View;
 
-/// The members' threads, by which their processor time is told from that of what is around them.
+/// The name of the members' threads, which separates their CPU time from that of the supporting code.
 pub const MEMBERS: &str = "members";
-/// Orders waiting: the harness sends a few at a time.
+/// The capacity of the command queue. The harness sends only a few commands at a time.
 const ORDERS_MAX: usize = 16;
-/// Members start one after the other within so long: what each does once a second then does not
-/// fall on one moment.
+/// The members' starts are spread over this period, so that their one-second timers do not fire together.
 const START_WITHIN: Duration = Duration::from_secs(1);
 
 /// The cluster to run.
@@ -45,13 +44,13 @@ pub struct Cluster {
 /// Runs a cluster until standard input ends.
 ///
 /// # Errors
-/// Those of the cluster, and if the system has no threads left.
+/// If the cluster fails, or no thread can be started.
 pub fn serve(
     cluster: impl AsyncFnOnce(Teller, mpsc::Receiver<Order>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let (sender, orders) = mpsc::channel(ORDERS_MAX);
     let (reading, ended) = oneshot::channel::<()>();
-    // It ends with its input, so nobody waits for it.
+    // The thread ends when standard input does, so it is not joined.
     std::thread::spawn(move || {
         read(&sender);
         drop(reading);
@@ -60,7 +59,7 @@ pub fn serve(
     let result = runtime.block_on(async {
         tokio::select! {
             result = cluster(Teller::new(), orders) => result,
-            // A cluster that still forms takes no orders, and would not see their end.
+            // A cluster that is still forming reads no commands, and would not notice that they have ended.
             _ = ended => Ok(()),
         }
     });
@@ -68,7 +67,7 @@ pub fn serve(
     result
 }
 
-/// A runtime whose threads bear that name.
+/// Builds a runtime whose threads have the given name.
 ///
 /// # Errors
 /// If the system has no threads left.
@@ -90,11 +89,11 @@ fn read(orders: &mpsc::Sender<Order>) {
     }
 }
 
-/// Runs a cluster whose members have a [`Line`] each, until the orders end. `member` is the life
-/// of one, which has no end.
+/// Runs a cluster whose members each have a [`Line`], until the command channel closes. `member` runs one member
+/// and should never return.
 ///
 /// # Errors
-/// If a member ends all the same.
+/// If a member exits.
 pub async fn run<M>(
     cluster: &Cluster,
     teller: Teller,

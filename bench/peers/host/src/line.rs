@@ -11,10 +11,10 @@ use tokio::sync::watch;
 use crate::Cluster;
 use crate::protocol::{News, Order, Teller};
 
-/// memberlist's default, for all.
+/// memberlist's default port, used for every library.
 const PORT: u16 = 7946;
-/// Packets kept back in each direction while a member is held: a minute of the busiest one's. The
-/// oldest go first.
+/// The queue limit per direction while a member is held: one minute of the busiest member's packets. The oldest are
+/// dropped first.
 const HELD_MAX: usize = 4_096;
 
 /// The simulated links of all members, with their fault switches and traffic counters.
@@ -26,15 +26,15 @@ pub struct Lines {
     bytes: AtomicU64,
 }
 
-/// What a member's line lets through.
+/// The packets that a member's link lets through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Passes {
     All,
-    /// The member is deaf.
+    /// Incoming packets are dropped.
     Outgoing,
-    /// The member is held: everything passes, late.
+    /// The member is held: packets in both directions are queued and delivered later.
     Later,
-    /// The member is dead. Its socket stays, because a closed port would answer for it.
+    /// The member is dead. Its socket stays open, because the kernel would answer for a closed port.
     Nothing,
 }
 
@@ -85,7 +85,7 @@ impl Lines {
         SocketAddr::from(([127, self.network, high, low], PORT))
     }
 
-    /// Puts a member's switch before its socket.
+    /// Wraps a member's socket in its fault switch.
     ///
     /// # Errors
     /// If there is no such member.
@@ -100,7 +100,7 @@ impl Lines {
         })
     }
 
-    /// Does what the harness wants, and tells it.
+    /// Runs a command from the harness, and reports the result.
     pub(crate) fn obey(&self, order: Order, teller: Teller) {
         let (member, passes) = match order {
             Order::Kill(member) => (member, Passes::Nothing),
@@ -122,10 +122,10 @@ impl Lines {
 }
 
 impl<S: Socket> Line<S> {
-    /// Sends a packet, and says how many bytes went out: none if the member is held or dead.
+    /// Sends a packet, and returns the number of bytes sent: 0 if the member is held or dead.
     ///
     /// # Errors
-    /// Those of the socket.
+    /// If the socket fails.
     pub async fn send(&mut self, packet: S::Outgoing) -> anyhow::Result<usize> {
         let passes = *self.passes.borrow();
         match passes {
@@ -136,10 +136,10 @@ impl<S: Socket> Line<S> {
         Ok(0)
     }
 
-    /// The next packet that the member hears. Nothing is lost if this is not waited for to its end.
+    /// Returns the next packet that reaches the member. Dropping the future loses no incoming packet.
     ///
     /// # Errors
-    /// Those of the socket.
+    /// If the socket fails.
     pub async fn receive(&mut self) -> anyhow::Result<S::Incoming> {
         loop {
             let passes = *self.passes.borrow_and_update();
@@ -171,7 +171,7 @@ impl<S: Socket> Line<S> {
     }
 }
 
-/// Adds to what waits, and forgets the oldest where there is no room.
+/// Queues a packet, and drops the oldest one if the queue is full.
 fn keep<P>(waiting: &mut VecDeque<P>, packet: P) {
     if waiting.len() >= HELD_MAX {
         waiting.pop_front();

@@ -10,14 +10,14 @@ use tokio::time::Instant;
 /// A command from the benchmark harness to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    /// This member dies without a word; its sockets stay and discard.
+    /// Crashes this member. Its sockets stay open and drop all packets.
     Kill(usize),
-    /// This member hears nothing any more, and is heard.
+    /// Drops this member's incoming packets. Its outgoing packets are still delivered.
     Deafen(usize),
-    /// What this member sends and is sent is kept back, while its timers go on: so a process looks
-    /// that is blocked in its I/O.
+    /// Queues this member's packets in both directions while its timers keep running, which simulates a process
+    /// that is blocked on I/O.
     Hold(usize),
-    /// It hears again, and what was kept back arrives.
+    /// Ends this member's fault, and delivers the queued packets.
     Heal(usize),
     /// Requests the traffic totals of all members.
     Sent,
@@ -28,7 +28,7 @@ pub enum Order {
 pub enum News {
     /// Every member has seen every other member alive.
     Formed,
-    /// An order was carried out.
+    /// A command was executed.
     Did {
         /// When the command was executed, in milliseconds since the program started.
         ms: u64,
@@ -72,7 +72,7 @@ pub enum News {
 pub struct Teller(Instant);
 
 impl Teller {
-    /// Its time begins now.
+    /// Starts the clock.
     pub(crate) fn new() -> Self {
         Self(Instant::now())
     }
@@ -190,7 +190,7 @@ impl FromStr for News {
 mod tests {
     use super::*;
 
-    /// Guards the two ends of the pipe, of which one is written in Go.
+    /// The wire format must stay stable, because the Go program implements it too.
     #[test]
     fn lines_mean_what_was_said() {
         for order in [

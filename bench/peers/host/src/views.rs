@@ -11,13 +11,13 @@ use crate::protocol::{News, Teller};
 pub struct View {
     by: usize,
     teller: Teller,
-    /// Whether it holds them alive whom it has seen alive once.
+    /// For each member that has been seen alive at least once, whether it is considered alive now.
     alive: BTreeMap<usize, bool>,
-    /// How often somebody is yet to see another one for the first time, in the whole cluster.
+    /// The number of (observer, peer) pairs in the cluster whose observer has not yet seen the peer alive.
     unseen: Arc<AtomicUsize>,
 }
 
-/// The views of so many members, which know nobody yet.
+/// Returns an empty view for each member.
 pub(crate) fn of_all(members: usize, teller: Teller) -> impl Iterator<Item = View> {
     let unseen = Arc::new(AtomicUsize::new(members * members.saturating_sub(1)));
     (0..members).map(move |by| View {
@@ -29,8 +29,9 @@ pub(crate) fn of_all(members: usize, teller: Teller) -> impl Iterator<Item = Vie
 }
 
 impl View {
-    /// The member holds another one alive now, or dead. What is no news is not told, and whoever
-    /// never was alive does not die. When the last one has seen the last one, the cluster has formed.
+    /// Records that this member considers `about` alive or dead. Only changes are reported, and a member that was
+    /// never seen alive is not reported dead. Reports that the cluster has formed once every member has seen all
+    /// others.
     pub fn holds(&mut self, about: usize, alive: bool) {
         match self.alive.get_mut(&about) {
             Some(held) if *held != alive => {

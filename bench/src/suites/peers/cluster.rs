@@ -15,13 +15,14 @@ use crate::figures::{percentile, with_headers};
 use crate::hosts::MEMBERS;
 use crate::machine::ProcessWatch;
 
-/// For a cluster to form.
+/// The timeout for a cluster to form.
 pub(super) const FORMED_MAX: Duration = Duration::from_mins(10);
-/// For a death to be noticed by most, on the busiest machine.
+/// The timeout for most members to detect a crash, even on the busiest machine.
 const NOTICED_MAX: Duration = Duration::from_mins(5);
-/// The others do not move the median, and some never hear of it. They get so long before the next one dies.
+/// How long to wait for the remaining members once a majority has detected a crash. They do not change the median,
+/// and some never detect it.
 const STRAGGLERS_MAX: Duration = Duration::from_secs(5);
-/// For a process to end with its input.
+/// The timeout for a process to exit after its input is closed.
 const STOPPED_MAX: Duration = Duration::from_secs(10);
 
 /// A cluster in its process.
@@ -30,72 +31,72 @@ pub(super) struct Cluster {
     orders: ChildStdin,
     news: Lines<BufReader<ChildStdout>>,
     members: usize,
-    /// Whom one may hold dead, and whose word does not count: the sick and the dead.
+    /// The degraded and crashed members. Considering them dead is no false positive, and their own views are
+    /// ignored.
     sick: BTreeSet<usize>,
-    /// Healthy members that a healthy one held dead, since it was last asked.
+    /// Healthy members that another healthy member considered dead, since this set was last read.
     held_dead: BTreeSet<usize>,
-    /// Healthy members whose Nodes were written to be unreachable, since it was last asked.
+    /// Healthy members whose Nodes were marked unreachable, since this set was last read.
     written: BTreeSet<usize>,
-    /// The same of the sick, which live too.
+    /// Degraded members, which are alive too, whose Nodes were marked unreachable.
     sick_written: BTreeSet<usize>,
-    /// Who holds whom dead.
+    /// The (observer, peer) pairs in which the observer considers the peer dead.
     held: BTreeSet<(usize, usize)>,
-    /// When that changed last, in the cluster's time.
+    /// When `held` last changed, by the cluster's clock.
     changed_ms: u64,
 }
 
-/// What a member needs at rest, in a second.
+/// A member's steady-state cost per second.
 pub(super) struct Rest {
     pub(super) datagrams: f64,
     pub(super) bytes: f64,
     pub(super) cpu_ms: f64,
 }
 
-/// What is wrong with some members, again and again.
+/// A fault that is injected into some members repeatedly.
 #[derive(Clone, Debug)]
 pub(super) struct Anomaly {
-    /// How it begins; it ends with [`Order::Heal`].
+    /// The command that starts the fault. [`Order::Heal`] ends it.
     pub(super) begin: fn(usize) -> Order,
-    /// How many are sick at once.
+    /// The number of members that are degraded at once.
     pub(super) sick: usize,
-    /// For how long.
+    /// The duration of each fault.
     pub(super) lasts: Duration,
-    /// For how long they are well then.
+    /// The healthy interval after each fault.
     pub(super) pause: Duration,
     pub(super) times: u32,
 }
 
-/// For how long a cluster is watched that was healed.
+/// How long to observe a cluster after its fault has ended.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Patience {
-    /// Without another word for so long it has calmed down.
+    /// The cluster counts as settled after this long without an event.
     pub(super) calm: Duration,
-    /// For everybody to take everything back.
+    /// The timeout for all members to consider each other alive again.
     pub(super) healed_max: Duration,
 }
 
-/// Healthy members that were wronged.
+/// Counts of false positives.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Wronged {
-    /// A healthy one held them dead.
+    /// Healthy members that another healthy member considered dead.
     pub(super) held_dead: usize,
-    /// Their Nodes were written to be unreachable, which moves workloads away. Swimlet's alone.
+    /// Healthy members whose Nodes were marked unreachable, which moves workloads away. Only swimlet marks Nodes.
     pub(super) written: usize,
 }
 
-/// What an anomaly did to the others.
+/// The effect of an anomaly on the cluster.
 #[derive(Debug)]
 pub(super) struct Harm {
     pub(super) wronged: Wronged,
-    /// Sick members whose Nodes were written to be unreachable. Swimlet's alone.
+    /// Degraded members whose Nodes were marked unreachable. Only swimlet marks Nodes.
     pub(super) sick_written: usize,
-    /// Until nobody held anybody living dead any more.
+    /// The time from the end of the fault until no live member was considered dead; `None` on a timeout.
     pub(super) healed_s: Option<f64>,
 }
 
 impl Cluster {
-    /// Starts a cluster; `None` if it does not form, because that takes more processor time than this machine
-    /// has.
+    /// Starts a cluster. Returns `None` if it does not form, because that needs more CPU than this machine has.
     pub(super) async fn start(
         mut command: Command,
         members: usize,
@@ -121,17 +122,17 @@ impl Cluster {
             changed_ms: 0,
         };
         let is_formed = |news| (news == News::Formed).then_some(());
-        // One that gives up says why on its standard error.
+        // A process that gives up prints the reason to its standard error.
         let formed = cluster.until(FORMED_MAX, is_formed).await;
         if let Ok(Some(())) = formed {
             return Ok(Some(cluster));
         }
-        // It would disturb the others.
+        // Left running, it would disturb the other clusters.
         cluster.stop().await?;
         Ok(None)
     }
 
-    /// The next news, which is noted; `None` at the deadline.
+    /// Reads and records the next event. Returns `None` at the deadline.
     async fn next(&mut self, deadline: Instant) -> anyhow::Result<Option<News>> {
         let Ok(line) = timeout_at(deadline, self.news.next_line()).await else {
             return Ok(None);
@@ -161,7 +162,7 @@ impl Cluster {
         Ok(Some(news))
     }
 
-    /// What is found in the first news that has it; `None` after that time.
+    /// Reads events until `find` returns a value. Returns `None` if `time` passes first.
     async fn until<T>(
         &mut self,
         time: Duration,
@@ -177,13 +178,13 @@ impl Cluster {
         Ok(None)
     }
 
-    /// Lets time pass.
+    /// Waits for `time`, and records events meanwhile.
     pub(super) async fn wait(&mut self, time: Duration) -> anyhow::Result<()> {
         self.until(time, |_| None::<()>).await?;
         Ok(())
     }
 
-    /// Waits for something else, and reads what the cluster tells meanwhile.
+    /// Awaits `other`, and records the cluster's events meanwhile.
     pub(super) async fn during<T>(&mut self, other: impl Future<Output = T>) -> anyhow::Result<T> {
         tokio::pin!(other);
         loop {
@@ -194,7 +195,7 @@ impl Cluster {
         }
     }
 
-    /// Who was wronged since the last call.
+    /// Returns the false positives since the last call.
     pub(super) fn wronged(&mut self) -> Wronged {
         Wronged {
             held_dead: std::mem::take(&mut self.held_dead).len(),
@@ -202,7 +203,7 @@ impl Cluster {
         }
     }
 
-    /// Has things done, and says when the last one was, in the cluster's time.
+    /// Sends commands, and returns when the last one was executed, by the cluster's clock.
     async fn order(&mut self, orders: impl IntoIterator<Item = Order>) -> anyhow::Result<u64> {
         let (mut lines, mut left) = (String::new(), 0);
         for order in orders {
@@ -230,7 +231,7 @@ impl Cluster {
         sent.context("the cluster did not report its traffic")
     }
 
-    /// What a member sends in a second, and how long it computes for that.
+    /// Measures a member's steady-state traffic and CPU time per second.
     pub(super) async fn rest(&mut self, rest: Duration) -> anyhow::Result<Rest> {
         let process = self.child.id().context("the cluster's process has ended")?;
         let (before, watch) = (self.sent().await?, ProcessWatch::start(process));
@@ -247,7 +248,7 @@ impl Cluster {
         })
     }
 
-    /// Kills a member, and says after how many seconds that was noticed: infinitely many if it never was.
+    /// Crashes a member, and returns the detection time in seconds: infinite if the crash was never detected.
     pub(super) async fn kill(&mut self, victim: usize, by_writing: bool) -> anyhow::Result<f64> {
         let at = self.order([Order::Kill(victim)]).await?;
         self.sick.insert(victim);
@@ -279,13 +280,13 @@ impl Cluster {
                 _ => {}
             }
         }
-        // Who never noticed it counts as the slowest.
+        // Members that never detected the crash count as infinitely slow.
         let mut times: Vec<f64> = noticed.into_values().collect();
         times.resize(observers, f64::INFINITY);
         Ok(percentile(&times, 50).unwrap_or(f64::INFINITY))
     }
 
-    /// Has the last members suffer from something, and then waits until all is well.
+    /// Injects the anomaly into the highest-numbered members, and then waits for the cluster to recover.
     pub(super) async fn suffer(
         &mut self,
         anomaly: &Anomaly,

@@ -5,14 +5,15 @@
 
 use super::Peer;
 
-/// The part of the processors that the clusters of a round may want: their work comes in bursts.
+/// The fraction of the CPUs that the clusters of a round may need. The rest absorbs their bursts.
 const ROOM: f64 = 0.6;
-/// The same for those of one size that have a round to themselves. Of a busier machine nothing is trusted.
+/// The same limit for clusters of one size that have a round to themselves. Results from a busier machine are
+/// unreliable.
 const ROOM_MAX: f64 = 0.8;
-/// A cluster with sick members wants so many times what it takes at rest. Without that room memberlist's members
-/// miss their probes, in the clusters beside it too, and never come to rest again.
+/// The CPU demand of a cluster with degraded members, as a multiple of its steady state. Without that headroom
+/// memberlist's members miss probes, in neighbouring clusters too, and never return to a steady state.
 const SICK_FACTOR: f64 = 3.0;
-/// The same of one whose members only die.
+/// The same multiple for a cluster whose members only crash.
 const DEATHS_FACTOR: f64 = 2.0;
 
 /// A cluster that is to be measured.
@@ -27,8 +28,8 @@ impl Entrant {
         format!("{} members of {}", self.members, self.peer.name())
     }
 
-    /// How many processors it keeps busy at rest, roughly, by earlier runs. This plans a run, and is in none
-    /// of its figures.
+    /// Estimates the cores that the cluster uses in steady state, from earlier runs. The estimate is used only for
+    /// scheduling, never in results.
     fn cores(self) -> f64 {
         let members = self.members as f64;
         let each_ms = match self.peer {
@@ -43,11 +44,11 @@ impl Entrant {
     }
 }
 
-/// Deals clusters out to rounds for so many processors, and tells those for which there is no room. `fall_ill`
-/// says of a size whether its members do.
+/// Assigns clusters to rounds for a machine with `cores` cores. Returns the rounds, and the clusters that do not
+/// fit. `fall_ill` returns whether clusters of a given size get degraded members.
 ///
-/// Those of one size stay together, as many as the processors carry, in the order of [`Peer`]. chitchat does not
-/// count among them: it soon wants as much as all the others.
+/// Clusters of one size share a round, as many as fit, in the order of [`Peer`]. chitchat is scheduled separately,
+/// because it soon needs as much CPU as all the others together.
 pub(super) fn deal(
     mut all: Vec<Entrant>,
     fall_ill: impl Fn(usize) -> bool,
@@ -85,7 +86,7 @@ mod tests {
 
     use super::*;
 
-    /// Guards ratios of processor time, which hold for one moment of one machine alone.
+    /// CPU time ratios are valid only between clusters that ran on the same machine at the same time.
     #[test]
     fn those_that_are_compared_run_together_and_nobody_is_lost() {
         let of = |members| {

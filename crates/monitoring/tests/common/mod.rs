@@ -13,7 +13,7 @@ pub(crate) fn read(path: impl AsRef<Path>) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Every file below a folder, by its path from the root; neither what is hidden nor what was built.
+/// Lists every file below a folder by its path from the root, except hidden files and build output.
 pub(crate) fn files(below: &Path) -> Vec<PathBuf> {
     let entries = root().join(below).read_dir().unwrap();
     let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
@@ -39,7 +39,7 @@ pub(crate) fn pages() -> Vec<(String, String)> {
         .collect()
 }
 
-/// Whether a page tells of the past: it may speak of what is gone.
+/// Returns whether a page is a historical record, which may mention things that no longer exist.
 pub(crate) fn is_history(page: &str) -> bool {
     page.starts_with("docs/adr/") || page == "CHANGELOG.md"
 }
