@@ -150,6 +150,10 @@ fn changed_by(
             )
         ));
     }
+    if awaits_no_witness_rule(explanation, request) {
+        let text = "If its host sends no packet, it is marked after NO_WITNESS_SILENCE.";
+        changes.push(fill_silence(text, request, &applicable));
+    }
     if !explanation.may_write {
         changes.push(
             "This aggregator cannot mark nodes right now: it is not the leader, has only just \
@@ -158,6 +162,15 @@ fn changed_by(
         );
     }
     changes
+}
+
+/// Whether too few peers can check a Ready node whose kubelet has left a request unanswered.
+fn awaits_no_witness_rule(explanation: &Explanation, request: RequestStatus) -> bool {
+    let ready = explanation.seen.ready.as_ref();
+    explanation.standing.verdict == Verdict::Unverifiable
+        && !is_unconfirmed(explanation)
+        && ready.is_some_and(|it| it.status == ReadyStatus::True)
+        && matches!(request, RequestStatus::Unanswered { .. })
 }
 
 /// Replaces each `SILENCE` placeholder with what shows that this node's kubelet has stopped.
@@ -183,6 +196,7 @@ fn fill_silence(text: &str, request: RequestStatus, applicable: impl Fn(Wait) ->
     text.replace("LONG_SILENCE", &silence(Wait::Full))
         .replace("BREAKER_SILENCE", &silence(Wait::Breaker))
         .replace("CUT_OFF_SILENCE", &silence(Wait::CutOff))
+        .replace("NO_WITNESS_SILENCE", &silence(Wait::NoWitness))
         .replace("SILENCE", &silence(Wait::Witness))
 }
 
@@ -478,6 +492,31 @@ mod tests {
         let advice = condition_to_resume(Rule::BrakeMinority).unwrap();
         let text = fill_silence(advice, RequestStatus::NotRequested, |_| Wait::ApiLoss);
         assert!(text.contains("API-loss wait: at least 50 s"), "{text}");
+    }
+
+    #[test]
+    fn an_unverifiable_node_that_does_not_echo_is_given_the_no_witness_wait() {
+        let text = |status, request| {
+            let mut explanation = explained("Any", Verdict::Unverifiable);
+            explanation.standing.verdict = Verdict::Unverifiable;
+            explanation.seen.ready.as_mut().unwrap().status = status;
+            changed_by(&explanation, request, |it| it).join(" ")
+        };
+        let unanswered = RequestStatus::Unanswered {
+            at: Moment::default(),
+            counts: true,
+        };
+        let waiting = text(ReadyStatus::True, unanswered);
+        assert!(
+            waiting.contains("marked after the no-witness wait: at least 35 s"),
+            "{waiting}"
+        );
+        for other in [
+            text(ReadyStatus::True, RequestStatus::Unsupported),
+            text(ReadyStatus::False, unanswered),
+        ] {
+            assert!(!other.contains("marked after"), "{other}");
+        }
     }
 
     /// An operator must not wait for a request that swimlet cannot send.

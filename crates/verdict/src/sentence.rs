@@ -22,7 +22,7 @@ impl Rule {
             }
             Self::NoEcho => {
                 "The host sends no packet, and its kubelet has not answered a heartbeat request \
-                 for at least 35 s (the no-witness wait)."
+                 for at least 35 s."
             }
             Self::HeartbeatExpired => {
                 "The kubelet's heartbeats have stopped, and no peer can check the node."
