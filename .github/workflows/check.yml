@@ -29,7 +29,8 @@ jobs:
       - uses: actions/setup-go@b7ad1dad31e06c5925ef5d2fc7ad053ef454303e # v7.0.0
         with: { go-version: "1.26", cache: false }
       - run: .ci/workflows
-      - run: .ci/runner --root .ci/run
+      # A command that hangs fails before the job's own limit, so that its logs are uploaded.
+      - run: .ci/runner --root timeout 165m .ci/run
       - if: failure()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with: { name: "logs-${{ github.run_attempt }}", path: "${{ runner.temp }}/logs.tar.gz", retention-days: 14 }

@@ -16,7 +16,8 @@ jobs:
       # .ci/compat installs older Kubernetes releases with it. Only root could delete what that leaves behind.
       - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with: { init-shell: none, post-cleanup: none }
-      - run: .ci/runner --root .ci/full
+      # A command that hangs fails before the job's own limit, so that its logs are uploaded.
+      - run: .ci/runner --root timeout 345m .ci/full
       - if: failure()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with: { name: "logs-${{ github.run_attempt }}", path: "${{ runner.temp }}/logs.tar.gz", retention-days: 14 }
