@@ -110,7 +110,7 @@ pub(super) fn cargo_bench(name: &str) -> Command {
 
 impl Bench {
     fn phase(&self, progress: &mut Progress) -> anyhow::Result<Phase> {
-        progress.begin(&format!("{} is built", self.bench), 1);
+        progress.begin(&format!("building {}", self.bench), 1);
         self.run(self.cargo().arg("--no-run"), || {})?;
         progress.begin(self.what, self.takes.as_secs());
         let watch = Watch::start();

@@ -169,8 +169,8 @@ pub(crate) async fn aggregators_restarted(world: World) -> World {
     world
 }
 
-/// The project's headline figure, as a client of a Service sees it. This is the one test with a bar
-/// on time. swimlet's own timers make up most of it, and the median tolerates two slow trials.
+/// The project's headline figure, as a client of a Service sees it. swimlet's own timers make up
+/// most of it, and the median tolerates two slow trials.
 pub(crate) async fn seen_by_a_client(world: World) -> World {
     const TRIALS: usize = 5;
     const BAR: Duration = Duration::from_millis(6_500);
