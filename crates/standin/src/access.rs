@@ -8,12 +8,13 @@ use axum::response::{IntoResponse, Response};
 use http::request::Parts;
 use http::{Method, StatusCode, Uri, header};
 use jiff::{SignedDuration, Timestamp};
-use kube::{Client, Config};
+use kube::Client;
 use serde_json::{Value, json};
 
 use crate::error::{ApiError, json_response};
 use crate::requests::{RequestRecord, Verb};
 use crate::resource::Resource;
+use crate::standin::plain_http;
 use crate::store::Store;
 
 /// The number of tokens to keep. The oldest is evicted first.
@@ -289,9 +290,7 @@ async fn pass_on(
     let unreachable = |error: kube::Error| {
         ApiError::unavailable(format!("error trying to reach service: {error}"))
     };
-    let mut config = Config::new(uri);
-    config.default_retry = false;
-    let client = Client::try_from(config).map_err(unreachable)?;
+    let client = Client::try_from(plain_http(uri)).map_err(unreachable)?;
     let mut request = http::Request::builder().method(&parts.method).uri(path);
     let passed = parts.headers.iter().filter(|(name, _)| {
         !matches!(

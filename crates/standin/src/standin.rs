@@ -232,8 +232,7 @@ impl Standin {
     /// A client configuration with plain HTTP and no credentials of the fake API server's own. It disables kube 5's
     /// default retry layer, which would silently retry 429, 503 and 504.
     pub fn config(&self, user_agent: &str) -> Config {
-        let mut config = Config::new(self.url());
-        config.default_retry = false;
+        let mut config = plain_http(self.url());
         config.auth_info = self.auth.clone();
         // A name that is not a valid header value appears as empty in the request log.
         config.headers.extend(
@@ -483,4 +482,13 @@ fn create_namespace(store: &Store, name: &str) -> Result<(), ApiError> {
         status: false,
     };
     write::create(store, place, json!({"metadata": {"name": name}})).map(drop)
+}
+
+/// Configures a client without retries for a server without TLS.
+pub(crate) fn plain_http(uri: Uri) -> Config {
+    let mut config = Config::new(uri);
+    config.default_retry = false;
+    // Otherwise each client parses the system's CA certificates, and fails if there are none.
+    config.root_cert = Some(Vec::new());
+    config
 }

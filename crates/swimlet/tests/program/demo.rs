@@ -20,6 +20,8 @@ fn play(scenario: &str) -> Output {
     let output = Command::new(env!("CARGO_BIN_EXE_swimlet"))
         .args(["demo", "--json", "--scenario", scenario])
         .env_clear()
+        // The demo must not need the system's CA certificates.
+        .env("SSL_CERT_FILE", "/dev/null")
         .stdin(Stdio::null())
         .output()
         .unwrap();
