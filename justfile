@@ -117,7 +117,7 @@ book:
 # Regenerate the monitoring files, the reference pages, the CRDs and the list of public names.
 pages:
     cargo run -p swimlet-monitoring
-    RENEW=1 cargo test -p swimlet -p swimlet-api --lib the_reference_page
+    RENEW=1 cargo test --workspace --lib the_reference_page
     RENEW=1 cargo test --workspace --test policy crds::
     RENEW=1 cargo test --workspace --test program public_names::
 
