@@ -51,13 +51,13 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 /// Simulates a kubelet's delay in updating a mounted ConfigMap.
 const PROJECTION_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Compresses three days into 24 s. Each agent renews several times during the rotation.
+/// Compresses three days into 15 s. Each agent renews several times during the rotation.
 const LIFETIMES: Lifetimes = Lifetimes {
-    validity: Duration::from_secs(24),
+    validity: Duration::from_secs(15),
     agent_check_interval: Duration::from_secs(1),
     secret_read_interval: Duration::from_secs(1),
     announced: Duration::from_secs(10),
-    overlap: Duration::from_secs(26),
+    overlap: Duration::from_secs(17),
     seen: Duration::from_secs(2),
     renewed_before: Lifetimes::SHIPPED.renewed_before,
 };
@@ -126,8 +126,11 @@ impl Cluster {
                 let data = bundles.get(CA).await.unwrap().data.unwrap_or_default();
                 if let Some(text) = data.get(trust::CERTIFICATES) {
                     replace_file(&file, text.as_bytes()).unwrap();
+                    sleep(PROJECTION_INTERVAL).await;
+                } else {
+                    // The agents start after the first CA, so their first mount is not delayed.
+                    sleep(Duration::from_millis(50)).await;
                 }
-                sleep(PROJECTION_INTERVAL).await;
             }
         });
     }
@@ -177,8 +180,20 @@ impl Cluster {
         };
         let aggregator = aggregator::assemble(spec, &mut self.tasks).await.unwrap();
         let (handle, transport) = (aggregator.member.clone(), aggregator.transport.clone());
+        self.reload_every_second(transport.clone());
         self.members.push((identity, handle, transport));
         self.aggregators.push(aggregator);
+    }
+
+    /// A transport checks its certificate file every 30 s, which is longer than one is valid here.
+    fn reload_every_second(&mut self, transport: Transport) {
+        self.tasks.spawn_until_stop("reload", async move {
+            loop {
+                sleep(Duration::from_secs(1)).await;
+                // After an error the old certificate stays in use, and the test fails when it expires.
+                let _ = transport.reload().await;
+            }
+        });
     }
 
     async fn add_node(&mut self, identity: Identity, index: u8) {
@@ -228,6 +243,7 @@ impl Cluster {
             subscriber: self.subscriber.clone(),
         };
         let (handle, transport) = agent::assemble(spec, &mut self.tasks).await.unwrap();
+        self.reload_every_second(transport.clone());
         self.members
             .push((identity.clone(), handle, transport.clone()));
         transport
