@@ -2,6 +2,7 @@
 //!
 //! The judge decides which node to ask and interprets the echo. This module only does the I/O.
 
+mod backlog;
 mod gate;
 mod pod;
 mod requester;

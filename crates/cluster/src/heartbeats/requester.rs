@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Poll, ready};
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
@@ -21,6 +22,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::backlog::Backlog;
 use super::gate::Gate;
 use super::pod::{PodCache, PodView, Target};
 use super::{HeartbeatStats, QUEUED_MAX, REQUESTS_AT_ONCE};
@@ -153,9 +155,20 @@ impl Requester {
     /// Runs until the judge's input channel closes.
     pub(super) async fn run(mut self) {
         let patcher = &self.patcher;
-        let mut results = stream::poll_fn(|context| self.queue.poll_recv(context))
-            .map(|(request, queued)| async move {
-                let result = patcher.send(&request, queued).await;
+        let mut backlog = Backlog::default();
+        let requests = stream::poll_fn(|context| {
+            let next = ready!(self.queue.poll_recv(context));
+            Poll::Ready(next.map(|(request, queued)| {
+                (request, queued, backlog.sheds(queued, self.queue.len()))
+            }))
+        });
+        let mut results = requests
+            .map(|(request, queued, is_shed)| async move {
+                let result = if is_shed {
+                    Err(Failure::Expired)
+                } else {
+                    patcher.send(&request, queued).await
+                };
                 (request.node, result)
             })
             .buffer_unordered(REQUESTS_AT_ONCE);
