@@ -60,9 +60,8 @@ pub(crate) struct Options {
     /// The aggregators' binary [default: the release build of `tests/run --prepare`].
     #[arg(long, value_name = "FILE", env = "SWIMLET_E2E_PROGRAM")]
     binary: Option<PathBuf>,
-    /// How far a saturated machine may slow the agents' clocks, except between a crash and its mark. Above 4,
-    /// their keepalives are too rare for the aggregators.
-    #[arg(long, default_value_t = 4, value_parser = value_parser!(u8).range(1..=8))]
+    /// How far a saturated machine may slow the agents' clocks, except while a crash of up to ten nodes is timed.
+    #[arg(long, default_value_t = 8, value_parser = value_parser!(u8).range(1..=32))]
     max_slowdown: u8,
 }
 
@@ -164,6 +163,7 @@ async fn measure(
     })
     .await?;
     swarm.prefer_agents();
+    tasks.spawn(kubelets.clone().pace_reports(swarm.tempo()));
     let mut scale = Scale {
         aggregators: Aggregator::start_all(cluster, swarm.hosts(), binary).await?,
         resources: Resources::read(&kubelets.admin).await?,
@@ -312,25 +312,22 @@ impl Scale<'_> {
                     .zone((self.leader().await? + 1) % HOSTS)
                     .collect(),
             };
-            let (marked, recovered) = self.trial(&what, &victims).await?;
+            let (marked, recovered) = self.trial(step, &what, &victims).await?;
             times.extend(marked);
             slowest_recovery = slowest_recovery.max(recovered);
             if slowest_recovery.is_infinite() {
                 break;
             }
         }
-        let mut median = Figure::new(
+        let median = Figure::new(
             "crash to mark, median",
             Unit::Seconds,
             percentile(&times, 50),
         );
-        if let Some(max) = median_max {
-            median = self.timed(median, max);
-        }
         let unmarked = times.iter().filter(|time| time.is_infinite()).count();
-        let figures = vec![
-            Figure::count("crashed nodes in all trials", times.len()),
-            median,
+        let mut figures = vec![Figure::count("crashed nodes in all trials", times.len())];
+        figures.extend(median_max.map(|max| self.timed(median, max)));
+        figures.extend([
             Figure::new(
                 "crash to mark, maximum",
                 Unit::Seconds,
@@ -338,7 +335,7 @@ impl Scale<'_> {
             ),
             Figure::count("dead nodes never marked", unmarked).must(0.0),
             recovery(slowest_recovery),
-        ];
+        ]);
         self.end(&what, span, figures)?;
         ensure!(
             slowest_recovery.is_finite(),
@@ -349,7 +346,12 @@ impl Scale<'_> {
 
     /// Crashes these nodes, with an aggregator on one of them, and boots them again. Returns the seconds until each was
     /// marked, and those of the recovery.
-    async fn trial(&mut self, what: &str, victims: &[usize]) -> Result<(Vec<f64>, f64)> {
+    async fn trial(
+        &mut self,
+        step: Step,
+        what: &str,
+        victims: &[usize],
+    ) -> Result<(Vec<f64>, f64)> {
         let (tempo, slowest) = (self.run.swarm.tempo(), self.options.max_slowdown.into());
         // The aggregators' clocks cannot slow down, so a crash is timed with all clocks at full speed.
         tempo.change(1.0);
@@ -357,7 +359,17 @@ impl Scale<'_> {
         if let Some(host) = host {
             self.aggregators[host].freeze()?;
         }
-        let times = self.run.crash(what, victims).await?;
+        let crashing = self.run.crash(what, victims).boxed_local();
+        let times = if step == Step::Zone {
+            // All other agents dial at once, which takes many cores. Their clocks may slow down, so each mark gets
+            // the wall time of the last one.
+            let watch = Watch::start();
+            let times = governed_within(tempo, 1.0..=slowest, crashing).await?;
+            let last = watch.seconds();
+            times.into_iter().map(|time| time.max(last)).collect()
+        } else {
+            crashing.await?
+        };
         if let Some(host) = host {
             self.aggregators[host].restart()?;
         }

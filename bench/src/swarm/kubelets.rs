@@ -23,9 +23,10 @@ use swimlet_agent::{Spec, config::EnrolmentFiles, enrol::Enroller};
 use swimlet_member::certificate::Lifetimes;
 use swimlet_protocol::Zone;
 use swimlet_rig::{ControlPlane, User};
+use swimlet_telemetry::{Clock, Tempo};
 use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{node_name, zone_of};
 use port::Port;
@@ -42,6 +43,9 @@ const STATUS_REPORT: Duration = Duration::from_mins(5);
 /// Concurrent requests of one client. Each needs a connection, and so an open file.
 const REQUESTS_MAX: usize = 32;
 const ENROLMENT_TIMEOUT: Duration = Duration::from_mins(5);
+/// Aggregators on the wall clock verify an agent that has not reported for 25 s, which costs more than its reports.
+const REPORT_SLOWDOWN_MAX: f64 = 2.0;
+const TEMPO_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An API client for untyped objects, with a limit on concurrent requests.
 pub(crate) struct Rest {
@@ -59,6 +63,8 @@ pub(crate) struct Kubelets {
     folder: PathBuf,
     /// The port on which all kubelets serve.
     pub(super) port: u16,
+    /// The speed of the agents' self-checks and their reports.
+    report_tempo: &'static Tempo,
     /// By node index; empty until the node joins.
     nodes: Vec<OnceLock<Kubelet>>,
 }
@@ -147,6 +153,7 @@ impl Kubelets {
             reviewer: Rest::new(cluster, &User::node(&node_name(0))).await?,
             folder: cluster.folder().join("agents"),
             port: listener.local_addr()?.port(),
+            report_tempo: Tempo::new(1.0),
             nodes: (0..nodes).map(|_| OnceLock::new()).collect(),
         });
         std::fs::create_dir(&kubelets.folder)?;
@@ -160,6 +167,15 @@ impl Kubelets {
             self.repeat(STATUS_REPORT, Duty::ReportStatus),
             self.repeat(STATUS_CHECK, Duty::RevertMark),
         );
+    }
+
+    /// Slows the agents' reports along with their other clocks, as far as the aggregators tolerate. Never returns.
+    pub(crate) async fn pace_reports(self: Arc<Self>, agents: &Tempo) {
+        loop {
+            self.report_tempo
+                .change(agents.slower().min(REPORT_SLOWDOWN_MAX));
+            sleep(TEMPO_POLL_INTERVAL).await;
+        }
     }
 
     /// Renews each Lease four times per `duration`, until it is cancelled.
@@ -232,7 +248,10 @@ impl Kubelets {
     pub(super) async fn configure(&self, mut agent: Spec) -> Result<Spec> {
         let member = &mut agent.member;
         let volumes = self.folder.join(member.identity.name.as_str());
-        agent.checks = agent.checks.with_proof_token(Some(volumes.join("proof")));
+        agent.checks = agent
+            .checks
+            .with_proof_token(Some(volumes.join("proof")))
+            .with_clock(Clock::among(self.report_tempo));
         let files = EnrolmentFiles {
             token: volumes.join("token"),
             authorities: self.ca_file(),

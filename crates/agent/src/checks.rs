@@ -9,7 +9,7 @@ use swimlet_protocol::NodeName;
 use swimlet_protocol::frame::{Check, SelfReport};
 use swimlet_roles::checks::{self, Looked, Output, TIMEOUT};
 use swimlet_roles::member::Input;
-use swimlet_telemetry::catalogue;
+use swimlet_telemetry::{Clock, catalogue};
 use swimlet_transport::check;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -30,6 +30,8 @@ pub struct SelfChecks {
     node: NodeName,
     api: Option<ApiPath>,
     proof_token: Option<PathBuf>,
+    /// Replaces the member's clock.
+    clock: Option<Clock>,
 }
 
 /// The way to the API server.
@@ -65,6 +67,7 @@ impl SelfChecks {
             node,
             api: api.map(ApiPath::to),
             proof_token: None,
+            clock: None,
         }
     }
 
@@ -72,6 +75,14 @@ impl SelfChecks {
     #[must_use]
     pub fn with_proof_token(mut self, file: Option<PathBuf>) -> Self {
         self.proof_token = file;
+        self
+    }
+
+    /// A test hook: schedules the reports by this clock, for a benchmark that slows the member's.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_clock(mut self, clock: Clock) -> Self {
+        self.clock = Some(clock);
         self
     }
 
@@ -83,7 +94,7 @@ impl SelfChecks {
 
     /// Checks and reports again and again. Never returns.
     pub(crate) async fn run(mut self, member: Handle) {
-        let clock = member.clock();
+        let clock = self.clock.unwrap_or(member.clock());
         let mut checks = checks::SelfChecks::new(clock.now(), member.key());
         loop {
             while let Some(output) = checks.poll() {
