@@ -50,11 +50,12 @@ pub(crate) async fn governed_within<T>(
     }
 }
 
-/// Waits until the machine is not saturated, but at most for `limit`.
+/// Waits until the machine is not saturated for a fortieth of `limit`, but at most for `limit`.
 pub(crate) async fn until_spare(limit: Duration) {
-    for _ in 0..limit.as_millis() / LOOK_EVERY.as_millis() {
+    let window = LOOK_EVERY.max(limit / 40);
+    for _ in 0..limit.as_millis() / window.as_millis() {
         let before = Ticks::now();
-        sleep(LOOK_EVERY).await;
+        sleep(window).await;
         if Ticks::now().spare_since(before) >= SPARE_MIN {
             return;
         }

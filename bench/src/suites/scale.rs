@@ -221,6 +221,7 @@ impl Scale<'_> {
             .await?;
         let started = span.watch.seconds();
         let converged = self.recover(SETTLED).await?;
+        self.kubelets.finish_start();
         let enrolled = self
             .views()
             .await
@@ -398,6 +399,10 @@ impl Scale<'_> {
             peak.must(self.resources.limit_mb / 2.0),
         ];
         self.end("two aggregators are lost", span, figures)?;
+        ensure!(
+            recovered.is_finite(),
+            "the cluster did not recover with one aggregator"
+        );
 
         let span = self.run.begin();
         self.kill_aggregators()?;

@@ -65,6 +65,8 @@ pub(crate) struct Kubelets {
     pub(super) port: u16,
     /// The speed of the agents' self-checks and their reports.
     report_tempo: &'static Tempo,
+    /// While nodes join, the kubelets repeat no review and skip status reports, which leaves that CPU to the joins.
+    is_starting: AtomicBool,
     /// By node index; empty until the node joins.
     nodes: Vec<OnceLock<Kubelet>>,
 }
@@ -154,6 +156,7 @@ impl Kubelets {
             folder: cluster.folder().join("agents"),
             port: listener.local_addr()?.port(),
             report_tempo: Tempo::new(1.0),
+            is_starting: AtomicBool::new(true),
             nodes: (0..nodes).map(|_| OnceLock::new()).collect(),
         });
         std::fs::create_dir(&kubelets.folder)?;
@@ -176,6 +179,11 @@ impl Kubelets {
                 .change(agents.slower().min(REPORT_SLOWDOWN_MAX));
             sleep(TEMPO_POLL_INTERVAL).await;
         }
+    }
+
+    /// Begins the periodic reviews and status reports.
+    pub(crate) fn finish_start(&self) {
+        self.is_starting.store(false, Relaxed);
     }
 
     /// Renews each Lease four times per `duration`, until it is cancelled.
@@ -329,6 +337,7 @@ impl Kubelets {
                     .await?;
                 self.report_pod(index).await?;
             }
+            Duty::ReportStatus if self.is_starting.load(Relaxed) => {}
             Duty::ReportStatus => {
                 self.admin
                     .patch_status(&node, json!({ "conditions": objects::conditions(None) }))

@@ -23,7 +23,7 @@ const ENROLMENTS_MAX: usize = 4;
 /// The longest wait for the links of a wave's agents.
 const LINKS_WITHIN: Duration = Duration::from_secs(10);
 /// The longest wait for free CPU after a wave, for each member that gossips about it.
-const PAUSE_EACH: Duration = Duration::from_millis(4);
+const PAUSE_EACH: Duration = Duration::from_millis(6);
 /// After a wave with missed probes, the mesh gets this many intervals to calm down.
 const CALM_TRIES: usize = 15;
 const CALM_INTERVAL: Duration = Duration::from_secs(2);

@@ -4,7 +4,7 @@
 //! listener of its own, which Linux prefers. Its accept queue is full, so the kernel drops every SYN.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::{Kubelet, Kubelets, Rest};
+use super::{Kubelet, Kubelets};
 
 const TOKEN_REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
@@ -130,13 +130,13 @@ async fn route(kubelets: Arc<Kubelets>, mut stream: TcpStream) -> Result<()> {
     tokio::select! {
         biased;
         _ = blocker.wait_for(Option::is_some) => {}
-        closed = respond(kubelet, &kubelets.reviewer, &mut stream) => return closed,
+        closed = respond(kubelet, &kubelets, &mut stream) => return closed,
     }
     blocker.wait_for(Option::is_none).await?;
     Ok(())
 }
 
-async fn respond(kubelet: &Kubelet, reviewer: &Rest, stream: &mut TcpStream) -> Result<()> {
+async fn respond(kubelet: &Kubelet, kubelets: &Kubelets, stream: &mut TcpStream) -> Result<()> {
     stream.set_nodelay(true)?;
     let mut stream = kubelet.port.acceptor.accept(stream).await?;
     let mut head = Vec::new();
@@ -146,7 +146,7 @@ async fn respond(kubelet: &Kubelet, reviewer: &Rest, stream: &mut TcpStream) -> 
         }
         let mut headers = str::from_utf8(&head)?.lines();
         let status = match headers.find_map(|line| line.strip_prefix("authorization: Bearer ")) {
-            Some(token) => review(kubelet, reviewer, token).await,
+            Some(token) => review(kubelet, kubelets, token).await,
             None => Ok(StatusCode::UNAUTHORIZED),
         };
         let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -159,8 +159,16 @@ async fn respond(kubelet: &Kubelet, reviewer: &Rest, stream: &mut TcpStream) -> 
 }
 
 /// Returns the status of `GET /stats/` with this token.
-async fn review(kubelet: &Kubelet, reviewer: &Rest, token: &str) -> Result<StatusCode> {
-    let has_expired = |until: Option<Instant>| until.is_none_or(|until| until <= Instant::now());
+async fn review(kubelet: &Kubelet, kubelets: &Kubelets, token: &str) -> Result<StatusCode> {
+    let reviewer = &kubelets.reviewer;
+    let is_due = |until: &mut Option<Instant>, ttl| {
+        let now = Instant::now();
+        if kubelets.is_starting.load(Relaxed) && until.is_some_and(|until| until <= now) {
+            // Otherwise all reviews would be due together after the start.
+            *until = Some(now + ttl);
+        }
+        until.is_none_or(|until| until <= now)
+    };
     let mut cache = kubelet.port.cache.lock().await;
     if cache.token != token {
         *cache = Cache {
@@ -168,7 +176,7 @@ async fn review(kubelet: &Kubelet, reviewer: &Rest, token: &str) -> Result<Statu
             ..Cache::default()
         };
     }
-    if has_expired(cache.authenticated_until) {
+    if is_due(&mut cache.authenticated_until, TOKEN_TTL) {
         let mut review = reviewer
             .create(TOKEN_REVIEWS, json!({"spec": {"token": token}}))
             .await?;
@@ -178,7 +186,7 @@ async fn review(kubelet: &Kubelet, reviewer: &Rest, token: &str) -> Result<Statu
         cache.user = review["status"]["user"].take();
         cache.authenticated_until = Some(Instant::now() + TOKEN_TTL);
     }
-    if has_expired(cache.denied_until) {
+    if is_due(&mut cache.denied_until, DENIAL_TTL) {
         let user = &cache.user;
         let review = json!({"spec": {
             "user": user["username"], "uid": user["uid"], "groups": user["groups"], "extra": user["extra"],
