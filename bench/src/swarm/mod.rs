@@ -226,12 +226,12 @@ impl Swarm {
         Ok(swarm)
     }
 
-    /// Triples the CPU weight of the agents' threads, if this process may. Each runs hundreds of agents, and would
+    /// Raises the CPU weight of the agents' threads, if this process may. Each runs hundreds of agents, and would
     /// otherwise get no more than one thread of a server. Late agents suspect each other, which adds more load.
     pub(crate) fn prefer_agents(&self) {
         for lane in &self.builder.lanes {
             // On Linux, it applies to the calling thread.
-            lane.spawn(async { rustix::process::nice(-5) });
+            lane.spawn(async { rustix::process::nice(-10) });
         }
     }
 

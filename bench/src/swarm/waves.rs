@@ -18,6 +18,9 @@ const WAVE_MIN: usize = 4;
 const WAVE_MAX: usize = 48;
 /// A wave has at least one agent for this many members, because it costs each of them some datagrams at any size.
 const MEMBERS_PER_JOIN: usize = 200;
+/// The member records that a wave's agents may copy together. That work does not slow down with their clocks, and
+/// more of it would delay the other agents' acks beyond the aggregators' probe timeout.
+const RECORDS_MAX: usize = 80_000;
 /// All enrolments come from 127.0.0.1, and each aggregator serves two per address.
 const ENROLMENTS_MAX: usize = 4;
 /// The longest wait for the links of a wave's agents.
@@ -52,6 +55,7 @@ impl Swarm {
             }
             size = size
                 .max(self.nodes() / MEMBERS_PER_JOIN)
+                .min(RECORDS_MAX / self.nodes())
                 .clamp(WAVE_MIN, WAVE_MAX);
         }
         Ok(())
