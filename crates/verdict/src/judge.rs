@@ -203,6 +203,7 @@ impl Judge {
         if let Some(missed) = self.scheduler.detect_pause(before, self.now, missed) {
             self.resume(missed);
         }
+        self.scheduler.yield_to_inputs(before, self.now);
         apply(self);
         if self.now >= self.scheduler.next_tick() {
             self.tick();

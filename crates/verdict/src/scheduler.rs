@@ -15,6 +15,8 @@ pub(crate) struct Scheduler {
     next_tick: Moment,
     /// The time to which the due tick was postponed because the call came late.
     postponed: Option<Moment>,
+    /// No tick begins earlier, so that the inputs which queued during the last one are handled.
+    inputs_until: Moment,
     next_sweep: Moment,
     /// The CPU time of the last tick.
     tick_took: Duration,
@@ -28,6 +30,7 @@ impl Scheduler {
             last_tick: now,
             next_tick: now,
             postponed: None,
+            inputs_until: Moment::ORIGIN,
             next_sweep: now,
             tick_took: Duration::ZERO,
             worked: Duration::ZERO,
@@ -71,6 +74,15 @@ impl Scheduler {
         None
     }
 
+    /// At the first call after a tick, gives inputs as much time as that tick took, up to [`TICK_OPEN`].
+    /// A tick that outlasts its gap would otherwise follow every single input.
+    pub(crate) fn yield_to_inputs(&mut self, before: Moment, now: Moment) {
+        if before == self.last_tick {
+            self.inputs_until = now + self.tick_took.min(TICK_OPEN);
+            self.next_tick = self.next_tick.max(self.inputs_until);
+        }
+    }
+
     /// Starts a tick, and returns whether it includes the sweep over all nodes.
     pub(crate) fn begin_tick(&mut self, now: Moment) -> bool {
         self.last_tick = now;
@@ -107,7 +119,7 @@ impl Scheduler {
     }
 
     fn tick_within(&mut self, now: Moment, gap: Duration) {
-        let soonest = (self.last_tick + gap).max(now);
+        let soonest = (self.last_tick + gap).max(now).max(self.inputs_until);
         let soonest = soonest.max(self.postponed.unwrap_or(now));
         self.next_tick = self.next_tick.min(soonest);
     }

@@ -76,6 +76,25 @@ fn a_slow_tick_lengthens_the_gap_to_the_next() {
     }
 }
 
+/// With one input per tick, echoes and a lost leadership would reach the judge minutes late.
+#[test]
+fn queued_inputs_are_handled_after_a_tick_that_outlasts_its_gap() {
+    for (cpu, wall) in [(49, 49), (60, 60), (20, 150), (300, 300), (900, 900)] {
+        let mut cluster = FakeCluster::of(12, &["a", "b", "c"], Profile::Default);
+        cluster.kill("n5");
+        let before = cluster.judge.stats().rounds;
+        cluster.run_until(secs(60), |it| it.judge.stats().rounds > before);
+        cluster.judge.worked(millis(cpu));
+        let (ended, gap) = (cluster.now + millis(wall), cpu.min(100));
+        for elapsed in 0..gap {
+            let (node, read) = (cluster.node_ref("n5"), LeaseRead::Failed);
+            let judge = &mut cluster.judge;
+            judge.handle(ended + millis(elapsed), Input::Lease { node, read });
+            assert_eq!(judge.next_wake(), Some(ended + millis(gap)), "{cpu} ms");
+        }
+    }
+}
+
 /// A follower never sends these rounds, so waking for them would waste CPU.
 #[test]
 fn a_follower_does_not_wake_for_rounds() {
