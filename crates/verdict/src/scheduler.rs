@@ -13,9 +13,9 @@ use crate::constants::{
 pub(crate) struct Scheduler {
     last_tick: Moment,
     next_tick: Moment,
-    /// The time to which the due tick was postponed because the call came late.
-    postponed: Option<Moment>,
-    /// No tick begins earlier, so that the inputs which queued during the last one are handled.
+    /// Whether the due tick was postponed because the call came late.
+    was_late: bool,
+    /// No tick begins earlier, so that queued inputs are handled first.
     inputs_until: Moment,
     next_sweep: Moment,
     /// The CPU time of the last tick.
@@ -29,7 +29,7 @@ impl Scheduler {
         Self {
             last_tick: now,
             next_tick: now,
-            postponed: None,
+            was_late: false,
             inputs_until: Moment::ORIGIN,
             next_sweep: now,
             tick_took: Duration::ZERO,
@@ -66,10 +66,10 @@ impl Scheduler {
         if late > LATE_MAX {
             return Some(late);
         }
-        if behind > LATE_LOOK && self.postponed.is_none() {
+        if behind > LATE_LOOK && !self.was_late {
             // Handle the queued inputs first. Postpone only once, or a coarse clock never ticks.
-            self.next_tick = now + TICK_OPEN;
-            self.postponed = Some(self.next_tick);
+            self.postpone(now + TICK_OPEN);
+            self.was_late = true;
         }
         None
     }
@@ -78,16 +78,20 @@ impl Scheduler {
     /// A tick that outlasts its gap would otherwise follow every single input.
     pub(crate) fn yield_to_inputs(&mut self, before: Moment, now: Moment) {
         if before == self.last_tick {
-            self.inputs_until = now + self.tick_took.min(TICK_OPEN);
-            self.next_tick = self.next_tick.max(self.inputs_until);
+            self.postpone(now + self.tick_took.min(TICK_OPEN));
         }
+    }
+
+    fn postpone(&mut self, until: Moment) {
+        self.inputs_until = self.inputs_until.max(until);
+        self.next_tick = self.next_tick.max(until);
     }
 
     /// Starts a tick, and returns whether it includes the sweep over all nodes.
     pub(crate) fn begin_tick(&mut self, now: Moment) -> bool {
         self.last_tick = now;
         self.tick_took = Duration::ZERO;
-        self.postponed = None;
+        self.was_late = false;
         let sweeps = now >= self.next_sweep;
         if sweeps {
             self.next_sweep = now + TICK_IDLE;
@@ -120,7 +124,6 @@ impl Scheduler {
 
     fn tick_within(&mut self, now: Moment, gap: Duration) {
         let soonest = (self.last_tick + gap).max(now).max(self.inputs_until);
-        let soonest = soonest.max(self.postponed.unwrap_or(now));
         self.next_tick = self.next_tick.min(soonest);
     }
 }
