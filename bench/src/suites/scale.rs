@@ -13,6 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum, value_parser};
 use futures::FutureExt;
 use kube::Api;
+use swimlet_checker::MARKED_WITHIN;
 use swimlet_rig::{ControlPlane, User, output_of, target_dir};
 use tokio::time::sleep;
 
@@ -333,7 +334,8 @@ impl Scale<'_> {
                 "crash to mark, maximum",
                 Unit::Seconds,
                 percentile(&times, 100),
-            ),
+            )
+            .must(MARKED_WITHIN.as_secs_f64()),
             Figure::count("dead nodes never marked", unmarked).must(0.0),
             recovery(slowest_recovery),
         ]);
