@@ -30,8 +30,8 @@ pub struct SelfChecks {
     node: NodeName,
     api: Option<ApiPath>,
     proof_token: Option<PathBuf>,
-    /// Replaces the member's clock.
-    clock: Option<Clock>,
+    /// Replaces the member's clock. Only a test hook sets it.
+    pub(crate) clock: Option<Clock>,
 }
 
 /// The way to the API server.
@@ -75,14 +75,6 @@ impl SelfChecks {
     #[must_use]
     pub fn with_proof_token(mut self, file: Option<PathBuf>) -> Self {
         self.proof_token = file;
-        self
-    }
-
-    /// A test hook: schedules the reports by this clock, for a benchmark that slows the member's.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_clock(mut self, clock: Clock) -> Self {
-        self.clock = Some(clock);
         self
     }
 
