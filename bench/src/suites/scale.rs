@@ -390,13 +390,11 @@ impl Scale<'_> {
 
     async fn lose_aggregators(&mut self) -> Result<()> {
         let (span, leader) = (self.run.begin(), self.leader().await?);
-        let last = (leader + 2) % HOSTS;
-        self.aggregators[last].prefer()?;
         for lost in [leader, (leader + 1) % HOSTS] {
             self.aggregators[lost].freeze()?;
         }
         let recovered = self.recover(FALSE_MARK_WINDOW).await?;
-        let peak = self.aggregators[last].peak_mb()?;
+        let peak = self.aggregators[(leader + 2) % HOSTS].peak_mb()?;
         let peak = Figure::new("peak memory of the last aggregator", Unit::Megabytes, peak);
         let figures = vec![
             recovery(recovered),

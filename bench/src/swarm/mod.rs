@@ -46,8 +46,6 @@ pub(crate) use swimlet_telemetry::Tempo;
 
 /// The zones, which are assigned to nodes round-robin.
 const ZONES: [&str; 3] = ["zone-a", "zone-b", "zone-c"];
-/// The nice value of the agents' threads after [`Swarm::prefer_agents`].
-pub(crate) const AGENTS_NICE: i32 = -10;
 /// The maximum number of nodes: their addresses differ in only two bytes.
 const NODES_MAX: usize = 60_000;
 /// File descriptors per node: its mesh socket and its kubelet's port. A dead node uses one more.
@@ -233,7 +231,7 @@ impl Swarm {
     pub(crate) fn prefer_agents(&self) {
         for lane in &self.builder.lanes {
             // On Linux, it applies to the calling thread.
-            lane.spawn(async { rustix::process::nice(AGENTS_NICE) });
+            lane.spawn(async { rustix::process::nice(-10) });
         }
     }
 

@@ -5,12 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use rustix::process::{Pid, setpriority_process};
 use serde_json::Value;
 use swimlet_demo::loopback::{AGGREGATORS, Loopback, NAMESPACE};
 use swimlet_rig::{ControlPlane, Host, Process, User, http_get, metric};
 
-use crate::swarm::{AGENTS_NICE, Rest, node_name};
+use crate::swarm::{Rest, node_name};
 
 const DEPLOYMENT: &str = "/apis/apps/v1/namespaces/swimlet-system/deployments/swimlet-aggregator";
 const ADMIN_PORT: u16 = 10_273;
@@ -75,15 +74,6 @@ impl Aggregator {
             })
         };
         (0..AGGREGATORS).map(start).collect()
-    }
-
-    /// Gives it the agents' CPU weight, if this process may. In a cluster, its CPU request protects it.
-    pub(super) fn prefer(&self) -> Result<()> {
-        let process = procfs::process::Process::new(self.process.pid().cast_signed())?;
-        for thread in process.tasks()?.flatten() {
-            let _ = setpriority_process(Pid::from_raw(thread.tid), AGENTS_NICE);
-        }
-        Ok(())
     }
 
     /// Simulates a power loss. The ports of a killed process would answer.
