@@ -301,7 +301,12 @@ impl Kubelets {
     async fn repeat(&self, period: Duration, duty: Duty) {
         let (began, nodes) = (Instant::now(), self.nodes.len());
         let turn = |turn: usize| async move {
-            sleep_until(began + period.mul_f64(turn as f64 / nodes as f64)).await;
+            let due = began + period.mul_f64(turn as f64 / nodes as f64);
+            sleep_until(due).await;
+            // A kubelet does not make up for missed renewals. Catching up would overstate their rate.
+            if matches!(duty, Duty::RenewLease(_)) && due.elapsed() > period / 10 {
+                return;
+            }
             if let Err(error) = self.perform(turn % nodes, duty).await {
                 tracing::debug!(?error, "a simulated kubelet skips its turn");
             }
