@@ -260,7 +260,7 @@ impl Edge {
         handle
     }
 
-    /// Marks the [endpoints](crate::endpoints) of a failed control-plane node after its pods.
+    /// Marks the [endpoints] of a failed control-plane node after its pods.
     pub fn mark_endpoints(&mut self) {
         self.add("endpoint marker", endpoints::task(&self.context));
     }
