@@ -69,6 +69,8 @@ async fn booted(world: &World) -> VirtualMachine {
     let guest = world.nodes.iter().find_map(VirtualMachine::of).unwrap();
     guest.power_on().unwrap();
     wait_pod(world, "swimlet-agent-").await;
+    // With a worker's share of a busy machine, an emulated kubelet is too slow for a port check.
+    guest.node().reserve_cpu().unwrap();
     world.settled().await;
     guest
 }

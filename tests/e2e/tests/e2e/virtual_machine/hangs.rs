@@ -49,7 +49,6 @@ async fn start_pod(world: &World, name: &str, image: &str, command: Value, cpu: 
 async fn serving(world: &World) -> VirtualMachine {
     const EVICT: &str = "sync; echo 3 >/proc/sys/vm/drop_caches";
     let guest = booted(world).await;
-    guest.node().reserve_cpu().unwrap();
     let all_answer = async || {
         let sample = Sample::take(guest.node().address()).await;
         ensure!(sample.replies().iter().all(|reply| reply.is_answer()));
