@@ -12,17 +12,16 @@
 )]
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
-
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use serde_json::{Value, json};
-use swimlet_e2e::{Mode, NAMESPACE, PowerLoss, Setup, World, is_write, median};
+use swimlet_e2e::{Mode, NAMESPACE, PowerLoss, SOON, Setup, World, is_write, median};
 use swimlet_report::{Limit, Run};
-use swimlet_rig::{AuditEvent, Node};
+use swimlet_rig::{AuditEvent, Node, eventually};
 use tokio::time::sleep;
 
 const NODES: usize = 6;
@@ -33,9 +32,10 @@ const DEATHS: usize = 6;
 const TUNED_LEASE: Duration = Duration::from_secs(4);
 /// The values of `--node-monitor-grace-period` to try, in seconds. The first stable one is measured.
 const TUNED_GRACE_PERIODS: [u64; 7] = [5, 8, 10, 12, 15, 20, 30];
-/// A tuning is stable if no living node is marked in this many losses of an API server. Only a
-/// kubelet that is connected to the lost one is at risk, so an unstable tuning can pass three.
+/// A tuning is stable if no living node is marked in this many losses of an API server.
 const STABILITY_TRIALS: usize = 6;
+/// How long a kubelet gets to watch again after its connection was closed.
+const RECONNECT: Duration = Duration::from_secs(3);
 /// How long Lease writes are counted, with all nodes up.
 const STEADY: Duration = Duration::from_secs(40);
 /// How much longer than the grace period a control-plane node stays off.
@@ -159,6 +159,7 @@ impl Candidate {
     /// controller manager is on another node. Afterwards the cluster is whole again.
     async fn false_positives(&mut self) -> usize {
         let node = self.standby_control_plane_node().await;
+        self.connect_a_worker_to(&node).await;
         let began = Timestamp::now();
         node.die().unwrap();
         sleep(self.grace_period + OUTAGE_MARGIN).await;
@@ -172,6 +173,29 @@ impl Candidate {
             self.world.wait_ready(node.name(), "True", None).await;
         }
         marked
+    }
+
+    /// Reconnects the workers until one's kubelet uses the API server on `server`. Only such a kubelet
+    /// is at risk, and none returns by itself to a server that has failed.
+    async fn connect_a_worker_to(&self, server: &Node) {
+        let control_plane = &self.world.control_plane;
+        let workers = &self.world.nodes[CONTROL_PLANE_NODES..];
+        let balancer = control_plane.address().to_string();
+        let is_from_a_worker = |watch: &AuditEvent| {
+            let node = watch.user.strip_prefix("system:node:");
+            workers.iter().any(|worker| node == Some(worker.name()))
+        };
+        let reconnect = async || {
+            let earlier = control_plane.watches_begun(server)?.len();
+            for worker in workers {
+                worker.run(Command::new("ss").args(["--kill", "--tcp", "dst", &balancer]))?;
+            }
+            sleep(RECONNECT).await;
+            let watches = control_plane.watches_begun(server)?.split_off(earlier);
+            Ok(watches.iter().any(is_from_a_worker).then_some(()))
+        };
+        let what = format!("a worker's kubelet to connect to {}", server.name());
+        eventually(SOON, &what, reconnect).await.unwrap();
     }
 
     /// Counts the nodes that became Unknown since `began`, except for the dead one.
