@@ -179,7 +179,7 @@ impl Candidate {
     /// is at risk, and none returns by itself to a server that has failed.
     async fn connect_a_worker_to(&self, server: &Node) {
         let control_plane = &self.world.control_plane;
-        let workers = &self.world.nodes[CONTROL_PLANE_NODES..];
+        let workers = self.world.workers();
         let balancer = control_plane.address().to_string();
         let is_from_a_worker = |watch: &AuditEvent| {
             let node = watch.user.strip_prefix("system:node:");
