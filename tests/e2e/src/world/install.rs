@@ -137,9 +137,12 @@ impl World {
         if release.tree != Release::current().tree {
             self.deliver_ca().await;
         }
+        let with_agent = ["get", "nodes", "-o=name", "-l=swimlet.dev/agent!=false"];
+        let with_agent = self.control_plane.kubectl(&with_agent).await.unwrap();
         eventually(3 * SOON, "the agents to be ready", async || {
             let pods = self.pods(Role::Agent).await?;
-            Ok((!pods.is_empty() && pods.iter().all(super::workloads::is_ready)).then_some(()))
+            let are_created = !pods.is_empty() || with_agent.is_empty();
+            Ok((are_created && pods.iter().all(super::workloads::is_ready)).then_some(()))
         })
         .await
         .unwrap();
