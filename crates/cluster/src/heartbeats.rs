@@ -6,6 +6,7 @@ mod backlog;
 mod gate;
 mod pod;
 mod requester;
+mod status;
 mod toleration;
 mod watch;
 

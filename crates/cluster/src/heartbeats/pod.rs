@@ -6,6 +6,7 @@ use serde::Deserialize;
 use swimlet_protocol::NodeName;
 use swimlet_verdict::{AgentPod, HeartbeatRequest};
 
+use super::status::Status;
 use super::toleration::{Carrier, Toleration};
 use crate::limits::NODES_MAX;
 use crate::list_watch::Watched;
@@ -38,13 +39,6 @@ struct Metadata {
 struct Spec {
     node_name: String,
     tolerations: Vec<Toleration>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Status {
-    phase: String,
-    observed_generation: i64,
 }
 
 /// A pod that can carry a request.
@@ -132,10 +126,12 @@ impl PodCache {
         self.by_node.keys()
     }
 
-    /// Stores the pod if it can carry a request, and otherwise removes it.
+    /// Stores the pod if it has started and can carry a request, and otherwise removes it.
     pub(super) fn update(&mut self, view: &PodView) -> Result<(), Full> {
         self.remove(view);
-        if let Some((node, target)) = view.target() {
+        if let Some((node, target)) = view.target()
+            && view.status.has_started()
+        {
             if self.len >= PODS_MAX {
                 return Err(Full);
             }
@@ -197,6 +193,39 @@ mod tests {
         ];
         for change in changes {
             assert!(pod("p", "", change).target().is_none());
+        }
+    }
+
+    #[test]
+    fn a_pod_carries_no_request_from_a_reboot_until_its_container_starts() {
+        let ended = |time| json!({"terminated": {"finishedAt": format!("2026-01-01T{time}Z")}});
+        let (before, after) = (ended("09:59:59"), ended("10:00:00"));
+        let (running, waiting, none) = (json!({"running": {}}), json!({"waiting": {}}), json!({}));
+        let lost = |reason| json!({"terminated": {"reason": reason, "finishedAt": null}});
+        let (lost, wiped) = (lost("Unknown"), lost("ContainerStatusUnknown"));
+        for (case, sandbox, state, last_state, carries) in [
+            ("no sandbox yet", "False", &lost, &before, false),
+            ("wiped, no sandbox", "False", &waiting, &wiped, false),
+            ("a shutdown", "False", &before, &lost, true),
+            ("an image pull", "True", &before, &none, false),
+            ("a repeated pull", "True", &waiting, &before, false),
+            ("a wiped container", "True", &waiting, &wiped, false),
+            ("started again", "True", &running, &before, true),
+            ("a crash", "True", &after, &before, true),
+            ("a crash loop", "True", &waiting, &after, true),
+        ] {
+            let pod = pod("p", "", |pod| {
+                pod["status"]["conditions"] = json!([
+                    {"type": "Ready", "status": "False"},
+                    {"type": "PodReadyToStartContainers", "status": sandbox,
+                        "lastTransitionTime": "2026-01-01T10:00:00Z"},
+                ]);
+                pod["status"]["containerStatuses"] =
+                    json!([{"state": state, "lastState": last_state}]);
+            });
+            let mut cache = PodCache::default();
+            assert!(cache.update(&pod).is_ok());
+            assert_eq!(cache.nodes().next().is_some(), carries, "{case}");
         }
     }
 

@@ -96,6 +96,47 @@ pub(crate) async fn host_thrashes(world: World) -> World {
     world
 }
 
+/// The kubelet gets no token for the agent pod's volume, which blocks the pod's worker as a slow image pull
+/// would. The pod's phase is still Running. It stays blocked for the next scenario.
+pub(crate) async fn slow_start_after_a_reboot(world: World) -> World {
+    let (node, name) = (world.victim(0), "deny-tokens");
+    let is_other = format!("request.userInfo.username != 'system:node:{}'", node.name());
+    let tokens = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"],
+        "resources": ["serviceaccounts/token"]});
+    let policy = json!({"matchConstraints": {"resourceRules": [tokens]},
+        "validations": [{"expression": is_other}]});
+    let binding = json!({"policyName": name, "validationActions": ["Deny"]});
+    for (kind, spec) in [
+        ("ValidatingAdmissionPolicy", policy),
+        ("ValidatingAdmissionPolicyBinding", binding),
+    ] {
+        let object = json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind,
+            "metadata": {"name": name}, "spec": spec});
+        create(&world, &object).await;
+    }
+    world.kill(&node);
+    time_to_mark(&world, &node, Instant::now(), "it lost power").await;
+    node.power_on().unwrap();
+    world.wait_ready(node.name(), "True", None).await;
+    let ledger = Ledger::open(&world);
+    ledger.holds(&world, Duration::from_secs(100), &[]).await;
+    let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
+    assert_eq!(status.phase.as_deref(), Some("Running"));
+    assert_eq!(status.container_statuses.unwrap()[0].started, Some(false));
+    world
+}
+
+/// The node of [`slow_start_after_a_reboot`] fails again.
+pub(crate) async fn crash_during_a_slow_start(world: World) -> World {
+    let node = world.victim(0);
+    let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
+    let started = status.container_statuses.unwrap()[0].started;
+    assert_eq!(started, Some(false), "run the whole stage");
+    world.kill(&node);
+    time_to_mark(&world, &node, Instant::now(), "it lost power again").await;
+    world
+}
+
 /// A roll-out deletes the agent pod of a kubelet that has lost the API server, so the pod stays
 /// Terminating. Only a request can find this failure.
 pub(crate) async fn roll_out_meets_a_failed_kubelet(world: World) -> World {
