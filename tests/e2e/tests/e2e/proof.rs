@@ -99,21 +99,11 @@ pub(crate) async fn host_thrashes(world: World) -> World {
 /// The kubelet gets no token for the agent pod's volume, which blocks the pod's worker as a slow image pull
 /// would. The pod's phase is still Running. It stays blocked for the next scenario.
 pub(crate) async fn slow_start_after_a_reboot(world: World) -> World {
-    let (node, name) = (world.victim(0), "deny-tokens");
-    let is_other = format!("request.userInfo.username != 'system:node:{}'", node.name());
+    let node = world.victim(0);
+    let kubelet = format!("system:node:{}", node.name());
     let tokens = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"],
         "resources": ["serviceaccounts/token"]});
-    let policy = json!({"matchConstraints": {"resourceRules": [tokens]},
-        "validations": [{"expression": is_other}]});
-    let binding = json!({"policyName": name, "validationActions": ["Deny"]});
-    for (kind, spec) in [
-        ("ValidatingAdmissionPolicy", policy),
-        ("ValidatingAdmissionPolicyBinding", binding),
-    ] {
-        let object = json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind,
-            "metadata": {"name": name}, "spec": spec});
-        create(&world, &object).await;
-    }
+    deny(&world, "deny-tokens", &kubelet, &tokens).await;
     world.kill(&node);
     time_to_mark(&world, &node, Instant::now(), "it lost power").await;
     node.power_on().unwrap();
@@ -276,23 +266,28 @@ async fn marks_nothing(world: &World, ledger: &Ledger) {
     assert!(requests(true) > allowed, "no request was allowed");
 }
 
-/// Installs an admission policy that denies heartbeat requests, and waits until it is in force.
-async fn deny_requests(world: &World) {
-    let aggregator = User::service_account(NAMESPACE, "swimlet-aggregator").username();
+/// Installs the admission policy `name`, which denies the requests of `user` that match `rule`.
+async fn deny(world: &World, name: &str, user: &str, rule: &Value) {
     let object = |kind, spec| {
         json!({"apiVersion": "admissionregistration.k8s.io/v1", "kind": kind,
-               "metadata": {"name": DENY}, "spec": spec})
+               "metadata": {"name": name}, "spec": spec})
     };
     let policy = json!({
-        "matchConstraints": {"resourceRules": [pod_updates()]},
-        "validations": [{"expression": format!("request.userInfo.username != '{aggregator}'")}],
+        "matchConstraints": {"resourceRules": [rule]},
+        "validations": [{"expression": format!("request.userInfo.username != '{user}'")}],
     });
-    let binding = json!({"policyName": DENY, "validationActions": ["Deny"]});
+    let binding = json!({"policyName": name, "validationActions": ["Deny"]});
     let list = json!({"apiVersion": "v1", "kind": "List", "items": [
         object("ValidatingAdmissionPolicy", policy),
         object("ValidatingAdmissionPolicyBinding", binding),
     ]});
     create(world, &list).await;
+}
+
+/// Installs an admission policy that denies heartbeat requests, and waits until it is in force.
+async fn deny_requests(world: &World) {
+    let aggregator = User::service_account(NAMESPACE, "swimlet-aggregator").username();
+    deny(world, DENY, &aggregator, &pod_updates()).await;
 
     let pod = world.pod(Role::Agent, &world.victim(0)).await.unwrap();
     let (pod, user) = (
