@@ -285,5 +285,10 @@ impl Judge {
         };
         let node = &mut self.world.nodes[slot];
         self.rounds.record(self.now, node, request, check);
+        if node.case.as_ref().and_then(Suspicion::tls_answered_at) == Some(self.now) {
+            // The node is not cut off from its peers, although its agent may take minutes to start.
+            node.objections.trust_witnesses();
+            self.reverts.dismiss(self.now, node.name());
+        }
     }
 }
