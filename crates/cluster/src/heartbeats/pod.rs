@@ -39,6 +39,13 @@ struct Metadata {
 struct Spec {
     node_name: String,
     tolerations: Vec<Toleration>,
+    containers: Vec<Container>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Container {
+    image_pull_policy: String,
 }
 
 /// A pod that can carry a request.
@@ -69,6 +76,12 @@ impl PodView {
     /// Returns the node that the pod is bound to.
     pub(super) fn node(&self) -> Option<NodeName> {
         self.spec.node_name.parse().ok()
+    }
+
+    fn has_started(&self) -> bool {
+        let mut containers = self.spec.containers.iter();
+        let always_pulls = containers.any(|container| container.image_pull_policy == "Always");
+        self.status.has_started(always_pulls)
     }
 
     /// Returns the pod's node and its state, or `None` if the pod cannot carry a request.
@@ -130,7 +143,7 @@ impl PodCache {
     pub(super) fn update(&mut self, view: &PodView) -> Result<(), Full> {
         self.remove(view);
         if let Some((node, target)) = view.target()
-            && view.status.has_started()
+            && view.has_started()
         {
             if self.len >= PODS_MAX {
                 return Err(Full);
@@ -197,35 +210,43 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_carries_no_request_from_a_reboot_until_its_container_starts() {
-        let ended = |time| json!({"terminated": {"finishedAt": format!("2026-01-01T{time}Z")}});
-        let (before, after) = (ended("09:59:59"), ended("10:00:00"));
+    fn a_pod_carries_no_request_while_its_start_may_block() {
+        let ended = |reason, time| json!({"terminated": {"reason": reason, "finishedAt": time}});
+        let exited = |time| ended("Completed", json!(format!("2026-01-01T{time}Z")));
+        let [early, before, after] = ["09:59:49", "09:59:50", "10:00:00"].map(exited);
         let (running, waiting, none) = (json!({"running": {}}), json!({"waiting": {}}), json!({}));
-        let lost = |reason| json!({"terminated": {"reason": reason, "finishedAt": null}});
-        let (lost, wiped) = (lost("Unknown"), lost("ContainerStatusUnknown"));
-        for (case, sandbox, state, last_state, carries) in [
-            ("no sandbox yet", "False", &lost, &before, false),
-            ("wiped, no sandbox", "False", &waiting, &wiped, false),
-            ("a shutdown", "False", &before, &lost, true),
-            ("an image pull", "True", &before, &none, false),
-            ("a repeated pull", "True", &waiting, &before, false),
-            ("a wiped container", "True", &waiting, &wiped, false),
-            ("started again", "True", &running, &before, true),
-            ("a crash", "True", &after, &before, true),
-            ("a crash loop", "True", &waiting, &after, true),
+        // containerd dates a lost exit to its own start.
+        let lost = ended("Unknown", json!("2026-01-01T10:00:00Z"));
+        let wiped = ended("ContainerStatusUnknown", Value::Null);
+        let (never, cached, always) = ([false, false], [true, false], [true, true]);
+        for (case, sandbox, state, last_state, expected) in [
+            ("no sandbox yet", "False", &lost, &before, never),
+            ("wiped, no sandbox", "False", &waiting, &wiped, never),
+            ("a clean reboot", "False", &early, &none, never),
+            ("a shutdown", "False", &before, &lost, always),
+            ("an image pull", "True", &before, &none, never),
+            ("a repeated pull", "True", &waiting, &before, never),
+            ("a wiped container", "True", &waiting, &wiped, never),
+            ("started again", "True", &running, &before, always),
+            ("a crash", "True", &after, &before, cached),
+            ("a crash loop", "True", &waiting, &after, cached),
         ] {
-            let pod = pod("p", "", |pod| {
-                pod["status"]["conditions"] = json!([
-                    {"type": "Ready", "status": "False"},
-                    {"type": "PodReadyToStartContainers", "status": sandbox,
-                        "lastTransitionTime": "2026-01-01T10:00:00Z"},
-                ]);
-                pod["status"]["containerStatuses"] =
-                    json!([{"state": state, "lastState": last_state}]);
+            let carries = ["IfNotPresent", "Always"].map(|policy| {
+                let pod = pod("p", "", |pod| {
+                    pod["spec"]["containers"] = json!([{"imagePullPolicy": policy}]);
+                    pod["status"]["conditions"] = json!([
+                        {"type": "Ready", "status": "False"},
+                        {"type": "PodReadyToStartContainers", "status": sandbox,
+                            "lastTransitionTime": "2026-01-01T10:00:00Z"},
+                    ]);
+                    pod["status"]["containerStatuses"] =
+                        json!([{"state": state, "lastState": last_state}]);
+                });
+                let mut cache = PodCache::default();
+                assert!(cache.update(&pod).is_ok());
+                cache.nodes().next().is_some()
             });
-            let mut cache = PodCache::default();
-            assert!(cache.update(&pod).is_ok());
-            assert_eq!(cache.nodes().next().is_some(), carries, "{case}");
+            assert_eq!(carries, expected, "{case}");
         }
     }
 

@@ -1,14 +1,18 @@
 //! Reads from a pod's status whether its kubelet has finished starting it. Until then, a volume mount, a
 //! sandbox or an image pull can block the pod's worker for minutes, and a healthy kubelet echoes nothing.
-//!
-//! The API server writes times in UTC, so their text sorts by time.
 
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+
+use crate::node::readable_time;
 
 const SANDBOX_READY: &str = "PodReadyToStartContainers";
 /// What containerd and the kubelet report for a container whose exit nobody saw, as after a power loss.
 const LOST_REASONS: [&str; 2] = ["Unknown", "ContainerStatusUnknown"];
+/// A running kubelet notices the end of a sandbox within about a second. A reboot takes longer than this.
+const END_NOTICED_WITHIN: SignedDuration = SignedDuration::from_secs(10);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -24,7 +28,8 @@ pub(super) struct Status {
 struct Condition {
     r#type: String,
     status: String,
-    last_transition_time: Option<String>,
+    #[serde(deserialize_with = "readable_time")]
+    last_transition_time: Option<Time>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -44,31 +49,45 @@ struct State {
 #[serde(default, rename_all = "camelCase")]
 struct Terminated {
     reason: String,
-    finished_at: Option<String>,
+    #[serde(deserialize_with = "readable_time")]
+    finished_at: Option<Time>,
 }
 
 impl Status {
-    /// The phase does not show this, because it stays Running across a reboot.
-    pub(super) fn has_started(&self) -> bool {
+    /// The phase does not show this, because it stays Running across a reboot. `always_pulls` says
+    /// whether each restart of a container pulls its image.
+    pub(super) fn has_started(&self, always_pulls: bool) -> bool {
         let mut conditions = self.conditions.iter();
-        let sandbox = conditions.find(|condition| condition.r#type == SANDBOX_READY);
+        let Some(sandbox) = conditions.find(|condition| condition.r#type == SANDBOX_READY) else {
+            return true;
+        };
         let mut containers = self.container_statuses.iter();
-        sandbox.is_none_or(|sandbox| containers.all(|container| container.ran_in(sandbox)))
+        containers.all(|container| container.has_started(sandbox, always_pulls))
     }
 }
 
 impl Container {
-    /// A container that has crashed since counts too: its back-off does not block the pod's worker.
-    fn ran_in(&self, sandbox: &Condition) -> bool {
-        let exit = (self.state.terminated.as_ref()).or(self.last_state.terminated.as_ref());
-        let ended_in_it = exit.is_some_and(|exit| {
-            if sandbox.status == "True" {
-                exit.finished_at >= sandbox.last_transition_time
-            } else {
-                // An unannounced shutdown ends the sandbox too, and only a request gets that node marked.
-                !LOST_REASONS.contains(&exit.reason.as_str())
-            }
-        });
-        self.state.running.is_some() || ended_in_it
+    fn has_started(&self, sandbox: &Condition, always_pulls: bool) -> bool {
+        if self.state.running.is_some() {
+            return true;
+        }
+        let changed_at = sandbox.last_transition_time.as_ref().map(|time| time.0);
+        let Some((exited_at, changed_at)) = self.exited_at().zip(changed_at) else {
+            return false;
+        };
+        if sandbox.status == "True" {
+            // The back-off after a crash does not block the pod's worker.
+            exited_at >= changed_at && !always_pulls
+        } else {
+            // An unannounced shutdown ends the sandbox too, and only a request gets that node marked.
+            changed_at.duration_since(exited_at) <= END_NOTICED_WITHIN
+        }
+    }
+
+    /// When the container last exited, if the runtime saw that.
+    fn exited_at(&self) -> Option<Timestamp> {
+        let exit = (self.state.terminated.as_ref()).or(self.last_state.terminated.as_ref())?;
+        let is_lost = LOST_REASONS.contains(&exit.reason.as_str());
+        (!is_lost).then_some(exit.finished_at.as_ref()?.0)
     }
 }

@@ -221,6 +221,9 @@ const STAGES: &[Stage] = stages! {
         "full_proof_slow_start_after_a_reboot_marks_nothing": proof::slow_start_after_a_reboot,
         "full_proof_slow_start_and_a_second_crash_is_marked": proof::crash_during_a_slow_start,
     }
+    proof::cluster() => {
+        "full_proof_slow_start_after_a_clean_reboot_marks_nothing": proof::slow_start_after_a_clean_reboot,
+    }
     enforcing(4, 1) => {
         "full_webhook_slow_a_control_plane_node_without_peers_is_not_marked": webhooks::slow_and_control_plane_node_loses_peers,
         "full_webhook_down_a_worker_without_peers_is_not_marked_until_it_crashes": webhooks::down_and_worker_loses_peers,

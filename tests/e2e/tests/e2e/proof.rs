@@ -96,24 +96,44 @@ pub(crate) async fn host_thrashes(world: World) -> World {
     world
 }
 
-/// The kubelet gets no token for the agent pod's volume, which blocks the pod's worker as a slow image pull
-/// would. The pod's phase is still Running. It stays blocked for the next scenario.
+/// The agent pod stays blocked for the next scenario.
 pub(crate) async fn slow_start_after_a_reboot(world: World) -> World {
     let node = world.victim(0);
+    world.kill(&node);
+    assert_eq!(boot_with_blocked_pod(&world, &node).await, "Unknown");
+    world
+}
+
+/// The kubelet stops first, as under systemd, and the runtime records the agent's exit.
+pub(crate) async fn slow_start_after_a_clean_reboot(world: World) -> World {
+    let node = world.victim(0);
+    node.kubelet().kill().unwrap();
+    world.signal(Role::Agent, &node, Signal::TERM);
+    // The rest of the shutdown.
+    sleep(Duration::from_secs(10)).await;
+    world.kill(&node);
+    assert_eq!(boot_with_blocked_pod(&world, &node).await, "Completed");
+    world
+}
+
+/// Boots a node once it is marked, and checks that it is not marked again. The kubelet gets no token for
+/// the agent pod's volume, which blocks the pod's worker as a slow image pull would. Returns the reason
+/// for the agent's last exit.
+async fn boot_with_blocked_pod(world: &World, node: &Node) -> String {
+    let power_off = Instant::now();
     let kubelet = format!("system:node:{}", node.name());
     let tokens = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"],
         "resources": ["serviceaccounts/token"]});
-    deny(&world, "deny-tokens", &kubelet, &tokens).await;
-    world.kill(&node);
-    time_to_mark(&world, &node, Instant::now(), "it lost power").await;
+    deny(world, "deny-tokens", &kubelet, &tokens).await;
+    time_to_mark(world, node, power_off, "it lost power").await;
     node.power_on().unwrap();
     world.wait_ready(node.name(), "True", None).await;
-    let ledger = Ledger::open(&world);
-    ledger.holds(&world, Duration::from_secs(100), &[]).await;
-    let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
+    let ledger = Ledger::open(world);
+    ledger.holds(world, Duration::from_secs(100), &[]).await;
+    let status = world.pod(Role::Agent, node).await.unwrap().status.unwrap();
     assert_eq!(status.phase.as_deref(), Some("Running"));
-    assert_eq!(status.container_statuses.unwrap()[0].started, Some(false));
-    world
+    let state = status.container_statuses.unwrap().remove(0).state.unwrap();
+    state.terminated.unwrap().reason.unwrap()
 }
 
 /// The node of [`slow_start_after_a_reboot`] fails again.
