@@ -39,9 +39,8 @@ impl Controllers {
     pub(super) async fn deploy(world: &World) -> Self {
         for command in [
             "create configmap clock",
-            "create serviceaccount controller",
             "create role controller --verb=get,list,watch,create,update --resource=configmaps,leases",
-            "create rolebinding controller --role=controller --serviceaccount=default:controller",
+            "create rolebinding controller --role=controller --group=system:serviceaccounts:default",
         ] {
             let words: Vec<_> = command.split(' ').collect();
             world.control_plane.kubectl(&words).await.unwrap();
@@ -52,11 +51,14 @@ impl Controllers {
             .flat_map(|node| KINDS.map(|kind| (node, kind)))
         {
             let name = pod_name(node, kind);
+            // With an account of its own, the audit log tells its watch from those of the others.
+            let account = ["create", "serviceaccount", &name];
+            world.control_plane.kubectl(&account).await.unwrap();
             let pod = json!({
                 "metadata": { "name": name },
                 "spec": {
                     "nodeName": node.name(),
-                    "serviceAccountName": "controller",
+                    "serviceAccountName": name,
                     "containers": [{
                         "name": "controller",
                         "image": BUSYBOX_IMAGE,
@@ -74,9 +76,9 @@ impl Controllers {
 
     /// Connects the two controllers of `node` to `victim` and to their own host, once they lead.
     pub(super) async fn connect(&self, world: &World, node: &Node, victim: &Node) {
-        let account = User::service_account("default", "controller").username();
         for (kind, server) in [(ON_VICTIM, victim), (ON_SURVIVOR, node)] {
             let name = pod_name(node, kind);
+            let account = User::service_account("default", &name).username();
             let leads = async || {
                 let pid = node.pid_of(&["/controller", &name])?;
                 let mut events = events(world, &name).await?.into_iter();
