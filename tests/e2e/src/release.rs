@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use swimlet_rig::{build_image, output_of, repository, target_dir};
 
 /// The commit of the last release.
-const RELEASED: &str = "8ea787154df3481c552de00daaffeca5218aa726";
+const RELEASED: &str = "b69fd7eaac62699b23def9e1e6b860203f24baa9";
 /// What `cargo test` and `cargo run` tell a program about its package. Build scripts that watch
 /// these variables would run again in a nested build.
 const PACKAGE_VARIABLES: [&str; 3] = ["CARGO_PKG_", "CARGO_MANIFEST_", "CARGO_BIN_"];
