@@ -199,7 +199,7 @@ const STAGES: &[Stage] = stages! {
     leases_off::cluster() => {
         "leases_off_no_pod_is_patched_in_steady_state": leases_off::steady_state,
         "leases_off_a_node_that_loses_its_peers_is_not_marked": leases_off::node_loses_its_peers,
-        "leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
+        "full_leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
         "leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
         "leases_off_a_kubelet_that_loses_the_api_server_is_marked": proof::kubelet_loses_the_api_server,
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
@@ -229,7 +229,7 @@ const STAGES: &[Stage] = stages! {
         "full_webhook_down_a_worker_without_peers_is_not_marked_until_it_crashes": webhooks::down_and_worker_loses_peers,
     }
     chart::under_baseline_pod_security() => {
-        "chart_aggregators_stay_on_control_plane_nodes_across_an_upgrade": chart::aggregators_stay,
+        "full_chart_aggregators_stay_on_control_plane_nodes_across_an_upgrade": chart::aggregators_stay,
         "chart_other_ports_and_tolerations_work": chart::other_ports_and_tolerations,
     }
     install::without_dns() => {
@@ -281,12 +281,10 @@ const STAGES: &[Stage] = stages! {
     enforcing(6, 1) => {
         "full_pending_pods_are_finished_by_the_operator_or_after_the_pause": pending::paused,
     }
-    World::start(Setup::new(4, 1), Mode::Observe) => {
+    World::start(Setup::new(5, 1), Mode::Observe) => {
         "observe_changes_nothing_and_says_what_it_would_do": observe::death,
         "observe_drill_measures_kubernetes_beside_swimlet": drill::observe_mode,
         "full_observe_tells_a_live_node_from_a_brief_outage": observe::false_positives,
-    }
-    World::start(Setup::new(5, 1), Mode::Observe) => {
         "policies_set_the_mode_of_a_pool_and_overlaps_are_cautious": policies::pools,
     }
     regimes::with_unsafe_leases() => {
@@ -320,7 +318,7 @@ const STAGES: &[Stage] = stages! {
     }
     // Last, so that few other clusters start while they measure.
     enforcing(6, 3) => {
-        "pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
+        "full_pods_leave_their_service_within_6_5_s_of_a_power_loss": deaths::seen_by_a_client,
     }
     control_plane::with_cleaner() => {
         "control_plane_loss_requests_and_watches_recover": control_plane::one_loss,
