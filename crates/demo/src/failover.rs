@@ -248,7 +248,7 @@ impl Failover<'_, '_> {
         if deleted {
             let text = format!("{POD} is deleted by its UID, {uid}");
             self.record_step(Tone::Neutral, "pod_deleted", &text, fields);
-            self.incident.read_metrics_now()?;
+            self.incident.read_metrics_now().await?;
             let to =
                 workload::replace(&self.client, &node, &self.incident.observed.snapshot).await?;
             let text = format!("Kubernetes moves {VOLUME} to {to}, and creates a new {POD} there");

@@ -11,7 +11,7 @@ use swimlet_protocol::{MemberKey, NodeName};
 use swimlet_roles::aggregator::VIEW_EVERY;
 use swimlet_telemetry::catalogue;
 use swimlet_verdict::{Decision, Verdict};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::cluster::{DemoAggregator, DemoCluster};
 use super::observed::{Mark, Observed};
@@ -24,6 +24,8 @@ use swimlet_member::activity::{Activity, Notification};
 
 /// Similar changes within one interval are printed on one line.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The timeout for a new leader. On a busy machine, a leader can fail to renew its Lease.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(90);
 /// The maximum age of a gauge: its refresh interval, plus a margin for a busy machine.
 const GAUGES_LAG: Duration = VIEW_EVERY.saturating_add(Duration::from_secs(1));
 /// The leader's metrics that the summary shows, unless they are 0.
@@ -67,8 +69,18 @@ impl<'a> Incident<'a> {
         Ok(incident)
     }
 
-    pub(super) fn leader(&self) -> anyhow::Result<&'a DemoAggregator> {
-        self.cluster.leader().context("no aggregator is the leader")
+    /// Returns the leader, and waits for one if necessary.
+    pub(super) async fn leader(&self) -> anyhow::Result<&'a DemoAggregator> {
+        let started = Instant::now();
+        loop {
+            if let Some(leader) = self.cluster.leader() {
+                return Ok(leader);
+            }
+            if started.elapsed() > ELECTION_TIMEOUT {
+                bail!("no aggregator became the leader within {ELECTION_TIMEOUT:?}");
+            }
+            self.wait_for_next_poll("an aggregator leads").await;
+        }
     }
 
     /// Prints the fault injected on `nodes`, and measures later steps from now.
@@ -125,19 +137,22 @@ impl<'a> Incident<'a> {
         }
     }
 
+    /// Ends on time even if a poll is slow, so that a brief outage stays brief on a busy machine.
     pub(super) async fn poll_for(&mut self, time: Duration) -> anyhow::Result<()> {
-        let started = Instant::now();
-        while started.elapsed() < time {
-            self.poll().await?;
+        let end = Instant::now() + time;
+        while let Ok(polled) = timeout_at(end, self.poll()).await {
+            polled?;
             self.runner.progress("watching");
-            sleep(POLL_INTERVAL).await;
+            if timeout_at(end, sleep(POLL_INTERVAL)).await.is_err() {
+                break;
+            }
         }
         Ok(())
     }
 
     /// Prints the leader's reasons for a node's verdict, like `swimlet explain NODE`.
     pub(super) async fn explain(&self, node: &str) -> anyhow::Result<v1::NodeReport> {
-        let leader = self.leader()?;
+        let leader = self.leader().await?;
         let name: NodeName = node.parse()?;
         let report = leader.process.explain(&name).await;
         let report = report.context("the leader's decision loop has stopped")?;
@@ -153,12 +168,12 @@ impl<'a> Incident<'a> {
     /// Waits for the gauges to refresh, and reads the leader's metrics.
     pub(super) async fn read_metrics(&mut self) -> anyhow::Result<()> {
         self.poll_for(GAUGES_LAG).await?;
-        self.read_metrics_now()
+        self.read_metrics_now().await
     }
 
     /// Reads the leader's metrics, which may lag by some seconds.
-    pub(super) fn read_metrics_now(&mut self) -> anyhow::Result<()> {
-        let page = self.leader()?.metrics.render();
+    pub(super) async fn read_metrics_now(&mut self) -> anyhow::Result<()> {
+        let page = self.leader().await?.metrics.render();
         self.observed.metrics = nonzero_metrics(&page);
         Ok(())
     }

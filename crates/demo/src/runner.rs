@@ -21,9 +21,12 @@ use super::snapshot::{self, Snapshot};
 use swimlet_member::activity::{Activity, Notification};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The timeout for forming the mesh, electing a leader and building the baseline. It grows with the
-/// number of nodes, because they all share this process.
-const FORM_TIMEOUT: Duration = Duration::from_secs(40);
+/// The interval while the mesh forms, which needs the CPU.
+const FORM_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The timeout for forming the mesh, electing a leader and building the baseline. On a busy machine
+/// port checks time out, and their retries take up to 150 s. It grows with the number of nodes,
+/// because they all share this process.
+const FORM_TIMEOUT: Duration = Duration::from_secs(180);
 const FORM_TIMEOUT_PER_NODE: Duration = Duration::from_millis(500);
 /// The timeout for marking the crashed nodes and their pods.
 const MARK_TIMEOUT: Duration = Duration::from_secs(30);
@@ -161,7 +164,7 @@ impl Runner {
                 );
             }
             self.progress(&format!("forming: {known} of {members} members seen"));
-            sleep(POLL_INTERVAL).await;
+            sleep(FORM_POLL_INTERVAL).await;
         }
     }
 

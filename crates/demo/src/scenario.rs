@@ -73,7 +73,7 @@ impl Scenario {
 
 /// A third of the cluster fails at once, and is marked as quickly as a single node.
 async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
-    let leader = incident.leader()?;
+    let leader = incident.leader().await?;
     let mut others = incident.cluster.aggregators.iter();
     let lost = others.find(|it| it.zone != leader.zone);
     let lost = lost.context("all aggregators are in one zone")?;
@@ -119,7 +119,7 @@ async fn zone_loss(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
 
 /// The leader is on the minority side and still reaches the API server. No node may be marked.
 async fn partition(incident: &mut Incident<'_>) -> anyhow::Result<Outcome> {
-    let former = incident.leader()?;
+    let former = incident.leader().await?;
     let cut_off = names(incident.cluster.nodes_in_zone(&former.zone));
     let outside = incident.cluster.nodes.iter();
     let outside = names(outside.filter(|node| node.zone != former.zone));
