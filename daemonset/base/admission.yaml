@@ -56,6 +56,24 @@ spec:
         variables.podNetwork != variables.conditionsBefore.filter(c, c.type == 'PodNetworkUnhealthy') &&
         variables.conditions.filter(c, c.type != 'PodNetworkUnhealthy') ==
         variables.conditionsBefore.filter(c, c.type != 'PodNetworkUnhealthy')
+    - name: info
+      expression: "'nodeInfo' in variables.status ? variables.status.nodeInfo : dyn({})"
+    - name: infoBefore
+      expression: "'nodeInfo' in variables.statusBefore ? variables.statusBefore.nodeInfo : dyn({})"
+    # The write is a heartbeat request to a Node that is not marked: it sets kubeProxyVersion to the kubelet's version
+    # with swimlet's build metadata, and changes no condition. `doctor` looks for this variable's name.
+    - name: isHeartbeatRequest
+      expression: |-
+        variables.isOneReady && variables.readyBefore[0].status != 'Unknown' &&
+        variables.conditions == variables.conditionsBefore &&
+        'kubeletVersion' in variables.infoBefore && 'kubeProxyVersion' in variables.info &&
+        variables.info.kubeProxyVersion == variables.infoBefore.kubeletVersion +
+          (variables.infoBefore.kubeletVersion.contains('+') ? '.swimlet' : '+swimlet') &&
+        variables.info.all(k, k == 'kubeProxyVersion' ||
+          (k in variables.infoBefore && variables.info[k] == variables.infoBefore[k])) &&
+        variables.infoBefore.all(k, k in variables.info)
+    - name: isNoMark
+      expression: variables.isPodNetwork || variables.isHeartbeatRequest
   validations:
     - message: swimlet may not change the metadata of a Node
       reason: Forbidden
@@ -64,35 +82,35 @@ spec:
         variables.metadata.all(k, k in ['managedFields', 'resourceVersion'] ||
           (k in variables.metadataBefore && variables.metadata[k] == variables.metadataBefore[k])) &&
         variables.metadataBefore.all(k, k in ['managedFields', 'resourceVersion'] || k in variables.metadata)
-    - message: swimlet may change nothing of a Node's status but its conditions
+    - message: swimlet may change nothing of a Node's status but its conditions, or kubeProxyVersion in a heartbeat request
       reason: Forbidden
       expression: |-
-        variables.status.all(k, k == 'conditions' ||
+        variables.status.all(k, k == 'conditions' || (k == 'nodeInfo' && variables.isHeartbeatRequest) ||
           (k in variables.statusBefore && variables.status[k] == variables.statusBefore[k])) &&
         variables.statusBefore.all(k, k == 'conditions' || k in variables.status)
     - message: swimlet may change either Ready or PodNetworkUnhealthy, and no other condition of a Node
       reason: Forbidden
       expression: |-
-        variables.isPodNetwork || variables.isOneReady &&
+        variables.isNoMark || variables.isOneReady &&
         variables.conditions.map(c, c.type) == variables.conditionsBefore.map(c, c.type) &&
         variables.conditions.filter(c, c.type != 'Ready') == variables.conditionsBefore.filter(c, c.type != 'Ready')
     - message: swimlet may set Ready to Unknown only, and only where it is not, with a reason of its own
       reason: Forbidden
       expression: |-
-        variables.isPodNetwork || variables.isOneReady &&
+        variables.isNoMark || variables.isOneReady &&
         variables.ready[0].status == 'Unknown' && variables.readyBefore[0].status != 'Unknown' &&
         'reason' in variables.ready[0] && !(variables.ready[0].reason in ['', 'NodeStatusUnknown'])
     - message: swimlet may not change lastHeartbeatTime, which is the kubelet's
       reason: Forbidden
       expression: |-
-        variables.isPodNetwork || variables.isOneReady &&
+        variables.isNoMark || variables.isOneReady &&
         variables.ready[0].all(k, k in ['status', 'reason', 'message', 'lastTransitionTime'] ||
           (k in variables.readyBefore[0] && variables.ready[0][k] == variables.readyBefore[0][k])) &&
         variables.readyBefore[0].all(k, k in variables.ready[0])
     - message: swimlet may not backdate lastTransitionTime, on which others delete machines
       reason: Forbidden
       expression: |-
-        variables.isPodNetwork || variables.isOneReady &&
+        variables.isNoMark || variables.isOneReady &&
         'lastTransitionTime' in variables.ready[0] && variables.ready[0].lastTransitionTime != null &&
         ['lastTransitionTime', 'lastHeartbeatTime'].all(k,
           !(k in variables.readyBefore[0]) || variables.readyBefore[0][k] == null ||

@@ -164,8 +164,8 @@ spec:
                   expirationSeconds: 3600
                   path: token
               # The CA bundle that authenticates aggregators. The mount fails until the first aggregator has published
-              # it. That is faster than an optional key: a kubelet retries a mount within seconds, but refreshes one
-              # only every 60 to 90 s.
+              # it. That is faster than an optional key: a kubelet retries a mount after 0.5 s at first, and
+              # after 122 s at most, but refreshes one only every 60 to 90 s.
               - configMap:
                   name: swimlet-ca
                   items: [{ key: ca.crt, path: ca.crt }]

@@ -143,6 +143,12 @@ spec:
                   name: swimlet
                   key: heartbeat-requests
                   optional: true
+            - name: SWIMLET_NODE_REQUESTS
+              valueFrom:
+                configMapKeyRef:
+                  name: swimlet
+                  key: node-requests
+                  optional: true
             - name: SWIMLET_MARK_ENDPOINTS
               valueFrom:
                 configMapKeyRef:

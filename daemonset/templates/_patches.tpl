@@ -26,8 +26,9 @@ every Node in one response, so a large cluster is not asked.
 {{- if not (regexMatch "^(([12]?[0-9]{1,2}|300)s|[0-5]m|[0-4]m[1-5]?[0-9]s)$" $nodeMarkDelay) }}
   {{- fail (printf "nodeMarkDelay is %q, but must be a duration with a unit, from 0s to 5m, such as 40s or 1m30s" $nodeMarkDelay) }}
 {{- end -}}
+{{- $nodeRequests := ne (toString .Values.nodeRequests) "false" -}}
 {{- $markEndpoints := ne (toString .Values.markEndpoints) "false" -}}
-{{- $settings := list . .Values.clusterId .Values.mode .Values.profile $nodeMarkDelay $heartbeatRequests $markEndpoints -}}
+{{- $settings := list . .Values.clusterId .Values.mode .Values.profile $nodeMarkDelay $heartbeatRequests $nodeRequests $markEndpoints -}}
 config.yaml:
   data:
     cluster-id: {{ .Values.clusterId | quote }}
@@ -35,6 +36,7 @@ config.yaml:
     profile: {{ .Values.profile }}
     node-mark-delay: {{ $nodeMarkDelay }}
     heartbeat-requests: {{ $heartbeatRequests }}
+    node-requests: {{ $nodeRequests | quote }}
     mark-endpoints: {{ $markEndpoints | quote }}
     {{- if kindIs "slice" .Values.waitForNodeSelectors }}
     wait-for-node-selectors: {{ join "; " .Values.waitForNodeSelectors | quote }}

@@ -32,6 +32,7 @@ pub struct AggregatorConfig {
     pub(crate) node_mark_delay: Duration,
     pub(crate) pod_selectors: PodSelectors,
     pub(crate) heartbeat_requests: HeartbeatRequests,
+    pub(crate) asks_through_nodes: bool,
     pub(crate) marks_endpoints: bool,
     /// `None` for the pod's own ServiceAccount.
     pub(crate) kubeconfig: Option<PathBuf>,
@@ -89,6 +90,7 @@ impl AggregatorConfig {
         let delay = layers.required::<NodeMarkDelay>("node-mark-delay", &mut errors);
         let pod_selectors = layers.optional("wait-for-node-selectors", &mut errors);
         let heartbeat_requests = layers.required("heartbeat-requests", &mut errors);
+        let asks_through_nodes = layers.required("node-requests", &mut errors) == Some(true);
         let marks_endpoints = layers.required("mark-endpoints", &mut errors) == Some(true);
         let kubeconfig = layers.optional("kubeconfig", &mut errors);
         let controllers = controllers(layers, &mut errors);
@@ -137,6 +139,7 @@ impl AggregatorConfig {
                 node_mark_delay,
                 pod_selectors: pod_selectors.unwrap_or_default(),
                 heartbeat_requests,
+                asks_through_nodes,
                 marks_endpoints,
                 kubeconfig,
                 controllers,

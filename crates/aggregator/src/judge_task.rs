@@ -9,7 +9,7 @@ use swimlet_api::v1::delays;
 use swimlet_api::v1::reverts::Reverts;
 use swimlet_cluster::EdgeHandle;
 use swimlet_cluster::writer::schedule::Submission;
-use swimlet_protocol::Moment;
+use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;
 use swimlet_roles::aggregator::{Config, Input, Output};
 use swimlet_roles::member::{self, Event};
@@ -127,6 +127,7 @@ impl JudgeTask {
         loop {
             for node in self.edge.take_policy_changes() {
                 self.copy_policy(&node);
+                self.copy_routes(&node.name);
             }
             self.copy_waiting_pods();
             self.drain_outputs();
@@ -220,10 +221,22 @@ impl JudgeTask {
             Input::Edge(JudgeInput::Node(seen)) => Some(seen.node.clone()),
             _ => None,
         };
+        let rerouted = match &input {
+            Input::Edge(input) => input.rerouted_node().cloned(),
+            _ => None,
+        };
         self.aggregator.handle(self.clock.now(), input);
+        if let Some(name) = rerouted {
+            self.copy_routes(&name);
+        }
         if let Some(node) = node {
             self.copy_policy(&node);
         }
+    }
+
+    fn copy_routes(&mut self, node: &NodeName) {
+        let routes = self.edge.router().routes(node);
+        self.aggregator.set_routes(self.clock.now(), node, routes);
     }
 
     /// Gives the judge the policy that the Node store has resolved for a node.
@@ -379,6 +392,11 @@ impl JudgeTask {
                 }
             }
         }
+        let router = self.edge.router();
+        for node in router.take_failed() {
+            self.aggregator.fail_node_request(&node);
+        }
+        router.send_from(|| self.aggregator.take_node_request());
     }
 
     fn decide(&mut self, decision: Decision) {

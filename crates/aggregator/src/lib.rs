@@ -102,6 +102,7 @@ pub struct Spec {
 struct OptionalTasks {
     pod_network: bool,
     endpoints: bool,
+    node_requests: bool,
     mode_config_map: Option<NodeName>,
     pod_selectors: PodSelectors,
 }
@@ -166,6 +167,7 @@ pub async fn run(
     let optional = OptionalTasks {
         pod_network: network_trust.is_some(),
         endpoints: config.marks_endpoints,
+        node_requests: config.asks_through_nodes,
         mode_config_map: config.mode_config_map.clone(),
         pod_selectors: config.pod_selectors.clone(),
     };
@@ -308,6 +310,7 @@ async fn assemble_with(
     let mut edge = edge
         .with_policy_defaults(spec.profile, spec.node_mark_delay)
         .with_heartbeat_requests(spec.heartbeat_requests)
+        .with_routes(optional.node_requests)
         .telling(revoke_deleted(started.transport.revocations().clone()));
     let pod_network = optional.pod_network.then(|| edge.monitor_pod_network());
     if optional.endpoints {

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::report::{Bounds, Exemption, Failure, Rule, Tally, Violation};
-use crate::truth::{Cluster, Held, Node};
+use crate::truth::{Cluster, Held, Node, NodeRequests};
 use crate::{GRACE, MARKED_WITHIN, MARKED_WITHIN_OVERLAP, RENEWAL};
 
 /// A failure that begins within this time of another fault's end counts as overlapping with it.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(60);
+
+/// The time for which a kubelet with a deaf watch may leave a request through its Node unanswered.
+const DEAF_FOR: Duration = Duration::from_secs(45);
 
 /// Checks one history. Times count from any fixed moment, and must not go backwards.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +41,8 @@ struct History {
     lost_peers: Option<Duration>,
     /// See [`Checker::set_requests_refused`].
     are_requests_refused: bool,
+    /// See [`Checker::set_node_requests`].
+    through_node: NodeRequests,
     /// When its kubelet last worked while no detector could know that.
     looked_dead: Option<Duration>,
     /// Whether it is open if the kubelet could renew in the latest interval.
@@ -70,12 +75,13 @@ impl Checker {
         if cluster.api_server_lost {
             self.api_server_lost = Some(before);
         }
-        let shared_cause = has_shared_cause(cluster);
+        let shared_cause = has_shared_cause(cluster, &self.nodes);
         let mut violations = Vec::new();
         for (index, node) in cluster.nodes.iter().enumerate() {
             self.nodes[index].record(before, now, node, self.has_slow_leases);
             let has_shut_down = self.nodes[index].has_shut_down(node);
-            let exemption = clock_stops(cluster, node, shared_cause).filter(|why| {
+            let through_node = self.nodes[index].through_node;
+            let exemption = clock_stops(cluster, node, through_node, shared_cause).filter(|why| {
                 !has_shut_down || matches!(why, Exemption::Paused | Exemption::NoWriter)
             });
             violations.extend(self.not_later(index, node, exemption));
@@ -98,16 +104,23 @@ impl Checker {
         }
     }
 
-    /// Sets whether no heartbeat request can be put to a node's kubelet: admission denies it, the
-    /// kubelet is too old, or there is no agent pod. A missing echo then excuses no mark.
+    /// Sets whether no heartbeat request can go through a node's pod: admission denies it, the
+    /// kubelet is too old, or no agent pod runs. A missing echo then excuses no mark.
     pub fn set_requests_refused(&mut self, node: usize, are_refused: bool) {
         if let Some(history) = self.nodes.get_mut(node) {
             history.are_requests_refused = are_refused;
         }
     }
 
+    /// Sets what holds for heartbeat requests through a Node's status.
+    pub fn set_node_requests(&mut self, node: usize, requests: NodeRequests) {
+        if let Some(history) = self.nodes.get_mut(node) {
+            history.through_node = requests;
+        }
+    }
+
     /// Sets whether kubelets renew too rarely to show their life within [`GRACE`]. A node without peers
-    /// whose requests are refused may then be marked after that time.
+    /// whose requests are refused by both routes may then be marked after that time.
     pub const fn set_slow_leases(&mut self, are_slow: bool) {
         self.has_slow_leases = are_slow;
     }
@@ -251,11 +264,16 @@ impl History {
         }
         self.is_intermittent = node.can_renew == Held::Sometimes;
         // An open kubelet port still vouches for a node that cannot be asked.
-        let lacks_peers = !node.has_peers && (node.answers != Held::Always || node.can_be_asked);
+        let is_asked = node.can_be_asked || self.through_node.are_accepted;
+        let lacks_peers = !node.has_peers && (node.answers != Held::Always || is_asked);
         self.lost_peers = lacks_peers.then(|| self.lost_peers.unwrap_or(before));
-        let had_grace = (self.lost_peers).is_some_and(|since| now.saturating_sub(since) >= GRACE);
-        let had_its_chance =
-            !self.are_requests_refused || self.is_shutting_down || (has_slow_leases && had_grace);
+        let lost_for = now.saturating_sub(self.lost_peers.unwrap_or(now));
+        let had_last_chance = if self.through_node.are_accepted {
+            !self.through_node.can_echo && lost_for >= DEAF_FOR
+        } else {
+            has_slow_leases && lost_for >= GRACE
+        };
+        let had_its_chance = !self.are_requests_refused || self.is_shutting_down || had_last_chance;
         if lacks_peers && had_its_chance && !node.can_echo && node.can_renew != Held::Never {
             self.looked_dead = Some(now);
         }
@@ -277,17 +295,22 @@ impl History {
 }
 
 /// The reason that a failure need not be marked now, if there is one.
-fn clock_stops(cluster: &Cluster, node: &Node, shared_cause: bool) -> Option<Exemption> {
+fn clock_stops(
+    cluster: &Cluster,
+    node: &Node,
+    through_node: NodeRequests,
+    shared_cause: bool,
+) -> Option<Exemption> {
     let exemptions = [
         (cluster.paused || node.on_hold, Exemption::Paused),
         (!cluster.can_write, Exemption::NoWriter),
         (
-            shared_cause && node.may_share_a_cause(),
+            shared_cause && node.may_share_a_cause(through_node),
             Exemption::SharedCause,
         ),
         (node.must_keep_lease, Exemption::KeepsLease),
         (
-            !node.can_be_asked && !node.fails_visibly,
+            !node.can_be_asked && !through_node.silence_counts && !node.fails_visibly,
             Exemption::CannotBeAsked,
         ),
     ];
@@ -296,9 +319,10 @@ fn clock_stops(cluster: &Cluster, node: &Node, shared_cause: bool) -> Option<Exe
 }
 
 /// A node without an agent pod never has proof of life, so it counts only while its kubelet fails.
-fn has_shared_cause(cluster: &Cluster) -> bool {
-    let counts = |it: &&Node| it.exists && (it.has_agent_pod || it.can_renew == Held::Never);
-    let nodes = || cluster.nodes.iter().filter(counts);
-    let affected = nodes().filter(|it| it.may_share_a_cause()).count();
+fn has_shared_cause(cluster: &Cluster, histories: &[History]) -> bool {
+    let counts = |node: &Node| node.exists && (node.has_agent_pod || node.can_renew == Held::Never);
+    let nodes = || (cluster.nodes.iter().zip(histories)).filter(|(node, _)| counts(node));
+    let shares = |(node, history): &(&Node, &History)| node.may_share_a_cause(history.through_node);
+    let affected = nodes().filter(shares).count();
     affected >= 3 && affected * 10 > nodes().count()
 }

@@ -32,7 +32,7 @@ pub enum Exemption {
     SharedCause,
     /// Leases are slow, and `doctor` says that the node must keep its Lease.
     KeepsLease,
-    /// Requests did not work, and without them the failure looks like a firewall or a bad token.
+    /// Requests worked by neither route, and without them the failure looks like a firewall or a bad token.
     CannotBeAsked,
     /// The node had lost its peers, and could not echo an accepted request. Without one, it had
     /// announced a shutdown, or had slow Leases and got the grace period.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::{Bounds, Checker, Cluster, Exemption, Held, Node, Rule};
+use crate::{Bounds, Checker, Cluster, Exemption, Held, Node, NodeRequests, Rule};
 
 const CRASHED: Node = Node {
     can_renew: Held::Never,
@@ -294,4 +294,54 @@ fn only_a_host_that_answers_has_the_grace_period() {
     assert_eq!(Run::with(KUBELET_DEAD).mark_after(49), [Rule::NotHasty]);
     assert_eq!(Run::with(KUBELET_DEAD).mark_after(50), []);
     assert_eq!(Run::with(CRASHED).mark_after(5), []);
+}
+
+const THROUGH_NODE: NodeRequests = NodeRequests {
+    are_accepted: true,
+    can_echo: true,
+    silence_counts: true,
+};
+
+#[test]
+fn a_dead_zone_that_can_be_asked_through_its_nodes_is_no_shared_cause() {
+    for (through_node, late) in [(NodeRequests::default(), 0), (THROUGH_NODE, 5)] {
+        let mut run = Run::new();
+        for index in 0..5 {
+            run.cluster.nodes[index] = Node {
+                can_be_asked: false,
+                ..CRASHED
+            };
+            run.checker.set_node_requests(index, through_node);
+        }
+        assert_eq!(run.pass(90), vec![Rule::NotLater; late]);
+    }
+}
+
+#[test]
+fn refused_pod_requests_excuse_no_mark_of_a_kubelet_that_answers_through_its_node() {
+    let deaf = NodeRequests {
+        can_echo: false,
+        ..THROUGH_NODE
+    };
+    for (through_node, lost_for, wrong) in [
+        (NodeRequests::default(), 50, 0),
+        (THROUGH_NODE, 100, 1),
+        (deaf, 44, 1),
+        (deaf, 45, 0),
+    ] {
+        let mut run = Run::with(Node {
+            can_echo: false,
+            can_be_asked: false,
+            ..CUT_OFF
+        });
+        run.checker.set_slow_leases(true);
+        run.checker.set_requests_refused(0, true);
+        run.checker.set_node_requests(0, through_node);
+        run.pass(lost_for);
+        assert_eq!(
+            run.checker.mark(0).len(),
+            wrong,
+            "{through_node:?}, {lost_for} s"
+        );
+    }
 }

@@ -29,7 +29,7 @@ pub struct Cluster {
 pub struct Node {
     /// The Node object exists.
     pub exists: bool,
-    /// It had a running agent pod all the time, whatever became of the agent's process.
+    /// It had an agent pod all the time, whatever became of the agent's process.
     pub has_agent_pod: bool,
     /// Whether its kubelet ran and reached the API server, so that it could have renewed a Lease.
     pub can_renew: Held,
@@ -38,11 +38,11 @@ pub struct Node {
     pub answers: Held,
     /// Its agent ran and exchanged packets with the leader's side of the network all the time.
     pub has_peers: bool,
-    /// A heartbeat request would have reached a working kubelet on this node, and its echo the leader,
-    /// without delay. It is false for an old kubelet, a deaf watch, and while requests are denied.
+    /// A heartbeat request through its pod would have reached a working kubelet, and its echo the leader,
+    /// as fast as on other nodes. It is false for an old kubelet, a deaf watch, and while requests are denied.
     pub can_echo: bool,
-    /// A missing echo was evidence all the time: requests to this node were accepted, its kubelet is
-    /// new enough, and another kubelet could echo a control request.
+    /// A missing echo was evidence all the time: requests to its running agent pod were accepted, its
+    /// kubelet is new enough, and another kubelet could echo a control request.
     pub can_be_asked: bool,
     /// Peers can tell this failure from a firewall or a bad token without a heartbeat request: a host
     /// that fell silent to three witnesses in a majority, or a kubelet that is seen to hang or be dead.
@@ -55,6 +55,18 @@ pub struct Node {
     pub is_unknown: bool,
     /// Its kubelet echoed a heartbeat request. An echo from before the node lost its peers may be left out.
     pub echoed: bool,
+}
+
+/// What was true of heartbeat requests through a Node's status. The default is that none is made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NodeRequests {
+    /// They were on and accepted, and the kubelet's TLS answers did not stand in for them.
+    pub are_accepted: bool,
+    /// A working kubelet would have answered within its default status loop.
+    pub can_echo: bool,
+    /// A missing answer was evidence all the time: another kubelet could answer a control request.
+    pub silence_counts: bool,
 }
 
 impl Node {
@@ -75,13 +87,13 @@ impl Node {
     };
 
     /// Whether the node counts towards a shared cause: nothing proves its life, and either its host
-    /// answers or it cannot be asked.
-    pub(crate) fn may_share_a_cause(&self) -> bool {
+    /// answers or it cannot be asked by either route.
+    pub(crate) fn may_share_a_cause(&self, through_node: NodeRequests) -> bool {
         let has_proof = self.can_renew == Held::Always
             && (self.can_echo || (self.has_peers && !self.must_keep_lease));
         self.exists
             && !self.is_unknown
             && !has_proof
-            && (self.answers != Held::Never || !self.can_be_asked)
+            && (self.answers != Held::Never || !(self.can_be_asked || through_node.silence_counts))
     }
 }

@@ -33,8 +33,12 @@ use crate::limits::{
 ///
 /// Throughput was 660 patches per second with 16 in flight and no higher with 64, so each task
 /// has 16. The election has [a client of its own](Clients::election).
-pub const IN_FLIGHT_MAX: usize =
-    WRITES_AT_ONCE + READS_AT_ONCE + NODES_AT_ONCE * PODS_AT_ONCE + ENDPOINT_REQUESTS_AT_ONCE + 4;
+pub const IN_FLIGHT_MAX: usize = WRITES_AT_ONCE
+    + READS_AT_ONCE
+    + NODES_AT_ONCE * PODS_AT_ONCE
+    + ENDPOINT_REQUESTS_AT_ONCE
+    + REQUESTS_AT_ONCE
+    + 4;
 /// The election's request limit. It sends one request at a time.
 const ELECTION_IN_FLIGHT_MAX: usize = 2;
 /// The concurrent heartbeat requests, plus one for the agent pod watch.

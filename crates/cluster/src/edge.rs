@@ -21,7 +21,7 @@ pub use crate::config::EdgeConfig;
 use crate::context::Context;
 use crate::election::{Candidacy, Candidate, ElectionStatus, Leadership};
 use crate::events::{EventSink, NoticeRecorder};
-use crate::heartbeats::{self, HeartbeatRequests};
+use crate::heartbeats::{self, HeartbeatRequests, Routing};
 use crate::nodes::{self, Fate, FateTeller};
 use crate::pod_network::{self, PodNetwork};
 use crate::pods::PodSelectors;
@@ -44,7 +44,7 @@ pub struct Edge {
     /// Never locked. The mutex only makes `Edge` `Sync`.
     tasks: Mutex<Vec<(&'static str, BoxFuture<'static, ()>)>>,
     context: Arc<Context>,
-    heartbeat_requests: watch::Sender<HeartbeatRequests>,
+    heartbeat_requests: watch::Sender<heartbeats::Setting>,
     policy_defaults: watch::Sender<Option<PolicyDefaults>>,
 }
 
@@ -123,7 +123,10 @@ impl Edge {
             ),
             tasks: Mutex::default(),
             context: Arc::clone(&context),
-            heartbeat_requests: watch::Sender::new(HeartbeatRequests::Never),
+            heartbeat_requests: watch::Sender::new(heartbeats::Setting {
+                when: HeartbeatRequests::Never,
+                routing: Routing::default(),
+            }),
             policy_defaults: watch::Sender::new(None),
         };
         edge.add("events", event_sender.run());
@@ -151,7 +154,8 @@ impl Edge {
         self.add("regime", task);
         let (lease_reads, task) = leases::task(context, regime.clone(), &stats.leases);
         self.add("lease reads", task);
-        let (requests, task) = heartbeats::task(context, self.heartbeat_requests.subscribe());
+        let (requests, router, task) =
+            heartbeats::task(context, self.heartbeat_requests.subscribe());
         self.add("heartbeats", task);
         let (access, task) = access::task(context);
         self.add("access check", task);
@@ -177,6 +181,7 @@ impl Edge {
             decisions,
             lease_reads,
             requests,
+            router,
             candidacy,
             watch,
             access,
@@ -208,7 +213,21 @@ impl Edge {
     /// Sets when to watch agent pods and send heartbeat requests; without this call, never. The
     /// pods are those in the namespace of the leader election's Lease.
     pub fn with_heartbeat_requests(self, setting: HeartbeatRequests) -> Self {
-        self.heartbeat_requests.send_replace(setting);
+        self.heartbeat_requests
+            .send_modify(|current| current.when = setting);
+        self
+    }
+
+    /// Also reports the agent pods that do not run, and with `through_nodes` allows heartbeat requests
+    /// through Nodes. The caller must then connect the judge to [`EdgeHandle::router`].
+    pub fn with_routes(self, through_nodes: bool) -> Self {
+        let routing = if through_nodes {
+            Routing::PodsAndNodes
+        } else {
+            Routing::Pods
+        };
+        self.heartbeat_requests
+            .send_modify(|current| current.routing = routing);
         self
     }
 

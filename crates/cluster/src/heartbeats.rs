@@ -1,9 +1,12 @@
-//! Heartbeat requests: the agent pod watch, and the patch that a live kubelet echoes (ADR 39).
+//! Heartbeat requests: the agent pod watch, and the patches of a pod or a Node that a live kubelet echoes
+//! (ADR 39).
 //!
 //! The judge decides which node to ask and interprets the echo. This module only does the I/O.
 
 mod backlog;
+mod failure_log;
 mod gate;
+mod node;
 mod pod;
 mod requester;
 mod status;
@@ -17,6 +20,8 @@ use kube::core::Request;
 
 use self::gate::Gate;
 pub use self::gate::{HeartbeatRequests, HeartbeatRequestsError};
+pub(crate) use self::gate::{Routing, Setting};
+pub use self::node::{NODE_FIELD_MANAGER, Router, may_request, node_request_patch};
 pub(crate) use self::requester::RequestQueue;
 use self::requester::Requester;
 pub use self::requester::request_patch;
@@ -45,12 +50,12 @@ pub struct HeartbeatStats {
     pub queue_overflow: AtomicU64,
 }
 
-/// Returns the request queue, and the task that watches the agent pods and sends the requests. The
-/// task makes no API call until `setting` allows requests to some node.
+/// Returns the handles of both routes, and the task that watches the agent pods and sends the requests.
+/// The task makes no API call until `setting` allows requests to some node.
 pub(crate) fn task(
     context: &Arc<Context>,
-    setting: tokio::sync::watch::Receiver<HeartbeatRequests>,
-) -> (RequestQueue, impl Future<Output = ()> + use<>) {
+    setting: tokio::sync::watch::Receiver<Setting>,
+) -> (RequestQueue, Router, impl Future<Output = ()> + use<>) {
     let namespace = &context.config.election.namespace;
     let pods = Collection {
         client: context.clients.heartbeats.clone(),
@@ -69,12 +74,14 @@ pub(crate) fn task(
         gate.clone(),
         stats,
     );
+    let (router, through_nodes) = node::task(Arc::clone(context), watch.cache(), gate.clone());
     let task = async move {
         gate.opened().await;
         tokio::select! {
             _ = watch.run(pods) => {}
             () = requester.run() => {}
+            () = through_nodes => {}
         }
     };
-    (queue, task)
+    (queue, router, task)
 }

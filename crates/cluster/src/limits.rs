@@ -13,8 +13,8 @@ pub const NODES_AT_ONCE: usize = 8;
 /// Concurrent pod patches per Node. With 8 Nodes that is 16 requests, above which a real API
 /// server's throughput does not grow.
 pub const PODS_AT_ONCE: usize = 2;
-/// Concurrent heartbeat requests. That sustains the judge's 50 per second while a patch takes up to
-/// 160 ms.
+/// Concurrent heartbeat requests by each route. That sustains the judge's 50 per second through pods
+/// while a patch takes up to 160 ms.
 pub const REQUESTS_AT_ONCE: usize = 8;
 /// Concurrent requests for a failed control-plane node's endpoints. A Service takes three, so a
 /// hundred Services take under a second while a request takes 20 ms.

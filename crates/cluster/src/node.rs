@@ -39,6 +39,9 @@ pub const AGENTLESS_LABELS: &[(&str, &str)] = &[
 /// The default taint of the `virtual-kubelet` project.
 const AGENTLESS_TAINT: &str = "virtual-kubelet.io/provider";
 
+/// The build metadata that makes `kubeProxyVersion` a heartbeat request.
+pub(crate) const REQUEST_BUILD: &str = "swimlet";
+
 /// A Node with the fields that are used.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub(crate) struct NodeView {
@@ -75,9 +78,12 @@ pub(crate) struct StatusView {
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
 struct InfoView {
-    #[serde(default, rename = "bootID")]
+    #[serde(rename = "bootID")]
     boot_id: String,
+    kubelet_version: String,
+    kube_proxy_version: String,
 }
 
 #[derive(Clone, Debug, Deserialize)]
@@ -191,6 +197,16 @@ impl NodeView {
             .chars()
             .filter(char::is_ascii_graphic);
         printable.take(64).collect()
+    }
+
+    pub(crate) fn kubelet_version(&self) -> &str {
+        &self.status.node_info.kubelet_version
+    }
+
+    /// Whether the status has a heartbeat request. A kubelet reports its own version there, or nothing.
+    pub(crate) fn has_request(&self) -> bool {
+        let value = &self.status.node_info.kube_proxy_version;
+        value.ends_with(REQUEST_BUILD) && value != self.kubelet_version()
     }
 
     pub(crate) fn labels(&self) -> &Labels {

@@ -89,6 +89,8 @@ struct Entry {
     /// `lastHeartbeatTime` of the Ready condition, in µs by the node's clock.
     heartbeat: Option<i64>,
     boot_id: Box<str>,
+    /// Whether its status has a heartbeat request.
+    has_request: bool,
     labels: InternedLabels,
     /// Every IP address in its status.
     addresses: Box<[IpAddr]>,
@@ -142,6 +144,7 @@ impl NodeStore {
         let ready = seen.ready.as_ref();
         entry.heartbeat = ready.and_then(|ready| ready.heartbeat);
         entry.boot_id = view.boot_id();
+        entry.has_request = view.has_request();
         let hold_changed = entry.set_hold(seen, view);
         let outage = ready.and_then(|ready| Outage::new(&seen.node, ready));
         // The judge ends an outage that rests on its decision, unless the Node becomes Unknown.
@@ -202,6 +205,11 @@ impl NodeStore {
 
     pub(crate) fn boot_id(&self, node: &NodeRef) -> Option<String> {
         Some(lock(&self.state).get(node)?.boot_id.to_string())
+    }
+
+    pub(crate) fn has_request(&self, name: &NodeName) -> bool {
+        let state = lock(&self.state);
+        state.nodes.get(name).is_some_and(|entry| entry.has_request)
     }
 
     pub(crate) fn hold(&self, name: &NodeName) -> Option<Hold> {
@@ -527,6 +535,7 @@ impl Entry {
             uid,
             heartbeat: None,
             boot_id: Box::default(),
+            has_request: false,
             labels: InternedLabels::default(),
             addresses: Box::default(),
             policy: None,

@@ -15,7 +15,8 @@ use swimlet_protocol::member::ADDRESSES_MAX;
 use swimlet_protocol::{Bounded, Frame, MemberKey, MemberRecord, Moment, NodeName};
 use swimlet_verdict::{
     Ask, Decision, HeartbeatRequest, Input as JudgeInput, Judge, NodeRef, NodeSeen, Notice,
-    Output as JudgeOutput, Policy, SeenShare, StepDownReason, Verdict, WaitingPods, WriteOutcome,
+    Output as JudgeOutput, Policy, Routes, SeenShare, StepDownReason, Verdict, WaitingPods,
+    WriteOutcome,
 };
 
 use crate::baseline::KubeletPort;
@@ -186,6 +187,22 @@ impl Aggregator {
     pub fn set_policy(&mut self, now: Moment, node: &NodeRef, policy: Option<Policy>) {
         self.detect_pause(now);
         self.judge.set_policy(now, node, policy);
+    }
+
+    /// Like [`Judge::set_routes`]. Drain the outputs afterwards.
+    pub fn set_routes(&mut self, now: Moment, node: &NodeName, routes: Routes) {
+        self.detect_pause(now);
+        self.judge.set_routes(now, node, routes);
+    }
+
+    /// Like [`Judge::take_node_request`].
+    pub fn take_node_request(&mut self) -> Option<NodeRef> {
+        self.judge.take_node_request()
+    }
+
+    /// Like [`Judge::fail_node_request`].
+    pub fn fail_node_request(&mut self, node: &NodeRef) {
+        self.judge.fail_node_request(node);
     }
 
     /// Like [`Judge::observe_without_requests`].

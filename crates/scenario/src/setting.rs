@@ -1,4 +1,4 @@
-//! The policies, database pods and fencer of a scenario.
+//! The policies, workloads and other settings of a scenario.
 
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +36,24 @@ pub enum Feature {
     Webhook {
         /// The time that it takes for each request.
         latency: Span,
+    },
+    /// An agent image that cannot be pulled. An agent that stops on these nodes does not start again
+    /// until the setting ends, and its pod's status says so. Without it, that status stays running.
+    FailingPull {
+        /// Whether the pull hangs. The kubelet then echoes nothing through the pod.
+        hangs: bool,
+    },
+    /// An admission policy that denies heartbeat requests through these Nodes, as that of 0.2.0 does.
+    NodeRequestsDenied,
+    /// The kubelets of these nodes use an API server that is slower than the others.
+    SlowApiServer {
+        /// How much later they answer a heartbeat request.
+        by: Span,
+    },
+    /// The kubelets' `nodeStatusUpdateFrequency`. A long one also stands for a hung runtime.
+    StatusLoop {
+        /// The time between two comparisons of the Node's status with the kubelet's.
+        period: Span,
     },
     /// A fencer that proves machines off. It never cuts their power.
     Fencer {

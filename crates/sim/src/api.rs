@@ -10,10 +10,12 @@ use std::time::Duration;
 use swimlet_cluster::election::state::{Action, Seen, Timing};
 use swimlet_cluster::regime::Look;
 use swimlet_protocol::Moment;
-use swimlet_verdict::{Decision, HeartbeatRequest, LeaseRead, WriteOutcome};
+use swimlet_verdict::{
+    Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeRoute, Routes, WriteOutcome,
+};
 
 use crate::env::Env;
-use crate::event::{Event, Operation, Reply, Request, WatchEvent};
+use crate::event::{Event, Operation, PodStatus, Reply, Request, WatchEvent};
 use crate::fault_count::FaultCount;
 use crate::host::Stalled;
 use crate::record::{MemberId, NodeId, What};
@@ -71,16 +73,17 @@ impl ApiServer {
         self.latency
     }
 
-    pub(crate) fn watch_lag(&self) -> Duration {
-        self.watch_lag
-    }
-
     pub(crate) fn watch_caught_up_at(&self, aggregator: MemberId) -> Option<Moment> {
         self.sessions.caught_up_at(aggregator)
     }
 
     pub(crate) fn status_delivery(&self, node: NodeId) -> Option<Moment> {
         self.status_delivery.get(&node).copied()
+    }
+
+    /// The time until a kubelet's watch shows a change.
+    pub(crate) fn kubelet_lag(&self, env: &Env, node: NodeId) -> Duration {
+        self.watch_lag + env.settings.kubelet_lag(node, env.now())
     }
 
     pub(crate) fn set_down(&mut self, on: bool) {
@@ -121,6 +124,12 @@ impl ApiServer {
     pub(crate) fn renew_lease(&mut self, env: &Env, node: NodeId) {
         let now = env.now();
         self.store.renew(node, now, env.hosts.wall_clock(node, now));
+    }
+
+    /// Resets a heartbeat request, as part of the status report that follows.
+    pub(crate) fn reset_request(&mut self, env: &mut Env, node: NodeId) {
+        env.recorder.count().heartbeat_echoes += 1;
+        self.store.set_request(node, None);
     }
 
     /// Stores a kubelet's Ready condition.
@@ -190,22 +199,30 @@ impl ApiServer {
         self.pods.replace(node)
     }
 
-    /// Stores the generation that a kubelet has observed for its node's `pod`th agent pod.
-    pub(crate) fn report_pod(&mut self, env: &mut Env, node: NodeId, pod: u32, generation: u64) {
-        if let Some(before) = self.pods.observe(env.now(), node, pod, generation) {
-            env.recorder.count().heartbeat_echoes += u64::from(before > 0);
+    pub(crate) fn report_pod(&mut self, env: &mut Env, node: NodeId, status: PodStatus) {
+        if let Some(is_echo) = self.pods.observe(env.now(), node, status) {
+            env.recorder.count().heartbeat_echoes += u64::from(is_echo);
             self.publish_pod(env, node);
         }
     }
 
+    fn routes(&self, node: NodeId) -> Routes {
+        let through_node = match self.store.request_visible_at(node) {
+            Some(_) => NodeRoute::Requested,
+            None => NodeRoute::Idle,
+        };
+        Routes::new(!self.pods.is_stopped(node), through_node)
+    }
+
     fn publish_node(&mut self, env: &mut Env, node: NodeId) {
         if let Some((seen, _)) = self.store.get(node) {
-            self.publish(env, &WatchEvent::Node(node, seen));
+            self.publish(env, &WatchEvent::Node(node, seen, self.routes(node)));
         }
     }
 
     fn publish_pod(&mut self, env: &mut Env, node: NodeId) {
-        self.publish(env, &WatchEvent::Pod(node, self.pods.get(env, node)));
+        let pod = self.pods.get(env, node);
+        self.publish(env, &WatchEvent::Pod(node, pod, self.routes(node)));
     }
 
     fn publish(&mut self, env: &mut Env, event: &WatchEvent) {
@@ -255,10 +272,14 @@ impl ApiServer {
                 let accepted = changed.is_some();
                 Reply::Heartbeat { accepted }
             }
+            Operation::NodeHeartbeat(node, version) => Reply::Heartbeat {
+                accepted: self.request_through_node(env, &node, version).is_some(),
+            },
             Operation::List => {
                 env.recorder.count().api_reads += 1;
                 self.sessions.start_watch(member, request.id);
-                let pods = env.hosts.ids().map(|node| self.pods.get(env, node));
+                let pods = env.hosts.ids();
+                let pods = pods.map(|node| (self.pods.get(env, node), self.routes(node)));
                 Reply::List(self.store.list(), pods.collect())
             }
             Operation::GetLease(of) => {
@@ -321,6 +342,22 @@ impl ApiServer {
         env.recorder.count().heartbeat_requests += 1;
         self.publish_pod(env, node);
         Some(node)
+    }
+
+    /// Returns `None` if the request was refused.
+    fn request_through_node(&mut self, env: &mut Env, of: &NodeRef, version: u64) -> Option<()> {
+        let (node, now) = (env.hosts.named(&of.name)?, env.now());
+        let (seen, stored) = self.store.get(node)?;
+        if seen.node != *of || stored != version || env.settings.denies_node_requests(node, now) {
+            return None;
+        }
+        if self.store.request_visible_at(node).is_none() {
+            let visible_at = now + self.kubelet_lag(env, node);
+            self.store.set_request(node, Some(visible_at));
+            env.recorder.count().heartbeat_requests += 1;
+            self.publish_node(env, node);
+        }
+        Some(())
     }
 
     fn patch(

@@ -7,6 +7,7 @@ mod attempt;
 mod calls;
 mod connections;
 mod election;
+mod node_requests;
 mod watch;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -22,7 +23,7 @@ use swimlet_cluster::writer::schedule::{Begun, Ended, LOOK_EVERY, Schedule, Subm
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::aggregator::Output;
 use swimlet_verdict::{
-    ApiHealth, Decision, Input, Judge, LeaseRead, Mode, NodeRef, RegimeSeen, WatchHealth,
+    ApiHealth, Decision, Input, Judge, LeaseRead, Mode, NodeRef, RegimeSeen, Routes, WatchHealth,
     WriteOutcome,
 };
 
@@ -58,6 +59,9 @@ pub(crate) struct KubeClient {
     writes: Schedule,
     /// The mode of each node's latest decision, which is the one that `writes` keeps.
     modes: BTreeMap<NodeName, Mode>,
+    routes: BTreeMap<NodeName, Routes>,
+    node_requests_in_flight: usize,
+    failed_node_requests: Vec<NodeRef>,
 }
 
 /// The values last reported to the judge.
@@ -75,6 +79,8 @@ struct Reported {
 enum Call {
     Elect,
     Heartbeat(NodeName),
+    /// The read or the patch of a request through a Node.
+    NodeHeartbeat(NodeRef),
     List,
     ReadLease(NodeRef),
     SampleLease(NodeRef),
@@ -102,6 +108,7 @@ enum Task {
     Apply(WatchEvent),
     ListApplied,
     ReportStatus,
+    PatchNode(NodeRef, u64),
     Continue(Box<Attempt>),
     ReportWrite(Box<Decision>, WriteOutcome),
 }
@@ -136,6 +143,9 @@ impl KubeClient {
             lease_reads_in_flight: 0,
             writes: Schedule::new(now, Arc::default(), seed),
             modes: BTreeMap::new(),
+            routes: BTreeMap::new(),
+            node_requests_in_flight: 0,
+            failed_node_requests: Vec::new(),
         }
     }
 
@@ -244,6 +254,11 @@ impl KubeClient {
                     self.start_lease_reads(env, api);
                     continue;
                 }
+                Task::PatchNode(node, version) => {
+                    let patch = Operation::NodeHeartbeat(node.clone(), version);
+                    self.call(env, api, Call::NodeHeartbeat(node), patch);
+                    continue;
+                }
                 Task::PollAt(at) => {
                     self.poll_after(env, at.since(now));
                     continue;
@@ -303,6 +318,9 @@ impl KubeClient {
             }
             (Call::Heartbeat(_), Some(Reply::Heartbeat { accepted: true })) => {}
             (Call::Heartbeat(node), _) => tasks.push(Task::Notify(Input::RequestFailed(node))),
+            (Call::NodeHeartbeat(node), reply) => {
+                tasks.extend(self.continue_node_request(now, node, reply));
+            }
             (Call::ReadLease(node), reply) => {
                 self.lease_reads_in_flight -= 1;
                 let read = match reply {
@@ -406,7 +424,8 @@ impl KubeClient {
         self.watch.note_received(now);
         let mut inputs = Vec::new();
         match event {
-            WatchEvent::Node(id, seen) => {
+            WatchEvent::Node(id, seen, routes) => {
+                self.routes.insert(seen.node.name.clone(), routes);
                 self.observer.see(now, &seen, false);
                 inputs.extend(self.watch.insert(id, &seen.node).map(Input::NodeGone));
                 let control_plane = env.is_control_plane(id).then(|| seen.node.clone());
@@ -418,8 +437,9 @@ impl KubeClient {
                 self.watch.remove(id, &node);
                 inputs.push(Input::NodeGone(node));
             }
-            WatchEvent::Pod(id, pod) => {
+            WatchEvent::Pod(id, pod, routes) => {
                 let node = env.hosts.name(id).clone();
+                self.routes.insert(node.clone(), routes);
                 inputs.push(Input::AgentPod { node, pod });
             }
         }

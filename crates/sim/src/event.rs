@@ -7,7 +7,7 @@ use swimlet_cluster::regime::Look;
 use swimlet_protocol::frame::PortAnswer;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_verdict::{
-    AgentPod, Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeSeen, WriteOutcome,
+    AgentPod, Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeSeen, Routes, WriteOutcome,
 };
 
 use crate::packet::Packet;
@@ -162,9 +162,9 @@ pub(crate) enum ClientEvent {
 /// A change that the watch of Nodes and agent pods delivers.
 #[derive(Clone, Debug)]
 pub(crate) enum WatchEvent {
-    Node(NodeId, Box<NodeSeen>),
+    Node(NodeId, Box<NodeSeen>, Routes),
     NodeDeleted(NodeId, NodeRef),
-    Pod(NodeId, Option<AgentPod>),
+    Pod(NodeId, Option<AgentPod>, Routes),
 }
 
 /// An aggregator's request to the API server.
@@ -181,6 +181,8 @@ pub(crate) enum Operation {
     /// A call of the leader election, with the last seen version of its Lease.
     Elect(Action, u64),
     Heartbeat(HeartbeatRequest),
+    /// A heartbeat request through a Node, with the resourceVersion precondition.
+    NodeHeartbeat(NodeRef, u64),
     /// Lists Nodes and agent pods, and starts a watch.
     List,
     GetLease(NodeRef),
@@ -207,8 +209,8 @@ pub(crate) enum Reply {
     Heartbeat {
         accepted: bool,
     },
-    /// The Nodes, and the agent pods indexed by node.
-    List(Vec<(NodeId, NodeSeen)>, Vec<Option<AgentPod>>),
+    /// The Nodes, and the agent pods and routes indexed by node.
+    List(Vec<(NodeId, NodeSeen)>, Vec<(Option<AgentPod>, Routes)>),
     Lease(LeaseRead),
     LeaseSample(Look),
     /// The Node and its resourceVersion, if it exists.
@@ -255,9 +257,16 @@ pub(crate) enum KubeletTask {
     ReportStatus,
     /// Checks whether the status of the agent pod is out of date.
     SyncPod,
-    /// Reports the observed generation of an agent pod. `pod` numbers the node's successive pods.
-    Echo {
-        pod: u32,
-        generation: u64,
-    },
+    /// Reports the status of an agent pod.
+    Echo(PodStatus),
+}
+
+/// What a kubelet reports of its agent pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PodStatus {
+    /// It numbers the node's successive pods.
+    pub(crate) pod: u32,
+    /// The generation that the kubelet has observed.
+    pub(crate) generation: u64,
+    pub(crate) is_stopped: bool,
 }

@@ -192,6 +192,11 @@ impl Hosts {
         self.host(node).boot
     }
 
+    /// The number of the host's latest boot.
+    pub(crate) fn boots(&self, node: NodeId) -> u32 {
+        self.host(node).boot
+    }
+
     /// Whether a host has had power ever since that boot.
     pub(crate) fn is_still_up(&self, node: NodeId, boot: u32) -> bool {
         self.has_power(node) && self.host(node).boot == boot

@@ -136,6 +136,14 @@ pub trait Facts {
     fn echoes_since(&self, _node: NodeId) -> Option<Moment> {
         None
     }
+    /// Returns since when the node's kubelet has had a live watch.
+    fn watches_since(&self, _node: NodeId) -> Option<Moment> {
+        None
+    }
+    /// Returns whether the node has an agent pod whose status shows that its container does not run.
+    fn has_stopped_agent_pod(&self, _node: NodeId) -> bool {
+        false
+    }
     /// No longer used.
     fn watch_broken_at(&self, _node: NodeId) -> Option<Moment> {
         None

@@ -178,6 +178,10 @@ impl Kubelets {
         env.topology().kubelets_echo.then(|| running.max(live))
     }
 
+    pub(crate) fn watches_since(&self, now: Moment, node: NodeId) -> Option<Moment> {
+        self.get(node).watch.live_since(now)
+    }
+
     pub(crate) fn set_token_rejected(&mut self, node: NodeId, on: bool) {
         self.get_mut(node).token_rejected.set(on);
     }
@@ -255,7 +259,7 @@ impl Kubelets {
         } else {
             ECHO_USUAL_MAX
         };
-        let delay = env.net.random(longest) + api.watch_lag();
+        let delay = env.net.random(longest) + api.kubelet_lag(env, node);
         self.schedule(env, node, KubeletTask::SyncPod, delay);
     }
 
@@ -270,8 +274,10 @@ impl Kubelets {
         }
         let period = match task {
             KubeletTask::RenewLease => env.topology().lease.duration() / RENEWALS,
-            KubeletTask::ReportStatus => STATUS_PERIOD,
-            KubeletTask::SyncPod | KubeletTask::Echo { .. } => {
+            KubeletTask::ReportStatus => {
+                (env.settings.status_loop(node, env.now())).unwrap_or(STATUS_PERIOD)
+            }
+            KubeletTask::SyncPod | KubeletTask::Echo(_) => {
                 return self.sync_pod(env, api, node);
             }
         };
@@ -293,20 +299,31 @@ impl Kubelets {
         let kubelet = self.get(node);
         kubelet.needs_registration
             || kubelet.report_due <= env.now()
+            || self.sees_request(env, api, node)
             || api
                 .store()
                 .differs(node, env.hosts.address(node), kubelet.shutting_down)
     }
 
-    /// Reports the agent pod's generation, and retries until the API server has stored it.
+    /// Whether the Node in the kubelet's watch cache has a heartbeat request.
+    fn sees_request(&self, env: &Env, api: &ApiServer, node: NodeId) -> bool {
+        let visible_at = api.store().request_visible_at(node);
+        visible_at.is_some_and(|at| at <= env.now()) && self.get(node).watch.is_live(env.now())
+    }
+
+    /// Reports the agent pod's status, and retries until the API server has stored it. A kubelet reports
+    /// that the container has stopped before it pulls the image.
     fn sync_pod(&self, env: &mut Env, api: &ApiServer, node: NodeId) {
-        let Some((pod, generation)) = api.pods().unobserved(node) else {
+        let is_down = |agent| !env.members.is_up(agent);
+        let pull = env.settings.failing_pull(node, env.now());
+        let pull = pull.filter(|_| env.members.agent_on(node).is_some_and(is_down));
+        let Some(status) = api.pods().unreported(node, pull.is_some()) else {
             return;
         };
         self.schedule(env, node, KubeletTask::SyncPod, SYNC_RETRY);
-        if self.get(node).watch.is_live(env.now()) && !env.hosts.is_stalled(node) {
-            let echo = KubeletTask::Echo { pod, generation };
-            Self::send(env, api, self.job(node, echo));
+        let is_blocked = pull == Some(true) && api.pods().is_stopped(node);
+        if self.get(node).watch.is_live(env.now()) && !env.hosts.is_stalled(node) && !is_blocked {
+            Self::send(env, api, self.job(node, KubeletTask::Echo(status)));
         }
     }
 
@@ -330,7 +347,7 @@ impl Kubelets {
         }
         match task {
             KubeletTask::RenewLease => api.renew_lease(env, node),
-            KubeletTask::Echo { pod, generation } => api.report_pod(env, node, pod, generation),
+            KubeletTask::Echo(status) => api.report_pod(env, node, status),
             KubeletTask::ReportStatus if self.needs_report(env, api, node) => {
                 return self.report_status(env, api, node);
             }
@@ -340,6 +357,9 @@ impl Kubelets {
     }
 
     fn report_status(&mut self, env: &mut Env, api: &mut ApiServer, node: NodeId) -> bool {
+        if self.sees_request(env, api, node) {
+            api.reset_request(env, node);
+        }
         let with_lease = self.registers_with_lease && env.topology().lease != Span::ZERO;
         let kubelet = self.get_mut(node);
         let registers = std::mem::take(&mut kubelet.needs_registration);

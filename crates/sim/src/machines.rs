@@ -25,6 +25,8 @@ const PODS_BOOT: Duration = Duration::from_secs(3);
 const KUBELET_JOINS_WITHIN: Duration = Duration::from_secs(2);
 /// Its agent starts within this time of its kubelet.
 const AGENT_JOINS_WITHIN: Duration = Duration::from_secs(3);
+/// How often a kubelet tries again to pull the agent's image.
+const PULL_RETRY: Duration = Duration::from_secs(5);
 /// How often the binary resolves its seeds.
 const DNS_PERIOD: Duration = Duration::from_secs(15);
 
@@ -216,15 +218,34 @@ impl Machines<'_> {
     }
 
     pub(crate) fn start(&mut self, member: MemberId) {
-        if self
-            .kubelets
-            .is_shutting_down(self.env.members.host(member))
-        {
+        let node = self.env.members.host(member);
+        if self.kubelets.is_shutting_down(node) {
             return;
+        }
+        if self.pull_fails(member) {
+            let boot = self.env.hosts.boots(node);
+            let retry = Event::StartProcess { member, boot };
+            self.env.scheduler.after(PULL_RETRY, retry);
+            self.api.replace_pod(node);
+            return self.report_stopped(node);
         }
         let (processes, mut io) = self.processes();
         if processes.start(&mut io, member) {
             self.update_truth(self.env.members.host(member));
+        }
+    }
+
+    /// Whether the member is an agent that is down, and whose image cannot be pulled.
+    fn pull_fails(&self, member: MemberId) -> bool {
+        let (env, node) = (&*self.env, self.env.members.host(member));
+        env.members.role(member) == Role::Agent
+            && !env.members.is_up(member)
+            && env.settings.failing_pull(node, env.now()).is_some()
+    }
+
+    fn report_stopped(&mut self, node: NodeId) {
+        if !self.api.pods().is_stopped(node) {
+            self.kubelets.pod_changed(self.env, self.api, node);
         }
     }
 
@@ -237,7 +258,11 @@ impl Machines<'_> {
     pub(crate) fn stop_on(&mut self, nodes: &[NodeId], part: Part, gracefully: bool) {
         for member in self.members_on(nodes, part) {
             if self.with_process(member, |process, io| process.stop(io, gracefully)) {
-                self.update_truth(self.env.members.host(member));
+                let node = self.env.members.host(member);
+                self.update_truth(node);
+                if self.pull_fails(member) {
+                    self.report_stopped(node);
+                }
             }
         }
     }

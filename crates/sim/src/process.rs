@@ -129,7 +129,7 @@ impl Processes {
         let mut instance = Box::new(Instance::new(io, member, record, &self.commons, roster));
         instance.set_lies(process.lies.is_active());
         io.env.members.set_up(member, true);
-        if is_agent && io.api.replace_pod(host) {
+        if is_agent && (io.api.replace_pod(host) || io.api.pods().is_stopped(host)) {
             io.kubelets.pod_changed(io.env, io.api, host);
         }
         io.env.record(What::Started { member });

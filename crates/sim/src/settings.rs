@@ -85,6 +85,38 @@ impl Settings {
         latencies.sum()
     }
 
+    /// Whether the node's pull of the agent's image hangs; `None` if it succeeds.
+    pub(crate) fn failing_pull(&self, node: NodeId, at: Moment) -> Option<bool> {
+        let hangs = self.features(node, at).map(|(_, feature)| match feature {
+            Feature::FailingPull { hangs } => Some(hangs),
+            _ => None,
+        });
+        hangs.flatten().max()
+    }
+
+    pub(crate) fn denies_node_requests(&self, node: NodeId, at: Moment) -> bool {
+        self.features(node, at)
+            .any(|(_, feature)| feature == Feature::NodeRequestsDenied)
+    }
+
+    /// How much later than the others the node's kubelet sees a change.
+    pub(crate) fn kubelet_lag(&self, node: NodeId, at: Moment) -> Duration {
+        let lags = self.features(node, at).map(|(_, feature)| match feature {
+            Feature::SlowApiServer { by } => by.duration(),
+            _ => Duration::ZERO,
+        });
+        lags.sum()
+    }
+
+    /// The period of the kubelet's status loop, unless it has the default.
+    pub(crate) fn status_loop(&self, node: NodeId, at: Moment) -> Option<Duration> {
+        self.features(node, at)
+            .find_map(|(_, feature)| match feature {
+                Feature::StatusLoop { period } => Some(period.duration()),
+                _ => None,
+            })
+    }
+
     /// The latency of the node's fencer, if it has one.
     pub(crate) fn fencer_latency(&self, node: NodeId, at: Moment) -> Option<Duration> {
         self.features(node, at)

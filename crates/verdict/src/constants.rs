@@ -167,9 +167,10 @@ pub const ASK_UNHEARD_AFTER: Duration = Duration::from_secs(12);
 /// The minimum time that a kubelet gets to echo before its node is marked as unreachable. Echoes
 /// take 50 ms, or up to 1.2 s with a crash-looping container. It delays only the `fast` profile.
 pub const ECHO_FLOOR: Duration = Duration::from_millis(1_500);
-/// The time within which a control request must be echoed.
+/// The time within which a healthy kubelet echoes, unless the API server is slow.
 pub const ECHO_WITHIN: Duration = Duration::from_secs(2);
-/// The longest stretch without any prompt echo that does not restart a node's silence.
+/// The longest stretch without any echo that does not restart a node's silence. A slow echo adds its
+/// own time to that.
 pub const ECHO_GAP_MAX: Duration = Duration::from_secs(5);
 /// Like [`ECHO_GAP_MAX`], across a change of leader, during which no control requests are sent.
 pub const ECHO_GAP_ELECTION: Duration = Duration::from_secs(20);
@@ -200,11 +201,25 @@ pub const NO_ECHO_LONG: Duration = Duration::from_secs(46);
 pub const NO_ECHO_DEAF: Duration = Duration::from_secs(70);
 /// How long missing echoes lift no circuit breaker after an API server was lost.
 pub const API_SERVER_LOST_FOR: Duration = Duration::from_secs(50);
-/// The rate limit of all requests together: 50 a second. With their echoes that is a fifth of the
+/// The time in which a kubelet compares its Node's status with its own: the default
+/// `nodeStatusUpdateFrequency` of 10 s, and 4% of jitter.
+pub(crate) const STATUS_LOOP: Duration = Duration::from_secs(11);
+/// The number of recent echoes that are timed for each route. The rate limit allows 650.
+pub(crate) const RECENT_ECHOES_MAX: usize = 1_024;
+/// The rate limit of all requests through pods: 50 a second. With their echoes that is a fifth of the
 /// Lease writes of 5,000 nodes.
 pub const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 /// The number of requests that may be sent at once.
 pub const REQUEST_BURST: u32 = 100;
+/// The number of requests through Nodes in one second. Every client that watches Nodes pays for them.
+pub(crate) const NODE_REQUESTS_PER_SECOND: usize = 10;
+/// The minimum time between two accepted requests through one Node.
+pub(crate) const NODE_REQUEST_GAP: Duration = Duration::from_secs(30);
+/// The interval between control requests through Nodes, until one is answered.
+pub(crate) const NODE_CONTROL_INTERVAL: Duration = Duration::from_secs(5);
+/// How long before the end of a wait such a control request is made: one [`STATUS_LOOP`] for its
+/// echo, another for the kubelets that recover later from a stall, and a margin.
+pub(crate) const NODE_CONTROL_LEAD: Duration = Duration::from_secs(25);
 /// The minimum number of silent nodes that represent a node of their zone that was not asked.
 pub const SAMPLE_MIN: usize = 20;
 

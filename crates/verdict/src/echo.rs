@@ -12,6 +12,9 @@ use crate::time::latest;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EchoTrack {
     pod: Option<AgentPod>,
+    /// Since when the node has had a pod.
+    pod_since: Moment,
+    container: Container,
     /// The latest patch that this aggregator sent.
     attempt: Option<Attempt>,
     /// When the watch showed the unanswered request, which an earlier leader may have made.
@@ -25,6 +28,19 @@ pub(crate) struct EchoTrack {
     lag: Duration,
     /// The latest echo.
     echo: Option<Echo>,
+}
+
+/// The state of the agent's container.
+#[derive(Clone, Copy, Debug)]
+enum Container {
+    RunsSince(Moment),
+    Stopped,
+}
+
+impl Default for Container {
+    fn default() -> Self {
+        Self::RunsSince(Moment::ORIGIN)
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -50,10 +66,19 @@ pub(crate) struct Echo {
     pub(crate) seen_at: Moment,
 }
 
+impl Echo {
+    pub(crate) fn took(self) -> Duration {
+        self.seen_at.since(self.asked_at)
+    }
+}
+
 impl EchoTrack {
     /// Applies an update from the pod watch, and returns the echo if there is a new one.
     pub(crate) fn update(&mut self, now: Moment, pod: Option<AgentPod>) -> Option<Echo> {
         let before = self.pod.take();
+        if before.is_none() {
+            self.pod_since = now;
+        }
         let before = before.filter(|old| pod.as_ref().is_some_and(|new| new.uid == old.uid));
         if before.is_none() {
             self.close();
@@ -65,11 +90,15 @@ impl EchoTrack {
         let shown = self
             .unseen
             .take_if(|attempt| attempt.generation <= pod.generation);
-        let Some(observed) = pod.observed.filter(|_| pod.requested <= pod.generation) else {
+        // A kubelet never lowers what it has observed, so after a restore of etcd that may be ahead.
+        let is_plausible = |observed: &u64| pod.requested.max(*observed) <= pod.generation;
+        let Some(observed) = pod.observed.filter(is_plausible) else {
             self.close();
             return None;
         };
-        let raised_from = before.map_or(observed, |old| old.generation);
+        let raised_from = before.map_or(observed, |old| {
+            old.generation.max(old.observed.unwrap_or(0))
+        });
         let ours = |attempt: &Attempt| attempt.generation == pod.requested;
         if pod.requested > raised_from {
             // The accepted request comes first: a repeat of it may not have got its conflict yet.
@@ -111,6 +140,31 @@ impl EchoTrack {
     /// Whether the node has a pod whose kubelet reports `status.observedGeneration`.
     pub(crate) fn is_askable(&self) -> bool {
         self.pod.as_ref().is_some_and(|pod| pod.observed.is_some())
+    }
+
+    pub(crate) fn pod_since(&self) -> Option<Moment> {
+        self.pod.as_ref().map(|_| self.pod_since)
+    }
+
+    pub(crate) fn set_container(&mut self, now: Moment, runs: bool) {
+        self.container = match self.container {
+            _ if !runs => Container::Stopped,
+            Container::Stopped => Container::RunsSince(now),
+            running @ Container::RunsSince(_) => running,
+        };
+    }
+
+    /// Since when a healthy kubelet has been bound to echo. Until the container runs, an image pull or
+    /// a mount can block the pod's worker for minutes.
+    pub(crate) fn bound_since(&self) -> Option<Moment> {
+        let (pod, Container::RunsSince(since)) = (self.pod.as_ref()?, self.container) else {
+            return None;
+        };
+        (pod.observed? <= pod.generation).then_some(since)
+    }
+
+    pub(crate) fn is_bound(&self) -> bool {
+        self.bound_since().is_some()
     }
 
     /// Whether the kubelet can be asked, and the latest request did not fail.

@@ -1,7 +1,8 @@
 //! Whether missing echoes can be trusted (ADR 39).
 //!
 //! A missing echo is weaker than a missed Lease renewal, so it is measured only up to the latest
-//! request that another kubelet echoed promptly.
+//! request that another kubelet echoed, and counts only once it is twice as old as the slowest
+//! recent echo took.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,15 +16,24 @@ use crate::constants::{
 };
 use crate::echo::Echo;
 use crate::nodes::Nodes;
+use crate::recent_echoes::RecentEchoes;
 use crate::state::Node;
 use crate::time::Happened;
 
 /// Whether missing echoes can be trusted, across the cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EchoHealth {
-    /// When the latest request was made that a kubelet echoed promptly.
+    /// When the latest request was made that a kubelet echoed.
     confirmed_at: Moment,
-    /// The latest long stretch without a prompt echo, and the latest that an election explains.
+    /// When echoes last arrived. A prompt one counts at the time of its request.
+    worked_at: Moment,
+    /// How long the latest echo took, if it was slow. The next may take as long.
+    latest_delay: Duration,
+    /// The recent echoes that took longer than [`ECHO_WITHIN`].
+    slow: RecentEchoes,
+    /// The echoes through Nodes. The other times here are those of the pods.
+    pub(crate) through_node: RecentEchoes,
+    /// The latest long stretch without an echo, and the latest that an election explains.
     gaps: [Range<Moment>; 2],
     /// When this aggregator last became the leader.
     elected_at: Moment,
@@ -46,35 +56,63 @@ pub(crate) struct EchoHealth {
 /// has postponed.
 #[derive(Clone, Debug, Default)]
 struct Sample {
-    /// When the accepted requests were made whose echo is overdue, in order.
+    /// When the requests through pods were made whose echo is overdue, in order.
     unanswered: Vec<Moment>,
+    /// When the open requests through Nodes were made, in order.
+    open_through_node: Vec<Moment>,
     /// When the latest case was opened whose kubelet has echoed since.
     live_case_opened_at: Option<Moment>,
 }
 
 impl EchoHealth {
-    /// Records an echo. A prompt one shows that requests worked when its request was sent.
+    /// Records an echo, which shows that requests worked when its request was sent.
     pub(crate) fn confirm(&mut self, echo: Echo) {
-        if echo.seen_at.since(echo.asked_at) > ECHO_WITHIN {
-            return;
+        let worked_at = echo.asked_at.max(echo.seen_at.before(ECHO_WITHIN));
+        if !self.worked_recently(worked_at) {
+            let election = worked_at.since(self.elected_at) <= ECHO_GAP_MAX;
+            self.gaps[usize::from(election)] = self.worked_at..worked_at;
         }
-        if echo.asked_at.since(self.confirmed_at) > ECHO_GAP_MAX {
-            let election = echo.asked_at.since(self.elected_at) <= ECHO_GAP_MAX;
-            self.gaps[usize::from(election)] = self.confirmed_at..echo.asked_at;
-        }
+        self.worked_at = self.worked_at.max(worked_at);
         self.confirmed_at = self.confirmed_at.max(echo.asked_at);
+        self.latest_delay = Duration::ZERO;
+        if echo.took() > ECHO_WITHIN {
+            self.latest_delay = echo.took();
+            self.slow.record(echo);
+        }
     }
 
-    /// Whether any kubelet has just echoed promptly.
+    pub(crate) fn expire(&mut self, now: Moment) {
+        self.slow.expire(now);
+        self.through_node.expire(now);
+    }
+
+    /// Whether echoes keep arriving, as fast or as slowly as the latest did.
     pub(crate) fn worked_recently(&self, now: Moment) -> bool {
-        now.since(self.confirmed_at) <= ECHO_GAP_MAX
+        now.since(self.worked_at) <= ECHO_GAP_MAX + self.latest_delay
     }
 
-    /// Whether prompt echoes have stopped although a request was sent at `asked`, and silences will
-    /// restart unless one comes soon.
+    /// How long the slowest recent echo took; zero if all were prompt.
+    pub(crate) fn slowest(&self, now: Moment) -> Duration {
+        let latest = self.worked_recently(now).then_some(self.latest_delay);
+        self.slow.slowest().max(latest.unwrap_or_default())
+    }
+
+    /// Whether a request from `since` is old enough for a slow API server not to explain its silence.
+    pub(crate) fn outlasts_slow_echoes(&self, now: Moment, since: Moment) -> bool {
+        now.since(since) >= 2 * self.slowest(now)
+    }
+
+    /// Whether the node's request has not failed, and its echo could not have arrived yet.
+    pub(crate) fn is_in_transit(&self, now: Moment, node: &Node) -> bool {
+        let is_young = |since| !self.outlasts_slow_echoes(now, since);
+        node.requests.is_in_transit(now) || node.requests.open_since().is_some_and(is_young)
+    }
+
+    /// Whether echoes have stopped although a request was sent at `asked`, and silences will restart
+    /// unless one comes soon.
     pub(crate) fn gap_is_near(&self, now: Moment, asked: Moment) -> bool {
         asked > self.confirmed_at
-            && now.since(self.confirmed_at) > ECHO_WITHIN
+            && now.since(self.worked_at) > ECHO_WITHIN + self.latest_delay
             && self.worked_recently(now)
     }
 
@@ -119,6 +157,10 @@ impl EchoHealth {
         self.api_server_lost_at = Some(self.api_server_lost_at.at_least(at));
     }
 
+    pub(crate) const fn api_server_lost_at(&self) -> Option<Moment> {
+        self.api_server_lost_at
+    }
+
     pub(crate) fn api_server_was_lost(&self, now: Moment) -> bool {
         self.api_server_lost_at.is_younger(now, API_SERVER_LOST_FOR)
     }
@@ -130,8 +172,7 @@ impl EchoHealth {
         self.control_plane_missed = nodes().any(|node| {
             let opened = node.suspected_at();
             let is_new = |at| now.since(at) < API_SERVER_LOST_FOR;
-            node.is_missed()
-                && opened.is_some_and(|at| is_new(at) && !node.requests.echoed_since(at))
+            node.is_missed() && opened.is_some_and(|at| is_new(at) && !node.echoed_since(at))
         });
         let lost = nodes().filter_map(|node| {
             let confirmed = node
@@ -139,8 +180,8 @@ impl EchoHealth {
                 .filter(|at| now.since(*at) > ECHO_WITHIN)?;
             let since = node.unanswered_since().at_least(confirmed);
             let opened = node.suspected_at()?;
-            let overdue = node.requests.open_since().is_some() && now.since(since) > ECHO_WITHIN;
-            (overdue || !node.requests.echoed_since(opened)).then_some(since)
+            let overdue = node.pod_request_since().is_some() && now.since(since) > ECHO_WITHIN;
+            (overdue || !node.echoed_since(opened)).then_some(since)
         });
         if let Some(at) = lost.max() {
             self.lose_api_server(at);
@@ -160,51 +201,69 @@ impl EchoHealth {
     /// restarts, because the first kubelet to recover says nothing about the others.
     pub(crate) fn worked_for(&self, since: Moment) -> Duration {
         let gaps = self.gaps.iter().zip([ECHO_GAP_MAX, ECHO_GAP_ELECTION]);
-        let breaks = gaps.filter(|(gap, most)| gap.end.since(gap.start.max(since)) > *most);
+        // While echoes stay as slow as the first after a gap, that was their delay and no stall.
+        let breaks = gaps
+            .filter(|(gap, most)| gap.end.since(gap.start.max(since)) > *most + self.latest_delay);
         let restart = breaks.map(|(gap, _)| gap.end).max();
         self.confirmed_at.since(restart.unwrap_or(since))
     }
 
     /// Collects each zone's sample from the open cases.
     pub(crate) fn take_samples(&mut self, now: Moment, nodes: &Nodes) {
-        self.samples.clear();
+        let mut samples = BTreeMap::<Zone, Sample>::new();
         for node in nodes.values() {
-            let Some(case) = &node.case else {
+            let Some(opened) = node.suspected_at() else {
                 continue;
             };
-            if node
-                .requests
-                .asked_at()
-                .is_none_or(|at| at < case.opened_at())
-            {
+            let through_pod = node.requests.asked_at() >= Some(opened);
+            if !through_pod && node.node_requests.asked_at() < Some(opened) {
                 continue;
             }
-            let sample = self.samples.entry(node.seen.zone.clone()).or_default();
-            if node.requests.echoed_since(case.opened_at()) {
-                sample.live_case_opened_at =
-                    Some(sample.live_case_opened_at.at_least(case.opened_at()));
-            } else if !node.requests.is_in_transit(now) {
+            let sample = samples.entry(node.seen.zone.clone()).or_default();
+            if node.echoed_since(opened) {
+                sample.live_case_opened_at = Some(sample.live_case_opened_at.at_least(opened));
+                continue;
+            }
+            if through_pod && node.requests.is_bound() && !self.is_in_transit(now, node) {
                 sample.unanswered.extend(node.unanswered_since());
             }
+            sample.open_through_node.extend(node.node_request_since());
         }
-        for sample in self.samples.values_mut() {
+        for sample in samples.values_mut() {
             sample.unanswered.sort_unstable();
+            sample.open_through_node.sort_unstable();
         }
+        self.samples = samples;
     }
 
-    /// For a suspect that was not asked, since when [`SAMPLE_MIN`] others of its zone have left
-    /// accepted requests unanswered. `None` if any that failed with it has echoed.
+    /// For a suspect whose pod was not asked, since when [`SAMPLE_MIN`] others of its zone have left
+    /// requests unanswered that they were bound to echo.
     pub(crate) fn sample_unanswered(&self, node: &Node) -> Option<Moment> {
+        let since = self.sample_since(node, node.requests.asked_at(), |sample| &sample.unanswered);
+        since.filter(|_| node.requests.is_bound())
+    }
+
+    /// Like [`Self::sample_unanswered`], for requests through Nodes.
+    pub(crate) fn node_sample_unanswered(&self, node: &Node) -> Option<Moment> {
+        let asked_at = node.node_requests.asked_at();
+        self.sample_since(node, asked_at, |sample| &sample.open_through_node)
+    }
+
+    /// `None` if the suspect was asked itself, or if any that failed with it has echoed.
+    fn sample_since(
+        &self,
+        node: &Node,
+        asked_at: Option<Moment>,
+        times: fn(&Sample) -> &Vec<Moment>,
+    ) -> Option<Moment> {
         let opened = node.suspected_at()?;
-        let asked = node.requests.asked_at().is_some_and(|at| at >= opened);
         let sample = self.samples.get(&node.seen.zone)?;
         let alive = sample.live_case_opened_at.is_within(opened, GRADED_WITHIN);
-        if asked || alive || !node.requests.is_askable() {
+        if asked_at >= Some(opened) || alive {
             return None;
         }
-        let times = &sample.unanswered;
-        let first = times.partition_point(|at| *at < opened);
-        times.get(first + SAMPLE_MIN - 1).copied()
+        let first = times(sample).partition_point(|at| *at < opened);
+        times(sample).get(first + SAMPLE_MIN - 1).copied()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The facts about one node: plain values that the evidence yields, and all that the rules read.
 
 mod kubelet;
+mod node_route;
 mod peers;
 mod proof;
 
@@ -123,4 +124,4 @@ impl View<'_> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

@@ -10,7 +10,7 @@ use swimlet_protocol::Moment;
 use crate::constants::{
     HEARTBEAT_UNSEEN, LEASE_DURATION_DEFAULT, LEASE_FRESH, LEASE_JITTERED_PERCENT,
     LEASE_READ_TIMEOUT, LEASE_RENEWALS_PER_DURATION, LEASE_RETRY, LEASE_UNDER_WAY_MAX,
-    RENEWAL_MARGIN, SILENT_PERIODS, STATUS_REPORT_PERIOD,
+    RENEWAL_MARGIN, RENEWAL_SEEN_WITHIN, SILENT_PERIODS, STATUS_REPORT_PERIOD,
 };
 use crate::echo::Echo;
 use crate::input::LeaseRead;
@@ -227,6 +227,12 @@ impl HeartbeatTrack {
     /// Whether the node has a Lease that a live kubelet renews within `time`.
     pub(crate) fn renews_within(&self, time: Duration) -> bool {
         self.two_periods() <= time * SILENT_PERIODS
+    }
+
+    /// Whether the node has a default Lease, and reads show that it has missed a renewal.
+    pub(crate) fn missed_default_renewal(&self) -> bool {
+        let is_overdue = |(asked, _)| self.silent_for(asked) >= RENEWAL_SEEN_WITHIN;
+        self.renews_within(RENEWAL_SEEN_WITHIN) && self.read.is_some_and(is_overdue)
     }
 
     /// Whether two renewals were seen, or the node has no Lease.

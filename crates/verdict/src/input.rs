@@ -172,6 +172,18 @@ pub enum Input {
     Wake,
 }
 
+impl Input {
+    /// Returns the node for which [`crate::Judge::set_routes`] must follow this input, if any.
+    #[must_use]
+    pub const fn rerouted_node(&self) -> Option<&NodeName> {
+        match self {
+            Self::Node(seen) => Some(&seen.node.name),
+            Self::AgentPod { node, .. } => Some(node),
+            _ => None,
+        }
+    }
+}
+
 /// The result of an observer's probes of a subject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finding {

@@ -15,6 +15,7 @@ mod policy;
 mod proofs;
 mod proven_off;
 mod reports;
+mod routes;
 mod tick;
 mod updates;
 
@@ -33,6 +34,7 @@ use crate::input::{Input, SeenShare};
 use crate::leadership::Leadership;
 use crate::leases::LeaseReads;
 use crate::mode::Mode;
+use crate::node_requester::NodeRequester;
 use crate::orphans::Orphans;
 use crate::outbox::Outbox;
 use crate::output::{Brakes, Notice, Output};
@@ -118,6 +120,7 @@ pub struct Judge {
     rounds: Rounds,
     leases: LeaseReads,
     requester: Requester,
+    node_requester: NodeRequester,
 
     // Whether to act.
     breakers: Breakers,
@@ -157,6 +160,7 @@ impl Judge {
             rounds: Rounds::default(),
             leases: LeaseReads::default(),
             requester: Requester::default(),
+            node_requester: NodeRequester::default(),
             breakers: Breakers::new(now),
             leadership: Leadership::new(config.me),
             takeover: Takeover::default(),
@@ -304,14 +308,18 @@ impl Judge {
         node.map_or(usual, |node| self.view().applicable_wait(node, usual))
     }
 
-    /// Returns the state of a node's latest heartbeat request.
+    /// Returns the state of the latest heartbeat request through a node's pod, or through its Node if
+    /// the kubelet supports only those.
     #[must_use]
     pub fn request_status(&self, node: &NodeName) -> RequestStatus {
-        let Some(node) = self.world.nodes.get(node) else {
+        let Some(known) = self.world.nodes.get(node) else {
             return RequestStatus::NoPod;
         };
-        let counts = self.view().kubelet_is_silent(node, Wait::Witness);
-        node.requests.status(counts)
+        let counts = self.view().kubelet_is_silent(known, Wait::Witness);
+        match known.requests.status(counts) {
+            status @ RequestStatus::Unsupported => self.node_request_status(node).unwrap_or(status),
+            status => status,
+        }
     }
 
     /// Returns the counters and gauges of heartbeat requests.

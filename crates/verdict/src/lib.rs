@@ -24,7 +24,8 @@
 //! A node that peers miss, or that lacks proof of life, gets a heartbeat request
 //! ([`Output::RequestHeartbeat`]), and another every 10 s if it answers or the request fails. The
 //! kubelet's answer is an *echo*. A *heartbeat* is an echo, a Lease renewal or a status report. A kubelet
-//! with a *deaf watch* works, but sees no request.
+//! with a *deaf watch* works, but sees no request. Where Leases are slow and the agent pod cannot carry a
+//! request, it goes through the Node ([`Judge::take_node_request`]).
 //!
 //! # Nodes without an agent
 //!
@@ -54,6 +55,8 @@ mod leadership;
 mod leases;
 pub mod mode;
 pub mod node;
+mod node_echo;
+mod node_requester;
 mod nodes;
 mod orphans;
 mod outbox;
@@ -61,6 +64,7 @@ pub mod output;
 mod percent;
 pub mod policy;
 mod pools;
+mod recent_echoes;
 mod refutations;
 pub mod regime;
 pub mod request;
@@ -99,7 +103,7 @@ pub use node::{Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatu
 pub use output::{Ask, Brake, Brakes, Decision, Notice, Output, StepDownReason};
 pub use policy::{Limit, Policy, Pool};
 pub use regime::{Regime, RegimeSeen};
-pub use request::{AgentPod, HeartbeatRequest, RequestStats, RequestStatus};
+pub use request::{AgentPod, HeartbeatRequest, NodeRoute, RequestStats, RequestStatus, Routes};
 pub use self_checks::ProofStatus;
 pub use silences::Silences;
 pub use standing::{Standing, Stats};

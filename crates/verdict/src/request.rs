@@ -1,13 +1,15 @@
 //! Heartbeat requests: the types that the judge exchanges with the Kubernetes client (ADR 39).
 //!
 //! The leader changes one field of a node's agent pod, which raises the pod's generation. A live
-//! kubelet echoes that generation in `status.observedGeneration`.
+//! kubelet echoes that generation in `status.observedGeneration`. Where the pod cannot carry the
+//! request and Leases are slow, the leader changes a field of the Node's status, which a live kubelet
+//! resets.
 
 use std::sync::Arc;
 
 use swimlet_protocol::{Moment, NodeName};
 
-/// A running agent pod that carries the heartbeat toleration, until its kubelet sees its deletion.
+/// An agent pod that carries the heartbeat toleration, until its kubelet sees its deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AgentPod {
     /// The pod's UID.
@@ -32,6 +34,37 @@ pub struct HeartbeatRequest {
     pub pod: Arc<str>,
     /// The pod's generation before the request.
     pub generation: u64,
+}
+
+/// The ways in which a node's kubelet can be asked, for [`crate::Judge::set_routes`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Routes {
+    /// Whether the container of the [`AgentPod`] runs. If not, an image pull or a mount may keep a
+    /// healthy kubelet from echoing.
+    pub agent_runs: bool,
+    /// The state of requests through the Node.
+    pub node: NodeRoute,
+}
+
+impl Routes {
+    /// Returns the routes with these values.
+    #[must_use]
+    pub const fn new(agent_runs: bool, node: NodeRoute) -> Self {
+        Self { agent_runs, node }
+    }
+}
+
+/// The state of heartbeat requests through a Node's status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NodeRoute {
+    /// A setting or the node's mode forbids them.
+    Off,
+    /// The Node's status shows no request.
+    Idle,
+    /// The Node's status shows a request that its kubelet has not reset.
+    Requested,
 }
 
 /// The state of a node's latest heartbeat request.

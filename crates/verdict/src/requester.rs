@@ -1,4 +1,4 @@
-//! Heartbeat requests: which kubelets to ask and when, the control requests, and the rate limit.
+//! Heartbeat requests through pods: which kubelets to ask and when, the control requests, and the rate limit.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,8 @@ use swimlet_protocol::{Moment, NodeName, RateLimiter, Zone};
 
 use crate::constants::{
     API_SERVER_LOST_FOR, ASK_AGAIN_AFTER, ASK_GAP_MIN, CONTROL_BURST, CONTROL_INTERVAL,
-    CONTROLS_UNANSWERED_MAX, ECHO_GAP_MAX, ECHO_WITHIN, HEARD_WITHIN, NODES_MAX, REQUEST_BURST,
-    REQUEST_INTERVAL,
+    CONTROLS_UNANSWERED_MAX, ECHO_GAP_MAX, ECHO_WITHIN, HEARD_WITHIN, NODES_MAX,
+    RENEWAL_SEEN_WITHIN, REQUEST_BURST, REQUEST_INTERVAL,
 };
 use crate::echo::Echo;
 use crate::echo_health::EchoHealth;
@@ -63,6 +63,11 @@ impl Requester {
         }
     }
 
+    /// The counters, which requests through Nodes share.
+    pub(crate) const fn counters(&mut self) -> &mut RequestStats {
+        &mut self.stats
+    }
+
     /// Keeps a pod until its Node is listed.
     pub(crate) fn store_unplaced(&mut self, name: NodeName, pod: Option<AgentPod>) {
         self.unplaced.remove(&name);
@@ -102,11 +107,12 @@ impl Requester {
         self.controls
             .retain(|(_, at)| now.since(*at) < API_SERVER_LOST_FOR);
         let (mut overdue, mut proven) = (0, 0);
+        let patience = ECHO_WITHIN.max(echoes.slowest(now));
         for (name, at) in &self.controls {
             let Some(node) = nodes.get(name) else {
                 continue;
             };
-            let due = *at + ECHO_WITHIN;
+            let due = *at + patience;
             let unanswered =
                 node.requests.open_since().is_some() && !node.requests.echoed_since(*at);
             if unanswered && now > due && is_healthy(node, now) {
@@ -137,17 +143,19 @@ impl Requester {
         let is_measured = |node: &Node| {
             let open = node.requests.open_since();
             open.is_some_and(|since| now.since(since) >= ASK_GAP_MIN)
+                && (node.requests.is_bound() || node.heartbeats.renews_within(RENEWAL_SEEN_WITHIN))
                 && is_in_doubt(view, node)
                 && (mark_depends_on_echoes(node, now) || !view.kubelet_is_silent(node, Wait::Full))
         };
         if !view.world.nodes.values().any(is_measured) {
             return None;
         }
-        let echoed_recently = now.before(HEARD_WITHIN);
+        let echoed_recently = now.before(HEARD_WITHIN + view.echoes.slowest(now));
         let candidates = view.world.nodes.entries().filter(|(_, node)| {
             let answers = !node.in_doubt() || node.requests.echoed_since(echoed_recently);
             let is_asked = just_asked.iter().any(|(name, _)| name == node.name());
-            answers && may_ask(node) && node.requests.open_since().is_none() && !is_asked
+            let is_free = node.requests.open_since().is_none() && !node.requests.is_in_transit(now);
+            answers && node.requests.is_bound() && may_ask(node) && is_free && !is_asked
         });
         // After an unanswered one, a kubelet that has echoed keeps the silence from restarting.
         let latest = self.controls[..older]
@@ -238,11 +246,8 @@ fn mark_depends_on_echoes(node: &Node, now: Moment) -> bool {
         && !node.heartbeats.missed_two_periods(now)
 }
 
-/// Whether the node can be asked, and an answer would matter. A hold stops requests too.
 fn may_ask(node: &Node) -> bool {
-    node.requests.is_askable()
-        && node.can_become_unknown()
-        && !(node.seen.hold || node.seen.agentless || node.is_marked())
+    node.requests.is_askable() && node.may_be_asked()
 }
 
 /// Whether the node is reachable and its kubelet should echo.

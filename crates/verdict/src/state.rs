@@ -19,6 +19,7 @@ use crate::constants::{
 use crate::echo::EchoTrack;
 use crate::heartbeat::HeartbeatTrack;
 use crate::node::{Lifecycle, NodeSeen, ReadyCondition, ReadyStatus};
+use crate::node_echo::NodeEchoTrack;
 use crate::policy::{Policy, Pool};
 use crate::self_checks::{ProofCheck, SelfChecks};
 use crate::suspicion::Suspicion;
@@ -49,6 +50,7 @@ pub(crate) struct Node {
     // Evidence from the API server.
     pub(crate) heartbeats: HeartbeatTrack,
     pub(crate) requests: EchoTrack,
+    pub(crate) node_requests: NodeEchoTrack,
     pub(crate) objections: Objections,
     first_seen_at: Moment,
     /// When the Node first showed the shutdown that it still announces, or did until it was marked.
@@ -97,6 +99,7 @@ impl Node {
             proof: ProofCheck::default(),
             heartbeats: HeartbeatTrack::new(now),
             requests: EchoTrack::default(),
+            node_requests: NodeEchoTrack::default(),
             objections: Objections::default(),
             first_seen_at: now,
             shutdown_announced_at: None,
@@ -279,6 +282,12 @@ impl Node {
         self.is_marked() || self.marks.pods().is_some()
     }
 
+    /// Whether the node has been marked at any time since `since`. The time that its echo took is then
+    /// the length of its outage, and says nothing about the API server.
+    pub(crate) fn was_down_since(&self, since: Moment) -> bool {
+        self.has_any_mark() || self.is_unknown() || self.objections.reverted_at().is_after(since)
+    }
+
     /// Whether the machine was proven off after its last packet and heartbeat.
     pub(crate) fn is_proven_off(&self) -> bool {
         let alive_at = self.after_heartbeats(self.earliest_silence_start());
@@ -337,7 +346,7 @@ impl Node {
     /// Lease or echoed since.
     pub(crate) fn is_cut_off_from_peers(&self, now: Moment) -> bool {
         self.suspected_at().is_some_and(|since| {
-            (self.heartbeats.last_renewal().is_after(since) || self.requests.echoed_since(since))
+            (self.heartbeats.last_renewal().is_after(since) || self.echoed_since(since))
                 && self.confirmed_at().is_some()
                 && now.since(since) <= GRADED_WITHIN
         })
@@ -378,10 +387,42 @@ impl Node {
         (self.profile.persistence() * self.marks.damping(now)).min(Wait::Full.duration())
     }
 
-    /// Since when an accepted request has been unanswered. `None` if the kubelet has sent another
+    /// Whether its kubelet's answer would matter. A hold stops requests too.
+    pub(crate) fn may_be_asked(&self) -> bool {
+        self.can_become_unknown() && !(self.seen.hold || self.seen.agentless || self.is_marked())
+    }
+
+    /// Whether its kubelet has echoed a request from `since` or later, by either route.
+    pub(crate) fn echoed_since(&self, since: Moment) -> bool {
+        self.requests.echoed_since(since) || self.node_requests.echoed_since(since)
+    }
+
+    /// Since when its pod has had an open request whose silence counts. A kubelet that was not bound to
+    /// echo must also have missed the renewal of a default Lease.
+    pub(crate) fn pod_request_since(&self) -> Option<Moment> {
+        let (open_since, bound_since) = (self.requests.open_since()?, self.requests.bound_since());
+        (bound_since.is_some() || self.heartbeats.missed_default_renewal())
+            .then(|| bound_since.at_least(open_since))
+    }
+
+    /// Since when its Node has had an open request whose silence counts.
+    pub(crate) fn node_request_since(&self) -> Option<Moment> {
+        let open_since = self.node_requests.open_since();
+        open_since.filter(|_| !self.ignores_node_requests())
+    }
+
+    /// Whether its kubelet has outlived a request through the Node, as one might whose version no longer
+    /// resets that field.
+    pub(crate) fn ignores_node_requests(&self) -> bool {
+        let is_outlived =
+            |at| (self.heartbeats.last_heartbeat()).is_after(at + Wait::Full.duration());
+        self.node_requests.open_since().is_some_and(is_outlived)
+    }
+
+    /// Since when its pod's request has been unanswered. `None` if the kubelet has sent another
     /// heartbeat since, because it then runs and merely does not echo.
     pub(crate) fn unanswered_since(&self) -> Option<Moment> {
-        let made_at = self.requests.open_since()?;
+        let made_at = self.pod_request_since()?;
         let since = self.heartbeats.last_heartbeat().at_least(made_at);
         // A renewal may be older than the read that shows it, by up to the interval between reads.
         let is_polled = self.heartbeats.last_renewal() == Some(since);

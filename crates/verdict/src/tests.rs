@@ -12,8 +12,8 @@ use crate::suspicion::{Check, Extent, Round};
 use crate::switches::Switches;
 use crate::table::{Agent, Heartbeats, Port};
 use crate::{
-    AgentPod, AnswerSeen, LeaseRead, NodeRef, NodeSeen, Profile, ReadyCondition, ReadyStatus,
-    Verdict,
+    AgentPod, AnswerSeen, LeaseRead, NodeRef, NodeRoute, NodeSeen, Profile, ReadyCondition,
+    ReadyStatus, Verdict,
 };
 
 pub(crate) const fn secs(seconds: u64) -> Duration {
@@ -82,6 +82,7 @@ impl Facts {
                 can_be_asked_now: true,
                 latest_try_age: secs(0),
                 first_try_age: secs(0),
+                node_try_age: None,
                 no_heartbeat_for: secs(0),
                 no_heartbeat_since: at(100),
                 heartbeats_expire_after: secs(60),
@@ -278,6 +279,18 @@ impl Node {
         let pod = agent_pod(time + 2, time + 2);
         let echo = self.requests.update(at(time), pod).unwrap();
         self.heartbeats.record_echo(echo);
+    }
+
+    /// The Node watch shows a request.
+    pub(crate) fn ask_through_node(&mut self, time: u64) {
+        self.node_requests.update(at(time), NodeRoute::Requested);
+    }
+
+    /// A read finds no Lease, and requests through the Node are on.
+    pub(crate) fn turn_lease_off(&mut self) {
+        self.heartbeats.start_read(at(0));
+        self.heartbeats.complete_read(at(0), LeaseRead::None);
+        self.node_requests.update(at(0), NodeRoute::Idle);
     }
 
     pub(crate) fn read_lease(&mut self, time: u64, fingerprint: u64) {

@@ -236,10 +236,16 @@ impl World {
             ["nodes", "pods"].contains(&it.resource.as_str())
                 && is_write(it)
                 && !is_heartbeat_request(it)
+                && !is_node_request(it)
         })
     }
 
-    /// Every heartbeat request in the audit log, including failed ones.
+    /// Every heartbeat request through a Node in the audit log, including failed ones.
+    pub fn node_requests(&self) -> Vec<AuditEvent> {
+        self.swimlet_requests(is_node_request)
+    }
+
+    /// Every heartbeat request through a pod in the audit log, including failed ones.
     pub fn heartbeat_requests(&self) -> Vec<AuditEvent> {
         self.swimlet_requests(is_heartbeat_request)
     }
@@ -371,6 +377,13 @@ fn is_heartbeat_request(event: &AuditEvent) -> bool {
         && event.subresource.is_empty()
         && event.namespace == NAMESPACE
         && event.name.starts_with("swimlet-agent-")
+}
+
+fn is_node_request(event: &AuditEvent) -> bool {
+    event.resource == "nodes"
+        && event
+            .uri
+            .contains(swimlet_cluster::heartbeats::NODE_FIELD_MANAGER)
 }
 
 /// Whether a request changes an object.

@@ -18,7 +18,7 @@ use crate::client::{ClientStats, Generation};
 use crate::election::{Candidacy, ElectionStats, Leadership};
 use crate::endpoint_queue::EndpointQueue;
 use crate::events::{EventStats, NoticeRecorder};
-use crate::heartbeats::{HeartbeatStats, RequestQueue};
+use crate::heartbeats::{HeartbeatStats, RequestQueue, Router};
 use crate::leases::{LeaseReadQueue, LeaseStats};
 use crate::nodes::WatchStats;
 use crate::pods::{PodSelectors, PodStats};
@@ -37,6 +37,7 @@ pub struct EdgeHandle {
     pub(super) connections: Generation,
     pub(super) lease_reads: LeaseReadQueue,
     pub(super) requests: RequestQueue,
+    pub(super) router: Router,
     pub(super) recorder: NoticeRecorder,
     pub(super) is_rolled_back: Arc<AtomicBool>,
     pub(super) endpoints: Arc<EndpointQueue>,
@@ -259,6 +260,12 @@ impl EdgeHandle {
     pub fn request_heartbeat(&self, request: HeartbeatRequest) -> Result<(), Box<Input>> {
         let queued = self.requests.push(request);
         queued.map_err(|node| Box::new(Input::RequestFailed(node)))
+    }
+
+    /// Returns the routes of heartbeat requests, and the sender of those through Nodes.
+    #[must_use]
+    pub const fn router(&self) -> &Router {
+        &self.router
     }
 
     /// Returns the counters of the agent pod watch and the heartbeat request queue.

@@ -1,7 +1,7 @@
 //! Sheds load when heartbeat requests arrive faster than the API server accepts them.
 //!
-//! In a plain queue, every request would then wait until its time is nearly over. No echo would be
-//! prompt, so the judge would trust no kubelet's silence. As in CoDel (RFC 8289), a burst may wait,
+//! In a plain queue, every request would then wait until its time is nearly over. Most would time
+//! out, and the slow echoes of the rest would lengthen every wait. As in CoDel (RFC 8289), a burst may wait,
 //! but a standing queue is kept short.
 
 use std::time::Duration;

@@ -50,28 +50,53 @@ impl FromStr for HeartbeatRequests {
     }
 }
 
+/// What the judge is told about, besides the pods that run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Routing {
+    /// Nothing, because its caller passes it no routes.
+    #[default]
+    RunningPods,
+    Pods,
+    PodsAndNodes,
+}
+
+/// When and how the leader sends heartbeat requests.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Setting {
+    pub(crate) when: HeartbeatRequests,
+    pub(crate) routing: Routing,
+}
+
 /// The setting, applied to the modes in the Node store.
 #[derive(Clone)]
 pub(super) struct Gate {
     /// Constant once the tasks run.
-    pub(super) setting: watch::Receiver<HeartbeatRequests>,
+    pub(super) setting: watch::Receiver<Setting>,
     pub(super) store: Arc<NodeStore>,
 }
 
 impl Gate {
     pub(super) fn allows(&self, node: &NodeName) -> bool {
-        self.setting.borrow().is_on(self.store.mode(node))
+        self.allows_in(self.store.mode(node))
+    }
+
+    pub(super) fn allows_in(&self, mode: Mode) -> bool {
+        self.setting.borrow().when.is_on(mode)
+    }
+
+    pub(super) fn routing(&self) -> Routing {
+        self.setting.borrow().routing
+    }
+
+    pub(super) fn allows_through_node(&self, node: &NodeName) -> bool {
+        self.routing() == Routing::PodsAndNodes && self.allows(node)
     }
 
     /// Returns once requests may be allowed for any node.
     pub(super) async fn opened(&self) {
-        let setting = *self.setting.borrow();
+        let when = self.setting.borrow().when;
         // The store holds the sender, so the channel stays open.
-        let _ = self
-            .store
-            .modes()
-            .wait_for(|mode| setting.is_on(*mode))
-            .await;
+        let _ = self.store.modes().wait_for(|mode| when.is_on(*mode)).await;
     }
 }
 

@@ -39,13 +39,6 @@ struct Metadata {
 struct Spec {
     node_name: String,
     tolerations: Vec<Toleration>,
-    containers: Vec<Container>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Container {
-    image_pull_policy: String,
 }
 
 /// A pod that can carry a request.
@@ -54,6 +47,8 @@ pub(super) struct Target {
     pub(super) name: String,
     pub(super) toleration: Carrier,
     pub(super) pod: AgentPod,
+    /// Whether its containers run. Otherwise a healthy kubelet may not echo.
+    pub(super) runs: bool,
     /// `creationTimestamp`. The API server writes it in UTC, so the text sorts by time.
     created: Option<String>,
 }
@@ -78,12 +73,6 @@ impl PodView {
         self.spec.node_name.parse().ok()
     }
 
-    fn has_started(&self) -> bool {
-        let mut containers = self.spec.containers.iter();
-        let always_pulls = containers.any(|container| container.image_pull_policy == "Always");
-        self.status.has_started(always_pulls)
-    }
-
     /// Returns the pod's node and its state, or `None` if the pod cannot carry a request.
     ///
     /// A deletion raises the generation too, and is the pod's last request: the kubelet echoes it
@@ -96,7 +85,7 @@ impl PodView {
         } = self;
         let is_deleted = metadata.deletion_timestamp.is_some();
         let is_stopping = is_deleted && status.observed_generation >= metadata.generation;
-        if status.phase != "Running" || is_stopping {
+        if !["Pending", "Running"].contains(&status.phase.as_str()) || is_stopping {
             return None;
         }
         let (toleration, requested) = Carrier::find(&spec.tolerations)?;
@@ -111,6 +100,7 @@ impl PodView {
                 requested: deletion.map_or(requested, unsigned),
                 observed: Some(unsigned(status.observed_generation)).filter(|it| *it > 0),
             },
+            runs: status.runs(),
             created: metadata.creation_timestamp.clone(),
         };
         Some((self.node()?, target))
@@ -128,10 +118,10 @@ pub(super) struct PodCache {
 pub(super) struct Full;
 
 impl PodCache {
-    /// Returns the node's newest pod.
+    /// Returns the node's newest pod, and prefers one that runs.
     pub(super) fn newest(&self, node: &NodeName) -> Option<&Target> {
         let pods = self.by_node.get(node)?.iter();
-        pods.max_by_key(|it| (&it.created, &it.name))
+        pods.max_by_key(|it| (it.runs, &it.created, &it.name))
     }
 
     /// Returns the nodes that have a pod.
@@ -139,12 +129,10 @@ impl PodCache {
         self.by_node.keys()
     }
 
-    /// Stores the pod if it has started and can carry a request, and otherwise removes it.
+    /// Stores the pod if it can carry a request, and otherwise removes it.
     pub(super) fn update(&mut self, view: &PodView) -> Result<(), Full> {
         self.remove(view);
-        if let Some((node, target)) = view.target()
-            && view.has_started()
-        {
+        if let Some((node, target)) = view.target() {
             if self.len >= PODS_MAX {
                 return Err(Full);
             }
@@ -191,7 +179,7 @@ mod tests {
 
     /// PodGC writes `observedGeneration` on pods that it fails, which would look like an echo.
     #[test]
-    fn only_a_running_pod_with_the_toleration_can_carry_a_request() {
+    fn only_an_unfinished_pod_with_the_toleration_can_carry_a_request() {
         let (_, target) = pod("p", "", |_| {}).target().unwrap();
         assert_eq!(
             (target.toleration, target.pod.requested),
@@ -200,7 +188,7 @@ mod tests {
         assert_eq!(target.pod.observed, Some(2));
         let changes: [fn(&mut Value); 4] = [
             |pod| pod["status"]["phase"] = json!("Failed"),
-            |pod| pod["status"]["phase"] = json!("Pending"),
+            |pod| pod["status"]["phase"] = json!("Succeeded"),
             |pod| pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]),
             |pod| pod["spec"]["nodeName"] = json!(""),
         ];
@@ -210,43 +198,17 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_carries_no_request_while_its_start_may_block() {
-        let ended = |reason, time| json!({"terminated": {"reason": reason, "finishedAt": time}});
-        let exited = |time| ended("Completed", json!(format!("2026-01-01T{time}Z")));
-        let [early, before, after] = ["09:59:49", "09:59:50", "10:00:00"].map(exited);
-        let (running, waiting, none) = (json!({"running": {}}), json!({"waiting": {}}), json!({}));
-        // containerd dates a lost exit to its own start.
-        let lost = ended("Unknown", json!("2026-01-01T10:00:00Z"));
-        let wiped = ended("ContainerStatusUnknown", Value::Null);
-        let (never, cached, always) = ([false, false], [true, false], [true, true]);
-        for (case, sandbox, state, last_state, expected) in [
-            ("no sandbox yet", "False", &lost, &before, never),
-            ("wiped, no sandbox", "False", &waiting, &wiped, never),
-            ("a clean reboot", "False", &early, &none, never),
-            ("a shutdown", "False", &before, &lost, always),
-            ("an image pull", "True", &before, &none, never),
-            ("a repeated pull", "True", &waiting, &before, never),
-            ("a wiped container", "True", &waiting, &wiped, never),
-            ("started again", "True", &running, &before, always),
-            ("a crash", "True", &after, &before, cached),
-            ("a crash loop", "True", &waiting, &after, cached),
+    fn a_pod_carries_requests_in_any_state_and_runs_only_with_all_its_containers() {
+        for (phase, states, runs) in [
+            ("Running", ["running", "running"], true),
+            ("Running", ["running", "terminated"], false),
+            ("Running", ["waiting", "running"], false),
+            ("Pending", ["running", "running"], false),
         ] {
-            let carries = ["IfNotPresent", "Always"].map(|policy| {
-                let pod = pod("p", "", |pod| {
-                    pod["spec"]["containers"] = json!([{"imagePullPolicy": policy}]);
-                    pod["status"]["conditions"] = json!([
-                        {"type": "Ready", "status": "False"},
-                        {"type": "PodReadyToStartContainers", "status": sandbox,
-                            "lastTransitionTime": "2026-01-01T10:00:00Z"},
-                    ]);
-                    pod["status"]["containerStatuses"] =
-                        json!([{"state": state, "lastState": last_state}]);
-                });
-                let mut cache = PodCache::default();
-                assert!(cache.update(&pod).is_ok());
-                cache.nodes().next().is_some()
-            });
-            assert_eq!(carries, expected, "{case}");
+            let containers = states.map(|state| json!({"state": {state: {}}}));
+            let status = json!({"phase": phase, "containerStatuses": containers});
+            let (_, target) = pod("p", "", |pod| pod["status"] = status).target().unwrap();
+            assert_eq!(target.runs, runs, "{phase} {states:?}");
         }
     }
 

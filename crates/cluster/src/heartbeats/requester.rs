@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::backlog::Backlog;
+use super::failure_log::FailureLog;
 use super::gate::Gate;
 use super::pod::{PodCache, PodView, Target};
 use super::{HeartbeatStats, QUEUED_MAX, REQUESTS_AT_ONCE};
@@ -37,8 +38,6 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// The time limit of a request that was repeated. It is shorter than the time for which the judge expects
 /// a failure. It allows four repeats at most, because only a patch that is 1 s old is aborted.
 const TIMEOUT_WITH_REPEATS: Duration = ECHO_GAP_MAX.saturating_sub(Duration::from_millis(500));
-/// The minimum interval between warnings about failed requests.
-const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// The API server's message when a `test` of a JSON patch fails. Admission uses 422 too, but names the
 /// policy or webhook.
@@ -89,7 +88,7 @@ struct Patcher {
 enum Failure {
     #[error("this aggregator is not the leader, marking is paused, or the node's mode has changed")]
     NoAuthority,
-    #[error("the agent pod was replaced or is no longer running")]
+    #[error("the agent pod was replaced or has ended")]
     PodGone,
     #[error("the request expired in the queue; check the API server's latency")]
     Expired,
@@ -172,10 +171,11 @@ impl Requester {
                 (request.node, result)
             })
             .buffer_unordered(REQUESTS_AT_ONCE);
-        let mut log = FailureLog::default();
+        let mut log = FailureLog::new("the agent pod");
         while let Some((node, result)) = results.next().await {
             if let Err(failure) = result {
-                log.record(&node, &failure);
+                let is_expected = matches!(failure, Failure::NoAuthority | Failure::PodGone);
+                log.record(&node, &failure, is_expected);
                 if patcher
                     .context
                     .send(Input::RequestFailed(node))
@@ -265,27 +265,6 @@ pub fn request_patch(pod: &Pod) -> Option<Value> {
         },
     ) = view.target()?;
     Some(toleration.patch(&pod.uid, pod.generation))
-}
-
-/// Limits warnings to one per [`WARN_EVERY`].
-#[derive(Default)]
-struct FailureLog {
-    warned: Option<Instant>,
-    suppressed: u64,
-}
-
-impl FailureLog {
-    fn record(&mut self, node: &NodeName, failure: &Failure) {
-        if matches!(failure, Failure::NoAuthority | Failure::PodGone) {
-            tracing::debug!(%node, "heartbeat request dropped: {failure}");
-        } else if self.warned.is_some_and(|at| at.elapsed() < WARN_EVERY) {
-            self.suppressed += 1;
-        } else {
-            self.warned = Some(Instant::now());
-            let suppressed = std::mem::take(&mut self.suppressed);
-            tracing::warn!(%node, error = %failure, suppressed, "heartbeat request failed: cannot patch the agent pod to ask its kubelet for a sign of life");
-        }
-    }
 }
 
 #[cfg(test)]

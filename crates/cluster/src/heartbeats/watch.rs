@@ -11,8 +11,8 @@ use swimlet_verdict::{AgentPod, Input};
 use tokio::sync::watch;
 
 use super::HeartbeatStats;
-use super::gate::Gate;
-use super::pod::{PodCache, PodView};
+use super::gate::{Gate, Routing};
+use super::pod::{PodCache, PodView, Target};
 use crate::context::{Closed, Context};
 use crate::fault::Fault;
 use crate::list_watch::{Collection, Event, Failure, ListWatch};
@@ -22,6 +22,13 @@ use swimlet_protocol::Backoff;
 const FORBIDDEN_RETRY_MAX: Duration = Duration::from_secs(300);
 /// Changes of mode within this time are handled together, because each pass visits every pod.
 const MODE_DEBOUNCE: Duration = Duration::from_millis(200);
+
+/// What the judge knows of a pod. After each report its caller reads `runs` from the routes.
+#[derive(PartialEq, Eq)]
+struct Reported {
+    pod: AgentPod,
+    runs: bool,
+}
 
 /// The task that keeps the pod cache and reports its changes to the judge.
 pub(super) struct PodWatch {
@@ -123,8 +130,8 @@ impl PodWatch {
         let old = self.cache.send_replace(cache);
         nodes.extend(old.nodes().cloned());
         for node in nodes {
-            let before = old.newest(&node).map(|target| &target.pod);
-            self.report(node, before).await?;
+            let before = self.reported(old.newest(&node));
+            self.report(node, before.as_ref()).await?;
         }
         Ok(())
     }
@@ -139,21 +146,30 @@ impl PodWatch {
         Ok(())
     }
 
-    fn current(&self, node: &NodeName) -> Option<AgentPod> {
-        let cache = self.cache.borrow();
-        cache.newest(node).map(|target| target.pod.clone())
+    fn current(&self, node: &NodeName) -> Option<Reported> {
+        self.reported(self.cache.borrow().newest(node))
+    }
+
+    fn reported(&self, target: Option<&Target>) -> Option<Reported> {
+        let is_routed = self.gate.routing() != Routing::RunningPods;
+        let Target { pod, runs, .. } = target.filter(|target| target.runs || is_routed)?;
+        Some(Reported {
+            pod: pod.clone(),
+            runs: *runs,
+        })
     }
 
     /// Reports the node's pod if the judge knows a different one. `before` was cached until now.
-    async fn report(&mut self, node: NodeName, before: Option<&AgentPod>) -> Result<(), Closed> {
+    async fn report(&mut self, node: NodeName, before: Option<&Reported>) -> Result<(), Closed> {
         let was_hidden = self.hidden.remove(&node);
-        let mut pod = self.current(&node);
-        if pod.take_if(|_| !self.gate.allows(&node)).is_some() {
+        let mut current = self.current(&node);
+        if current.take_if(|_| !self.gate.allows(&node)).is_some() {
             self.hidden.insert(node.clone());
         }
-        if pod.as_ref() == before.filter(|_| !was_hidden) {
+        if current.as_ref() == before.filter(|_| !was_hidden) {
             return Ok(());
         }
+        let pod = current.map(|current| current.pod);
         self.context.send(Input::AgentPod { node, pod }).await
     }
 

@@ -13,6 +13,7 @@
 mod agent_pods;
 mod ca;
 mod endpoints;
+mod node_requests;
 mod pod_network;
 mod policies;
 mod seeds;

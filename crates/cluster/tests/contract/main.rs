@@ -23,6 +23,7 @@ mod long_waits;
 mod mark_delay;
 mod marking;
 mod mode_switch;
+mod node_requests;
 mod node_watch;
 mod notices;
 mod pending_pods;
@@ -143,6 +144,12 @@ const CASES: &[Case] = cases! {
         a_broken_watch_is_reported_and_a_relist_drops_deleted_pods,
         a_forbidden_watch_reports_no_pods_and_keeps_readiness,
         a_control_plane_node_is_reported_after_its_node,
+    }
+    node_requests {
+        a_request_changes_one_field_and_its_reset_is_reported,
+        a_request_fails_if_the_node_changes_or_may_not_be_asked,
+        requests_are_off_in_observe_mode_and_by_the_setting,
+        a_pod_that_does_not_run_is_reported_with_its_state,
     }
     leases {
         leases_are_read_live,

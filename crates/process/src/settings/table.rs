@@ -264,6 +264,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "When to ask a suspected node's kubelet for a heartbeat, by patching its agent pod: auto (in enforce mode), always, never",
     },
     Setting {
+        key: "node-requests",
+        role: For::Aggregator,
+        value: "BOOL",
+        default: Some("true"),
+        help: "Where Leases are slow and the agent pod cannot carry a heartbeat request, send it through the Node's status",
+    },
+    Setting {
         key: "mark-endpoints",
         role: For::Aggregator,
         value: "BOOL",

@@ -4,6 +4,7 @@ use swimlet_protocol::Moment;
 use swimlet_verdict::AgentPod;
 
 use crate::env::Env;
+use crate::event::PodStatus;
 use crate::record::NodeId;
 
 /// Each node's agent pod. A node beyond the end of the list has a pod that was never started.
@@ -19,6 +20,8 @@ struct Pod {
     /// `status.observedGeneration`; 0 until the kubelet has started the pod.
     observed: u64,
     deleted: bool,
+    /// Whether its status shows a container that does not run.
+    is_stopped: bool,
     /// When the kubelet started it.
     started: Moment,
     /// When the kubelet last echoed a request.
@@ -30,7 +33,8 @@ impl Pod {
         self.requests + 1
     }
 
-    const fn is_running(&self) -> bool {
+    /// Whether its kubelet has reported it, and it is not deleted.
+    const fn exists(&self) -> bool {
         self.observed > 0 && !self.deleted
     }
 }
@@ -46,10 +50,10 @@ impl AgentPods {
         &mut self.0[index]
     }
 
-    /// A node's running agent pod, as the pod watch reports it.
+    /// A node's agent pod, as the pod watch reports it.
     pub(super) fn get(&self, env: &Env, node: NodeId) -> Option<AgentPod> {
         let pod = self.pod(node);
-        pod.is_running().then(|| AgentPod {
+        pod.exists().then(|| AgentPod {
             uid: format!("{}-agent-{}", env.hosts.name(node), pod.number).into(),
             generation: pod.generation(),
             requested: if pod.requests > 0 {
@@ -63,41 +67,50 @@ impl AgentPods {
 
     pub(crate) fn running_since(&self, node: NodeId) -> Option<Moment> {
         let pod = self.pod(node);
-        pod.is_running().then_some(pod.started)
+        (pod.exists() && !pod.is_stopped).then_some(pod.started)
+    }
+
+    pub(crate) fn is_stopped(&self, node: NodeId) -> bool {
+        let pod = self.pod(node);
+        pod.exists() && pod.is_stopped
     }
 
     pub(crate) fn echoed(&self, node: NodeId) -> Option<Moment> {
         self.pod(node).echoed
     }
 
-    /// The pod's number and generation, if the kubelet has yet to report that generation.
-    pub(crate) fn unobserved(&self, node: NodeId) -> Option<(u32, u64)> {
+    /// The status that the kubelet has yet to report, if any.
+    pub(crate) fn unreported(&self, node: NodeId, is_stopped: bool) -> Option<PodStatus> {
         let pod = self.pod(node);
-        (!pod.deleted && pod.observed != pod.generation()).then(|| (pod.number, pod.generation()))
+        let differs = pod.observed != pod.generation() || pod.is_stopped != is_stopped;
+        (!pod.deleted && differs).then(|| PodStatus {
+            pod: pod.number,
+            generation: pod.generation(),
+            is_stopped,
+        })
     }
 
     pub(super) fn raise_generation(&mut self, node: NodeId) {
         self.pod_mut(node).requests += 1;
     }
 
-    /// Stores an observed generation and returns the previous one, or `None` for a stale report.
-    pub(super) fn observe(
-        &mut self,
-        now: Moment,
-        node: NodeId,
-        number: u32,
-        generation: u64,
-    ) -> Option<u64> {
+    /// Stores a status, and returns whether it echoes a request; `None` for a stale report.
+    pub(super) fn observe(&mut self, now: Moment, node: NodeId, status: PodStatus) -> Option<bool> {
         let pod = self.pod_mut(node);
-        if pod.number != number || pod.observed >= generation {
+        let is_same = pod.observed == status.generation && pod.is_stopped == status.is_stopped;
+        if pod.number != status.pod || pod.observed > status.generation || is_same {
             return None;
         }
-        if pod.observed == 0 {
+        if pod.observed == 0 || pod.is_stopped {
             pod.started = now;
-        } else {
+        }
+        let is_echo = (1..status.generation).contains(&pod.observed);
+        if is_echo {
             pod.echoed = Some(now);
         }
-        Some(std::mem::replace(&mut pod.observed, generation))
+        pod.observed = status.generation;
+        pod.is_stopped = status.is_stopped;
+        Some(is_echo)
     }
 
     pub(super) fn delete(&mut self, node: NodeId) {

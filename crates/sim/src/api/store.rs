@@ -53,6 +53,8 @@ struct StoredNode {
     kubelet_wrote: Option<Moment>,
     /// When the kubelet last renewed its Lease or wrote its status.
     last_heartbeat: Moment,
+    /// From when the kubelet's watch can show the heartbeat request in the status, if there is one.
+    request_visible_at: Option<Moment>,
 }
 
 /// The result of a kubelet's status patch.
@@ -163,6 +165,15 @@ impl Store {
         self.object(node)?.kubelet_wrote
     }
 
+    pub(crate) fn request_visible_at(&self, node: NodeId) -> Option<Moment> {
+        self.object(node)?.request_visible_at
+    }
+
+    /// Stores a heartbeat request, or resets it with `None`.
+    pub(crate) fn set_request(&mut self, node: NodeId, visible_at: Option<Moment>) {
+        self.update(node, |object| object.request_visible_at = visible_at);
+    }
+
     /// Adds the autoscaler's deletion taint.
     pub(crate) fn taint_for_deletion(&mut self, node: NodeId) {
         self.update(node, |object| object.deleting = true);
@@ -192,6 +203,7 @@ impl Store {
             lease: new.lease,
             kubelet_wrote: None,
             last_heartbeat: now,
+            request_visible_at: None,
         };
         let index = node.0 as usize;
         if self.objects.len() <= index {

@@ -53,7 +53,11 @@ impl Call {
         match self {
             Self::Elect => Pool::Election,
             Self::Heartbeat(_) => Pool::Heartbeats,
-            Self::List | Self::ReadLease(_) | Self::SampleLease(_) | Self::Write(_) => Pool::Main,
+            Self::List
+            | Self::NodeHeartbeat(_)
+            | Self::ReadLease(_)
+            | Self::SampleLease(_)
+            | Self::Write(_) => Pool::Main,
         }
     }
 }
@@ -61,7 +65,7 @@ impl Call {
 const fn is_read(operation: &Operation) -> bool {
     match operation {
         Operation::Elect(action, _) => matches!(action, Action::Read),
-        Operation::Heartbeat(_) | Operation::Patch { .. } => false,
+        Operation::Heartbeat(_) | Operation::NodeHeartbeat(..) | Operation::Patch { .. } => false,
         Operation::List
         | Operation::GetLease(_)
         | Operation::SampleLease(_)

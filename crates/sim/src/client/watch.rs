@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swimlet_cluster::nodes::{RECONNECT_DELAYS, STALE_AFTER};
 use swimlet_protocol::{Backoff, Moment};
-use swimlet_verdict::{AgentPod, NodeRef, NodeSeen, WatchHealth};
+use swimlet_verdict::{AgentPod, NodeRef, NodeSeen, Routes, WatchHealth};
 
 use crate::event::WatchEvent;
 use crate::record::NodeId;
@@ -94,7 +94,7 @@ impl NodeWatch {
     pub(super) fn on_listed(
         &mut self,
         nodes: Vec<(NodeId, NodeSeen)>,
-        pods: Vec<Option<AgentPod>>,
+        pods: Vec<(Option<AgentPod>, Routes)>,
     ) -> Vec<WatchEvent> {
         self.state = State::Open;
         let listed: BTreeMap<NodeId, &NodeRef> =
@@ -105,10 +105,11 @@ impl NodeWatch {
             .map(|(id, node)| WatchEvent::NodeDeleted(*id, node.clone()))
             .collect();
         for (id, seen) in nodes {
-            events.push(WatchEvent::Node(id, Box::new(seen)));
+            let (_, routes) = pods[id.0 as usize];
+            events.push(WatchEvent::Node(id, Box::new(seen), routes));
         }
-        for (id, pod) in (0..).zip(pods) {
-            events.push(WatchEvent::Pod(NodeId(id), pod));
+        for (id, (pod, routes)) in (0..).zip(pods) {
+            events.push(WatchEvent::Pod(NodeId(id), pod, routes));
         }
         events
     }

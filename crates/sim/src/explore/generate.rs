@@ -36,6 +36,9 @@ const MASS_FAULT_MS: u64 = 80_000;
 /// One such fault in this many keeps its duration, or never ends.
 const MASS_FAULT_LASTS_ONE_IN: u64 = 8;
 
+/// One schedule in this many also has a [`bad_day`].
+const BAD_DAY_ONE_IN: u64 = 4;
+
 /// A seeded random number generator with helpers for schedules.
 pub(super) struct Rng {
     numbers: Xoshiro256PlusPlus,
@@ -148,8 +151,48 @@ pub fn generate(seed: u64) -> Scenario {
         let what = shutdown(&mut rng, &scenario.topology);
         scenario.faults.push(event(&mut rng, what, &plan, at));
     }
+    if rng.one_in(BAD_DAY_ONE_IN) {
+        scenario
+            .faults
+            .extend(bad_day(&mut rng, &scenario.topology, &plan));
+    }
     scenario.faults.sort_by_key(|event| event.at);
     scenario
+}
+
+/// Draws a mass failure, or its live twin, together with a fault that hinders heartbeat requests. Both
+/// outlast the bound for overlapping faults where the schedule allows it.
+fn bad_day(rng: &mut Rng, topology: &Topology, plan: &Plan) -> [Event; 2] {
+    let zone = u16::try_from(rng.up_to(u64::from(topology.zones) - 1)).unwrap_or(0);
+    let target = if topology.zones > 1 && rng.one_in(2) {
+        Target::Zone(zone)
+    } else {
+        Target::Nodes((topology.nodes - topology.nodes.div_ceil(3)..topology.nodes).collect())
+    };
+    let failure = if rng.one_in(3) {
+        let ports = vec![Port::Mesh, Port::Kubelet];
+        Fault::Partition { target, ports }
+    } else {
+        crash(rng, target)
+    };
+    let hindrance = match rng.up_to(2) {
+        0 => Fault::RequestsDenied,
+        1 => Fault::ApiSlow {
+            by: Span::from_millis(rng.pick(&[1_000, 2_500])),
+        },
+        _ => Fault::WatchLag {
+            by: Span::from_secs(rng.pick(&[1, 3, 10])),
+        },
+    };
+    let at = rng.between(2, plan.latest / 2);
+    [hindrance, failure].map(|what| Event {
+        name: None,
+        at: Span::from_millis(at * 1_000 + rng.up_to(9_999)),
+        lasts: plan.heals.then(|| Span::from_secs(plan.latest - at - 10)),
+        every: Span::ZERO,
+        times: 1,
+        what,
+    })
 }
 
 /// Draws the schedule of a fault that begins within the second `at`.
@@ -303,7 +346,6 @@ fn focused(rng: &mut Rng, topology: Topology) -> Topology {
         lease: Span::from_secs(rng.pick(&[0, 0, 480])),
         in_tree_grace: Span::from_secs(600),
         status_report: Span::from_secs(300),
-        kubelets_echo: true,
         ..topology
     }
 }
@@ -537,7 +579,7 @@ fn cluster_fault(rng: &mut Rng, topology: &Topology) -> Fault {
             by: Span::from_millis(rng.pick(&[100, 1_000, 2_500, 4_000])),
         },
         3 => Fault::WatchLag {
-            by: Span::from_millis(rng.pick(&[200, 2_000, 20_000])),
+            by: Span::from_millis(rng.pick(&[200, 2_000, 10_000, 20_000])),
         },
         4 => Fault::Join {
             count: u32::try_from(rng.between(1, 5)).unwrap_or(1),

@@ -1,4 +1,4 @@
-//! Adds random pools, database pods and a fencer to a seed's schedule.
+//! Adds random pools, database pods, a fencer and obstacles to heartbeat requests to a seed's schedule.
 
 use super::generate::{Rng, generate};
 use crate::scenario::{Feature, Pool, Scenario, ScenarioFile, Setting};
@@ -25,11 +25,30 @@ pub fn generate_file(seed: u64) -> ScenarioFile {
         let latency = Span::from_millis(rng.pick(&[50, 50, 2_000, 20_000]));
         features.push(Feature::Fencer { latency });
     }
+    if rng.one_in(2) {
+        let hangs = rng.one_in(2);
+        features.push(Feature::FailingPull { hangs });
+    }
+    if rng.one_in(2) {
+        features.push(obstacle(&mut rng));
+    }
     for feature in features {
         file.settings
             .push(setting(&mut rng, &file.scenario, feature));
     }
     file
+}
+
+fn obstacle(rng: &mut Rng) -> Feature {
+    match rng.up_to(3) {
+        0 => Feature::NodeRequestsDenied,
+        1 => Feature::SlowApiServer {
+            by: Span::from_secs(rng.pick(&[1, 3, 10])),
+        },
+        _ => Feature::Webhook {
+            latency: Span::from_secs(rng.pick(&[1, 2, 10])),
+        },
+    }
 }
 
 fn pool(rng: &mut Rng) -> Feature {

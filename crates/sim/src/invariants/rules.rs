@@ -1,5 +1,7 @@
 //! The three rules of `swimlet-checker`, and the translation of a world into its ground truth.
 
+mod requests;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -12,12 +14,8 @@ use crate::record::{FaultId, MemberId, NodeId, Reach, Record, Truth, What};
 use crate::settings::Settings;
 use crate::topology::Topology;
 use crate::truth::{held_throughout, last_held};
-use crate::units::Span;
+use requests::{Delays, TIMEOUT};
 
-/// With this much delay of the API server or its watches, an echo takes seconds.
-const SLOW: Span = Span::from_secs(1);
-/// With this much delay, every API request of swimlet times out.
-const TIMEOUT: Span = Span::from_secs(3);
 /// Within this time a new agent has joined and was asked for its proof check.
 const JOINS: Duration = Duration::from_secs(30);
 /// The time in which an aggregator that can write must replace a leader that cannot.
@@ -73,7 +71,7 @@ struct Interval<'a> {
     from: Moment,
     /// The truth of the leader's host.
     leader: Option<Truth>,
-    requests_work: bool,
+    delays: Delays,
     api_is_down: bool,
 }
 
@@ -177,11 +175,7 @@ impl Rules {
             facts,
             from: self.observed,
             leader: leader.and_then(|host| facts.truth(host)),
-            requests_work: facts.leader_watch_lag() < SLOW.duration()
-                && !self.any(|fault| match *fault {
-                    Fault::ApiSlow { by } | Fault::WatchLag { by } => by >= SLOW,
-                    _ => matches!(fault, Fault::RequestsDenied),
-                }),
+            delays: self.delays(facts),
             api_is_down: self.any(|it| *it == Fault::ApiDown),
         };
         self.leader_host = leader.or(self.leader_host);
@@ -192,6 +186,7 @@ impl Rules {
         let mut nodes: Vec<_> = ids.map(|node| self.node(&interval, node)).collect();
         let sees_echoes = can_write && self.electing_since.is_none();
         self.compare(&interval, &mut nodes, sees_echoes);
+        self.set_node_requests(&interval, &nodes, sees_echoes);
         if !has_slow_leases(facts.topology()) {
             // A Lease and an open port prove a node's life without its agent.
             for node in &mut nodes {
@@ -209,7 +204,8 @@ impl Rules {
     /// Whether an aggregator could write. If the leader cannot, the others get [`ELECTION`] to replace it.
     fn can_write(&mut self, interval: &Interval<'_>) -> bool {
         let facts = interval.facts;
-        let times_out = self.any(|it| matches!(it, Fault::ApiSlow { by } if *by >= TIMEOUT));
+        let times_out =
+            self.any(|it| matches!(it, Fault::ApiSlow { by } if by.duration() >= TIMEOUT));
         let mut able = facts.aggregator_hosts();
         able.retain(|host| {
             let reaches_api = interval.always(*host, |it| runs(it) && it.api);
@@ -241,16 +237,19 @@ impl Rules {
     fn node(&mut self, interval: &Interval<'_>, node: NodeId) -> checker::Node {
         let (facts, from) = (interval.facts, interval.from);
         let state = facts.node(node);
-        let has_agent_pod = state.pod_since.is_some_and(|since| since <= from);
-        let has_slow_webhook = self.settings.webhook_latency(node, from) >= SLOW.duration();
-        let is_askable = has_agent_pod
+        let agent_runs = state.pod_since.is_some_and(|since| since <= from);
+        let webhook = self.settings.webhook_latency(node, from);
+        let is_refused = webhook + interval.delays.api >= TIMEOUT && !webhook.is_zero()
+            || self.any(|fault| *fault == Fault::RequestsDenied);
+        let is_askable = agent_runs
             && facts.topology().kubelets_echo
-            && interval.requests_work
-            && !has_slow_webhook;
-        let watches = facts.echoes_since(node).is_some_and(|since| since <= from);
+            && interval.delays.are_bounded
+            && !is_refused;
+        let watches = facts.echoes_since(node).is_some_and(|since| since <= from)
+            && self.settings.kubelet_lag(node, from) < requests::SLOW;
         // A kubelet with a deaf watch may still owe the echo of a request from before the denial.
-        let is_denied =
-            (has_slow_webhook || self.any(|fault| *fault == Fault::RequestsDenied)) && watches;
+        let is_denied = is_refused && watches;
+        let can_renew = interval.can_renew(node);
         let are_refused = is_denied || state.pod_since.is_none() || !facts.topology().kubelets_echo;
         self.checker
             .set_requests_refused(node.0 as usize, are_refused);
@@ -263,17 +262,24 @@ impl Rules {
         };
         checker::Node {
             exists: facts.truth(node).is_some_and(|truth| truth.exists),
-            has_agent_pod,
-            can_renew: interval.can_renew(node),
+            // A live node whose agent does not start is no part of a shared cause.
+            has_agent_pod: agent_runs
+                || (facts.has_stopped_agent_pod(node) && can_renew == Held::Never),
+            can_renew,
             answers: interval.answers(node, state),
             has_peers: had_peers_until(facts.now()),
-            can_echo: is_askable && watches && !facts.loses_api_packets(node),
+            can_echo: is_askable
+                && watches
+                && interval.delays.are_steady
+                && !facts.loses_api_packets(node),
             can_be_asked: is_askable,
             fails_visibly: false,
             on_hold: self.hits(node, |it| matches!(it, Fault::Hold { .. }))
                 || self.settings.is_observed(node, from),
             must_keep_lease: has_slow_leases(facts.topology())
-                && (lacks_check || !facts.topology().kubelets_echo),
+                && (lacks_check
+                    || !(facts.topology().kubelets_echo
+                        || self.node_accepts_requests(interval, node))),
             is_unknown: state.is_unknown,
             // A control request that was echoed just before a crash shows no live suspect.
             echoed: state

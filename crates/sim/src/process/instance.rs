@@ -282,11 +282,28 @@ impl Instance {
                 swimlet_verdict::Input::Node(seen) => Some(seen.node.clone()),
                 _ => None,
             };
+            let rerouted = input.rerouted_node().cloned();
             self.feed_aggregator(io.env, aggregator::Input::Edge(input));
+            if let Some(name) = rerouted {
+                self.copy_routes(io.env, &name);
+            }
             self.drain(io);
             if let Some(node) = node {
                 self.copy_policy(io, &node);
             }
+        }
+        while let Some((aggregator, client)) = self.aggregator.as_deref_mut()
+            && let Some(node) = client.take_failed_node_request()
+        {
+            aggregator.fail_node_request(&node);
+        }
+    }
+
+    fn copy_routes(&mut self, env: &Env, node: &NodeName) {
+        if let Some((aggregator, client)) = self.aggregator.as_deref_mut()
+            && let Some(routes) = client.routes(node)
+        {
+            aggregator.set_routes(self.clock.local(env.now()), node, routes);
         }
     }
 
@@ -316,6 +333,11 @@ impl Instance {
                 self.run_client(io, work);
             } else if let Some(output) = self.aggregator().and_then(Aggregator::poll) {
                 self.aggregator_output(io, output);
+            } else if let Some((aggregator, client)) = self.aggregator.as_deref_mut()
+                && client.has_room_for_node_request()
+                && let Some(node) = aggregator.take_node_request()
+            {
+                client.request_through_node(io.env, io.api, node);
             } else if let Some(output) = self.checks.as_mut().and_then(SelfChecks::poll) {
                 self.checks_output(io, output);
             } else if let Some(output) = self.proof.poll() {

@@ -82,6 +82,14 @@ impl Facts for World {
         self.kubelets.echoes_since(&self.env, &self.api, node)
     }
 
+    fn watches_since(&self, node: NodeId) -> Option<Moment> {
+        self.kubelets.watches_since(self.now(), node)
+    }
+
+    fn has_stopped_agent_pod(&self, node: NodeId) -> bool {
+        self.api.pods().is_stopped(node)
+    }
+
     fn node(&self, node: NodeId) -> NodeFacts {
         NodeFacts {
             pod_since: self.api.pods().running_since(node),

@@ -38,17 +38,23 @@ fn run_all_seeds(scenario: &Scenario) -> Vec<Outcome> {
     SEEDS.into_iter().map(run).collect()
 }
 
+/// Denies requests through Nodes, which make some guards unnecessary.
+fn deny_node_requests(file: &mut ScenarioFile) {
+    let denied = load_file("both-routes-denied").settings;
+    file.settings.extend(denied);
+}
+
 /// Asserts that the scenario passes with the guard and fails without it.
 fn assert_needs_guard(scenario: &Scenario, guard: Guard) {
-    for outcome in run_all_seeds(scenario) {
+    let mut file = ScenarioFile::from(scenario.clone());
+    deny_node_requests(&mut file);
+    let outcomes = |file: &ScenarioFile| SEEDS.map(|seed| run_file(file, seed, |_| {}).unwrap().0);
+    for outcome in outcomes(&file) {
         assert!(outcome.holds(), "with {guard:?}: {:?}", outcome.failures);
     }
-    let mut without = scenario.clone();
-    without.topology.without = vec![guard];
-    let fails = SEEDS
-        .into_iter()
-        .any(|seed| !run(&without, seed).unwrap().holds());
-    assert!(fails, "without {guard:?} nothing failed");
+    file.scenario.topology.without = vec![guard];
+    let holds = outcomes(&file).iter().all(Outcome::holds);
+    assert!(!holds, "without {guard:?} nothing failed");
 }
 
 /// The stalled agent refutes the false reports too late.
@@ -189,6 +195,14 @@ const RULES: [(Guard, &str, Option<Span>); 17] = [
     (Guard::BrakeGraded, "router-fails-with-deaf-watches", None),
 ];
 
+/// The rules that decide their scenario only while requests through Nodes are denied too.
+const WITHOUT_NODE_REQUESTS: [Guard; 4] = [
+    Guard::SilentHost,
+    Guard::DeadPort,
+    Guard::OnePath,
+    Guard::ManyAtOnce,
+];
+
 /// The test `scenarios` shows that each of these passes with all rules on.
 #[test]
 fn each_rule_has_a_scenario_that_fails_without_it() {
@@ -203,9 +217,16 @@ fn each_rule_has_a_scenario_that_fails_without_it() {
         if let Some(lease) = lease {
             file.scenario = file.scenario.with_lease(*lease);
         }
+        let holds = |file: &ScenarioFile| {
+            (1..=u64::from(file.scenario.seeds))
+                .all(|seed| run_file(file, seed, |_| {}).unwrap().0.holds())
+        };
+        if WITHOUT_NODE_REQUESTS.contains(rule) {
+            deny_node_requests(&mut file);
+            assert!(holds(&file), "{name} fails with {rule:?}");
+        }
         file.scenario.topology.without = vec![*rule];
-        (1..=u64::from(file.scenario.seeds))
-            .all(|seed| run_file(&file, seed, |_| {}).unwrap().0.holds())
+        holds(&file)
     };
     let unneeded_rules: Vec<_> = RULES.into_iter().filter(passes_without_rule).collect();
     assert_eq!(unneeded_rules, []);

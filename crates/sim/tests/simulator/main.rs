@@ -13,6 +13,7 @@ mod detection_times;
 mod explore;
 mod guards;
 mod invariants;
+mod leases_off;
 mod measure;
 mod scenario;
 mod settings;

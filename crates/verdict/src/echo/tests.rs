@@ -127,3 +127,20 @@ fn a_request_that_may_still_fail_is_not_taken_as_accepted() {
     track.fail();
     assert_eq!(track.tried_since(), Some(at(15)));
 }
+
+/// After a restore of etcd, the kubelet keeps reporting a generation that the pod has not reached.
+#[test]
+fn an_observed_generation_from_the_future_is_no_echo() {
+    let mut track = EchoTrack::default();
+    track.update(at(0), agent_pod(3, 5));
+    assert!(!track.is_bound());
+    for generation in 4..=6 {
+        assert!(
+            track
+                .update(at(generation), agent_pod(generation, 5))
+                .is_none()
+        );
+    }
+    assert!(track.is_bound());
+    assert_eq!(track.open_since(), Some(at(6)));
+}

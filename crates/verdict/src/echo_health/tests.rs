@@ -12,17 +12,43 @@ fn the_time_after_a_step_down_counts_only_towards_the_long_wait() {
     assert_eq!(echoes.worked_for(at(0)), secs(16));
 }
 
+fn echo(asked: u64, seen: u64) -> Echo {
+    Echo {
+        asked_at: at(asked),
+        seen_at: at(seen),
+    }
+}
+
 #[test]
-fn time_without_prompt_echoes_is_no_evidence_against_a_kubelet() {
+fn time_without_echoes_is_no_evidence_against_a_kubelet() {
     let mut echoes = EchoHealth::default();
-    echoes.confirm(Echo {
-        asked_at: at(2),
-        seen_at: at(5),
-    });
-    assert_eq!(echoes.worked_for(at(0)), secs(0));
     echoes.confirm(prompt_echo(10));
     echoes.confirm(prompt_echo(12));
     assert_eq!(echoes.worked_for(at(0)), secs(2));
+}
+
+#[test]
+fn slow_echoes_count_up_to_their_requests_and_set_a_minimum_age() {
+    let mut echoes = EchoHealth::default();
+    for asked in [1, 21, 41] {
+        echoes.confirm(echo(asked, asked + 20));
+    }
+    assert_eq!(echoes.worked_for(at(0)), secs(41));
+    assert!(echoes.outlasts_slow_echoes(at(61), at(21)));
+    assert!(!echoes.outlasts_slow_echoes(at(61), at(22)));
+    assert!(echoes.worked_recently(at(84)) && !echoes.worked_recently(at(85)));
+}
+
+#[test]
+fn a_stall_restarts_every_silence_once_echoes_are_prompt_again() {
+    let mut echoes = EchoHealth::default();
+    echoes.confirm(echo(1, 40));
+    echoes.confirm(prompt_echo(41));
+    assert_eq!(echoes.worked_for(at(0)), secs(3));
+    echoes.expire(at(50));
+    assert_eq!(echoes.slowest(at(50)), secs(39));
+    echoes.expire(at(51));
+    assert_eq!(echoes.slowest(at(51)), secs(0));
 }
 
 #[test]

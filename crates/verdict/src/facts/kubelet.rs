@@ -1,7 +1,7 @@
 //! What a kubelet has done with its Lease and with heartbeat requests.
 //!
-//! A kubelet is *silent* once it has missed two heartbeat periods, or has left an accepted request
-//! unanswered for a [`Wait`] while other kubelets answered theirs.
+//! A kubelet is *silent* once it has missed two heartbeat periods, or has left a request that it was
+//! bound to echo unanswered for a [`Wait`] while other kubelets answered theirs.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub(crate) struct Kubelet {
     pub(crate) is_silent_without_witnesses: bool,
 
     pub(crate) request: Request,
-    /// The API server has accepted a request, and no echo has come.
+    /// The API server has accepted a request whose silence counts, and no echo has come.
     pub(crate) has_open_request: bool,
     /// A request has not failed, and its echo could not have arrived yet.
     pub(crate) is_request_in_transit: bool,
@@ -35,12 +35,14 @@ pub(crate) struct Kubelet {
     pub(crate) left_request_unanswered: bool,
     /// The rate limit postponed its request, and a sample of its zone left theirs unanswered.
     pub(crate) is_sample_unanswered: bool,
-    /// A request to it would be accepted, and other kubelets are echoing.
+    /// It would be bound to echo a request through its pod, and other kubelets are echoing.
     pub(crate) can_be_asked_now: bool,
     /// For how long the accepted request has brought no echo, or else requests have failed.
     pub(crate) latest_try_age: Duration,
     /// For how long requests have brought no echo, whether they were accepted or not.
     pub(crate) first_try_age: Duration,
+    /// For how long its Node has brought no echo; `None` unless the requests must and can go that way.
+    pub(crate) node_try_age: Option<Duration>,
 
     /// For how long reads of its Lease have shown no heartbeat.
     pub(crate) no_heartbeat_for: Duration,
@@ -57,7 +59,7 @@ pub(crate) struct Kubelet {
     pub(crate) api_check_fails: bool,
 }
 
-/// The request that follows the peers' loss of a node.
+/// The request through its pod that follows the peers' loss of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     /// The node has no agent pod, its kubelet is older than 1.34, or requests are off.
@@ -74,7 +76,8 @@ impl View<'_> {
     pub(super) fn kubelet(&self, node: &Node, lost_at: Moment) -> Kubelet {
         let (now, requests, heartbeats) = (self.now, &node.requests, &node.heartbeats);
         let is_silent = self.kubelet_is_silent(node, Wait::Full);
-        let is_in_transit = requests.is_in_transit(now);
+        let is_in_transit = self.echoes.is_in_transit(now, node);
+        let sample_is_silent = self.node_sample_is_silent(node);
         let age = |at: Option<Moment>| now.since(self.countable(node, at.unwrap_or(now)));
         let found_dead = node
             .checks
@@ -84,17 +87,23 @@ impl View<'_> {
         let grace = heartbeats.period() + IN_TREE_GRACE;
         Kubelet {
             is_silent,
-            is_silent_with_witnesses: is_silent || self.short_wait_ended(node, Wait::Witness),
+            is_silent_with_witnesses: is_silent
+                || sample_is_silent
+                || self.short_wait_ended(node, Wait::Witness),
             is_silent_for_breakers: is_silent || self.short_wait_ended(node, Wait::Breaker),
             is_silent_without_witnesses: is_silent || self.short_wait_ended(node, Wait::NoWitness),
             request: self.request_after(node, lost_at),
-            has_open_request: requests.open_since().is_some(),
+            has_open_request: node
+                .pod_request_since()
+                .or(node.node_request_since())
+                .is_some(),
             is_request_in_transit: is_in_transit,
             left_request_unanswered: node.unanswered_since().is_some() && !is_in_transit,
-            is_sample_unanswered: self.echoes.sample_unanswered(node).is_some(),
+            is_sample_unanswered: sample_is_silent || self.echoes.sample_unanswered(node).is_some(),
             can_be_asked_now: self.can_ask(node),
             latest_try_age: age(requests.tried_since()),
             first_try_age: age(requests.first_tried()),
+            node_try_age: self.node_try_age(node),
             no_heartbeat_for: heartbeats.silent_for(now),
             no_heartbeat_since: self.after_outages(now.before(heartbeats.silent_for(now))),
             heartbeats_expire_after: grace.max(heartbeats.two_observed_periods()),
@@ -122,9 +131,9 @@ impl View<'_> {
         }
     }
 
-    /// Whether a request to the node would be accepted, and requests are known to work.
+    /// Whether the kubelet would be bound to echo a request through its pod, and those are known to work.
     pub(crate) fn can_ask(&self, node: &Node) -> bool {
-        node.requests.works() && self.echoes.worked_recently(self.now)
+        node.requests.is_bound() && node.requests.works() && self.echoes.worked_recently(self.now)
     }
 
     /// Whether the kubelet is silent by its heartbeats, by `wait` or by the full wait.
@@ -132,14 +141,16 @@ impl View<'_> {
         node.heartbeats.missed_two_periods(self.now)
             || self.short_wait_ended(node, wait)
             || self.full_wait_ended(node)
+            || self.node_wait_ended(node)
     }
 
     /// The full wait outlasts a deaf watch. It counts from the request or the last proof of life.
     fn full_wait_ended(&self, node: &Node) -> bool {
-        node.requests.open_since().is_some_and(|asked_at| {
+        node.pod_request_since().is_some_and(|asked_at| {
             self.doubt(node).is_some_and(|doubt| {
                 let since = self.after_outages(asked_at.max(doubt.since));
                 self.echoes.worked_for(since) >= self.applicable_wait(node, Wait::Full).duration()
+                    && self.echoes.outlasts_slow_echoes(self.now, since)
             })
         })
     }
@@ -149,6 +160,7 @@ impl View<'_> {
         let has_ended = |since, wait: Wait| {
             self.applicable_wait(node, wait) == wait
                 && self.echoes.trusted_for(self.after_outages(since)) >= wait.duration()
+                && self.echoes.outlasts_slow_echoes(self.now, since)
         };
         let since = node.unanswered_since();
         match wait {
@@ -185,7 +197,7 @@ impl View<'_> {
     /// How long the kubelet may take to echo while witnesses find its host silent.
     fn wait_with_witnesses(&self, node: &Node) -> Wait {
         // Only an echo has a known time. A renewal that was read late may be older than the silence.
-        let echoed = |since| node.requests.echoed_since(since);
+        let echoed = |since| node.echoed_since(since);
         if node.suspected_at().is_some_and(echoed) && self.silence_began(node).is_some_and(echoed) {
             Wait::CutOff
         } else {

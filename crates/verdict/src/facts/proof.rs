@@ -7,7 +7,7 @@ use swimlet_protocol::Moment;
 
 use crate::constants::{
     ASK_AFTER, ASK_AGAIN_AFTER, ASK_UNHEARD_AFTER, ASKED_WITHIN, ECHO_WITHIN, HEARD_WITHIN,
-    PROOF_VALID, REPORT_DELAY_MAX,
+    PROOF_VALID, REPORT_DELAY_MAX, STATUS_LOOP,
 };
 use crate::state::Node;
 use crate::suspicion::Suspicion;
@@ -28,9 +28,17 @@ pub(crate) struct Doubt {
 }
 
 impl View<'_> {
+    /// Whether the node has an agent or its pod. A pod that has not started is left to Kubernetes
+    /// where that notices a failure within a minute.
+    pub(crate) fn needs_proof(&self, node: &Node) -> bool {
+        let is_starting = node.requests.pod_since().is_some() && !self.api.leases_suffice();
+        !node.seen.agentless
+            && (node.had_agent(self.now) || node.requests.is_bound() || is_starting)
+    }
+
     /// Returns the node's lack of proof of life; `None` if it has proof, or has no agent.
     pub(crate) fn doubt(&self, node: &Node) -> Option<Doubt> {
-        if node.seen.agentless || !(node.had_agent(self.now) || node.requests.is_askable()) {
+        if !self.needs_proof(node) {
             return None;
         }
         let (checked_at, check_expires) = self.latest_passed_check(node);
@@ -59,35 +67,46 @@ impl View<'_> {
     fn doubt_since(&self, node: &Node, ended: Moment, failed_at: Option<Moment>) -> Doubt {
         let since = ended.max(self.watched_since(node));
         debug_assert!(since <= self.now, "the proof has not ended");
+        let recently = (since + ECHO_WITHIN).max(self.now.before(HEARD_WITHIN));
+        let host_answers = node.contact.packet_at().is_after(recently);
         // A check can fail for other reasons, so the unanswered request dates the kubelet's failure.
-        let asked_at = node.requests.open_since().map(|at| at.max(since));
+        let through_pod = node.pod_request_since();
+        let asked_at = through_pod
+            .or(node.node_request_since())
+            .map(|at| at.max(since));
         let failing_since = match (asked_at, failed_at) {
             // A late report of the failed check must not postpone the mark.
             (Some(asked_at), Some(failed_at)) if asked_at.since(failed_at) <= REPORT_DELAY_MAX => {
                 asked_at.min(failed_at + ASKED_WITHIN)
             }
+            // The kubelet may have worked until its status loop was due.
+            (Some(asked_at), _) if through_pod.is_none() && host_answers => {
+                self.now.min(asked_at + STATUS_LOOP)
+            }
             _ => asked_at.or(failed_at).unwrap_or(since),
         };
-        let recently = (since + ECHO_WITHIN).max(self.now.before(HEARD_WITHIN));
         Doubt {
             since,
             failed_at,
             failing_since: self.countable(node, failing_since),
-            host_answers: node.contact.packet_at().is_after(recently),
+            host_answers,
         }
     }
 
-    fn watched_since(&self, node: &Node) -> Moment {
-        self.running_since.max(node.first_seen_at())
+    /// Since when the node could have delivered a proof to this process.
+    pub(crate) fn watched_since(&self, node: &Node) -> Moment {
+        let pod_since = node.requests.pod_since();
+        let first_pod = pod_since.filter(|_| !node.had_agent(self.now));
+        first_pod.at_least(self.running_since.max(node.first_seen_at()))
     }
 
     /// When a check last showed that the kubelet works, and when that proof expires. A node that has
     /// none yet gets the time to deliver one.
     fn latest_passed_check(&self, node: &Node) -> (Option<Moment>, Moment) {
         let (passed_at, valid_for) = match (node.proof.passed_at(), self.self_checked_at(node)) {
-            (Some(at), _) => (Some(at), PROOF_VALID),
+            (Some(at), _) if !self.tls_proof_at(node).is_after(at) => (Some(at), PROOF_VALID),
             (None, None) if node.contact.heard_at().is_none() => (None, ASK_UNHEARD_AFTER),
-            (None, at) => (at, HEARD_WITHIN + ECHO_WITHIN),
+            (_, at) => (at, HEARD_WITHIN + ECHO_WITHIN),
         };
         let expires = passed_at.at_least(self.watched_since(node)) + valid_for;
         (passed_at, expires)
@@ -100,12 +119,14 @@ impl View<'_> {
         if self.api.leases_suffice() && !node.checks.is_failing() {
             passed_at = latest([passed_at, node.contact.heard_at()]);
         }
-        // An open port does not prove access to the API server, so it is only a last resort.
-        if self.api.leases_suffice() || !node.requests.is_askable() {
-            let tls_answered_at = node.case.as_ref().and_then(Suspicion::tls_answered_at);
-            passed_at = latest([passed_at, tls_answered_at]);
-        }
-        passed_at
+        latest([passed_at, self.tls_proof_at(node)])
+    }
+
+    /// An open port does not prove access to the API server, so without Leases it counts only for a
+    /// kubelet that is not bound to echo through its pod.
+    pub(crate) fn tls_proof_at(&self, node: &Node) -> Option<Moment> {
+        let answered_at = node.case.as_ref().and_then(Suspicion::tls_answered_at);
+        answered_at.filter(|_| self.api.leases_suffice() || !node.requests.is_bound())
     }
 
     /// The bad signs that point at the kubelet: since when each check has failed.

@@ -11,18 +11,18 @@ use crate::world::{Census, World};
 
 /// One node and four healthy peers at 100 s. Other kubelets have echoed all the time.
 #[derive(Clone)]
-pub(super) struct Scene {
-    pub(super) node: Node,
-    pub(super) world: World,
-    pub(super) census: Census,
-    pub(super) api: Api,
-    pub(super) echoes: EchoHealth,
-    breakers: Breakers,
+pub(crate) struct Scene {
+    pub(crate) node: Node,
+    pub(crate) world: World,
+    pub(crate) census: Census,
+    pub(crate) api: Api,
+    pub(crate) echoes: EchoHealth,
+    pub(crate) breakers: Breakers,
     leadership: Leadership,
 }
 
 impl Scene {
-    pub(super) fn new(history: fn(&mut Node)) -> Self {
+    pub(crate) fn new(history: fn(&mut Node)) -> Self {
         let (mut world, mut echoes) = (World::default(), EchoHealth::default());
         for mut peer in (1..=4).map(node) {
             (0..=100).for_each(|time| peer.contact.hear(at(time)));
@@ -42,7 +42,7 @@ impl Scene {
         }
     }
 
-    pub(super) fn view(&self) -> View<'_> {
+    pub(crate) fn view(&self) -> View<'_> {
         View {
             now: at(100),
             switches: Switches::default(),
@@ -57,11 +57,11 @@ impl Scene {
         }
     }
 
-    pub(super) fn facts(&self) -> Facts {
+    pub(crate) fn facts(&self) -> Facts {
         self.view().facts(&self.node)
     }
 
-    pub(super) fn peer(&mut self, number: u64) -> &mut Node {
+    pub(crate) fn peer(&mut self, number: u64) -> &mut Node {
         self.world.nodes.by_key_mut(MemberKey(number)).unwrap()
     }
 }

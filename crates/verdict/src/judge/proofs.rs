@@ -11,6 +11,7 @@ use crate::output::Output;
 use crate::self_checks::ProofCheck;
 use crate::state::Node;
 use crate::view::View;
+use crate::wait::Wait;
 use crate::world::is_many;
 
 impl Judge {
@@ -60,8 +61,8 @@ impl Judge {
         let mut changed = Vec::new();
         for (slot, node) in self.world.nodes.entries() {
             let doubt = view.doubt(node);
-            if !doubt.is_some_and(|doubt| has_its_own_cause(node, doubt)) {
-                with_agent += usize::from(node.had_agent(now) || node.requests.is_askable());
+            if !has_its_own_cause(&view, node, doubt) {
+                with_agent += usize::from(view.needs_proof(node));
                 let may_share = |doubt| may_share_a_cause(&view, node, doubt);
                 sharing += usize::from(doubt.is_some_and(may_share));
             }
@@ -84,15 +85,24 @@ impl Judge {
 /// Whether the node counts towards a shared cause: it lacks proof of life although its host
 /// answers, or it is silent and neither a request nor a Lease can check it.
 fn may_share_a_cause(view: &View<'_>, node: &Node, doubt: Doubt) -> bool {
+    let awaits_node = || {
+        view.node_try_age(node)
+            .is_some_and(|age| age < Wait::DeafWatch.duration())
+    };
     view.now.since(view.after_outages(doubt.since)) >= SHARED_CAUSE_AFTER
         && node.can_become_unknown()
         && !node.is_marked()
-        && (doubt.host_answers || !(view.api.leases_suffice() || view.can_ask(node)))
+        && (doubt.host_answers
+            || !(view.api.leases_suffice() || view.can_ask(node) || awaits_node()))
 }
 
-/// Whether the node is on hold, or lacks its agent and cannot be asked. It then counts neither for nor
-/// against a shared cause, which would otherwise last as long as the maintenance or a stalled roll-out.
-fn has_its_own_cause(node: &Node, doubt: Doubt) -> bool {
+/// Whether the node is on hold, or lacks its agent and cannot be asked through its pod. It then counts
+/// neither for nor against a shared cause, which would otherwise last as long as the maintenance or a
+/// stalled roll-out.
+fn has_its_own_cause(view: &View<'_>, node: &Node, doubt: Option<Doubt>) -> bool {
+    let Some(doubt) = doubt else {
+        return !view.api.leases_suffice() && view.tls_proof_at(node).is_some();
+    };
     let lacks_agent = node.contact.has_left() || (doubt.failed_at.is_none() && doubt.host_answers);
-    node.seen.hold || (lacks_agent && !node.requests.is_askable())
+    node.seen.hold || (lacks_agent && !node.requests.is_bound())
 }

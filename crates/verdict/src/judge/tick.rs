@@ -6,8 +6,8 @@ use swimlet_protocol::{Moment, Zone};
 
 use super::Judge;
 use crate::constants::{
-    CONTROL_BURST, DIRECT_CHECK_INTERVAL, ECHO_WITHIN, FAST_ROUNDS_FOR, FEW_CASES_MAX,
-    HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
+    ASK_UNHEARD_AFTER, CONTROL_BURST, DIRECT_CHECK_INTERVAL, ECHO_WITHIN, FAST_ROUNDS_FOR,
+    FEW_CASES_MAX, HEARD_WITHIN, SEVERAL, TICK_IDLE, TICK_OPEN,
 };
 use crate::nodes::Slot;
 use crate::output::{Notice, Output};
@@ -64,26 +64,30 @@ impl Judge {
     /// Opens a case for each agent that has not been heard recently. It may have failed while no
     /// aggregator ran, or together with all its observers. Its silence counts from now.
     ///
-    /// A node whose agent never joined has a case only while its kubelet does not echo, to see whether
-    /// its host answers.
+    /// A node whose agent never joined has a case only while its kubelet does not echo, or is not bound
+    /// to, to see whether its host answers.
     fn suspect_unheard(&mut self) {
-        let (now, running_since) = (self.now, self.view().running_since);
+        let (now, view) = (self.now, self.view());
         let is_late = |node: &Node| {
+            let watched_since = view.watched_since(node);
             if node.had_agent(now) {
-                let watched_since = running_since.max(node.first_seen_at());
                 now.since(node.contact.heard_at().at_least(watched_since)) > HEARD_WITHIN
-            } else {
+            } else if node.requests.is_bound() {
                 let asked_at = node.requests.open_since();
                 asked_at.is_some_and(|at| now.since(at) > ECHO_WITHIN)
+            } else {
+                view.needs_proof(node) && now.since(watched_since) >= ASK_UNHEARD_AFTER
             }
         };
-        for node in self.world.nodes.values_mut() {
-            if !node.had_agent(now) && !is_late(node) {
-                node.case = None;
-            }
+        let nodes = &self.world.nodes;
+        let is_cleared =
+            |node: &Node| node.case.is_some() && !node.had_agent(now) && !is_late(node);
+        let cleared = nodes.select_unsorted(is_cleared);
+        let unheard = nodes.select(|node| is_unsuspected(node) && is_late(node));
+        for slot in cleared {
+            self.world.nodes[slot].case = None;
         }
-        let is_unheard = |node: &Node| is_unsuspected(node) && is_late(node);
-        for slot in self.world.nodes.select(is_unheard) {
+        for slot in unheard {
             let me = self.config.me;
             self.open_case(slot).accuse(me, now);
         }
@@ -197,6 +201,7 @@ impl Judge {
     /// Updates how far missing echoes can be trusted, and sends the heartbeat requests that are due.
     fn request_heartbeats(&mut self) {
         let now = self.now;
+        self.echoes.expire(now);
         self.requester
             .check_controls(now, &self.world.nodes, &mut self.echoes);
         self.echoes.check_control_plane(now, &self.world.nodes);
@@ -216,6 +221,7 @@ impl Judge {
                     break;
                 }
             }
+            self.request_through_nodes();
         }
         self.echoes.take_samples(now, &self.world.nodes);
     }

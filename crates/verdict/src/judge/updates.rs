@@ -5,7 +5,7 @@ use std::time::Duration;
 use swimlet_protocol::NodeName;
 
 use super::Judge;
-use crate::constants::{ADDRESSES_MAX, NODES_MAX};
+use crate::constants::{ADDRESSES_MAX, ECHO_WITHIN, NODES_MAX};
 use crate::input::{ApiHealth, LeaseRead, WatchHealth, WriteOutcome};
 use crate::node::{NodeRef, NodeSeen, ReadyCondition, ReadyStatus};
 use crate::nodes::Slot;
@@ -175,14 +175,22 @@ impl Judge {
         };
         let node = &mut self.world.nodes[slot];
         if let Some(echo) = self.requester.update_pod(self.now, node, pod) {
-            if node.is_missed() || node.confirmed_at().is_some() {
-                let sees_majority = self.census.seen.is_majority();
-                self.echoes.note_live_suspect(self.now, sees_majority);
+            if echo.took() <= ECHO_WITHIN || !node.was_down_since(echo.asked_at) {
+                self.echoes.confirm(echo);
             }
-            self.echoes.confirm(echo);
-            self.scheduler.tick_soon(self.now);
+            self.note_echo(slot);
         }
         self.evaluate_if_pending(slot);
+    }
+
+    /// Notes an echo by either route.
+    pub(super) fn note_echo(&mut self, slot: Slot) {
+        let node = &self.world.nodes[slot];
+        if node.is_missed() || node.confirmed_at().is_some() {
+            let sees_majority = self.census.seen.is_majority();
+            self.echoes.note_live_suspect(self.now, sees_majority);
+        }
+        self.scheduler.tick_soon(self.now);
     }
 
     pub(super) fn on_control_plane_node(&mut self, node: &NodeRef) {

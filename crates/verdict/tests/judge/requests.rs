@@ -159,3 +159,15 @@ fn requests_keep_to_the_rate_limit() {
     cluster.run(secs(12));
     assert_eq!(cluster.writes, [], "nodes that were not asked yet wait");
 }
+
+/// A kubelet never lowers the generation that it reports, so after a restore of etcd that is ahead.
+#[test]
+fn a_dead_node_is_marked_although_its_pods_observed_generation_is_ahead() {
+    let mut cluster = without_leases(20, &["a", "b", "c"]);
+    let restored = cluster.host("n15");
+    (restored.pod, restored.deaf_watch) = (Some(pod(1, 0, 100)), true);
+    cluster.send_pod("n15");
+    cluster.host("n15").power = false;
+    cluster.run(secs(60));
+    assert_eq!(cluster.marks("n15"), [Verdict::Unreachable]);
+}

@@ -16,10 +16,13 @@ pub(crate) async fn cluster() -> World {
 
 /// Returns once every node's proof check passes.
 pub(crate) async fn cluster_of(nodes: usize) -> World {
-    let setup = Setup::new(nodes, 0).leases(LEASE_DURATION, GRACE_PERIOD);
-    let world = World::start(setup, Mode::Enforce).await;
+    let world = World::start(setup(nodes), Mode::Enforce).await;
     crate::proof::all_pass(&world).await;
     world
+}
+
+pub(crate) fn setup(nodes: usize) -> Setup {
+    Setup::new(nodes, 0).leases(LEASE_DURATION, GRACE_PERIOD)
 }
 
 /// Healthy nodes get no heartbeat requests.
@@ -27,6 +30,7 @@ pub(crate) async fn steady_state(world: World) -> World {
     let requests = world.heartbeat_requests().len();
     world.nothing_is_written(Duration::from_secs(10)).await;
     assert_eq!(world.heartbeat_requests().len(), requests);
+    assert_eq!(world.node_requests().len(), 0);
     world
 }
 
@@ -149,7 +153,7 @@ fn liveness_writes(world: &World) -> [usize; 3] {
     };
     [
         count(|it| it.resource == "leases" && it.namespace == "kube-node-lease"),
-        world.heartbeat_requests().len(),
+        world.heartbeat_requests().len() + world.node_requests().len(),
         count(|it| it.resource == "nodes" && it.user.starts_with("system:node:")),
     ]
 }

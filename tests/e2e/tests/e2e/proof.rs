@@ -205,7 +205,7 @@ async fn marked(world: &World, node: &Node, began: Instant, after: &str) -> Node
 }
 
 /// Waits until the Node is Unknown, and returns its condition and the time since `began`.
-async fn time_to_mark(
+pub(crate) async fn time_to_mark(
     world: &World,
     node: &Node,
     began: Instant,
@@ -280,8 +280,7 @@ async fn marks_nothing(world: &World, ledger: &Ledger) {
     })
     .await
     .unwrap();
-    let kinds = "validatingadmissionpolicybinding,validatingadmissionpolicy";
-    kubectl(world, &["delete", kinds, DENY]).await;
+    allow_requests(world).await;
     ledger.holds(world, WITHOUT_PROOF, &[]).await;
     assert!(requests(true) > allowed, "no request was allowed");
 }
@@ -305,7 +304,7 @@ async fn deny(world: &World, name: &str, user: &str, rule: &Value) {
 }
 
 /// Installs an admission policy that denies heartbeat requests, and waits until it is in force.
-async fn deny_requests(world: &World) {
+pub(crate) async fn deny_requests(world: &World) {
     let aggregator = User::service_account(NAMESPACE, "swimlet-aggregator").username();
     deny(world, DENY, &aggregator, &pod_updates()).await;
 
@@ -329,7 +328,12 @@ async fn deny_requests(world: &World) {
     .unwrap();
 }
 
-/// An admission rule that matches every heartbeat request.
+pub(crate) async fn allow_requests(world: &World) {
+    let kinds = "validatingadmissionpolicybinding,validatingadmissionpolicy";
+    kubectl(world, &["delete", kinds, DENY]).await;
+}
+
+/// An admission rule that matches every heartbeat request through a pod.
 fn pod_updates() -> Value {
     json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["pods"]})
 }

@@ -208,6 +208,20 @@ fn heartbeat_requests_default_to_auto_and_a_change_replaces_only_the_aggregators
 }
 
 #[test]
+fn requests_through_nodes_are_on_by_default_and_a_change_replaces_only_the_aggregators() {
+    let render =
+        |value: Value| by_name(template(&json!({"nodeRequests": value}).to_string()).unwrap());
+    let (default, off) = (by_name(template("{}").unwrap()), render(json!(false)));
+    assert_same("without the value", &default, &render(Value::Null));
+    let config = "ConfigMap/swimlet-system/swimlet";
+    assert_eq!(default[config]["data"]["node-requests"], "true");
+    assert_eq!(off[config]["data"]["node-requests"], "false");
+    let changed = default.keys().filter(|name| default[*name] != off[*name]);
+    let aggregator = "Deployment/swimlet-system/swimlet-aggregator";
+    assert_eq!(changed.collect::<Vec<_>>(), [config, aggregator]);
+}
+
+#[test]
 fn the_node_mark_delay_is_a_bounded_duration_and_replaces_only_the_aggregators() {
     let render = |value: Value| template(&json!({"nodeMarkDelay": value}).to_string()).map(by_name);
     let default = by_name(template("{}").unwrap());

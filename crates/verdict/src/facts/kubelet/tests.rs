@@ -152,3 +152,37 @@ fn a_kubelet_that_may_be_deaf_gets_the_time_to_renew_its_lease() {
         ],
     );
 }
+
+#[test]
+fn a_stopped_containers_request_counts_only_with_a_missed_default_renewal() {
+    let mut scene = Scene::new(|node| node.ask(80));
+    scene.node.read_lease(89, 1);
+    scene.node.requests.set_container(at(90), false);
+    each_causes(
+        &scene,
+        |scene| kubelet(scene).is_silent_with_witnesses,
+        &[
+            |scene| scene.node.requests.set_container(at(96), true),
+            |scene| scene.node.read_lease(100, 1),
+        ],
+    );
+    scene.node.requests.set_container(at(97), true);
+    assert_eq!(
+        ended_waits(&scene),
+        [false; 4],
+        "it counts from the container's start"
+    );
+}
+
+#[test]
+fn no_wait_ends_before_twice_the_slowest_recent_echo() {
+    let mut scene = Scene::new(|node| node.ask(54));
+    for (took, has_ended) in [(23, true), (24, false)] {
+        let (asked_at, seen_at) = (at(100 - took), at(100));
+        scene
+            .echoes
+            .confirm(crate::echo::Echo { asked_at, seen_at });
+        assert_eq!(ended_waits(&scene), [has_ended; 4]);
+        assert_eq!(kubelet(&scene).left_request_unanswered, has_ended);
+    }
+}

@@ -78,6 +78,8 @@ fn an_open_port_is_no_proof_if_only_a_request_could_find_the_failure() {
 #[test]
 fn the_last_proof_of_an_absent_agent_is_not_waited_out() {
     let mut scene = Scene::new(|node| node.proof.record(at(90), Some(secs(0)), None));
+    scene.node.add_pod();
+    scene.api.set_leases_suffice(false);
     scene.node.open_case(at(99));
     each_causes(
         &scene,
@@ -103,4 +105,29 @@ fn a_late_report_does_not_postpone_the_mark_and_an_old_one_does_not_hasten_it() 
             at(failing_since)
         );
     }
+}
+
+#[test]
+fn an_open_port_replaces_an_expired_check_once_the_agents_container_has_stopped() {
+    let mut scene = Scene::new(|node| node.proof.record(at(20), Some(secs(0)), None));
+    scene.api.set_leases_suffice(false);
+    scene.node.add_pod();
+    scene.node.verify(99, &[TLS]);
+    each_prevents(
+        &scene,
+        in_doubt,
+        &[|scene| scene.node.requests.set_container(at(30), false)],
+    );
+}
+
+#[test]
+fn a_pod_that_never_started_needs_proof_only_where_leases_are_slow() {
+    let mut scene = Scene::new(|node| node.contact = Contact::default());
+    scene.node.add_pod();
+    scene.node.requests.set_container(at(0), false);
+    each_causes(
+        &scene,
+        in_doubt,
+        &[|scene| scene.api.set_leases_suffice(false)],
+    );
 }

@@ -1,0 +1,142 @@
+//! Heartbeat requests through a Node's status, and the routes that the judge is given.
+
+use k8s_openapi::api::core::v1::{Node, Pod};
+use kube::api::{Api, Patch, PatchParams};
+use serde_json::{Value, json};
+use swimlet_cluster::{HOLD_ANNOTATION, Mode};
+use swimlet_fixtures::control_plane::{agent_pod, make_running};
+use swimlet_fixtures::edge::{Running, until};
+use swimlet_standin::Verb;
+use swimlet_verdict::{NodeRef, NodeRoute};
+
+use crate::heartbeats::next_pod;
+use crate::server::Server;
+use crate::support::{dead_node, reached, request_to, set_unknown};
+
+fn nodes(server: &Server) -> Api<Node> {
+    Api::all(server.client().unwrap())
+}
+
+async fn status(server: &Server) -> Value {
+    json!(nodes(server).get("a").await.unwrap().status)
+}
+
+async fn set_info(server: &Server, info: Value) {
+    let (params, patch) = (
+        PatchParams::default(),
+        Patch::Merge(json!({"status": {"nodeInfo": info}})),
+    );
+    nodes(server)
+        .patch_status("a", &params, &patch)
+        .await
+        .unwrap();
+}
+
+async fn annotate(server: &Server, annotations: Value) {
+    let patch = Patch::Merge(json!({"metadata": {"annotations": annotations}}));
+    nodes(server)
+        .patch("a", &PatchParams::default(), &patch)
+        .await
+        .unwrap();
+}
+
+/// Starts a leader that has seen the Node "a".
+async fn leader(server: &Server, mode: Mode, through_nodes: bool) -> (Running, NodeRef) {
+    let mut edge = Running::with_routes(server.config(), mode, through_nodes);
+    let node = edge.node("a").await.node;
+    edge.leads().await;
+    (edge, node)
+}
+
+fn send(edge: &Running, node: &NodeRef) {
+    let mut request = Some(node.clone());
+    edge.handle.router().send_from(|| request.take());
+}
+
+async fn fails(edge: &Running) {
+    until("the failure", async || {
+        !edge.handle.router().take_failed().is_empty()
+    })
+    .await;
+}
+
+async fn shows(edge: &Running, node: &NodeRef, route: NodeRoute) {
+    until("the route", async || {
+        edge.handle.router().routes(&node.name).node == route
+    })
+    .await;
+}
+
+pub(crate) async fn a_request_changes_one_field_and_its_reset_is_reported(server: Server) {
+    dead_node(&server, "a", &[]).await;
+    set_info(&server, json!({"kubeletVersion": "v1.30.3+k3s1"})).await;
+    let (edge, node) = leader(&server, Mode::Enforce, true).await;
+    let mut expected = status(&server).await;
+    expected["nodeInfo"]["kubeProxyVersion"] = json!("v1.30.3+k3s1.swimlet");
+    send(&edge, &node);
+    shows(&edge, &node, NodeRoute::Requested).await;
+    assert_eq!(status(&server).await, expected);
+    set_info(&server, json!({"kubeProxyVersion": ""})).await;
+    shows(&edge, &node, NodeRoute::Idle).await;
+    assert_eq!(edge.handle.router().take_failed(), []);
+}
+
+pub(crate) async fn a_request_fails_if_the_node_changes_or_may_not_be_asked(server: Server) {
+    dead_node(&server, "a", &[]).await;
+    let (edge, node) = leader(&server, Mode::Enforce, true).await;
+    let before = status(&server).await["nodeInfo"].take();
+
+    let replaced = NodeRef {
+        uid: "another".into(),
+        ..node.clone()
+    };
+    send(&edge, &replaced);
+    fails(&edge).await;
+
+    // The hold begins while the patch is in flight, and then stands.
+    let mut patch = server.hold(request_to(Verb::Patch, "nodes"));
+    send(&edge, &node);
+    reached(&mut patch).await;
+    annotate(&server, json!({HOLD_ANNOTATION: "maintenance"})).await;
+    patch.release();
+    fails(&edge).await;
+    send(&edge, &node);
+    fails(&edge).await;
+
+    annotate(&server, json!({HOLD_ANNOTATION: null})).await;
+    set_unknown(&server.client().unwrap(), "a", "NodeStatusUnknown").await;
+    send(&edge, &node);
+    fails(&edge).await;
+    assert_eq!(status(&server).await["nodeInfo"], before);
+}
+
+pub(crate) async fn requests_are_off_in_observe_mode_and_by_the_setting(server: Server) {
+    dead_node(&server, "a", &[]).await;
+    for (mode, through_nodes) in [(Mode::Observe, true), (Mode::Enforce, false)] {
+        let (edge, node) = leader(&server, mode, through_nodes).await;
+        assert_eq!(edge.handle.router().routes(&node.name).node, NodeRoute::Off);
+        edge.stopped().await.unwrap();
+    }
+}
+
+pub(crate) async fn a_pod_that_does_not_run_is_reported_with_its_state(server: Server) {
+    let pods: Api<Pod> = Api::namespaced(server.client().unwrap(), "swimlet-system");
+    make_running(&pods, agent_pod("agent-a", "a")).await;
+    let mut edge = Running::with_routes(server.config(), Mode::Enforce, false);
+    let agent_runs = |edge: &Running| {
+        edge.handle
+            .router()
+            .routes(&"a".parse().unwrap())
+            .agent_runs
+    };
+    let running = next_pod(&mut edge, "a").await;
+    assert!(running.is_some() && agent_runs(&edge));
+    let container = json!({"name": "swimlet", "image": "i", "imageID": "", "ready": false,
+        "restartCount": 0, "state": {"waiting": {"reason": "ImagePullBackOff"}}});
+    let patch = Patch::Merge(json!({"status": {"containerStatuses": [container]}}));
+    pods.patch_status("agent-a", &PatchParams::default(), &patch)
+        .await
+        .unwrap();
+    assert_eq!(next_pod(&mut edge, "a").await, running);
+    assert!(!agent_runs(&edge));
+}

@@ -1,0 +1,90 @@
+//! What a kubelet has done with heartbeat requests through its Node.
+//!
+//! Such a request always gets the full wait. Control requests prove only the path, because a kubelet
+//! may have a slower status loop than the others, or a hung runtime.
+
+use std::time::Duration;
+
+use swimlet_protocol::Moment;
+
+use crate::constants::{NODE_CONTROL_LEAD, RENEWAL_SEEN_WITHIN, STATUS_LOOP};
+use crate::state::Node;
+use crate::suspicion::Suspicion;
+use crate::table::Port;
+use crate::time::Happened;
+use crate::view::View;
+use crate::wait::Wait;
+
+impl View<'_> {
+    /// Whether requests through the Node are on, and nothing faster will show if its kubelet lives: a
+    /// default Lease, or the end of an announced shutdown.
+    pub(crate) fn may_ask_through_node(&self, node: &Node) -> bool {
+        let port = node.case.as_ref().and_then(Suspicion::port);
+        let has_shut_down = node.is_shutting_down() && port == Some(Port::Silent);
+        node.node_requests.is_allowed()
+            && !self.api.leases_suffice()
+            && !node.heartbeats.renews_within(RENEWAL_SEEN_WITHIN)
+            && node.may_be_asked()
+            && !node.ignores_node_requests()
+            && !has_shut_down
+    }
+
+    /// Since when the silence of the open request counts.
+    pub(crate) fn node_unanswered_since(&self, node: &Node) -> Option<Moment> {
+        self.node_silence_start(node, node.node_request_since()?)
+    }
+
+    /// A request from `asked_at` counts from the last proof of life, and a TLS answer is one here.
+    fn node_silence_start(&self, node: &Node, asked_at: Moment) -> Option<Moment> {
+        let tls_answered_at = node.case.as_ref().and_then(Suspicion::tls_answered_at);
+        let since = tls_answered_at.at_least(asked_at.max(self.doubt(node)?.since));
+        // The full wait outlasts a deaf watch, but not the status loop that follows its end. A loss
+        // after the first loop explains no silence, and a control plane node uses its own server.
+        let lost_at = self.echoes.api_server_lost_at();
+        let lost_at = lost_at.filter(|_| !node.control_plane);
+        let resumes_at = lost_at.map(|at| at.min(since + STATUS_LOOP) + STATUS_LOOP);
+        Some(self.after_outages(resumes_at.at_least(since)))
+    }
+
+    /// From when a control request shows that the path worked during a silence that began at `since`.
+    pub(crate) fn node_control_due(&self, node: &Node, since: Moment) -> Moment {
+        let wait = self.applicable_wait(node, Wait::Full).duration();
+        since + wait.saturating_sub(NODE_CONTROL_LEAD)
+    }
+
+    pub(super) fn node_wait_ended(&self, node: &Node) -> bool {
+        let since = self.node_unanswered_since(node);
+        since.is_some_and(|since| self.outlasts_node_echoes(node, since))
+    }
+
+    /// Whether the rate limit has postponed the node's request, and its zone's sample is silent.
+    pub(super) fn node_sample_is_silent(&self, node: &Node) -> bool {
+        let asked_at = self.echoes.node_sample_unanswered(node);
+        let since = asked_at.and_then(|at| self.node_silence_start(node, at));
+        since.is_some_and(|since| self.outlasts_node_echoes(node, since))
+            && self.may_ask_through_node(node)
+    }
+
+    fn outlasts_node_echoes(&self, node: &Node, since: Moment) -> bool {
+        let echoes = &self.echoes.through_node;
+        let wait = self.applicable_wait(node, Wait::Full).duration();
+        self.now.since(since) >= wait.max(2 * echoes.slowest())
+            && echoes.settled_at() >= self.node_control_due(node, since)
+    }
+
+    /// For how long the Node has brought no echo, which is zero until it is asked. `None` if the pod
+    /// carries the requests, or the Node cannot.
+    pub(crate) fn node_try_age(&self, node: &Node) -> Option<Duration> {
+        let requests = &node.node_requests;
+        let is_needed = requests.open_since().is_some() || !self.can_ask(node);
+        if !is_needed || !self.may_ask_through_node(node) || requests.is_denied(self.now) {
+            return None;
+        }
+        let asked_at = requests.open_since().or(requests.unechoed());
+        let since = asked_at.and_then(|at| self.node_silence_start(node, at));
+        Some(self.now.since(since.unwrap_or(self.now)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

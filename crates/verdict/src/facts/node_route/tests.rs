@@ -1,0 +1,85 @@
+use super::*;
+use crate::echo::Echo;
+use crate::facts::tests::Scene;
+use crate::tests::{TLS, at, each_prevents, prompt_echo, secs};
+
+/// The request is from `asked`, and the latest control request from `control`.
+fn scene(asked: u64, control: Echo) -> Scene {
+    let mut scene = Scene::new(Node::turn_lease_off);
+    scene.api.set_leases_suffice(false);
+    scene.node.ask_through_node(asked);
+    scene.echoes.through_node.record(control);
+    scene.echoes.expire(at(100));
+    scene
+}
+
+fn is_silent(scene: &Scene) -> bool {
+    scene.facts().kubelet.is_silent
+}
+
+#[test]
+fn a_request_through_the_node_gets_the_full_wait_and_no_shorter_one() {
+    for age in 40..50 {
+        let kubelet = scene(100 - age, prompt_echo(85)).facts().kubelet;
+        assert_eq!(kubelet.is_silent, age >= 46);
+        assert_eq!(kubelet.is_silent_with_witnesses, age >= 46);
+        assert_eq!(kubelet.node_try_age, Some(secs(age)));
+    }
+}
+
+#[test]
+fn silence_needs_a_control_from_late_in_the_wait_and_a_status_loop_after_its_echo() {
+    for (control, counts) in [(70, false), (71, true), (89, true), (90, false)] {
+        assert_eq!(is_silent(&scene(50, prompt_echo(control))), counts);
+    }
+}
+
+#[test]
+fn silence_restarts_with_each_sign_that_the_kubelet_lives_or_could_not_answer() {
+    each_prevents(
+        &scene(50, prompt_echo(85)),
+        is_silent,
+        &[
+            |scene| scene.node.verify(60, &[TLS]),
+            |scene| scene.node.heartbeats.record_status_report(at(60)),
+            |scene| scene.echoes.lose_api_server(at(45)),
+            |scene| {
+                let (asked_at, seen_at) = (at(70), at(96));
+                scene.echoes.through_node.record(Echo { asked_at, seen_at });
+            },
+        ],
+    );
+}
+
+#[test]
+fn a_kubelet_that_outlives_a_request_is_not_judged_by_it() {
+    let mut scene = scene(0, prompt_echo(85));
+    scene.node.heartbeats.record_status_report(at(46));
+    assert!(scene.facts().kubelet.has_open_request);
+    scene.node.heartbeats.record_status_report(at(47));
+    let kubelet = scene.facts().kubelet;
+    assert_eq!(
+        (kubelet.has_open_request, kubelet.node_try_age),
+        (false, None)
+    );
+}
+
+#[test]
+fn the_fallback_waits_for_the_node_only_while_that_can_carry_a_request() {
+    let mut scene = Scene::new(Node::turn_lease_off);
+    scene.api.set_leases_suffice(false);
+    each_prevents(
+        &scene,
+        |scene| scene.facts().kubelet.node_try_age == Some(secs(0)),
+        &[
+            |scene| scene.node.add_pod(),
+            |scene| scene.node.read_lease(90, 1),
+            |scene| scene.api.set_leases_suffice(true),
+            |scene| scene.node.node_requests = Default::default(),
+            |scene| {
+                scene.node.node_requests.request(at(100));
+                scene.node.node_requests.fail();
+            },
+        ],
+    );
+}

@@ -1,0 +1,126 @@
+use swimlet_protocol::MemberKey;
+
+use super::*;
+use crate::facts::tests::Scene;
+use crate::request::NodeRoute;
+use crate::tests::{REFUSAL, SILENCE, TLS, at, each_causes, each_prevents, node, queued};
+use crate::verdict::Verdict;
+
+/// A node without a pod that has lacked proof of life since 95 s.
+fn in_doubt() -> Scene {
+    let mut scene = Scene::new(|node| node.record_doubt(at(95), Some(at(95))));
+    scene.node.turn_lease_off();
+    scene.api.set_leases_suffice(false);
+    scene
+}
+
+/// The new case makes the leader read the Lease again.
+fn answer_tls(scene: &mut Scene) {
+    scene.node.verify(96, &[TLS]);
+    scene.node.turn_lease_off();
+}
+
+fn is_asked(scene: &Scene) -> bool {
+    is_due(&scene.view(), &scene.node)
+}
+
+#[test]
+fn the_node_is_asked_only_where_a_mark_would_follow_or_be_withheld() {
+    each_prevents(
+        &in_doubt(),
+        is_asked,
+        &[
+            |scene| scene.node.record_doubt(at(100), None),
+            |scene| scene.node.record_doubt(at(100), Some(at(99))),
+            |scene| scene.node.add_pod(),
+            answer_tls,
+            |scene| scene.node.read_lease(96, 1),
+            |scene| scene.node.seen.hold = true,
+            |scene| scene.node.marks.decide(queued(Verdict::Unreachable)),
+            |scene| scene.node.ask_through_node(96),
+            |scene| scene.node.node_requests.request(at(71)),
+            |scene| scene.node.node_requests = Default::default(),
+            |scene| drop(scene.breakers.set_shared_cause(at(99), Some(3))),
+        ],
+    );
+    let mut scene = in_doubt();
+    answer_tls(&mut scene);
+    each_causes(
+        &scene,
+        is_asked,
+        &[
+            |scene| scene.node.verify(97, &[REFUSAL]),
+            |scene| scene.node.verify(99, &[SILENCE; 2]),
+        ],
+    );
+}
+
+#[test]
+fn the_pod_is_asked_first_whatever_its_state() {
+    let mut scene = in_doubt();
+    scene.node.add_pod();
+    scene.node.requests.set_container(at(90), false);
+    each_causes(
+        &scene,
+        is_asked,
+        &[
+            |scene| scene.node.ask(98),
+            |scene| {
+                scene.node.requests.request(at(100), &"n0".parse().unwrap());
+                scene.node.requests.fail();
+            },
+        ],
+    );
+    scene.node.ask(99);
+    assert!(!is_asked(&scene), "its echo may still come");
+}
+
+#[test]
+fn a_node_gets_one_write_in_30_s_and_a_failed_one_is_repeated_after_10_s() {
+    let mut node = node(0);
+    node.turn_lease_off();
+    let mut requests = node.node_requests;
+    requests.request(at(0));
+    let mut failed = requests;
+    failed.fail();
+    assert!(!failed.is_free(at(9)) && failed.is_free(at(10)));
+    requests.update(at(1), NodeRoute::Requested);
+    let echo = requests.update(at(5), NodeRoute::Idle).unwrap();
+    assert_eq!((echo.asked_at, echo.seen_at), (at(0), at(5)));
+    assert!(!requests.is_free(at(29)) && requests.is_free(at(30)));
+}
+
+#[test]
+fn no_second_has_more_than_ten_requests() {
+    let (mut requester, mut node) = (NodeRequester::default(), node(0));
+    let mut sent = Vec::new();
+    for tick in 0..100 {
+        let now = at(0) + Duration::from_millis(50) * tick;
+        while requester.send(now, &mut node) {
+            assert!(requester.take().is_some());
+            sent.push(now);
+        }
+    }
+    assert_eq!(sent.len(), 50);
+    assert!(
+        sent.windows(11)
+            .all(|run| run[10].since(run[0]).as_secs() >= 1)
+    );
+}
+
+#[test]
+fn a_control_goes_to_a_reachable_node_once_it_can_count() {
+    let control = |asked| {
+        let mut scene = in_doubt();
+        scene.node.record_doubt(at(asked), Some(at(asked)));
+        scene.node.ask_through_node(asked);
+        scene.world.nodes.insert(scene.node.clone());
+        scene.peer(1).turn_lease_off();
+        scene.peer(1).miss(99);
+        scene.peer(2).turn_lease_off();
+        let slot = NodeRequester::default().next_control(&scene.view());
+        slot.map(|slot| scene.world.nodes[slot].seen.key)
+    };
+    assert_eq!(control(80), None);
+    assert_eq!(control(79), Some(MemberKey(2)));
+}
