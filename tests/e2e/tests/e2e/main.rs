@@ -25,6 +25,7 @@ mod install;
 mod leases_off;
 mod machines;
 mod mark_delay;
+mod node_requests;
 mod observe;
 mod outages;
 mod partitions;
@@ -37,6 +38,7 @@ mod regimes;
 mod repair;
 mod revoked;
 mod rollbacks;
+mod slow_etcd;
 mod stage;
 mod virtual_machine;
 mod webhooks;
@@ -200,9 +202,20 @@ const STAGES: &[Stage] = stages! {
         "leases_off_no_pod_is_patched_in_steady_state": leases_off::steady_state,
         "leases_off_a_node_that_loses_its_peers_is_not_marked": leases_off::node_loses_its_peers,
         "full_leases_off_a_zone_that_loses_its_peers_is_not_marked": leases_off::zone_loses_its_peers,
+        "leases_off_a_node_answers_through_its_status_while_pod_updates_are_denied": node_requests::kubelet_answers,
         "leases_off_a_node_that_shuts_down_is_marked": leases_off::shutdown,
         "leases_off_a_kubelet_that_loses_the_api_server_is_marked": proof::kubelet_loses_the_api_server,
         "leases_off_a_zone_that_loses_power_is_marked": leases_off::zone_loses_power,
+    }
+    World::without_swimlet(leases_off::setup(8)) => {
+        "full_bad_day_three_nodes_die_while_etcd_is_slow": slow_etcd::three_nodes_die,
+    }
+    proof::cluster() => {
+        "full_bad_day_a_node_dies_in_a_rollout_to_a_missing_image": node_requests::crash_in_a_stuck_rollout,
+        "full_bad_day_a_new_node_dies_before_its_agent_starts": node_requests::crash_of_a_new_node,
+    }
+    proof::cluster() => {
+        "full_bad_day_an_agent_restarts_behind_a_slow_pull": node_requests::restart_behind_a_slow_pull,
     }
     leases_off::cluster() => {
         "soak_without_leases_no_node_is_marked": leases_off::soak,
