@@ -6,6 +6,7 @@
 
 mod recorder;
 mod retention;
+mod store;
 mod track;
 
 use std::panic::AssertUnwindSafe;
@@ -15,29 +16,25 @@ use std::time::Duration;
 use futures::FutureExt;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::ConfigMap;
-use kube::api::{Api, PostParams};
-use kube::{Client, Resource};
-use swimlet_api::v1::history::{CONFIG_MAP, History, KEY};
+use kube::{Api, Client};
+use swimlet_api::v1::history::CONFIG_MAP;
+use swimlet_cluster::EdgeHandle;
 use swimlet_cluster::fault::timed;
-use swimlet_cluster::{EdgeHandle, Fault};
-use swimlet_protocol::lock;
+use swimlet_protocol::{Moment, lock};
 use swimlet_telemetry::Clock;
 use swimlet_verdict::constants::LEASE_DURATION_DEFAULT;
 use swimlet_verdict::{ApiHealth, Regime, WatchHealth};
 use tokio::sync::mpsc;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use crate::query::{self, JudgeQuery};
 pub(crate) use recorder::Recorder;
+pub(crate) use store::Store;
 
 /// The pause between two steps of each loop, and so the precision of a return's time.
 const TICK: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The ConfigMap with the settings owns the record, so an uninstall deletes both. If the record
-/// were in the manifests, a rollback to a release without it would delete it.
-const OWNER: &str = "swimlet";
 
 pub(crate) struct Task {
     pub(crate) recorder: Arc<Mutex<Recorder>>,
@@ -46,17 +43,27 @@ pub(crate) struct Task {
     pub(crate) queries: mpsc::Sender<JudgeQuery>,
     /// Not the client that marks nodes.
     pub(crate) client: Client,
-    pub(crate) namespace: String,
+    /// Locked during a sync, so that the last one waits for a periodic one.
+    pub(crate) store: tokio::sync::Mutex<Store>,
 }
 
 impl Task {
     /// Never returns.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self: Arc<Self>) {
         tokio::join!(
             self.repeat(|| self.follow_judge()),
             self.repeat(|| self.read_lease()),
-            self.repeat(|| self.store()),
+            self.repeat(|| self.sync(|recorder, now| recorder.sync_is_due(now))),
         );
+    }
+
+    /// Stores the record at a leader's shutdown. The handover need not wait for this, because the next
+    /// leader reads the record twice before it writes.
+    pub(crate) async fn stop(&self) {
+        let last_sync = timeout(TIMEOUT, self.sync(Recorder::handle_shutdown));
+        if last_sync.await.is_err() {
+            warn!(config_map = CONFIG_MAP, "storing the history timed out");
+        }
     }
 
     /// Repeats a step while this aggregator leads and its view of the Nodes is current.
@@ -101,40 +108,18 @@ impl Task {
         Some(())
     }
 
-    async fn store(&self) {
-        if !lock(&self.recorder).sync_is_due(self.clock.now()) {
+    async fn sync(&self, is_due: impl FnOnce(&mut Recorder, Moment) -> bool) {
+        let mut store = self.store.lock().await;
+        let now = self.clock.now();
+        if !is_due(&mut lock(&self.recorder), now) {
             return;
         }
-        let result = self.sync().await.map_err(|error| error.to_string());
+        let result = store.sync(&self.recorder, now).await;
+        let result = result.map_err(|error| error.to_string());
         if let Err(error) = &result {
             warn!(error, config_map = CONFIG_MAP, "cannot store the history");
         }
         lock(&self.recorder).handle_synced(self.clock.now(), result);
-    }
-
-    /// A write carries the resourceVersion of its read, so a former leader overwrites nothing.
-    async fn sync(&self) -> anyhow::Result<()> {
-        let maps = Api::<ConfigMap>::namespaced(self.client.clone(), &self.namespace);
-        let found = timed(TIMEOUT, maps.get_opt(CONFIG_MAP)).await?;
-        let mut map = found.unwrap_or_default();
-        let data = map.data.get_or_insert_default();
-        let stored = History::parse(data).map_err(anyhow::Error::msg)?;
-        let Some(record) = lock(&self.recorder).handle_stored(stored) else {
-            return Ok(());
-        };
-        data.insert(KEY.to_owned(), serde_json::to_string(&record)?);
-        let params = PostParams::default();
-        if map.metadata.name.is_some() {
-            timed(TIMEOUT, maps.replace(CONFIG_MAP, &params, &map)).await?;
-            return Ok(());
-        }
-        map.metadata.name = Some(CONFIG_MAP.to_owned());
-        map.metadata.owner_references = match timed(TIMEOUT, maps.get(OWNER)).await {
-            Err(Fault::NotFound) => None,
-            owner => owner?.owner_ref(&()).map(|owner| vec![owner]),
-        };
-        timed(TIMEOUT, maps.create(&params, &map)).await?;
-        Ok(())
     }
 }
 

@@ -183,7 +183,7 @@ pub async fn run(
         }),
         ..http::Sources::new(&aggregator, identity, config.profile, networks)
     };
-    record_incidents(&sources, &reviewer, &config, &mut tasks);
+    let record = record_incidents(&sources, &reviewer, &config, &mut tasks);
     let auth = Authorizer::new(reviewer, config.lease_namespace.clone());
     let v1 = http::router(sources, auth);
     let router = admin::router(metrics, readiness.clone()).merge(v1);
@@ -192,7 +192,10 @@ pub async fn run(
     tasks.spawn("admin endpoint", serve);
     let (edge, member) = (aggregator.edge.clone(), aggregator.member.clone());
     tasks.spawn_until_stop("readiness", update_readiness(edge, member, readiness));
-    supervisor::supervise(tasks.set, shutdown, || aggregator.stop()).await
+    let drain = || async {
+        tokio::join!(record.stop(), aggregator.stop());
+    };
+    supervisor::supervise(tasks.set, shutdown, drain).await
 }
 
 /// Starts the task behind `/v1/history`.
@@ -201,16 +204,17 @@ fn record_incidents(
     client: &kube::Client,
     config: &AggregatorConfig,
     tasks: &mut Tasks,
-) {
-    let task = incidents::Task {
+) -> Arc<incidents::Task> {
+    let task = Arc::new(incidents::Task {
         recorder: Arc::clone(&sources.recorder),
         clock: sources.member.clock(),
         edge: sources.edge.clone(),
         queries: sources.queries.clone(),
         client: client.clone(),
-        namespace: config.lease_namespace.clone(),
-    };
-    tasks.spawn_until_stop("incident record", task.run());
+        store: incidents::Store::new(client.clone(), &config.lease_namespace).into(),
+    });
+    tasks.spawn_until_stop("incident record", Arc::clone(&task).run());
+    task
 }
 
 /// Starts the tasks behind `/v1/network`, with pod-network monitoring if it is on.

@@ -15,7 +15,8 @@ use crate::units::ms;
 
 /// A longer time between two reports is a gap in the record.
 const GAP: Duration = Duration::from_secs(5);
-const WRITE_INTERVAL: Duration = Duration::from_secs(10);
+/// The record is read this often, so that its deletion is noticed, and written at most this often.
+const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 /// Without incidents, a write only extends the period covered.
 const IDLE_INTERVAL: Duration = Duration::from_secs(3_600);
 /// The longest wait after repeated errors.
@@ -36,6 +37,8 @@ pub(crate) struct Recorder {
     silences: [u64; Profile::ALL.len()],
     /// The end of the latest attempt to store the record; `None` if there was none since a gap.
     synced_at: Option<Moment>,
+    /// The start of the latest attempt that included a write.
+    written_at: Option<Moment>,
     retry_after: Duration,
     has_changed: bool,
     /// The `until_ms` of the latest record known to be stored, and of the latest one sent. A write that
@@ -144,25 +147,33 @@ impl Recorder {
     /// Whether to read the stored record, call [`Self::handle_stored`], write its result, and call
     /// [`Self::handle_synced`].
     pub(super) fn sync_is_due(&self, now: Moment) -> bool {
-        let interval = if self.has_changed {
-            WRITE_INTERVAL.max(self.retry_after)
-        } else {
-            IDLE_INTERVAL
-        };
+        let interval = SYNC_INTERVAL.max(self.retry_after);
         self.elapsed(now).is_some() && self.synced_at.is_none_or(|at| now.since(at) >= interval)
+    }
+
+    /// Returns whether to sync once more before the process exits.
+    pub(super) fn handle_shutdown(&mut self, now: Moment) -> bool {
+        self.has_changed = true;
+        self.is_current(now)
     }
 
     /// Returns the record to write. The first read after a gap leads to no write, because another
     /// leader may just have written.
-    pub(super) fn handle_stored(&mut self, stored: History) -> Option<History> {
+    pub(super) fn handle_stored(&mut self, now: Moment, stored: History) -> Option<History> {
         let until_ms = stored.until_ms;
         // A record that was deleted or emptied is restored from memory.
         if ![0, self.stored_ms, self.sent_ms].contains(&until_ms) {
             self.adopt(stored);
         }
         (self.stored_ms, self.sent_ms) = (until_ms, until_ms);
-        self.has_changed = self.synced_at.is_none();
-        self.synced_at?;
+        let is_old = self
+            .written_at
+            .is_none_or(|at| now.since(at) >= IDLE_INTERVAL);
+        self.has_changed |= self.synced_at.is_none() || until_ms == 0 || is_old;
+        if self.synced_at.is_none() || !take(&mut self.has_changed) {
+            return None;
+        }
+        self.written_at = Some(now);
         let mut record = self.snapshot();
         (self.sent_ms, record.error) = (record.until_ms, None);
         Some(record)
@@ -174,7 +185,7 @@ impl Recorder {
             (self.stored_ms, self.retry_after) = (self.sent_ms, Duration::ZERO);
         } else {
             self.has_changed = true;
-            self.retry_after = (self.retry_after * 2).clamp(WRITE_INTERVAL, RETRY_MAX);
+            self.retry_after = (self.retry_after * 2).clamp(SYNC_INTERVAL, RETRY_MAX);
         }
         self.record.error = result.err();
     }
@@ -204,6 +215,7 @@ impl Recorder {
             }
         }
         self.record.days = stored.days;
+        self.has_changed = true;
         for incident in stored.incidents.into_iter().chain(own) {
             self.resume(incident);
         }
@@ -212,7 +224,11 @@ impl Recorder {
 
     /// Returns the whole record; `None` while the stored one may be newer.
     pub(crate) fn history(&self, now: Moment) -> Option<History> {
-        (self.elapsed(now).is_some() && self.synced_at.is_some()).then(|| self.snapshot())
+        self.is_current(now).then(|| self.snapshot())
+    }
+
+    fn is_current(&self, now: Moment) -> bool {
+        self.elapsed(now).is_some() && self.synced_at.is_some()
     }
 
     /// Open incidents are folded only in this copy, so that they still get their outcome.

@@ -1,9 +1,10 @@
 //! The recorder in virtual time, with scripted nodes and a ConfigMap in memory.
 
+mod stored;
+
 use std::collections::BTreeMap;
 
-use swimlet_api::v1::history::{Incident, Outcome, Totals};
-use swimlet_protocol::Moment;
+use swimlet_api::v1::history::{History, Incident, Outcome, Totals};
 use swimlet_verdict::{NodeRef, RequestStatus, Verdict, WriteOutcome};
 
 use super::recorder::SAMPLES_MAX;
@@ -142,7 +143,7 @@ impl World {
     }
 
     fn sync(&mut self) -> Result<(), String> {
-        let Some(record) = self.recorder.handle_stored(self.stored.clone()) else {
+        let Some(record) = self.recorder.handle_stored(self.now(), self.stored.clone()) else {
             return Ok(());
         };
         self.writes.push(self.second);
@@ -363,6 +364,30 @@ fn failed_writes_and_a_deleted_record_lose_nothing() {
         assert_eq!(world.returns_after(300), (Outcome::Brief, Some(14_000)));
         assert_eq!(world.stored.error, None);
     }
+}
+
+#[test]
+fn a_deleted_record_is_restored_within_10_s_although_nothing_changes() {
+    let mut world = World::with_outage();
+    world.returns_after(9);
+    world.run(100);
+    let deleted = std::mem::take(&mut world.stored);
+    world.run(10);
+    assert_eq!(world.stored.incidents, deleted.incidents);
+}
+
+#[test]
+fn the_next_leader_continues_a_record_that_is_restored_after_its_first_read() {
+    let mut world = World::with_outage();
+    world.returns_after(9);
+    let deleted = std::mem::take(&mut world.stored);
+    let mut former = world.elect(0);
+    assert!(!world.recorder.handle_shutdown(world.now()), "a standby");
+    assert!(former.handle_shutdown(world.now()));
+    let restored = former.handle_stored(world.now(), History::default());
+    world.run(1);
+    world.stored = restored.unwrap();
+    assert_eq!([world.incident()], *deleted.incidents);
 }
 
 #[test]

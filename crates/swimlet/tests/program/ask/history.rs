@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::DeleteParams;
+use rustix::process::{Pid, Signal, kill_process};
 use swimlet_fixtures::edge::until;
 
 use super::*;
@@ -67,4 +68,26 @@ async fn without_the_permission_the_aggregator_is_ready_and_doctor_says_what_is_
         *edge,
         json!({ "api_answers": true, "nodes_fresh": true, "missing_rights": [] })
     );
+}
+
+/// A forced sync re-creates the settings, which deletes the record, and then restarts the aggregators.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_restores_the_record_before_it_exits() {
+    let mut place = Place::new(42).await;
+    let maps = Api::<ConfigMap>::namespaced(place.standin.client().unwrap(), NAMESPACE);
+    let record = json!({ "until_ms": 1, "incidents": [{ "node": "node-7", "outcome": "brief" }] });
+    let map = json!({ "metadata": { "name": NAME }, "data": { "v1.json": record.to_string() } });
+    let map = serde_json::from_value(map).unwrap();
+    maps.create(&PostParams::default(), &map).await.unwrap();
+    place.start_aggregator().await;
+    place.until("the leader's record", |place| {
+        place.json(&["history"])["warnings"] == json!([])
+    });
+
+    maps.delete(NAME, &DeleteParams::default()).await.unwrap();
+    let mut aggregator = place.aggregator.take().unwrap();
+    kill_process(Pid::from_child(&aggregator), Signal::TERM).unwrap();
+    assert!(aggregator.wait().unwrap().success());
+    let stored = words(&place.ask(&["history"]));
+    assert!(stored.contains("node-7"), "{stored}");
 }
