@@ -296,6 +296,34 @@ fn a_host_that_returns_without_its_kubelet_has_failed() {
 }
 
 #[test]
+fn a_mark_for_a_silent_kubelet_is_no_failure_if_the_kubelet_reverts_it_at_once() {
+    for (verdict, reverted_s, boot_id, outcome) in [
+        (Verdict::ApiCutOff, 10, "first", Outcome::Live),
+        (Verdict::ApiCutOff, 16, "first", Outcome::Failure),
+        (Verdict::ApiCutOff, 10, "second", Outcome::Failure),
+        (Verdict::KubeletDown, 10, "first", Outcome::Unknown),
+        (Verdict::KubeletDown, 16, "first", Outcome::Failure),
+        (Verdict::HeartbeatSilent, 10, "first", Outcome::Unknown),
+    ] {
+        let mut world = World::new();
+        world.run(60);
+        world.fail("a", "z", Marker::Swimlet(verdict, WriteOutcome::Written));
+        world.marks[0].0.began = world.now().before(Duration::from_secs(52));
+        let sample = world.a();
+        (sample.verdict, sample.missed, sample.is_unknown) = (Some(verdict), None, true);
+        world.run(reverted_s);
+        world.a().heartbeat = Some(world.now());
+        world.a().is_unknown = false;
+        world.a().boot_id = boot_id.to_owned();
+        assert_eq!(
+            world.returns_after(0),
+            (outcome, Some((53 + reverted_s) * 1_000)),
+            "{verdict} reverted after {reverted_s} s"
+        );
+    }
+}
+
+#[test]
 fn a_second_outage_is_a_second_incident() {
     let mut world = World::with_outage();
     world.run(9);

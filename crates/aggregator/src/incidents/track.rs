@@ -12,7 +12,8 @@ use crate::units::ms;
 /// A returning node's first heartbeat can precede its first answer to a peer, for example by the
 /// three seconds of a failing ARP lookup. Only a later failed check shows a live node.
 const RETURN_SKEW: Duration = Duration::from_secs(3);
-/// A kubelet with default settings renews its Lease, and reports a new boot ID, within this time.
+/// A running kubelet with default settings renews its Lease, reports a new boot ID and reverts a mark
+/// within this time.
 const KUBELET_ACTS_WITHIN: Duration = Duration::from_secs(15);
 /// A kubelet reverts a mark within this time of its host's return, even after a stalled watch.
 const REVERTS_WITHIN: Duration = Duration::from_secs(60);
@@ -214,15 +215,31 @@ impl Track {
             let is_cut_off = sample
                 .missed
                 .is_some_and(|at| at >= heartbeat + RETURN_SKEW);
-            if is_away && is_cut_off && incident.marked_ms.is_some() {
+            // With the other verdicts, the kubelet may have started just after the mark.
+            let was_running = incident.verdict == Verdict::ApiCutOff.as_str()
+                && self.awaits_revert(heartbeat)
+                && !sample.is_unknown;
+            if was_running || (is_away && is_cut_off && incident.marked_ms.is_some()) {
                 self.incident.outcome = Outcome::Live;
             }
         } else if self.presence == Presence::Away
             && self.silence == Silence::Proven
             && self.age_at(now) >= FAILURE_MS
+            && !self.awaits_revert(now)
         {
             self.conclude(Outcome::Failure);
         }
+    }
+
+    /// Whether swimlet's mark rests on a silent kubelet, and a running one may not have reverted it yet.
+    /// Such a mark comes when the incident is already as old as a failure.
+    fn awaits_revert(&self, at: Moment) -> bool {
+        let incident = &self.incident;
+        let marked = incident.node_marked_ms.or(incident.marked_ms);
+        let elapsed = marked.map(|marked| self.age_at(at).saturating_sub(marked));
+        incident.enforced
+            && incident.verdict != Verdict::Unreachable.as_str()
+            && elapsed.is_some_and(|elapsed| elapsed < ms(KUBELET_ACTS_WITHIN))
     }
 
     pub(super) fn close(&mut self) {

@@ -38,7 +38,7 @@ impl Advice {
         let week = last_week(record);
         let (action, text) = if week.live > 0 {
             let text = format!(
-                "Peers took {} for dead. Fix the network, and check `heartbeat requests` in doctor",
+                "swimlet took {} for dead. Check the network, and `heartbeat requests` in doctor",
                 count(week.live, "live node")
             );
             (Action::Investigate, text)
