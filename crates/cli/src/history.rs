@@ -27,6 +27,8 @@ const COLUMNS: [&str; 6] = [
     "AWAY",
     "OUTCOME",
 ];
+/// A mark this early was the first evidence of its outage, which began at an unknown time before it.
+const UNTIMED_MS: u64 = 100;
 
 /// Which incidents to show.
 #[derive(Default)]
@@ -206,11 +208,18 @@ impl Overview {
 
 fn row(incident: &Incident) -> [String; 6] {
     let would = if incident.enforced { "" } else { "would: " };
+    let marks = [incident.marked_ms, incident.kubernetes_ms];
+    let is_untimed = marks.iter().flatten().any(|ms| *ms < UNTIMED_MS);
+    let over = if is_untimed { "over " } else { "" };
+    let mark = |ms| match ms {
+        0..UNTIMED_MS => "marked".to_owned(),
+        _ => age(ms),
+    };
     let swimlet = match (incident.marked_ms, incident.node_marked_ms) {
         (None, _) => "-".to_owned(),
-        (Some(pods), None) => format!("{would}{}, pods only", age(pods)),
-        (Some(pods), Some(node)) if pods == node => format!("{would}{}", age(pods)),
-        (Some(pods), Some(node)) => format!("{would}{}, Node {}", age(pods), age(node)),
+        (Some(pods), None) => format!("{would}{}, pods only", mark(pods)),
+        (Some(pods), Some(node)) if pods == node => format!("{would}{}", mark(pods)),
+        (Some(pods), Some(node)) => format!("{would}{}, Node {}", mark(pods), mark(node)),
     };
     let outcome = match incident.outcome {
         Outcome::Live => "live node",
@@ -219,13 +228,14 @@ fn row(incident: &Incident) -> [String; 6] {
         _ if incident.open => "still open",
         _ => "not known",
     };
+    let away = incident.away_ms.map(|ms| format!("{over}{}", age(ms)));
     let no_end = if incident.open { "ongoing" } else { "?" };
     [
         date(incident.began_ms),
         incident.node.clone(),
         swimlet,
-        incident.kubernetes_ms.map_or("-".to_owned(), age),
-        incident.away_ms.map_or(no_end.to_owned(), age),
+        incident.kubernetes_ms.map_or("-".to_owned(), mark),
+        away.unwrap_or_else(|| no_end.to_owned()),
         outcome.to_owned(),
     ]
 }

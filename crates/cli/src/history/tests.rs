@@ -113,6 +113,30 @@ fn filters_change_the_totals_but_not_the_advice() {
 }
 
 #[test]
+fn a_mark_without_earlier_evidence_gets_no_time() {
+    for (times, cells) in [
+        (
+            json!({ "kubernetes_ms": 0, "away_ms": 12_000 }),
+            ["-", "marked", "over 12 s"],
+        ),
+        (
+            json!({ "kubernetes_ms": 30, "open": true }),
+            ["-", "marked", "ongoing"],
+        ),
+        (
+            json!({ "marked_ms": 0, "node_marked_ms": 0, "enforced": true }),
+            ["marked", "-", "?"],
+        ),
+        (
+            json!({ "kubernetes_ms": 400, "away_ms": 12_000 }),
+            ["-", "0.4 s", "12 s"],
+        ),
+    ] {
+        assert_eq!(row(&from_value(times).unwrap())[2..5], cells);
+    }
+}
+
+#[test]
 fn an_odd_incident_stays_one_line_of_text() {
     let odd = json!({
         "node": format!("{}\n\u{1b}[2J", "n".repeat(200)), "began_ms": u64::MAX,

@@ -34,7 +34,7 @@ async fn a_damaged_record_is_reported_and_kept_until_it_is_deleted() {
         .patch_status("node-1", &params, &unknown)
         .await
         .unwrap();
-    prints(&place, "history", "node-1 - 0.0 s ongoing");
+    prints(&place, "history", "node-1 - marked ongoing");
     nodes
         .delete("node-1", &DeleteParams::default())
         .await
