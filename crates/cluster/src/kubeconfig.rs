@@ -94,11 +94,14 @@ fn merged(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
     paths.iter().try_fold(Kubeconfig::default(), |all, path| {
         let mut next = Kubeconfig::read_from(path)?;
         next.current_context = next.current_context.filter(|name| !name.is_empty());
+        // kube has resolved each path against the file's directory, even an empty one.
+        let empty_path = path.parent().unwrap_or(path).join("");
+        let empty_path = empty_path.to_str().unwrap_or_default();
         for named in &mut next.clusters {
-            normalize(&mut named.cluster);
+            normalize(&mut named.cluster, empty_path);
         }
         for named in &mut next.auth_infos {
-            normalize(&mut named.auth_info);
+            normalize(&mut named.auth_info, empty_path);
         }
         all.merge(next)
     })
@@ -106,11 +109,11 @@ fn merged(paths: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
 
 /// Unsets the empty fields of a cluster or user, and joins the lines of its base64 data. It goes
 /// through JSON because kube hides some of the fields in secret strings.
-fn normalize<Entry: Serialize + DeserializeOwned>(entry: &mut Option<Entry>) {
+fn normalize<Entry: Serialize + DeserializeOwned>(entry: &mut Option<Entry>, empty_path: &str) {
     let normalized = || {
         let mut fields: Map<_, _> =
             serde_json::from_value(serde_json::to_value(&*entry).ok()?).ok()?;
-        fields.retain(|_, value| value != "");
+        fields.retain(|_, value| value != "" && value != empty_path);
         for (key, value) in &mut fields {
             if let (true, Value::String(data)) = (key.ends_with("-data"), value) {
                 data.retain(|character| !matches!(character, '\r' | '\n'));
@@ -209,6 +212,27 @@ contexts: [{name: home, context: {cluster: home}}]
         assert_eq!(proxy_in(&file, None), None);
         let proxy = proxy_in(&file, Some("work"));
         assert_eq!(proxy.as_deref(), Some("http://bastion:3128"));
+    }
+
+    #[tokio::test]
+    async fn an_empty_path_is_unset_and_a_relative_one_is_resolved() {
+        let folder = TempDir::new().unwrap();
+        let path = folder.child("config");
+        let text = "
+clusters: [{name: c, cluster: {server: https://c:6443, certificate-authority: ''}}]
+contexts: [{name: a, context: {cluster: c, user: a}}, {name: b, context: {cluster: c, user: b}}]
+users:
+- {name: a, user: {token: t, tokenFile: '', client-certificate: '', client-key: ''}}
+- {name: b, user: {tokenFile: token}}
+";
+        std::fs::write(&path, text).unwrap();
+        let config = read(Some(&path), Some("a".into())).await.unwrap();
+        assert_eq!(config.root_cert, None);
+        let user = serde_json::to_value(config.auth_info).unwrap();
+        assert_eq!(user, serde_json::json!({ "token": "t" }));
+        let config = read(Some(&path), Some("b".into())).await.unwrap();
+        let token_file = config.auth_info.token_file.map(PathBuf::from);
+        assert_eq!(token_file, Some(folder.child("token")));
     }
 
     #[test]

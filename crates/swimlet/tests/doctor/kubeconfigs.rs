@@ -136,8 +136,8 @@ async fn shapes(
         let (first, rest) = data.as_str().unwrap().split_at(76);
         *data = json!(format!("{first}\n{rest}\n"));
     }
-    let empty =
-        json!({ "token": token["token"], "client-certificate-data": "", "client-key-data": "" });
+    let empty = json!({ "token": token["token"], "client-certificate-data": "", "client-key-data": "",
+        "client-certificate": "", "client-key": "", "tokenFile": "" });
     let p521 = lab.user("ecparam -name secp521r1 -genkey", 3);
     vec![
         ("k3s", trust(), lab.user(P256, 3), None),
