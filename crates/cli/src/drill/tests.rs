@@ -120,10 +120,14 @@ impl Outage {
         let show = |page: Page| text.borrow_mut().push_str(&page.plain());
         let (ending, timeline) =
             measure(&workload(&cluster), &options, pending::<()>(), show).await?;
+        let text = text.take();
+        let ends = timeline.iter().map(|entry| entry.seconds.unwrap_or(NEVER));
+        assert!(ends.is_sorted(), "{timeline:#?}");
+        assert!(text.contains(&rows(&timeline).plain()), "{text}");
         Ok(Drilled {
             ending,
             timeline,
-            text: text.take(),
+            text,
         })
     }
 }
@@ -206,6 +210,29 @@ async fn every_stage_is_timed_even_if_a_third_of_the_api_requests_hang() {
         drilled.assert_times(OpenConnection, &[8.0, 8.0], 0.15);
         assert_eq!(drilled.slow(true), []);
     }
+}
+
+/// [`Outage::drill`] checks that the text and the JSON output have the same order.
+#[tokio::test(start_paused = true)]
+async fn the_timeline_is_in_order_of_time() {
+    let outage = Outage {
+        node: 10.0,
+        requests: [9.0, 7.0],
+        ..ENFORCED
+    };
+    let timeline = outage.drill().await.unwrap().timeline;
+    let order = timeline.iter().map(|entry| entry.stage);
+    let expected = [
+        LastAnswer,
+        PodMark,
+        Endpoint,
+        NewRequests,
+        OpenConnection,
+        OpenConnection,
+        NewRequests,
+        NodeMark,
+    ];
+    assert_eq!(Vec::from_iter(order), expected);
 }
 
 #[tokio::test(start_paused = true)]

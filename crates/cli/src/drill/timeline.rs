@@ -67,7 +67,10 @@ pub(super) struct Timeline {
     /// The last answer, once the node is silent.
     cut: Option<f64>,
     node_runs: bool,
+    /// Those that were returned are in order of time, and a stage that never ended comes last.
     entries: Vec<Entry>,
+    /// How many of them were returned.
+    shown: usize,
 }
 
 impl Timeline {
@@ -80,7 +83,10 @@ impl Timeline {
 
     pub(super) fn record_sample(&mut self, client: usize, sample: Sample, received: f64) {
         let (origin, latest) = self.clients.entry(client).or_insert((f64::MAX, sample));
-        *origin = origin.min(received - sample.now);
+        // A later correction could reorder the entries.
+        if self.cut.is_none() {
+            *origin = origin.min(received - sample.now);
+        }
         if sample.now > latest.now {
             *latest = sample;
         }
@@ -123,7 +129,7 @@ impl Timeline {
         !self.has(stage, None) && (stage != Stage::WouldMark || is_undetected)
     }
 
-    /// Returns the entries that the readings since the last call have settled.
+    /// Returns the next entries, once no earlier one can follow.
     pub(super) fn advance(&mut self) -> Vec<Entry> {
         let latest = |time: fn(&Sample) -> f64| {
             let times = self
@@ -136,7 +142,6 @@ impl Timeline {
             latest(|sample| sample.answered),
             latest(|sample| sample.now),
         );
-        let known = self.entries.len();
         match self.cut {
             None if now - answered >= SILENT_S => {
                 self.cut = Some(answered);
@@ -150,8 +155,9 @@ impl Timeline {
             }
             None => {}
             // Nothing has reacted to this silence, so the real cut may still come.
-            Some(cut) if answered > cut + SILENT_S / 2.0 && known == 1 => {
+            Some(cut) if answered > cut + SILENT_S / 2.0 && self.entries.len() == 1 => {
                 self.entries.clear();
+                self.shown = 0;
                 let text = "it answers again; waiting for the cut";
                 self.add(Stage::LastAnswer, None, answered, Some(answered), text);
                 self.cut = None;
@@ -166,7 +172,31 @@ impl Timeline {
                 self.settle_clients(cut);
             }
         }
-        self.entries[known..].to_vec()
+        let settled = self.cut.map_or(0.0, |cut| since(cut, self.settled_until()));
+        self.show_until(settled)
+    }
+
+    /// The earliest time that a further entry can have. A failed request is known to be the last only
+    /// [`QUIET_S`] later.
+    fn settled_until(&self) -> f64 {
+        let marks = self.unmarked.iter();
+        let marks = marks.filter_map(|(stage, time)| self.awaits(*stage).then_some(*time));
+        let clients = self.clients.iter().flat_map(|(index, (origin, sample))| {
+            [
+                (Stage::NewRequests, sample.failed),
+                (Stage::OpenConnection, sample.now),
+            ]
+            .map(|(stage, time)| (!self.has(stage, Some(*index))).then_some(origin + time))
+        });
+        marks.chain(clients.flatten()).fold(f64::INFINITY, f64::min)
+    }
+
+    fn show_until(&mut self, seconds: f64) -> Vec<Entry> {
+        let waiting = &mut self.entries[self.shown..];
+        waiting.sort_by(|one, other| one.end().total_cmp(&other.end()));
+        let due = waiting.partition_point(|entry| entry.end() <= seconds);
+        self.shown += due;
+        waiting[..due].to_vec()
     }
 
     fn settle_clients(&mut self, cut: f64) {
@@ -208,9 +238,8 @@ impl Timeline {
         self.node_runs.then_some(Ending::NodeRuns)
     }
 
-    /// Adds and returns an entry for each stage that was not seen to end.
+    /// Adds an entry for each stage that was not seen to end, and returns all remaining entries.
     pub(super) fn close(&mut self) -> Vec<Entry> {
-        let known = self.entries.len();
         for (stage, text) in MARKS {
             let earliest = self.unmarked.get(&stage).copied().unwrap_or_default();
             self.add(stage, None, earliest, None, text);
@@ -234,12 +263,10 @@ impl Timeline {
                 );
             }
         }
-        self.entries[known..].to_vec()
+        self.show_until(f64::INFINITY)
     }
 
-    pub(super) fn into_entries(mut self) -> Vec<Entry> {
-        self.entries
-            .sort_by_key(|entry| (entry.stage, entry.client.clone()));
+    pub(super) fn into_entries(self) -> Vec<Entry> {
         self.entries
     }
 
@@ -255,19 +282,27 @@ impl Timeline {
         if let Some(cut) = self.cut
             && !self.has(stage, client)
         {
-            let since_cut = |time: f64| ((time - cut).max(0.0) * 10.0).round() / 10.0;
             self.entries.push(Entry {
                 stage,
                 client: client.map(|index| self.nodes[index].clone()),
-                seconds: to.map(since_cut),
-                earliest: since_cut(from),
+                seconds: to.map(|to| since(cut, to)),
+                earliest: since(cut, from),
                 text: text.to_owned(),
             });
         }
     }
 }
 
+/// Rounded to the tenth of a second that is shown.
+fn since(cut: f64, time: f64) -> f64 {
+    ((time - cut).max(0.0) * 10.0).round() / 10.0
+}
+
 impl Entry {
+    fn end(&self) -> f64 {
+        self.seconds.unwrap_or(f64::INFINITY)
+    }
+
     /// For how long the API gave no reading before this one.
     pub(super) fn uncertainty_s(&self) -> f64 {
         self.seconds.map_or(0.0, |seconds| seconds - self.earliest)
