@@ -1,5 +1,6 @@
 //! Whole drills in virtual time, against a mock API server that plays an outage.
 
+mod pods;
 mod sockets;
 
 use std::cell::RefCell;
@@ -152,7 +153,14 @@ fn hanging(cluster: Cluster, hangs: impl Fn(usize) -> bool + Send + 'static) -> 
 }
 
 fn workload(cluster: &Cluster) -> Workload<'_> {
-    let agent = |node| serde_json::from_value(json!({ "nodeName": node })).unwrap();
+    let agent = |node| {
+        let resources =
+            json!({ "requests": { "cpu": "50m" }, "limits": { "cpu": "1", "memory": "1Gi" } });
+        let agent = json!({ "nodeName": node, "priorityClassName": "system-node-critical",
+            "tolerations": [{ "key": "dedicated" }],
+            "containers": [{ "name": "swimlet", "resources": resources }] });
+        serde_json::from_value(agent).unwrap()
+    };
     Workload::new(cluster, ["target", "a", "b"].map(agent).into())
 }
 

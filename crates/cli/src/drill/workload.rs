@@ -15,6 +15,7 @@ use crate::cluster::{API_TIMEOUT, Cluster};
 
 /// Not among the ports that the connection cleaner spares.
 const PORT: u16 = 8080;
+const NAME: &str = "app.kubernetes.io/name";
 const INSTANCE: &str = "app.kubernetes.io/instance";
 /// Short, because any pooled connection may lead to the dead node. The next request takes another.
 pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,7 +32,7 @@ pub(super) struct Workload<'a> {
 }
 
 impl<'a> Workload<'a> {
-    /// Each pod takes its node and its image from one of `agents`. Pod 0 is the target.
+    /// Each pod takes its node, image and resources from one of `agents`. Pod 0 is the target.
     pub(super) fn new(cluster: &'a Cluster, agents: Vec<PodSpec>) -> Self {
         let name = format!("swimlet-drill-{:08x}", swimlet_process::random_seed() >> 32);
         Self {
@@ -54,7 +55,7 @@ impl<'a> Workload<'a> {
     }
 
     pub(super) async fn create(&self, lifetime: Duration) -> Result<()> {
-        let labels = json!({ "app.kubernetes.io/name": "swimlet-drill", INSTANCE: self.name });
+        let labels = json!({ NAME: "swimlet-drill", INSTANCE: self.name });
         let service = json!({ "metadata": { "name": self.name, "labels": labels },
             "spec": { "selector": labels, "ports": [{ "port": PORT }] } });
         let service = self.post("services", &service).await;
@@ -63,10 +64,17 @@ impl<'a> Workload<'a> {
         let address = SocketAddr::new(ip.parse().context("the Service has no cluster IP")?, PORT);
         let owner = json!({ "apiVersion": "v1", "kind": "Service", "name": self.name,
             "uid": service["metadata"]["uid"] });
+        // No service mesh, as for the network probe: its proxy would retry or accept a failed request.
+        let mut metadata = json!({
+            "labels": { NAME: labels[NAME], INSTANCE: self.name, "sidecar.istio.io/inject": "false",
+                "istio.io/dataplane-mode": "none", "kuma.io/sidecar-injection": "disabled" },
+            "annotations": { "linkerd.io/inject": "disabled", "consul.hashicorp.com/connect-inject": "false" },
+            "ownerReferences": [owner],
+        });
         for (index, agent) in self.agents.iter().enumerate() {
-            let name = format!("{}-{index}", self.name);
+            metadata["name"] = json!(format!("{}-{index}", self.name));
             let pod = json!({
-                "metadata": { "name": name, "labels": labels, "ownerReferences": [owner] },
+                "metadata": metadata,
                 "spec": pod_spec(agent, address, lifetime.as_secs() + MARGIN_S, index == 0)?,
             });
             let created = self.post("pods", &pod).await;
@@ -151,15 +159,18 @@ impl<'a> Workload<'a> {
     }
 }
 
+/// The namespace has admitted the agent's resources and tolerations, so they fit its limit ranges and
+/// its quotas' required fields. With the agent's priority, a full node would evict a workload.
 fn pod_spec(agent: &PodSpec, service: SocketAddr, seconds: u64, is_target: bool) -> Result<Value> {
     let container = agent
         .containers
         .iter()
         .find(|container| container.name == "swimlet");
     let container = container.context("an agent's pod has no container named swimlet")?;
+    let resources = container.resources.clone().unwrap_or_default();
     Ok(json!({
         "nodeName": agent.node_name,
-        "tolerations": [{ "operator": "Exists" }],
+        "tolerations": agent.tolerations,
         "imagePullSecrets": agent.image_pull_secrets,
         "automountServiceAccountToken": false,
         "enableServiceLinks": false,
@@ -175,7 +186,7 @@ fn pod_spec(agent: &PodSpec, service: SocketAddr, seconds: u64, is_target: bool)
             "imagePullPolicy": container.image_pull_policy,
             "args": ["drill-pod", service, seconds.to_string(), is_target.to_string()],
             "terminationMessagePolicy": "FallbackToLogsOnError",
-            "resources": { "requests": { "cpu": "10m", "memory": "16Mi" }, "limits": { "memory": "64Mi" } },
+            "resources": { "requests": resources.requests, "limits": resources.limits },
             "securityContext": { "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true,
                 "capabilities": { "drop": ["ALL"] } },
         }],
