@@ -22,7 +22,7 @@ use serde_json::json;
 use swimlet_process::os::Signals;
 use swimlet_process::settings::{For, arguments};
 use swimlet_protocol::NodeName;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::Cluster;
 use crate::config::Output;
@@ -85,16 +85,17 @@ async fn drill(cluster: &Cluster, options: &Options, output: Output) -> Result<E
     show(page);
 
     let mut signals = Signals::listen()?;
-    let workload = Workload::new(cluster, plan.agents);
+    let mut workload = Workload::new(cluster, plan.agents);
     let measured = async {
         // A signal waits for this, because a cancelled request could create an object after the removal.
         workload.create(START_TIMEOUT + options.timeout).await?;
-        measure(&workload, options, signals.next(), show).await
+        measure(&mut workload, options, signals.next(), show).await
     };
     let code = measured.await.map(|(ending, timeline)| {
+        let left_out = Vec::from_iter(workload.left_out.values());
         let slow = causes::of(&timeline, plan.is_control_plane);
         let report = json!({ "node": options.node, "expected": plan.expected, "result": ending,
-            "timeline": timeline, "slow": slow });
+            "timeline": timeline, "slow": slow, "left_out": left_out });
         crate::print(output, &report, || causes::page(&slow));
         ExitCode::from(u8::from(ending != Ending::Complete))
     });
@@ -115,19 +116,19 @@ async fn drill(cluster: &Cluster, options: &Options, output: Output) -> Result<E
 
 /// Waits for the pods, asks for the cut, and shows each stage once it is known.
 async fn measure(
-    workload: &Workload<'_>,
+    workload: &mut Workload<'_>,
     options: &Options,
     interrupt: impl Future,
     show: impl Fn(Page),
 ) -> Result<(Ending, Vec<Entry>)> {
     let mut interrupt = pin!(interrupt);
-    let mut timeline = Timeline::new(workload.nodes().skip(1));
-    let mut poller = Poller::new(workload, &options.node).await?;
-    tokio::select! {
-        started = start(workload, &mut poller, &mut timeline) => started?,
+    let (mut poller, mut timeline) = tokio::select! {
+        started = start(workload, &options.node) => started?,
         _ = &mut interrupt => return Ok((Ending::Interrupted, Vec::new())),
-    }
+    };
     let mut page = Page::default();
+    let never_ran = Vec::from_iter(workload.left_out.keys().copied());
+    list_left_out(&mut page, workload, &[]);
     page.paragraph(&format!(
         "Cut the power of {} now, and leave it off until the drill ends. Ctrl-C cancels.",
         options.node
@@ -138,15 +139,17 @@ async fn measure(
     let mut deadline = pin!(sleep(options.timeout));
     let ending = loop {
         tokio::select! {
-            () = poller.read_into(&mut timeline) => show(rows(&timeline.advance())),
+            read = poller.read_into(&mut timeline, workload) => read?,
             () = &mut deadline => break Ending::TimedOut,
             _ = &mut interrupt => break Ending::Interrupted,
         }
+        show(rows(&timeline.advance()));
         if let Some(ending) = timeline.ending() {
             break ending;
         }
     };
     let mut page = rows(&timeline.close());
+    list_left_out(&mut page, workload, &never_ran);
     page.paragraph(ending.describe());
     if let (Ending::TimedOut, Some(error)) = (ending, poller.error()) {
         page.row("Error", error, Tone::Warning);
@@ -156,25 +159,36 @@ async fn measure(
 }
 
 /// Returns once a failed request can only be due to the cut.
-async fn start(
-    workload: &Workload<'_>,
-    poller: &mut Poller<'_>,
-    timeline: &mut Timeline,
-) -> Result<()> {
+async fn start<'a, 'cluster: 'a>(
+    workload: &mut Workload<'cluster>,
+    node: &'a str,
+) -> Result<(Poller<'a>, Timeline)> {
     let mut obstacle = String::new();
+    let since = Instant::now();
     let started = timeout(START_TIMEOUT, async {
-        while let Some(pending) = workload.pending().await? {
+        while let Some(pending) = workload.pending(since).await? {
             obstacle = pending;
             sleep(Duration::from_secs(1)).await;
         }
+        let mut timeline = Timeline::new(workload.clients());
+        let mut poller = Poller::new(workload, node).await?;
         while let Some(problem) = timeline.obstacle() {
             obstacle = poller.error().cloned().unwrap_or(problem);
-            poller.read_into(timeline).await;
+            poller.read_into(&mut timeline, workload).await?;
         }
-        Ok(())
+        Ok((poller, timeline))
     });
     let started = started.await.ok();
     started.with_context(|| format!("the drill did not start in {START_TIMEOUT:?}: {obstacle}"))?
+}
+
+fn list_left_out(page: &mut Page, workload: &Workload<'_>, already_listed: &[usize]) {
+    for (index, client) in &workload.left_out {
+        if !already_listed.contains(index) {
+            let text = format!("the client on {}: {}", client.node, client.reason);
+            page.row("Left out", &text, Tone::Warning);
+        }
+    }
 }
 
 fn rows(entries: &[Entry]) -> Page {

@@ -15,20 +15,24 @@ use swimlet_cluster::Fault;
 use tokio::time::{Instant, sleep_until};
 
 use super::timeline::{Stage, Timeline};
-use super::workload::{ATTEMPT_TIMEOUT, Workload};
+use super::workload::{ATTEMPT_TIMEOUT, Workload, failure};
 use crate::cluster::{API_TIMEOUT, Cluster};
 use crate::pages::get;
 
 /// No multiple of the clients' log interval, so that some reads find a line that was just written.
-/// With [`ATTEMPT_TIMEOUT`], it bounds the reads in flight at 70.
+/// With [`ATTEMPT_TIMEOUT`], it bounds the reads in flight at 80.
 const INTERVAL: Duration = Duration::from_millis(270);
 /// A log has its own times, so it is read only in every third round.
 const LOG_ROUNDS: usize = 3;
+/// A client's pod is read only to notice its eviction.
+const POD_ROUNDS: usize = 9;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     Mark(Stage),
+    /// A client's log, by the index of its pod.
     Client(usize),
+    ClientPod(usize),
 }
 
 /// A response, and when its request was sent.
@@ -67,9 +71,11 @@ impl<'a> Poller<'a> {
             (Stage::Endpoint, format!("{slices}?{of_service}&{cached}")),
         ];
         let mut paths = BTreeMap::from(marks.map(|(stage, path)| (Source::Mark(stage), path)));
-        for pod in 1..workload.nodes().count() {
-            let log = format!("{}/log?container=drill&tailLines=1", workload.pod_path(pod));
-            paths.insert(Source::Client(pod - 1), log);
+        for (index, _) in workload.clients() {
+            let pod = workload.pod_path(index);
+            let log = format!("{pod}/log?container=drill&tailLines=1");
+            paths.insert(Source::Client(index), log);
+            paths.insert(Source::ClientPod(index), pod);
         }
         Ok(Self {
             cluster,
@@ -89,18 +95,37 @@ impl<'a> Poller<'a> {
         self.errors.values().next()
     }
 
-    /// Records one response, or starts a round of reads. It may be cancelled.
-    pub(super) async fn read_into(&mut self, timeline: &mut Timeline) {
+    /// Records one response, or starts a round of reads. It may be cancelled. Fails once no client runs.
+    pub(super) async fn read_into(
+        &mut self,
+        timeline: &mut Timeline,
+        workload: &mut Workload<'_>,
+    ) -> Result<()> {
         let reading = tokio::select! {
             Some(reading) = self.in_flight.next() => reading,
-            () = sleep_until(self.next_round) => return self.start_round(timeline),
+            () = sleep_until(self.next_round) => {
+                self.start_round(timeline);
+                return Ok(());
+            }
         };
         let source = reading.0;
+        // Its client may have been left out since the request.
+        let Some(path) = self.paths.get(&source) else {
+            return Ok(());
+        };
         self.errors.remove(&source);
-        if let Err(error) = self.record(reading, timeline) {
-            let error = format!("cannot read {}: {error}", self.paths[&source]);
-            self.errors.insert(source, error);
+        if let (Source::ClientPod(index), Some(reason)) = (source, failure(&reading.2)) {
+            for source in [source, Source::Client(index)] {
+                self.paths.remove(&source);
+                self.errors.remove(&source);
+            }
+            timeline.leave_out(index);
+            workload.leave_out(index, reason)?;
+        } else if let Err(error) = self.record(reading, timeline) {
+            self.errors
+                .insert(source, format!("cannot read {path}: {error}"));
         }
+        Ok(())
     }
 
     fn start_round(&mut self, timeline: &Timeline) {
@@ -110,6 +135,7 @@ impl<'a> Poller<'a> {
             let is_due = match source {
                 Source::Mark(stage) => timeline.awaits(stage),
                 Source::Client(index) => (self.round + index).is_multiple_of(LOG_ROUNDS),
+                Source::ClientPod(index) => (self.round + index).is_multiple_of(POD_ROUNDS),
             };
             if is_due {
                 let read =
@@ -125,6 +151,7 @@ impl<'a> Poller<'a> {
             (Source::Client(index), Ok(line)) => {
                 timeline.record_sample(index, serde_json::from_value(line)?, received);
             }
+            (Source::ClientPod(_), Ok(_)) => {}
             (Source::Mark(Stage::PodMark), Ok(pod)) if has_exited(&pod) => timeline.record_exit(),
             (Source::Mark(stage), Ok(object)) => match self.mark(stage, &object) {
                 Some(text) => timeline.record_mark(stage, text, received),

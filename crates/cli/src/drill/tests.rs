@@ -11,7 +11,6 @@ use std::sync::{Arc, Mutex};
 use axum::http::{Request, Response};
 use kube::client::Body;
 use serde_json::Value;
-use tokio::time::Instant;
 
 use super::pod::{Connection, Sample};
 use super::timeline::Stage::{
@@ -36,6 +35,8 @@ struct Outage {
     silences: [Range<f64>; 2],
     rebooted: f64,
     deleted: f64,
+    /// When the pod of client `a` gets this status, and loses its log.
+    client: (f64, &'static str),
     /// In this period, every nth API request hangs.
     hangs: (Range<f64>, usize),
 }
@@ -50,6 +51,7 @@ const ENFORCED: Outage = Outage {
     silences: [0.0..NEVER, 0.0..0.0],
     rebooted: NEVER,
     deleted: NEVER,
+    client: (NEVER, ""),
     hangs: (0.0..0.0, 1),
 };
 
@@ -68,7 +70,15 @@ impl Outage {
         };
         let event =
             |name| json!({ "metadata": { "name": name }, "reason": "WouldSetReadyUnknown" });
+        let is_stopped = now > self.client.0;
         ok(&match path.rsplit('/').next().unwrap() {
+            "log" if is_stopped && path.ends_with("-1/log") => return refusal(400, "no container"),
+            pod if is_stopped && pod.ends_with("-1") => {
+                json!({ "status": serde_json::from_str::<Value>(self.client.1).unwrap() })
+            }
+            pod if pod.ends_with("-1") || pod.ends_with("-2") => {
+                json!({ "status": { "phase": "Running" } })
+            }
             "log" => json!(self.sample(usize::from(path.ends_with("-2/log")), now)),
             "events" if now < self.would_mark => json!({ "items": [event("old")] }),
             "events" => json!({ "items": [event("old"), event("new")] }),
@@ -120,7 +130,7 @@ impl Outage {
         let text = RefCell::new(String::new());
         let show = |page: Page| text.borrow_mut().push_str(&page.plain());
         let (ending, timeline) =
-            measure(&workload(&cluster), &options, pending::<()>(), show).await?;
+            measure(&mut workload(&cluster), &options, pending::<()>(), show).await?;
         let text = text.take();
         let ends = timeline.iter().map(|entry| entry.seconds.unwrap_or(NEVER));
         assert!(ends.is_sorted(), "{timeline:#?}");
@@ -474,7 +484,11 @@ async fn a_pod_that_cannot_start_is_explained() {
         ),
     ] {
         let cluster = server::cluster(move |_, _| ok(&json!({ "status": status })));
-        let error = workload(&cluster).pending().await.unwrap_err().to_string();
+        let error = workload(&cluster)
+            .pending(Instant::now())
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(
             error.contains(words) && error.contains("on target"),
             "{error}"

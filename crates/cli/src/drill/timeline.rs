@@ -57,8 +57,9 @@ pub(super) enum Ending {
 
 #[derive(Default)]
 pub(super) struct Timeline {
-    nodes: Vec<String>,
-    /// By index into `nodes`: when the client's clock read zero, and its latest sample.
+    /// The clients' nodes, by the index of their pod.
+    nodes: BTreeMap<usize, String>,
+    /// By the same index: when the client's clock read zero, and its latest sample.
     clients: BTreeMap<usize, (f64, Sample)>,
     /// When each mark was last absent.
     unmarked: BTreeMap<Stage, f64>,
@@ -74,11 +75,19 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    pub(super) fn new<'a>(clients: impl Iterator<Item = &'a str>) -> Self {
+    pub(super) fn new<'a>(clients: impl Iterator<Item = (usize, &'a str)>) -> Self {
         Self {
-            nodes: clients.map(str::to_owned).collect(),
+            nodes: clients
+                .map(|(index, node)| (index, node.to_owned()))
+                .collect(),
             ..Self::default()
         }
+    }
+
+    /// Stops waiting for a client. The entries that it already has stay.
+    pub(super) fn leave_out(&mut self, client: usize) {
+        self.nodes.remove(&client);
+        self.clients.remove(&client);
     }
 
     pub(super) fn record_sample(&mut self, client: usize, sample: Sample, received: f64) {
@@ -110,8 +119,8 @@ impl Timeline {
 
     /// Returns why the node should not be cut yet.
     pub(super) fn obstacle(&self) -> Option<String> {
-        for (index, node) in self.nodes.iter().enumerate() {
-            let (_, sample) = self.clients.get(&index).copied().unwrap_or_default();
+        for (index, node) in &self.nodes {
+            let (_, sample) = self.clients.get(index).copied().unwrap_or_default();
             if sample.connection != Connection::Open || sample.now - sample.failed < QUIET_S {
                 return Some(format!(
                     "the client on {node} does not reach every pod through the Service; check the \
@@ -232,7 +241,7 @@ impl Timeline {
             self.has(Stage::NewRequests, client) && self.has(Stage::OpenConnection, client)
         };
         let is_marked = MARKS.iter().all(|(stage, _)| self.has(*stage, None));
-        if is_marked && (0..self.nodes.len()).map(Some).all(is_settled) {
+        if is_marked && self.nodes.keys().copied().map(Some).all(is_settled) {
             return Some(Ending::Complete);
         }
         self.node_runs.then_some(Ending::NodeRuns)
@@ -271,7 +280,7 @@ impl Timeline {
     }
 
     fn has(&self, stage: Stage, client: Option<usize>) -> bool {
-        let wanted = (stage, client.map(|index| &self.nodes[index]));
+        let wanted = (stage, client.map(|index| &self.nodes[&index]));
         self.entries
             .iter()
             .any(|entry| (entry.stage, entry.client.as_ref()) == wanted)
@@ -284,7 +293,7 @@ impl Timeline {
         {
             self.entries.push(Entry {
                 stage,
-                client: client.map(|index| self.nodes[index].clone()),
+                client: client.map(|index| self.nodes[&index].clone()),
                 seconds: to.map(|to| since(cut, to)),
                 earliest: since(cut, from),
                 text: text.to_owned(),

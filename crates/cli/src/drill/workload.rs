@@ -1,15 +1,17 @@
 //! The drill's Service and pods, which are all that it writes.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, ensure};
 use axum::http::Request;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::PodSpec;
+use serde::Serialize;
 use serde_json::{Value, json};
 use swimlet_cluster::Fault;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{API_TIMEOUT, Cluster};
 
@@ -23,12 +25,23 @@ pub(super) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const DELETE_ATTEMPTS: usize = 20;
 /// The pods outlive the drill's timeouts by this much.
 const MARGIN_S: u64 = 30;
+/// A client that is still Pending by then is left out. Its node may have run out of pod addresses.
+const CLIENT_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) struct Workload<'a> {
     pub(super) cluster: &'a Cluster,
     /// The Service's name. It is random, so that drills leave each other's objects alone.
     pub(super) name: String,
     agents: Vec<PodSpec>,
+    /// By the index of their pod.
+    pub(super) left_out: BTreeMap<usize, LeftOut>,
+}
+
+/// A node whose client cannot run.
+#[derive(Serialize)]
+pub(super) struct LeftOut {
+    pub(super) node: String,
+    pub(super) reason: String,
 }
 
 impl<'a> Workload<'a> {
@@ -39,11 +52,33 @@ impl<'a> Workload<'a> {
             cluster,
             name,
             agents,
+            left_out: BTreeMap::new(),
         }
     }
 
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &str> {
-        (self.agents.iter()).map(|agent| agent.node_name.as_deref().unwrap_or_default())
+    /// The pod index and the node of each client that takes part.
+    pub(super) fn clients(&self) -> impl Iterator<Item = (usize, &str)> {
+        let indexes = (1..self.agents.len()).filter(|index| !self.left_out.contains_key(index));
+        indexes.map(|index| (index, self.node(index)))
+    }
+
+    fn node(&self, index: usize) -> &str {
+        self.agents[index].node_name.as_deref().unwrap_or_default()
+    }
+
+    /// Continues without a pod. Fails if that is the target, or the last client.
+    pub(super) fn leave_out(&mut self, index: usize, reason: String) -> Result<()> {
+        let node = self.node(index).to_owned();
+        ensure!(index > 0, "the pod on {node} cannot start: {reason}");
+        self.left_out.insert(index, LeftOut { node, reason });
+        let reasons = self.left_out.values();
+        let reasons = Vec::from_iter(reasons.map(|it| format!("on {}: {}", it.node, it.reason)));
+        ensure!(
+            self.clients().next().is_some(),
+            "no client can run; {}",
+            reasons.join("; ")
+        );
+        Ok(())
     }
 
     pub(super) fn pod_path(&self, index: usize) -> String {
@@ -54,7 +89,7 @@ impl<'a> Workload<'a> {
         format!("/api/v1/namespaces/{}/{resource}", self.cluster.namespace)
     }
 
-    pub(super) async fn create(&self, lifetime: Duration) -> Result<()> {
+    pub(super) async fn create(&mut self, lifetime: Duration) -> Result<()> {
         let labels = json!({ NAME: "swimlet-drill", INSTANCE: self.name });
         let service = json!({ "metadata": { "name": self.name, "labels": labels },
             "spec": { "selector": labels, "ports": [{ "port": PORT }] } });
@@ -71,14 +106,16 @@ impl<'a> Workload<'a> {
             "annotations": { "linkerd.io/inject": "disabled", "consul.hashicorp.com/connect-inject": "false" },
             "ownerReferences": [owner],
         });
-        for (index, agent) in self.agents.iter().enumerate() {
+        for index in 0..self.agents.len() {
+            let agent = &self.agents[index];
             metadata["name"] = json!(format!("{}-{index}", self.name));
             let pod = json!({
                 "metadata": metadata,
                 "spec": pod_spec(agent, address, lifetime.as_secs() + MARGIN_S, index == 0)?,
             });
-            let created = self.post("pods", &pod).await;
-            created.context("cannot create the drill's pods")?;
+            if let Err(refusal) = self.post("pods", &pod).await {
+                self.leave_out(index, refusal.to_string())?;
+            }
         }
         Ok(())
     }
@@ -92,37 +129,27 @@ impl<'a> Workload<'a> {
             .await?)
     }
 
-    /// Describes a pod that does not run yet, and fails if one cannot.
-    pub(super) async fn pending(&self) -> Result<Option<String>> {
+    /// Leaves out the clients that cannot start, and describes a pod that does not run yet.
+    pub(super) async fn pending(&mut self, since: Instant) -> Result<Option<String>> {
         let mut pending = None;
-        for (index, node) in self.nodes().enumerate() {
+        let clients = Vec::from_iter(self.clients().map(|(index, _)| index));
+        for index in [0].into_iter().chain(clients) {
             let pod = crate::pages::get(self.cluster, &self.pod_path(index), API_TIMEOUT).await;
+            if let Some(reason) = failure(&pod) {
+                self.leave_out(index, reason)?;
+                continue;
+            }
+            let node = self.node(index);
             let pod = pod.with_context(|| format!("cannot read the pod on {node}"))?;
-            let status = &pod["status"];
-            let state = &status["containerStatuses"][0]["state"];
-            let text = |field: &str| {
-                let sources = [status, &state["terminated"], &state["waiting"]];
-                sources
-                    .iter()
-                    .find_map(|source| source[field].as_str())
-                    .unwrap_or_default()
-            };
-            match (text("phase"), text("reason")) {
-                ("Running", _) => {}
-                ("Pending", "" | "ContainerCreating" | "PodInitializing" | "ErrImagePull") => {
-                    pending = Some(format!(
-                        "the pod on {node} is still Pending; see `kubectl -n {} get events`",
-                        self.cluster.namespace
-                    ));
-                }
-                // A usage error.
-                _ if state["terminated"]["exitCode"] == 64 => {
-                    bail!("the agent's image on {node} is too old for this drill; upgrade swimlet")
-                }
-                (_, reason) => bail!(
-                    "the pod on {node} cannot start: {reason}: {}",
-                    text("message")
-                ),
+            if pod["status"]["phase"] == "Running" {
+                continue;
+            }
+            let namespace = &self.cluster.namespace;
+            let reason = format!("still Pending; see `kubectl -n {namespace} get events`");
+            if index > 0 && since.elapsed() >= CLIENT_START_TIMEOUT {
+                self.leave_out(index, reason)?;
+            } else {
+                pending = Some(format!("the pod on {node} is {reason}"));
             }
         }
         Ok(pending)
@@ -156,6 +183,30 @@ impl<'a> Workload<'a> {
     pub(super) fn removal_command(&self) -> String {
         let (namespace, name) = (&self.cluster.namespace, &self.name);
         format!("kubectl -n {namespace} delete services,pods -l {INSTANCE}={name}")
+    }
+}
+
+/// Returns why a pod will not run, if this read of it shows that.
+pub(super) fn failure(read: &Result<Value, Fault>) -> Option<String> {
+    let status = match read {
+        Ok(pod) => &pod["status"],
+        Err(Fault::Refused { code: 404, .. }) => return Some("the pod was deleted".to_owned()),
+        Err(_) => return None,
+    };
+    let state = &status["containerStatuses"][0]["state"];
+    let text = |field: &str| {
+        let sources = [status, &state["terminated"], &state["waiting"]];
+        let text = sources.iter().find_map(|source| source[field].as_str());
+        text.unwrap_or_default()
+    };
+    match (text("phase"), text("reason")) {
+        ("Running", _)
+        | ("Pending", "" | "ContainerCreating" | "PodInitializing" | "ErrImagePull") => None,
+        // A usage error.
+        _ if state["terminated"]["exitCode"] == 64 => {
+            Some("the agent's image is too old for this drill; upgrade swimlet".to_owned())
+        }
+        (_, reason) => Some(format!("{reason}: {}", text("message"))),
     }
 }
 

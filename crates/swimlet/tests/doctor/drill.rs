@@ -138,12 +138,11 @@ async fn drill_explains_each_refusal_and_removes_its_restricted_pods() {
 
     let running = drill(admin, "a");
     let ours = eventually(SOON, "the pods", &created).await.unwrap();
-    let name = ours[5].metadata.name.as_ref().unwrap();
     let rejected = json!({ "status": { "phase": "Failed", "reason": "OutOfpods" } });
-    kubectl(
-        cluster,
-        &format!("patch pod {name} --subresource=status -p {rejected}"),
-    )
-    .await;
-    fails(cluster, running, "the pod on y cannot start: OutOfpods").await;
+    for client in &ours[1..] {
+        let name = client.metadata.name.as_ref().unwrap();
+        let reject = format!("patch pod {name} --subresource=status -p {rejected}");
+        kubectl(cluster, &reject).await;
+    }
+    fails(cluster, running, "no client can run; on control: OutOfpods").await;
 }

@@ -39,3 +39,68 @@ async fn a_pod_is_admitted_like_the_agent_and_refuses_sidecars_like_the_network_
         }
     }
 }
+
+#[tokio::test]
+async fn a_quota_ends_the_drill_only_if_it_refuses_the_target_or_every_client() {
+    for (refused, expected) in [
+        (&["a"][..], "left out: a"),
+        (
+            &["target"],
+            "the pod on target cannot start: forbidden: exceeded quota",
+        ),
+        (
+            &["a", "b"],
+            "no client can run; on a: forbidden: exceeded quota; on b: forbidden: exceeded quota",
+        ),
+    ] {
+        let cluster =
+            admitting(move |pod| refused.iter().all(|node| pod["spec"]["nodeName"] != *node));
+        let mut workload = workload(&cluster);
+        let result = match workload.create(LIFETIME).await {
+            Ok(()) => format!("left out: {}", workload.left_out[&1].node),
+            Err(error) => error.to_string(),
+        };
+        assert_eq!(result, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_is_rejected_or_evicted_is_left_out() {
+    let full = r#"{ "phase": "Failed", "reason": "OutOfcpu", "message": "full" }"#;
+    let evicted = r#"{ "phase": "Failed", "reason": "Evicted", "message": "disk" }"#;
+    for (client, words) in [
+        ((-NEVER, full), "OutOfcpu: full\n\nCut the power"),
+        (
+            (1.0 - CUT_AFTER_S, evicted),
+            "Evicted: disk\n\nCut the power",
+        ),
+        ((3.0, evicted), "Evicted: disk\n\nThe drill is complete"),
+    ] {
+        let drilled = Outage { client, ..ENFORCED }.drill().await.unwrap();
+        assert_eq!(drilled.ending, Ending::Complete);
+        drilled.assert_times(NewRequests, &[7.4], 0.15);
+        let text = drilled.text;
+        assert!(
+            text.contains(&format!("Left out     the client on a: {words}")),
+            "{text}"
+        );
+        assert_eq!(text.matches("Left out").count(), 1, "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_stays_pending_is_left_out_after_a_minute() {
+    let cluster = server::cluster(|request, _| {
+        let is_stuck = request.uri.path().ends_with("-2");
+        ok(&json!({ "status": { "phase": if is_stuck { "Pending" } else { "Running" } } }))
+    });
+    let (mut workload, since) = (workload(&cluster), Instant::now());
+    let pending = workload.pending(since).await.unwrap().unwrap();
+    assert!(
+        pending.starts_with("the pod on b is still Pending"),
+        "{pending}"
+    );
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(workload.pending(since).await.unwrap(), None);
+    assert_eq!(Vec::from_iter(workload.clients()), [(1, "a")]);
+}
