@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::Cluster;
 use crate::config::Output;
+use crate::impact;
 use crate::text::{Page, Tone, sanitize};
 use plan::Plan;
 use poll::Poller;
@@ -50,19 +51,23 @@ pub fn commands() -> [Command; 2] {
         )
         .arg((node.value_parser(value_parser!(NodeName))).help("The Node whose power you will cut"))
         .arg((limit.default_value("600")).help("How long to wait for the cut and the recovery"))
+        .arg(impact::assumptions_flag())
         .args(arguments(For::Client));
     [drill, pod::command()]
 }
 
 pub(crate) struct Options {
     node: String,
+    impact: impact::Options,
     timeout: Duration,
 }
 
 impl Options {
     pub(crate) fn parse(flags: &ArgMatches) -> Option<Self> {
+        let node = flags.get_one::<NodeName>("node")?.to_string();
         Some(Self {
-            node: flags.get_one::<NodeName>("node")?.to_string(),
+            impact: impact::Options::for_node(&node, flags),
+            node,
             timeout: Duration::from_secs(*flags.get_one("timeout")?),
         })
     }
@@ -79,7 +84,7 @@ async fn drill(cluster: &Cluster, options: &Options, output: Output) -> Result<E
         Output::Text => page.print(),
         Output::Json => page.print_to_stderr(),
     };
-    let plan = Plan::make(cluster, &options.node).await?;
+    let plan = Plan::make(cluster, options).await?;
     let mut page = plan.expected.page();
     page.paragraph("Starting the drill's pods. Leave the node on for now.");
     show(page);

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
-use clap::{Arg, ArgMatches, Command};
+use clap::{Arg, ArgAction, ArgMatches, Command};
 use swimlet_process::settings::{For, arguments};
 
 use crate::cluster::Cluster;
@@ -34,6 +34,8 @@ use report::{Cause, Ranking, Report};
 use settings::Settings;
 use snapshot::Snapshot;
 use workload::NodeId;
+
+const ASSUMPTIONS: &str = "assumptions";
 
 /// The subcommand `impact` with its flags.
 #[must_use]
@@ -51,20 +53,35 @@ pub fn command() -> Command {
             zone.conflicts_with("node")
                 .help("The zone whose nodes all fail"),
         )
+        .arg(assumptions_flag())
         .args(arguments(For::Client))
 }
 
+pub(crate) fn assumptions_flag() -> Arg {
+    let flag = Arg::new(ASSUMPTIONS)
+        .long(ASSUMPTIONS)
+        .action(ArgAction::SetTrue);
+    flag.help("Print all assumptions, also those that do not apply here")
+}
+
+/// What to estimate, and how much to print.
+pub(crate) struct Options {
+    scope: Scope,
+    all_assumptions: bool,
+}
+
 /// What fails.
-pub(crate) enum Scope {
+#[derive(Clone)]
+enum Scope {
     /// Each node in turn.
     AnyNode,
     Node(String),
     Zone(String),
 }
 
-pub(crate) async fn run(cluster: &Cluster, scope: &Scope, output: Output) -> Result<ExitCode> {
-    let report = gather(cluster, scope).await?;
-    crate::print(output, &report, || page::of(&report, scope));
+pub(crate) async fn run(cluster: &Cluster, options: &Options, output: Output) -> Result<ExitCode> {
+    let report = options.report(cluster).await?;
+    crate::print(output, &report, || page::of(&report, &options.scope));
     Ok(ExitCode::from(u8::from(!report.not_checked.is_empty())))
 }
 
@@ -87,7 +104,8 @@ async fn gather(cluster: &Cluster, scope: &Scope) -> Result<Report> {
         let assessment = Assessment::new(&failure);
         ranking.add(node, assessment.findings(), assessment.new_requests());
     }
-    let assumptions = settings.assumptions(&snapshot);
+    let lost = Vec::from_iter(failures.into_iter().flatten());
+    let assumptions = settings.assumptions(&snapshot, &lost);
     Ok(ranking.into_report(snapshot.not_checked, assumptions))
 }
 
@@ -101,9 +119,9 @@ pub(crate) struct Expectation {
 }
 
 impl Expectation {
-    pub(crate) async fn gather(cluster: &Cluster, node: &str) -> Result<Self> {
-        let scope = Scope::Node(node.to_owned());
-        let report = gather(cluster, &scope).await?;
+    pub(crate) async fn gather(cluster: &Cluster, options: &Options) -> Result<Self> {
+        let scope = options.scope.clone();
+        let report = options.report(cluster).await?;
         Ok(Self { report, scope })
     }
 
@@ -119,13 +137,35 @@ impl Expectation {
     }
 }
 
-impl Scope {
+impl Options {
     pub(crate) fn parse(flags: &ArgMatches) -> Self {
         let value = |name| flags.get_one::<String>(name).cloned();
-        let zone = value("zone").map_or(Self::AnyNode, Self::Zone);
-        value("node").map_or(zone, Self::Node)
+        let zone = value("zone").map_or(Scope::AnyNode, Scope::Zone);
+        Self::new(value("node").map_or(zone, Scope::Node), flags)
     }
 
+    /// For a command that has [`assumptions_flag`].
+    pub(crate) fn for_node(node: &str, flags: &ArgMatches) -> Self {
+        Self::new(Scope::Node(node.to_owned()), flags)
+    }
+
+    fn new(scope: Scope, flags: &ArgMatches) -> Self {
+        Self {
+            scope,
+            all_assumptions: flags.get_flag(ASSUMPTIONS),
+        }
+    }
+
+    async fn report(&self, cluster: &Cluster) -> Result<Report> {
+        let mut report = gather(cluster, &self.scope).await?;
+        if self.all_assumptions {
+            report.show_all_assumptions();
+        }
+        Ok(report)
+    }
+}
+
+impl Scope {
     /// Returns the sets of nodes that fail together.
     fn failures(&self, nodes: &[Node]) -> Result<Vec<BTreeSet<NodeId>>> {
         let (all, metadata) = (0..nodes.len(), |id: &NodeId| &nodes[*id].metadata);

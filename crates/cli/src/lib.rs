@@ -52,7 +52,7 @@ enum Request {
     Explain(String),
     Doctor,
     History(history::Filter),
-    Impact(impact::Scope),
+    Impact(impact::Options),
     Network,
     Dashboard(dashboard::Options),
     MarkPods(mark_pods::Options),
@@ -72,7 +72,7 @@ impl Invocation {
             "explain" => Request::Explain(flags.get_one::<String>("node")?.clone()),
             "doctor" => Request::Doctor,
             "history" => Request::History(history::Filter::parse(flags)),
-            "impact" => Request::Impact(impact::Scope::parse(flags)),
+            "impact" => Request::Impact(impact::Options::parse(flags)),
             "network" => Request::Network,
             "dashboard" => Request::Dashboard(dashboard::Options::parse(flags)),
             "mark-pods" => Request::MarkPods(mark_pods::Options::parse(flags)),
@@ -132,7 +132,7 @@ pub async fn run(
     match request {
         Request::Explain(node) => explain::run(&cluster, &node, config.output).await,
         Request::History(filter) => history::run(&cluster, &filter, config.output).await,
-        Request::Impact(scope) => impact::run(&cluster, &scope, config.output).await,
+        Request::Impact(options) => impact::run(&cluster, &options, config.output).await,
         Request::Network => Ok(network::run(&cluster, config.output).await),
         Request::Dashboard(options) => {
             let served = dashboard::run(cluster, options, config.output).await;

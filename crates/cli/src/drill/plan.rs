@@ -7,6 +7,7 @@ use kube::api::{Api, ListParams};
 use swimlet_cluster::access::Access;
 use swimlet_cluster::heartbeats::AGENTS;
 
+use super::Options;
 use crate::cluster::Cluster;
 use crate::impact::Expectation;
 use crate::objects::Node;
@@ -23,7 +24,8 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    pub(super) async fn make(cluster: &Cluster, name: &str) -> Result<Self> {
+    pub(super) async fn make(cluster: &Cluster, options: &Options) -> Result<Self> {
+        let name = options.node.as_str();
         let namespace = &cluster.namespace;
         let missing = cluster.missing(required_access(namespace)).await.join(", ");
         ensure!(
@@ -42,7 +44,7 @@ impl Plan {
             node.is_ready(),
             "{name} is not Ready; a drill starts with a healthy node"
         );
-        let expected = Expectation::gather(cluster, name).await?;
+        let expected = Expectation::gather(cluster, &options.impact).await?;
         if let Some(why) = expected.control_plane_loss() {
             bail!("without {name}, {why}; choose another node");
         }

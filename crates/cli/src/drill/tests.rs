@@ -123,10 +123,9 @@ impl Outage {
         let cluster = hanging(cluster, move |count| {
             period.contains(&now()) && count % nth == 0
         });
-        let options = Options {
-            node: "target".into(),
-            timeout: Duration::from_secs(150),
-        };
+        let [command, _] = commands();
+        let flags = command.get_matches_from(["drill", "target", "--timeout=150"]);
+        let options = Options::parse(&flags).unwrap();
         let text = RefCell::new(String::new());
         let show = |page: Page| text.borrow_mut().push_str(&page.plain());
         let (ending, timeline) =

@@ -49,8 +49,13 @@ pub(super) fn of(report: &Report, scope: &Scope) -> Page {
         let text = format!("{}{example}", requests.outages);
         page.row(&label, &text, Tone::Plain);
     }
-    let guide = ["See docs/operate/shorten-outage.md.".to_owned()];
-    page.paragraph(&[&report.assumptions[..], &guide].concat().join(" "));
+    let shown = report.assumptions.iter().filter(|it| it.is_shown);
+    let mut sentences = Vec::from_iter(shown.map(|it| it.text.as_str()));
+    if sentences.len() < report.assumptions.len() {
+        sentences.push("--assumptions lists the rest.");
+    }
+    sentences.push("See docs/operate/shorten-outage.md.");
+    page.paragraph(&sentences.join(" "));
     page
 }
 

@@ -21,7 +21,17 @@ pub(super) struct Report {
     /// One entry for each distinct result, shortest first.
     pub(super) new_requests: Vec<NewRequests>,
     pub(super) not_checked: Vec<String>,
-    pub(super) assumptions: Vec<String>,
+    pub(super) assumptions: Vec<Assumption>,
+}
+
+/// What the estimates rest on.
+#[derive(Debug, Serialize)]
+#[serde(transparent)]
+pub(super) struct Assumption {
+    pub(super) text: String,
+    /// Whether the text output has it. By default, only if it limits these estimates or cannot be checked.
+    #[serde(skip)]
+    pub(super) is_shown: bool,
 }
 
 /// How long Services keep sending new requests to the lost pods.
@@ -160,7 +170,11 @@ impl Ranking {
         }
     }
 
-    pub(super) fn into_report(self, not_checked: Vec<String>, assumptions: Vec<String>) -> Report {
+    pub(super) fn into_report(
+        self,
+        not_checked: Vec<String>,
+        assumptions: Vec<Assumption>,
+    ) -> Report {
         let mut groups = BTreeMap::<String, Vec<Finding>>::new();
         for finding in self.worst.into_values() {
             let group = groups.entry(finding.group.clone());
@@ -187,6 +201,14 @@ impl Ranking {
             new_requests: self.new_requests.into_values().collect(),
             not_checked,
             assumptions,
+        }
+    }
+}
+
+impl Report {
+    pub(super) fn show_all_assumptions(&mut self) {
+        for assumption in &mut self.assumptions {
+            assumption.is_shown = true;
         }
     }
 }

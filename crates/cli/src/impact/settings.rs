@@ -13,7 +13,9 @@ use swimlet_policy::{Defaults, Mode, NodeLivenessPolicy, Profile, resolve};
 use swimlet_verdict::constants::IN_TREE_GRACE;
 
 use super::kube_proxy::{KubeProxy, Route};
+use super::report::Assumption;
 use super::snapshot::Snapshot;
+use super::workload::NodeId;
 use crate::aggregators::{Discovery, node_mark_delay, pod_selectors};
 use crate::cluster::Cluster;
 use crate::connections::BACKENDS_HIDDEN;
@@ -127,8 +129,8 @@ impl Settings {
         })
     }
 
-    pub(super) fn assumptions(&self, snapshot: &Snapshot) -> Vec<String> {
-        let swimlet = self.swimlet.as_ref().map(|swimlet| match swimlet.state {
+    fn describe_state(&self) -> Option<String> {
+        self.swimlet.as_ref().map(|swimlet| match swimlet.state {
             State::Absent => format!(
                 "swimlet is not installed in namespace {}. The times for enforce mode are what it \
                  would give with default settings, without fencing.",
@@ -141,7 +143,20 @@ impl Settings {
             State::Active(_) => "swimlet is in observe mode where no policy applies, and shortens \
                                  no outage there until it enforces."
                 .to_owned(),
-        });
+        })
+    }
+
+    /// `lost` has the nodes of every failure that is estimated.
+    pub(super) fn assumptions(&self, snapshot: &Snapshot, lost: &[NodeId]) -> Vec<Assumption> {
+        let swimlet = self.swimlet.as_ref();
+        let mut nodes = lost.iter().map(|id| &snapshot.nodes[*id]);
+        let observes = nodes.clone().any(|node| self.only_observes(node));
+        let is_inactive = swimlet.is_some_and(|it| matches!(it.state, State::Inactive));
+        let is_unaskable = nodes.any(|node| swimlet.is_some_and(|it| it.is_unaskable(node)));
+        // Until swimlet enforces, no heartbeat request may have met the webhooks.
+        let may_be_unaskable = is_unaskable || (observes && !snapshot.webhooks.is_empty());
+        let is_delayed = lost.iter().any(|id| snapshot.tenants[*id].is_delayed);
+        let loses_server = snapshot.control_plane.iter().any(|id| lost.contains(id));
         let grace = match (self.grace, self.grace_s()) {
             (Some(_), seconds) => format!("Kubernetes' grace period is {seconds} s."),
             (None, seconds) => {
@@ -160,20 +175,22 @@ impl Settings {
         });
         let rest = "The machine is assumed to be off, and other nodes to have room. Add the time \
                     that your pods need to pull their images and start.";
-        let unclosed = "Even with the connection cleaner, outside clients of a NodePort hang \
-                        without kube-proxy, and connected UDP sockets hang on a default Cilium.";
+        let unclosed = "On Cilium, outside clients of a NodePort and connected UDP sockets can hang \
+                        even with the connection cleaner.";
+        let requests = swimlet.map(|swimlet| swimlet.describe_requests(&snapshot.nodes));
         let all = [
-            swimlet,
-            delayed,
-            self.swimlet
-                .as_ref()
-                .map(|swimlet| swimlet.describe_requests(&snapshot.nodes)),
-            Some(grace),
-            self.describe_proxy(snapshot),
-            Some(unclosed.to_owned()),
-            Some(rest.to_owned()),
+            (self.describe_state(), observes || is_inactive),
+            (delayed, is_delayed),
+            (requests, may_be_unaskable),
+            (Some(grace), self.grace.is_none()),
+            (self.describe_proxy(snapshot), loses_server),
+            (Some(unclosed.to_owned()), snapshot.has_cilium),
+            (Some(rest.to_owned()), true),
         ];
-        all.into_iter().flatten().collect()
+        let assumption = |(text, is_shown): (Option<String>, bool)| {
+            text.map(|text| Assumption { text, is_shown })
+        };
+        all.into_iter().filter_map(assumption).collect()
     }
 
     fn describe_proxy(&self, snapshot: &Snapshot) -> Option<String> {
@@ -201,9 +218,12 @@ impl Installation {
         self.requests_work && !node.has_old_kubelet()
     }
 
+    fn is_unaskable(&self, node: &Node) -> bool {
+        self.monitored.contains(&node.metadata.name) && !self.can_ask(node)
+    }
+
     fn describe_requests(&self, nodes: &[Node]) -> String {
-        let is_unaskable =
-            |node: &&Node| self.monitored.contains(&node.metadata.name) && !self.can_ask(node);
+        let is_unaskable = |node: &&Node| self.is_unaskable(node);
         let premise = match as_u64(nodes.iter().filter(is_unaskable).count()) {
             0 => "Webhooks are assumed to admit heartbeat requests".to_owned(),
             nodes => format!("On {}, the kubelet cannot be asked", count(nodes, "node")),

@@ -123,9 +123,9 @@ impl World {
             .with("pods.+", pod("ReplicaSet", "hook", "a1"))
     }
 
-    async fn report(&self, scope: Scope) -> Result<Report> {
+    fn cluster(&self) -> Cluster {
         let world = self.0.clone();
-        let cluster = server::cluster(move |request, _| {
+        server::cluster(move |request, _| {
             let key = match request.uri.path() {
                 "/api/v1/namespaces/swimlet-system/pods" => "aggregators",
                 "/api/v1/namespaces/kube-system/pods" => "managers",
@@ -143,8 +143,11 @@ impl World {
             };
             response.headers_mut().insert(v1::VERSION_HEADER, 1.into());
             response
-        });
-        gather(&cluster, &scope).await
+        })
+    }
+
+    async fn report(&self, scope: Scope) -> Result<Report> {
+        gather(&self.cluster(), &scope).await
     }
 
     async fn find(&self, scope: Scope, workload: &str) -> Option<Finding> {

@@ -18,9 +18,6 @@ async fn a_healthy_cluster_has_nothing_to_change() {
     let text = world.text().await;
     let start = "Single points of failure, worst first Found nothing to change, within";
     assert!(text.starts_with(start), "{text}");
-    for limit in ["NodePort hang without kube-proxy", "UDP sockets hang"] {
-        assert!(text.contains(limit), "{text}");
-    }
     let balanced = world.with("services.0.spec.clusterIP", "10.0.0.9");
     assert!(balanced.text().await.contains("Service ns/peers"));
 }
@@ -93,4 +90,85 @@ async fn the_loss_of_the_control_plane_is_one_entry() {
     let affects = "Affects Deployment ns/web StatefulSet ns/db Cause no majority";
     assert!(text.contains(affects), "{text}");
     assert_eq!(text.matches("no majority").count(), 1);
+}
+
+/// The text, without line breaks, and the JSON output.
+async fn output(world: &World, arguments: &[&str]) -> (String, Value) {
+    let flags = command().get_matches_from([&["impact"], arguments].concat());
+    let options = Options::parse(&flags);
+    let expected = Expectation::gather(&world.cluster(), &options)
+        .await
+        .unwrap();
+    let text = expected.page().plain();
+    (
+        Vec::from_iter(text.split_whitespace()).join(" "),
+        json!(expected),
+    )
+}
+
+#[tokio::test]
+async fn an_assumption_is_printed_only_where_it_applies_or_is_unknown() {
+    let spec = json!({ "containers": [{ "name": "kube-controller-manager",
+        "command": ["kube-controller-manager", "--node-monitor-grace-period=50s"] }] });
+    let role = json!({ "node-role.kubernetes.io/control-plane": "" });
+    let old = "v1.30.3";
+    // None of these concerns `a1`.
+    let world = World::new()
+        .with("managers", [object("manager", spec)])
+        .with("nodes.1.status.nodeInfo.kubeletVersion", old)
+        .with("nodes.2.metadata.labels", &role)
+        .with("nodes.3.metadata.labels", &role)
+        .with("nodes.4.metadata.labels", &role)
+        .with("status.settings.wait-for-node-selectors.value", "app=pg")
+        .with("pods.+", pod("StatefulSet", "pg", "a2"));
+    let (brief, document) = output(&world, &["a1"]).await;
+    let (all, _) = output(&world, &["a1", "--assumptions"]).await;
+    let assumptions = document["assumptions"].as_array().unwrap();
+    let printed = |text: &str| {
+        let is_printed = |assumption: &&Value| text.contains(assumption.as_str().unwrap());
+        assumptions.iter().filter(is_printed).count()
+    };
+    assert_eq!(
+        [printed(&brief), printed(&all), assumptions.len()],
+        [1, 7, 7],
+        "{brief}"
+    );
+    assert!(brief.contains("--assumptions lists") && !all.contains("--assumptions"));
+
+    let observed = world.with("status.mode", "observe");
+    let hooked = observed.with_webhook("UPDATE", "pods");
+    assert!(
+        !output(&observed, &["a1"])
+            .await
+            .0
+            .contains("heartbeat requests")
+    );
+    for (changed, words) in [
+        (observed, "is in observe mode"),
+        (hooked, "Without heartbeat requests"),
+        (world.with("status.paused", "upgrade"), "is paused"),
+        (
+            world.with("pods.2.spec.nodeName", "a1"),
+            "a database's pod waits",
+        ),
+        (
+            world.with("nodes.0.status.nodeInfo.kubeletVersion", old),
+            "the kubelet cannot be asked",
+        ),
+        (
+            world.with("managers", json!([])),
+            "grace period is not visible",
+        ),
+        (
+            world.with("nodes.0.metadata.labels", &role),
+            "leaves a dead API server is not known",
+        ),
+        (
+            world.with("pods.2.metadata.labels.k8s-app", "cilium"),
+            "On Cilium",
+        ),
+    ] {
+        let (text, _) = output(&changed, &["a1"]).await;
+        assert!(text.contains(words), "{words}: {text}");
+    }
 }
