@@ -90,6 +90,11 @@ fn because(explanation: &Explanation) -> String {
                 nor the agent responds. Check it for exhausted memory or a stalled disk."
             .to_owned();
     }
+    if explanation.withheld.is_none() && is_silent(explanation) {
+        return "The host seems to be down: witnesses get no packet from it. That does not \
+                suffice for a mark yet."
+            .to_owned();
+    }
     if explanation.withheld.is_none() && is_unconfirmed(explanation) {
         return "Peers reported a failure, which is not confirmed yet.".to_owned();
     }
@@ -105,6 +110,23 @@ fn seems_to_hang(explanation: &Explanation) -> bool {
         (evidence.agent, evidence.port) == (Agent::Silent, Port::AcceptsOnly)
             && evidence.heartbeats != Heartbeats::Moving
     })
+}
+
+/// Whether the verdict says that the node has failed, whether or not it is marked.
+pub(super) fn is_failure(verdict: Verdict) -> bool {
+    verdict.reason().is_some() || verdict == Verdict::Withheld
+}
+
+/// Whether witnesses get no packet from the host, and its kubelet has not refuted them, while its
+/// verdict is no failure yet. That can last for minutes, because a verdict stays until the next is due.
+pub(super) fn is_silent(explanation: &Explanation) -> bool {
+    let is_witnessed = |found: &Found| {
+        matches!(found.evidence.port, Port::Silent | Port::NeverReachable)
+            && found.evidence.rounds >= ROUNDS_MIN
+            && found.verdict != Verdict::MeshCutOff
+    };
+    !is_failure(explanation.standing.verdict)
+        && explanation.found.as_ref().is_some_and(is_witnessed)
 }
 
 /// Whether a failure is still being verified. A verdict stays until the next one is due, so it may
@@ -133,7 +155,7 @@ fn changed_by(
             "Its kubelet has never reported a status, so Kubernetes' startup grace period applies.",
         ),
         Verdict::Withheld => condition_to_resume(explanation.withheld.unwrap_or(standing.rule)),
-        _ if is_unconfirmed(explanation) => {
+        _ if is_unconfirmed(explanation) || is_silent(explanation) => {
             Some("Any response from its agent clears the suspicion.")
         }
         // The Node is not marked: in observe mode, or while the write is pending.
@@ -504,6 +526,31 @@ mod tests {
         }
         let unreached = text(too_few, Verdict::Unverifiable, Port::NeverReachable);
         assert!(unreached.contains("check the firewalls"), "{unreached}");
+    }
+
+    #[test]
+    fn a_witnessed_silence_is_reported_until_the_verdict_is_a_failure() {
+        use Verdict::{Alive, Left, MeshCutOff, Unreachable, Withheld};
+        for (last, next, port, rounds, expected) in [
+            (Left, Unreachable, Port::Silent, 2, true),
+            (Alive, Unreachable, Port::Silent, 2, true),
+            (Alive, Unreachable, Port::NeverReachable, 2, true),
+            (MeshCutOff, Unreachable, Port::Silent, 2, true),
+            (Alive, Unreachable, Port::Silent, 1, false),
+            (Alive, MeshCutOff, Port::Silent, 2, false),
+            (Left, Verdict::KubeletDown, Port::Refuses, 2, false),
+            (Unreachable, Unreachable, Port::Silent, 2, false),
+            (Withheld, Unreachable, Port::Silent, 2, false),
+        ] {
+            let mut explanation = explained("Any", next);
+            explanation.standing.verdict = last;
+            let evidence = &mut explanation.found.as_mut().unwrap().evidence;
+            evidence.port = port;
+            evidence.rounds = rounds;
+            let text = because(&explanation);
+            assert_eq!(is_silent(&explanation), expected, "{last} {port:?}: {text}");
+            assert_eq!(text.contains("seems to be down"), expected, "{text}");
+        }
     }
 
     #[test]

@@ -17,7 +17,7 @@ use super::history::Episode;
 use super::query::{self, JudgeQuery};
 use super::sample::{NodeState, Sample};
 use super::units::ms;
-use swimlet_api::v1::live::{self as v1, Cell, Head, Live};
+use swimlet_api::v1::live::{self as v1, Cell, Head, Live, Update};
 use swimlet_process::random_seed;
 
 /// A verdict reaches every page within a second. A sample takes milliseconds at 20,000 nodes.
@@ -79,7 +79,7 @@ impl LiveCache {
         queries: &mpsc::Sender<JudgeQuery>,
         after: Option<&str>,
         head: impl Fn() -> Head,
-    ) -> Result<Live, LiveError> {
+    ) -> Result<Update, LiveError> {
         let _permit = self
             .permits
             .try_acquire()
@@ -165,10 +165,13 @@ impl State {
     }
 
     /// Returns the changes since the revision `after`, or the full state for `None`.
-    fn since(&self, after: Option<u64>, revision: String, now: Moment) -> Live {
+    fn since(&self, after: Option<u64>, revision: String, now: Moment) -> Update {
         let is_new = |at: u64| after.is_none_or(|after| at > after);
         let mut words = StringTable::default();
         let nodes = self.nodes.iter().filter(|(_, (at, _))| is_new(*at));
+        let silent = nodes.clone().filter(|(_, (_, node))| node.is_silent);
+        let mut update = Update::default();
+        update.silent = silent.map(|(name, _)| name.to_string()).collect();
         let nodes = nodes.map(|(name, (_, node_state))| {
             Cell(
                 name.to_string(),
@@ -186,7 +189,7 @@ impl State {
             let episodes = self.episodes.1.iter();
             episodes.map(|episode| to_v1(episode, now)).collect()
         });
-        Live {
+        update.live = Live {
             revision,
             whole: after.is_none(),
             head: self.head.1.clone(),
@@ -197,7 +200,8 @@ impl State {
                 None => Vec::new(),
             },
             episodes,
-        }
+        };
+        update
     }
 }
 

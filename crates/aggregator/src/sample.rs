@@ -7,7 +7,7 @@ use swimlet_roles::Aggregator;
 use swimlet_verdict::{ReadyStatus, Rule, Verdict};
 
 use super::history::{Episode, History};
-use super::{proof_view, view};
+use super::{explain, proof_view, view};
 
 /// The judge's state at one moment.
 #[derive(Debug, Default)]
@@ -30,6 +30,8 @@ pub(super) struct NodeState {
     pub(super) rule: Rule,
     pub(super) ready: Option<ReadyStatus>,
     pub(super) suspected: bool,
+    /// Whether witnesses find its host silent, although its verdict does not say that it is down.
+    pub(super) is_silent: bool,
     pub(super) since: Moment,
 }
 
@@ -49,7 +51,12 @@ impl Sample {
             pods_only += u64::from(standing.node_mark_in.is_some());
             let entry = zone_and_ready.get(&standing.node.name).copied();
             let (zone, ready) = entry.map_or_else(Default::default, |(z, r)| (z.clone(), r));
+            // An explanation costs more than a standing, and most nodes need none.
+            let is_silent = standing.suspected
+                && !explain::is_failure(standing.verdict)
+                && (judge.explain(&standing.node.name)).is_some_and(|it| explain::is_silent(&it));
             let seen = NodeState {
+                is_silent,
                 zone,
                 verdict: standing.verdict,
                 rule: standing.rule,

@@ -16,6 +16,7 @@ fn node_state(verdict: Verdict) -> NodeState {
         rule: Rule::AgentAnswers,
         ready: Some(ReadyStatus::True),
         suspected: false,
+        is_silent: false,
         since: at(0),
     }
 }
@@ -63,7 +64,7 @@ async fn a_client_gets_the_full_state_once_and_then_only_changes() {
     let live_cache = LiveCache::new(Clock::start());
     let poll = async |after: Option<&str>| {
         let answer = live_cache.changes(&queries, after, Head::default);
-        answer.await.unwrap()
+        answer.await.unwrap().live
     };
     let first = poll(None).await;
     assert!(first.whole);
@@ -88,7 +89,7 @@ async fn long_polls_are_limited_and_share_their_samples() {
     let (queries, samples_taken) = judge(vec![vec![("a", Verdict::Alive)]]);
     let live_cache = LiveCache::new(Clock::start());
     let first = live_cache.changes(&queries, None, Head::default);
-    let first = first.await.unwrap();
+    let first = first.await.unwrap().live;
     let pages = (0..=LONG_POLLS_MAX).map(|_| {
         let after = Some(first.revision.as_str());
         live_cache.changes(&queries, after, Head::default)
@@ -100,7 +101,7 @@ async fn long_polls_are_limited_and_share_their_samples() {
     assert_eq!(rejected.count(), 1);
     let served = answers.iter().flatten();
     assert!(
-        served.clone().all(|live| live.nodes.is_empty()),
+        served.clone().all(|it| it.live.nodes.is_empty()),
         "{answers:?}"
     );
     // No more samples than for one client that waits for three seconds.
@@ -108,4 +109,17 @@ async fn long_polls_are_limited_and_share_their_samples() {
         samples_taken.load(Ordering::Relaxed) <= 8,
         "{samples_taken:?}"
     );
+}
+
+#[test]
+fn a_host_that_falls_silent_is_a_change_although_its_verdict_stays() {
+    let left = || sample(&[("a", Verdict::Left), ("b", Verdict::Left)]);
+    let mut state = State::default();
+    state.update(at(0), left(), Head::default());
+    let mut silent = left();
+    silent.nodes.values_mut().next().unwrap().is_silent = true;
+    state.update(at(500), silent, Head::default());
+    let update = serde_json::to_value(state.since(Some(1), String::new(), at(500))).unwrap();
+    assert_eq!(update["silent"], serde_json::json!(["a"]));
+    assert_eq!(update["nodes"].as_array().unwrap().len(), 1);
 }

@@ -4,6 +4,19 @@ use serde::{Deserialize, Serialize};
 
 use super::{EdgeStatus, Writes};
 
+/// The whole response of `/v1/live`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Update {
+    /// The nodes and the cluster-wide state. In JSON, its fields are at the top level.
+    #[serde(flatten)]
+    pub live: Live,
+    /// The names of those `nodes` whose verdict does not say yet that they are down, although
+    /// witnesses get no packet from their host and their kubelet has not refuted that.
+    pub silent: Vec<String>,
+}
+
 /// The cluster, or what has changed of it since an earlier answer.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -269,7 +269,7 @@ fn api(names: &mut Names) {
             json!(v1::delays::ProvenOff::new(String::new(), 0)),
         ),
         ("/v1/history", populated::<v1::history::History>()),
-        ("/v1/live", populated::<v1::live::Live>()),
+        ("/v1/live", populated::<v1::live::Update>()),
         ("/v1/network", populated::<v1::network::Network>()),
         ("/v1/election", populated::<v1::election::Election>()),
         ("/v1/reverts", populated::<v1::reverts::Reverts>()),
