@@ -320,8 +320,8 @@ const fn condition_to_resume(rule: Rule) -> Option<&'static str> {
              after BREAKER_SILENCE."
         }
         Rule::SharedCause => {
-            "Enough of the other nodes have proof of life again. A node that answers neither its \
-             peers nor a heartbeat request is marked in any case."
+            "Enough of the other nodes have proof of life again. A host that sends no packet is \
+             exempt after SILENCE."
         }
         Rule::Hold => {
             "The hold expires, or you remove it with `kubectl annotate node NODE \
@@ -551,6 +551,14 @@ mod tests {
             assert_eq!(is_silent(&explanation), expected, "{last} {port:?}: {text}");
             assert_eq!(text.contains("seems to be down"), expected, "{text}");
         }
+    }
+
+    /// A missing echo proves nothing while no kubelet answers.
+    #[test]
+    fn a_mark_despite_a_shared_cause_is_promised_only_with_its_condition() {
+        let advice = condition_to_resume(Rule::SharedCause).unwrap();
+        let text = fill_silence(advice, RequestStatus::NotRequested, |it| it);
+        assert!(text.contains("that other kubelets answer"), "{text}");
     }
 
     #[test]
