@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use swimlet_api::v1::Standing;
-use swimlet_api::v1::live::{Cell, Live};
+use swimlet_api::v1::live::{Cell, Update};
 use swimlet_verdict::Verdict;
 use swimlet_verdict::constants::HEARD_WITHIN;
 
@@ -27,11 +27,27 @@ pub(super) fn is_cut_off(node: &Standing) -> bool {
     has(Verdict::MeshCutOff) || has(Verdict::Unverifiable) || (has(Verdict::Alive) && is_silent)
 }
 
-/// The names of the nodes that are down.
-pub(super) fn names(live: Live) -> BTreeSet<String> {
-    let word = |index: usize| live.words.get(index).map_or("", String::as_str);
-    let down = |Cell(name, _, verdict, _, ready, ..)| {
-        is_down(word(verdict), word(ready) == "Unknown").then_some(name)
-    };
-    live.nodes.into_iter().filter_map(down).collect()
+/// The nodes that are down, by one aggregator's view at one moment.
+#[derive(Debug, Default)]
+pub(super) struct Down {
+    /// Those of [`is_down`], and the hosts that witnesses find silent.
+    pub(super) all: BTreeSet<String>,
+    /// Those of them that are not `Ready=Unknown`.
+    pub(super) unmarked: BTreeSet<String>,
+}
+
+impl From<Update> for Down {
+    fn from(Update { live, silent, .. }: Update) -> Self {
+        let word = |index: usize| live.words.get(index).map_or("", String::as_str);
+        let silent = BTreeSet::from_iter(silent);
+        let mut down = Self::default();
+        for Cell(name, _, verdict, _, ready, ..) in &live.nodes {
+            let is_unknown = word(*ready) == "Unknown";
+            if is_down(word(*verdict), is_unknown) || silent.contains(name) {
+                down.all.insert(name.clone());
+                down.unmarked.extend((!is_unknown).then(|| name.clone()));
+            }
+        }
+        down
+    }
 }

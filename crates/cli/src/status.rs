@@ -9,7 +9,7 @@ use swimlet_verdict::Verdict;
 
 use super::aggregators::{self, AggregatorPod, Discovery, LeaseInfo};
 use super::cluster::Cluster;
-use super::down::{self, is_down, is_unchecked};
+use super::down::{Down, is_down, is_unchecked};
 use super::fencing::{self, Fence};
 use super::requests::{self, is_suspect};
 use super::text::{Page, Tone, age, as_u64, count};
@@ -39,6 +39,8 @@ struct Overview {
     down: Option<BTreeSet<String>>,
     /// Those of them that swimlet cannot check.
     down_unchecked: BTreeSet<String>,
+    /// Those of them that are not `Ready=Unknown`.
+    down_unmarked: BTreeSet<String>,
     /// The aggregators whose certificate has expired by the API server's clock.
     expired_certificates: Vec<String>,
 }
@@ -48,8 +50,9 @@ impl Overview {
         discovery: Discovery,
         mut nodes: Vec<v1::Standing>,
         fences: Vec<Fence>,
-        down: Option<BTreeSet<String>>,
+        down: Option<Down>,
     ) -> Self {
+        let (down, unmarked) = down.map(|down| (down.all, down.unmarked)).unzip();
         let is_listed =
             |node: &v1::Standing| down.as_ref().is_some_and(|all| all.contains(&node.name));
         nodes.retain(|node| node.verdict != "Alive" || node.suspected || is_listed(node));
@@ -59,12 +62,17 @@ impl Overview {
             .filter(|node| is_unchecked(&node.verdict) && is_listed(node));
         Self {
             down_unchecked: unchecked.map(|node| node.name.clone()).collect(),
+            down_unmarked: unmarked.unwrap_or_default(),
             expired_certificates: Vec::new(),
             discovery,
             nodes,
             fences,
             down,
         }
+    }
+
+    fn is_down(&self, node: &str) -> bool {
+        self.down.as_ref().is_some_and(|all| all.contains(node))
     }
 }
 
@@ -76,7 +84,7 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
     if discovery.best().is_some() {
         let (verdicts, live) = tokio::join!(
             discovery.query_best::<v1::Verdicts>(cluster, "verdicts"),
-            discovery.query_best(cluster, "live"),
+            discovery.query_best::<v1::live::Update>(cluster, "live"),
         );
         let mut failed = |what, why| discovery.errors.push(format!("cannot get {what}: {why}"));
         match verdicts {
@@ -84,7 +92,7 @@ pub(super) async fn run(cluster: &Cluster, output: Output) -> ExitCode {
             Err(why) => failed("the verdicts", why),
         }
         match live {
-            Ok(live) => down = Some(down::names(live)),
+            Ok(live) => down = Some(Down::from(live)),
             Err(why) => failed("the Ready conditions", why),
         }
     }
@@ -130,15 +138,14 @@ fn page(overview: &Overview) -> Page {
         )),
         None => page.heading("swimlet: no aggregator responds"),
     }
-    let down = overview.down.as_ref().map(BTreeSet::len);
-    let (state, tone) = state(best, down, &overview.expired_certificates);
+    let (state, tone) = state(overview);
     page.row("State", &state, tone);
     leader(&mut page, discovery);
     if let Some(status) = best {
         show_marking(&mut page, status);
         show_nodes_and_zones(&mut page, status);
     }
-    show_unhealthy_nodes(&mut page, &overview.nodes, overview.down.as_ref());
+    show_unhealthy_nodes(&mut page, overview);
     fencing::table(&mut page, &overview.fences);
     aggregators(&mut page, &discovery.aggregators);
     show_errors(&mut page, discovery);
@@ -146,23 +153,15 @@ fn page(overview: &Overview) -> Page {
 }
 
 /// Returns the first line, which says whether swimlet can mark nodes and how many are down. The
-/// status page uses the same terms. Without `down`, the verdicts give only a lower bound.
-fn state(best: Option<&v1::Status>, down: Option<usize>, expired: &[String]) -> (String, Tone) {
+/// status page uses the same terms.
+fn state(overview: &Overview) -> (String, Tone) {
+    let best = overview.discovery.best();
     let in_tree = remaining_detection(best);
     let Some(status) = best else {
         return (format!("Unavailable. {in_tree}"), Tone::Bad);
     };
-    let by_verdict = status.nodes.by_verdict.iter();
-    let all: u32 = by_verdict.clone().map(|(_, count)| count).sum();
-    let known: u32 = by_verdict
-        .filter(|(verdict, _)| is_down(verdict, false))
-        .map(|(_, count)| count)
-        .sum();
-    let all = count(all.into(), "node");
-    let nodes = match down {
-        Some(down) => format!("{down} of {all} down"),
-        None => format!("at least {known} of {all} down"),
-    };
+    let (nodes, tone) = count_down(overview, status);
+    let expired = &overview.expired_certificates;
     if !status.leads {
         (
             format!("Unavailable: there is no leader, so swimlet marks no nodes. {in_tree}"),
@@ -198,15 +197,35 @@ fn state(best: Option<&v1::Status>, down: Option<usize>, expired: &[String]) -> 
             Tone::Bad,
         )
     } else {
-        (
-            format!("Working: {nodes}"),
-            if down == Some(0) {
-                Tone::Good
-            } else {
-                Tone::Warning
-            },
-        )
+        (format!("Working: {nodes}"), tone)
     }
+}
+
+/// Counts the nodes that are down or cut off. Without the Ready conditions, the verdicts give only a
+/// lower bound.
+fn count_down(overview: &Overview, status: &v1::Status) -> (String, Tone) {
+    let by_verdict = &status.nodes.by_verdict;
+    let all = count(by_verdict.values().sum::<u32>().into(), "node");
+    let Some(down) = &overview.down else {
+        let known = by_verdict
+            .iter()
+            .filter(|(verdict, _)| is_down(verdict, false));
+        let known: u32 = known.map(|(_, count)| count).sum();
+        return (format!("at least {known} of {all} down"), Tone::Warning);
+    };
+    let is_cut_off = |node: &&v1::Standing| {
+        node.verdict == Verdict::MeshCutOff.as_str() && !down.contains(&node.name)
+    };
+    let cut_off = overview.nodes.iter().filter(is_cut_off).count();
+    let mut text = format!("{} of {all} down", down.len());
+    if !overview.down_unmarked.is_empty() {
+        text = format!("{text} ({} not marked)", overview.down_unmarked.len());
+    }
+    if cut_off > 0 {
+        text = format!("{text}, {cut_off} cut off from peers");
+    }
+    let is_well = down.is_empty() && cut_off == 0;
+    (text, if is_well { Tone::Good } else { Tone::Warning })
 }
 
 /// Says what detects failures without a leader. It promises no time, because whatever stops the
@@ -454,7 +473,8 @@ fn show_nodes_and_zones(page: &mut Page, status: &v1::Status) {
     }
 }
 
-fn show_unhealthy_nodes(page: &mut Page, nodes: &[v1::Standing], down: Option<&BTreeSet<String>>) {
+fn show_unhealthy_nodes(page: &mut Page, overview: &Overview) {
+    let nodes = &overview.nodes;
     if nodes.is_empty() {
         return;
     }
@@ -471,8 +491,12 @@ fn show_unhealthy_nodes(page: &mut Page, nodes: &[v1::Standing], down: Option<&B
                 format!("{} ({})", node.verdict, node.rule),
             )
         };
-        if !is_down(&node.verdict, false) && down.is_some_and(|all| all.contains(&node.name)) {
-            verdict.push_str("; down: Ready=Unknown");
+        if !is_down(&node.verdict, false) && overview.is_down(&node.name) {
+            verdict.push_str(if overview.down_unmarked.contains(&node.name) {
+                "; down: silent to its peers, and not marked"
+            } else {
+                "; down: Ready=Unknown"
+            });
         }
         if let Some(left) = node.node_mark_in_ms {
             verdict = format!("{verdict}; pods only, the Node in {}", age(left));
@@ -564,59 +588,84 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_node_that_kubernetes_marked_is_down_whatever_its_verdict() {
-        let words = [
-            "",
-            "True",
-            "Unknown",
-            "Alive",
-            "Left",
-            "AgentMissing",
-            "Unmonitored",
-        ];
-        // Each node's verdict and Ready condition.
-        let cells = [(3, 1), (3, 2), (4, 2), (5, 2), (6, 2), (4, 1)];
-        let mut live = v1::live::Live {
-            words: words.map(str::to_owned).into(),
-            ..Default::default()
-        };
+    /// A working leader's view of nodes `n0`, `n1`, … with these verdicts and Ready conditions.
+    fn overview(cells: &[(&str, &str)], silent: &[&str]) -> Overview {
         let mut status = serde_json::from_str::<v1::Status>(
             r#"{"leads": true, "edge": {"api_answers": true, "nodes_fresh": true}}"#,
         )
         .unwrap();
+        let mut words = Vec::new();
+        let mut live = Vec::new();
         let mut nodes = Vec::new();
-        for (index, (verdict, ready)) in cells.into_iter().enumerate() {
+        for (index, &(verdict, ready)) in cells.iter().enumerate() {
             let name = format!("n{index}");
-            live.nodes
-                .push(v1::live::Cell(name.clone(), 0, verdict, 0, ready, false, 0));
-            let verdict = words[verdict].to_owned();
-            *status.nodes.by_verdict.entry(verdict.clone()).or_default() += 1;
+            live.push((name.clone(), 0, words.len(), 0, words.len() + 1, false, 0));
+            words.extend([verdict, ready]);
+            *status
+                .nodes
+                .by_verdict
+                .entry(verdict.to_owned())
+                .or_default() += 1;
             nodes.push(v1::Standing {
                 name,
-                verdict,
+                verdict: verdict.to_owned(),
                 ..v1::Standing::default()
             });
         }
-        let unread = state(Some(&status), None, &[]);
-        assert_eq!(
-            unread,
-            (
-                "Working: at least 0 of 6 nodes down".to_owned(),
-                Tone::Warning
-            )
-        );
-
+        let live = serde_json::json!({"words": words, "nodes": live, "silent": silent});
+        let live: v1::live::Update = serde_json::from_value(live).unwrap();
         let mut discovery = Discovery::default();
         discovery.aggregators.push(AggregatorPod {
             status: Some(status),
             ..AggregatorPod::default()
         });
-        let overview = Overview::new(discovery, nodes, Vec::new(), Some(down::names(live)));
-        let text = page(&overview).plain();
-        assert!(text.contains("Working: 4 of 6 nodes down"), "{text}");
+        Overview::new(discovery, nodes, Vec::new(), Some(live.into()))
+    }
+
+    fn words(overview: &Overview) -> String {
+        let page = page(overview).plain();
+        page.split_whitespace().collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn a_node_that_kubernetes_marked_is_down_whatever_its_verdict() {
+        let cells = [
+            ("Alive", "True"),
+            ("Alive", "Unknown"),
+            ("Left", "Unknown"),
+            ("AgentMissing", "Unknown"),
+            ("Unmonitored", "Unknown"),
+            ("Left", "True"),
+        ];
+        let mut overview = overview(&cells, &[]);
+        let text = words(&overview);
+        assert!(text.contains("Working: 4 of 6 nodes down Leader"), "{text}");
         assert_eq!(text.matches("down: Ready=Unknown").count(), 4, "{text}");
-        assert_eq!(Vec::from_iter(overview.down_unchecked), ["n4"]);
+        assert_eq!(Vec::from_iter(&overview.down_unchecked), ["n4"]);
+
+        overview.down = None;
+        let unread = "Working: at least 0 of 6 nodes down".to_owned();
+        assert_eq!(state(&overview), (unread, Tone::Warning));
+    }
+
+    #[test]
+    fn a_host_that_witnesses_find_silent_is_never_shown_as_well() {
+        let unmarked = "Working: 1 of 2 nodes down (1 not marked)";
+        let cut_off = "Working: 0 of 2 nodes down, 1 cut off from peers";
+        for (verdict, silent, expected, tone) in [
+            ("Left", &[][..], "Working: 0 of 2 nodes down", Tone::Good),
+            ("Left", &["n1"], unmarked, Tone::Warning),
+            ("Alive", &["n1"], unmarked, Tone::Warning),
+            ("MeshCutOff", &["n1"], unmarked, Tone::Warning),
+            ("Withheld", &[], unmarked, Tone::Warning),
+            ("MeshCutOff", &[], cut_off, Tone::Warning),
+        ] {
+            let overview = overview(&[("Alive", "True"), (verdict, "True")], silent);
+            assert_eq!(state(&overview), (expected.to_owned(), tone), "{verdict}");
+            let text = words(&overview);
+            let rows = text.matches("down: silent to its peers").count();
+            assert_eq!(rows, silent.len(), "{text}");
+        }
     }
 
     /// A suspected node must not appear as Alive in the counts or in the list.
@@ -658,20 +707,11 @@ mod tests {
     #[test]
     fn the_state_line_reports_working_paused_restricted_degraded_or_unavailable() {
         let status = |change: fn(&mut v1::Status)| {
-            let mut status = v1::Status {
-                leads: true,
-                edge: v1::EdgeStatus {
-                    api_answers: true,
-                    nodes_fresh: true,
-                    missing_rights: None,
-                },
-                ..v1::Status::default()
-            };
-            let verdicts = [("Alive", 3), ("Unreachable", 1), ("Withheld", 1)];
-            let verdicts = verdicts.map(|(verdict, nodes)| (verdict.to_owned(), nodes));
-            status.nodes.by_verdict = verdicts.into();
-            change(&mut status);
-            state(Some(&status), Some(2), &[]).0
+            let mut cells = vec![("Alive", "True"); 3];
+            cells.extend([("Unreachable", "Unknown"), ("Withheld", "Unknown")]);
+            let mut overview = overview(&cells, &[]);
+            change(overview.discovery.aggregators[0].status.as_mut().unwrap());
+            state(&overview).0
         };
         assert_eq!(status(|_| ()), "Working: 2 of 5 nodes down");
         let paused = status(|status| status.paused = Some(String::new()));
@@ -685,6 +725,8 @@ mod tests {
             leaderless.starts_with("Unavailable: there is no leader"),
             "{leaderless}"
         );
-        assert!(state(None, None, &[]).0.starts_with("Unavailable"));
+        let mut absent = overview(&[], &[]);
+        absent.discovery.aggregators.clear();
+        assert!(state(&absent).0.starts_with("Unavailable"));
     }
 }

@@ -516,13 +516,16 @@ fn nodes(facts: &Facts) -> Check {
     let down: Vec<&str> = verdicts
         .nodes
         .iter()
-        .filter(|node| is_down(&node.verdict, unknown.contains(node.uid.as_str())))
+        .filter(|node| {
+            facts.is_down(&node.name) || is_down(&node.verdict, unknown.contains(node.uid.as_str()))
+        })
         .map(|node| node.name.as_str())
         .collect();
     let Some(first) = down.first() else {
-        return match facts.nodes {
-            Some(_) => Check::ok(name, "no node is down"),
-            None => Check::unknown(
+        return match (&facts.nodes, &facts.down) {
+            (Some(_), Some(_)) => Check::ok(name, "no node is down"),
+            (_, None) => Check::unknown(name, "no aggregator returned which hosts are silent"),
+            (None, _) => Check::unknown(
                 name,
                 "swimlet finds no failure, but the Nodes cannot be listed",
             ),

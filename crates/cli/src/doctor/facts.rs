@@ -25,6 +25,7 @@ use super::fencing::{FencingFacts, is_fencers};
 use super::node_leases;
 use super::rollouts::{self, BlockedRollout};
 use super::workloads::{Workloads, last_seen};
+use crate::down::Down;
 use crate::objects::ZONE_LABEL;
 use crate::pages;
 use swimlet_api::v1;
@@ -63,6 +64,8 @@ pub(super) struct Facts {
     pub(super) election_errors: BTreeSet<String>,
     pub(super) nodes: Option<Vec<NodeFacts>>,
     pub(super) verdicts: Option<v1::Verdicts>,
+    /// `None` if no aggregator returned its view of the nodes.
+    pub(super) down: Option<Down>,
     /// The failed nodes that still have Ready pods, from the leader or else from the API server.
     pub(super) pods_pending: Option<Result<Vec<String>, Fault>>,
     /// One response for each aggregator. Older releases return an error.
@@ -121,16 +124,8 @@ impl Facts {
             sleep(LEASE_RECHECK_DELAY).await;
             cluster.call(leases.get(&cluster.lease)).await
         };
-        let discovery = async {
-            let discovery = Discovery::run(cluster).await;
-            let verdicts = discovery
-                .query_best::<v1::Verdicts>(cluster, "verdicts")
-                .await;
-            let brief_outages = BriefOutages::gather(cluster, &discovery).await;
-            (discovery, verdicts, brief_outages)
-        };
         let (discovered, admission, fencing, later, nodes, agents, workloads) = tokio::join!(
-            discovery,
+            discover(cluster),
             Admission::gather(cluster),
             FencingFacts::gather(cluster),
             later,
@@ -138,7 +133,7 @@ impl Facts {
             cluster.call(sets.get("swimlet-agent")),
             Workloads::gather(cluster),
         );
-        let (mut discovery, verdicts, brief_outages) = discovered;
+        let (mut discovery, verdicts, down, brief_outages) = discovered;
         let first = discovery.lease.as_ref().map(|lease| lease.version.clone());
         let later = later.ok().and_then(|lease| lease.metadata.resource_version);
         let renewed = first.zip(later).map(|(first, later)| first != later);
@@ -147,7 +142,7 @@ impl Facts {
             let missing = cluster.missing(required_access(cluster)).await;
             discovery.missing_rights.extend(missing);
         }
-        let pods_pending = pods_pending(cluster, verdicts.as_ref().ok()).await;
+        let pods_pending = pods_pending(cluster, verdicts.as_ref()).await;
         let rollouts = rollouts::blocked(cluster, not_ready(nodes.as_deref().ok())).await;
         let history = crate::history::read(cluster, &discovery).await;
         let agents = agents.ok().and_then(|set| set.status);
@@ -171,7 +166,8 @@ impl Facts {
             discovery,
             renewed,
             nodes: nodes.ok(),
-            verdicts: verdicts.ok(),
+            verdicts,
+            down,
             pods_pending: Some(pods_pending),
             history_error: history.as_ref().err().cloned(),
             history: history.unwrap_or_default().0,
@@ -183,6 +179,34 @@ impl Facts {
             admission: admission.transpose(),
         }
     }
+
+    /// Whether the aggregators count the node as down.
+    pub(super) fn is_down(&self, node: &str) -> bool {
+        self.down.as_ref().is_some_and(|it| it.all.contains(node))
+    }
+}
+
+/// Finds the aggregators, and gathers what depends only on them.
+async fn discover(
+    cluster: &Cluster,
+) -> (
+    Discovery,
+    Option<v1::Verdicts>,
+    Option<Down>,
+    Option<BriefOutages>,
+) {
+    let discovery = Discovery::run(cluster).await;
+    let (verdicts, live, brief_outages) = tokio::join!(
+        discovery.query_best::<v1::Verdicts>(cluster, "verdicts"),
+        discovery.query_best::<v1::live::Update>(cluster, "live"),
+        BriefOutages::gather(cluster, &discovery),
+    );
+    (
+        discovery,
+        verdicts.ok(),
+        live.ok().map(Down::from),
+        brief_outages,
+    )
 }
 
 async fn default_leases(

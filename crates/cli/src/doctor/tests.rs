@@ -8,6 +8,7 @@ use super::admission::{Admission, DryRun};
 use super::brief_outages::BriefOutages;
 use super::facts::NodeFacts;
 use super::*;
+use crate::down::Down;
 use crate::history::tests::{incident, record};
 use crate::mock_server as server;
 use swimlet_api::v1;
@@ -98,6 +99,7 @@ fn healthy() -> Facts {
         ahead_s: Some(0),
         renewed: Some(true),
         nodes: Some((1..=6).map(node).collect()),
+        down: Some(Down::default()),
         history: record(7, &[incident(1, "failure", 300)]),
         ..Facts::default()
     };
@@ -370,6 +372,37 @@ fn dead_nodes_are_a_warning_that_does_not_delay_enforce_mode() {
     );
     let mode = &checks.last().unwrap().reason;
     assert!(mode.ends_with("you can switch to enforce"), "{mode}");
+}
+
+#[test]
+fn a_node_that_is_down_and_not_marked_fails_the_writes_unless_that_is_intended() {
+    let down = ("nodes", Health::Warning, "1 node down: node-4".to_owned());
+    let reason = "1 node down, but not marked: node-4".to_owned();
+    let both = [down, ("writes", Health::Warning, reason)];
+    for (verdict, mode, delay, expected) in [
+        ("Left", "enforce", None, 2),
+        ("Alive", "observe", None, 2),
+        ("Withheld", "enforce", None, 2),
+        ("Unreachable", "enforce", None, 2),
+        ("Unreachable", "observe", None, 1),
+        ("Unreachable", "enforce", Some(3_000), 1),
+    ] {
+        let found = findings(|facts| {
+            status(facts, 0).mode = mode.to_owned();
+            let node = &mut facts.verdicts.as_mut().unwrap().nodes[3];
+            node.name = "node-4".to_owned();
+            node.verdict = verdict.to_owned();
+            node.node_mark_in_ms = delay;
+            facts.down = Some(Down {
+                all: [node.name.clone()].into(),
+                unmarked: [node.name.clone()].into(),
+            });
+        });
+        assert_eq!(found, both[..expected], "{verdict} in {mode}");
+    }
+    let unread = findings(|facts| facts.down = None);
+    let unread = Vec::from_iter(unread.iter().map(|(name, health, _)| (*name, *health)));
+    assert_eq!(unread, ["nodes", "writes"].map(|it| (it, Health::Unknown)));
 }
 
 /// Covers a node that does not return from a cluster restart while heartbeat requests are off.

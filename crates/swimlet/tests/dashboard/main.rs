@@ -159,6 +159,21 @@ async fn a_node_is_down_if_kubernetes_marked_it() {
     leader.end().await;
 }
 
+/// Guards a host that is down while its mark waits for more evidence.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_host_is_down_whatever_its_verdict() {
+    let mut live = cluster(3, |_| false);
+    live["silent"] = json!([name(0)]);
+    let leader = Leader::start("silent", live).await;
+    let dashboard = leader.dashboard(program());
+    let mut browser = Browser::start(leader.folder.path());
+    browser.open(&dashboard.url, WINDOW);
+    browser.until("#headline", "1 of 3 nodes is down");
+    browser.until("#details", "1 node not marked");
+    browser.until("#list", "Silent to its peers");
+    leader.end().await;
+}
+
 /// Guards those who use no mouse, or see no picture: every node is reached by keys and read out.
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_reach_every_node_and_a_screen_reader_tells_of_it() {

@@ -3,7 +3,7 @@
 /** The display categories of nodes with their legend text, the worst first. */
 export const KINDS = new Map([
   ["down", "down"],
-  ["held", "down, marking suppressed"],
+  ["held", "down, not marked"],
   ["suspected", "suspected by peers"],
   ["unseen", "not checked by peers"],
   ["alive", "alive"],
@@ -23,10 +23,10 @@ const ZONES_MAX = 24;
 
 /**
  * Returns a node's display category. An unknown verdict from a newer aggregator counts as unchecked. As in `down.rs`, a
- * node that is Ready=Unknown is down whatever its verdict.
+ * node is down whatever its verdict if it is Ready=Unknown, or if witnesses find its host silent.
  */
-export function kindOf(verdict, suspected, ready) {
-  const kind = KIND_OF.get(verdict) ?? "unseen";
+export function kindOf(verdict, suspected, ready, silent) {
+  const kind = silent && ready !== "Unknown" ? "held" : KIND_OF.get(verdict) ?? "unseen";
   if (ready === "Unknown" && kind !== "held") return "down";
   return kind === "alive" && suspected ? "suspected" : kind;
 }
@@ -57,6 +57,7 @@ export class Cluster {
     if (live.whole) this.nodes.clear();
     for (const name of live.gone) this.nodes.delete(name);
     const changed = [];
+    const silent = new Set(live.silent);
     for (const [name, zone, verdict, rule, ready, suspected, since] of live.nodes) {
       let node = this.nodes.get(name);
       if (!node) this.nodes.set(name, (node = { name, zone: null }));
@@ -67,7 +68,8 @@ export class Cluster {
       node.rule = live.words[rule];
       node.ready = live.words[ready];
       node.since = now - since;
-      node.kind = kindOf(node.verdict, suspected, node.ready);
+      node.silent = silent.has(name);
+      node.kind = kindOf(node.verdict, suspected, node.ready, node.silent);
       changed.push(node);
     }
     if (moved) this.#groupByZone();
@@ -97,13 +99,15 @@ export class Cluster {
   }
 }
 
-/** Counts the nodes by category, in total, and those that are alive but not Ready. */
+/** Counts the nodes by category, in total, those that are alive but not Ready, and those that are cut off. */
 function count(nodes) {
   const counts = Object.fromEntries([...KINDS.keys()].map((kind) => [kind, 0]));
   counts.unready = 0;
+  counts.cutOff = 0;
   for (const node of nodes) {
     counts[node.kind] += 1;
     if (node.kind === "alive" && node.ready !== "True") counts.unready += 1;
+    if (node.kind === "unseen" && node.verdict === "MeshCutOff") counts.cutOff += 1;
   }
   counts.all = nodes.length;
   return counts;

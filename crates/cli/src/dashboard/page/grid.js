@@ -167,6 +167,7 @@ class Zone {
 }
 
 function describe(node) {
+  if (node.silent) return "Silent to its peers";
   return node.kind === "suspected" ? "Suspect" : `${node.verdict}, for ${age(node.since)}`;
 }
 

@@ -58,19 +58,19 @@ export class NodeList {
     if (this.note.textContent !== note) this.note.textContent = note;
     this.more.hidden = all <= rows.length;
     // Unchanged rows are not rebuilt, because that would clear the user's selection.
-    const shown = JSON.stringify(rows.map((node) => [node.name, node.zone, node.verdict, node.rule, node.kind, node.ready]));
+    const shown = JSON.stringify(rows.map((node) => [node.name, node.zone, node.verdict, node.rule, node.kind, node.ready, node.silent]));
     if (shown === this.shown) return;
     this.shown = shown;
     replace(this.body, rows.map((node) => this.#row(node)));
   }
 
   #row(node) {
-    // `since` is the age of the verdict, not of the suspicion.
+    // `since` is the age of the verdict, not of the suspicion or the silence.
     const isSuspect = node.kind === "suspected";
-    const verdict = element("td", { textContent: isSuspect ? "Suspect" : `${node.verdict} (${node.rule})` });
+    const verdict = element("td", { textContent: isSuspect ? "Suspect" : node.silent ? "Silent to its peers" : `${node.verdict} (${node.rule})` });
     verdict.dataset.kind = node.kind;
     const cell = (content) => element("td", {}, content);
-    return element("tr", {}, cell(link(node.name, this.open)), cell(node.zone), verdict, cell(isSuspect ? "" : ageOf(node.since)), cell(node.ready || "never reported"));
+    return element("tr", {}, cell(link(node.name, this.open)), cell(node.zone), verdict, cell(isSuspect || node.silent ? "" : ageOf(node.since)), cell(node.ready || "never reported"));
   }
 }
 

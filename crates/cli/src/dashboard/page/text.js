@@ -113,14 +113,16 @@ function leaderState({ head, counts, nodes: all }) {
   if (counts.down + counts.held > 0) {
     const done = head.mode === "enforce" ? "swimlet marks failed nodes Ready=Unknown, and their pods leave their Services." : "Observe mode: swimlet only reports what it would do, except where a policy enforces.";
     const delayed = head.pods_only > 0 && `The Node mark is delayed for ${count(head.pods_only, "node")}; pods do not wait for it.`;
-    return message("odd", "Working", nodes(counts), done, delayed, unseen, unready, flaps);
+    const held = counts.held > 0 && `${count(counts.held, "node")} not marked; select one to see why.`;
+    return message("odd", "Working", nodes(counts), held || done, delayed, unseen, unready, flaps);
   }
   const suspected = counts.suspected > 0 && `${count(counts.suspected, "node")} suspected by peers; verification is in progress.`;
-  return message(flaps || unready ? "odd" : "good", "Working", nodes(counts), suspected, unseen, unready, flaps);
+  return message(flaps || unready || counts.cutOff > 0 ? "odd" : "good", "Working", nodes(counts), suspected, unseen, unready, flaps);
 }
 
 function nodes(counts) {
   const down = counts.down + counts.held;
   if (down > 0) return `${number(down)} of ${count(counts.all, "node")} ${down === 1 ? "is" : "are"} down`;
+  if (counts.cutOff > 0) return `${number(counts.cutOff)} of ${count(counts.all, "node")} cut off from peers`;
   return counts.all === 0 ? "The API server has no Nodes" : `No node is down (${number(counts.all)} in total)`;
 }

@@ -1,12 +1,14 @@
 //! The checks of marking: pauses, circuit breakers, holds and Lease settings.
 
 use swimlet_cluster::Hold;
+use swimlet_verdict::Verdict;
 
 use super::super::super::status::{AGENTS_LEFT, agents_left, breakers, saved};
 use super::super::super::text::{as_u64, count};
 use super::super::Check;
 use super::super::facts::Facts;
 use super::{leases, name_list};
+use crate::enforcement::all_are_enforced;
 use swimlet_api::v1;
 
 pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
@@ -41,7 +43,33 @@ pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
         let daemonset = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
         return Check::warning(name, format!("not restricted, but {AGENTS_LEFT}")).next(daemonset);
     }
-    Check::ok(name, "not paused, and no circuit breaker has tripped")
+    let Some(unmarked) = unmarked(facts, status) else {
+        return Check::unknown(name, "no aggregator returned which nodes await a mark");
+    };
+    let Some(first) = unmarked.first() else {
+        return Check::ok(name, "not paused, and no circuit breaker has tripped");
+    };
+    let reason = format!(
+        "{} down, but not marked: {}",
+        count(as_u64(unmarked.len()), "node"),
+        name_list(&unmarked)
+    );
+    Check::warning(name, reason).next(format!("swimlet explain {first}"))
+}
+
+/// Returns the nodes that are down and not marked, unless observe mode or a node mark delay is why.
+fn unmarked<'a>(facts: &'a Facts, status: &v1::Status) -> Option<Vec<&'a str>> {
+    let down = facts.down.as_ref()?;
+    let may_observe = !all_are_enforced(status);
+    let is_intended = |node: &v1::Standing| {
+        let is_decided = Verdict::WRITTEN
+            .iter()
+            .any(|it| it.as_str() == node.verdict);
+        node.node_mark_in_ms.is_some() || (is_decided && may_observe)
+    };
+    let nodes = facts.verdicts.as_ref()?.nodes.iter();
+    let nodes = nodes.filter(|node| down.unmarked.contains(&node.name) && !is_intended(node));
+    Some(nodes.map(|node| node.name.as_str()).collect())
 }
 
 pub(super) fn holds(facts: &Facts) -> Check {
