@@ -45,6 +45,12 @@ pub(super) struct Discovery {
     pub(super) errors: Vec<String>,
     /// The permissions that the user lacks.
     pub(super) missing_rights: Vec<String>,
+    /// Whether the request for the Lease failed, so that it may well exist.
+    #[serde(skip)]
+    pub(super) is_lease_unknown: bool,
+    /// Whether the user lacks a permission that a query of the aggregators needs.
+    #[serde(skip)]
+    is_forbidden: bool,
     #[serde(skip)]
     token: Option<String>,
 }
@@ -75,8 +81,26 @@ pub(super) struct AggregatorPod {
     /// Why the status query failed.
     #[serde(rename = "silence")]
     pub(super) error: Option<String>,
+    /// Whether that error is a refusal of the query, which says nothing about the aggregator's health.
+    #[serde(skip)]
+    pub(super) is_refused: bool,
     #[serde(skip)]
     pub(super) port: i32,
+}
+
+impl LeaseInfo {
+    /// Whether an aggregator holds the Lease, and has renewed it within its duration.
+    pub(super) fn is_held(&self) -> bool {
+        let is_current = |seconds| seconds <= i64::from(self.duration_s);
+        !self.holder.is_empty() && self.renewed_s_ago.is_some_and(is_current)
+    }
+}
+
+impl AggregatorPod {
+    /// Whether it may work or not, because it was not queried or the query was refused.
+    pub(super) const fn is_unknown(&self) -> bool {
+        self.status.is_none() && (self.error.is_none() || self.is_refused)
+    }
 }
 
 impl Discovery {
@@ -94,10 +118,14 @@ impl Discovery {
             cluster.call(pods.list(&selected)),
             request_token(cluster),
         );
-        let mut discovery = Self::default();
-        let mut forbidden = false;
+        let is_forbidden = |fault: Option<&Fault>| matches!(fault, Some(Fault::Forbidden { .. }));
+        let is_lease_forbidden = is_forbidden(lease.as_ref().err());
+        let mut discovery = Self {
+            is_lease_unknown: lease.as_ref().is_err_and(|it| *it != Fault::NotFound),
+            is_forbidden: is_forbidden(pods.as_ref().err()) || is_forbidden(token.as_ref().err()),
+            ..Self::default()
+        };
         let mut record_error = |what: &str, fault: &Fault| {
-            forbidden |= matches!(fault, Fault::Forbidden { .. });
             discovery.errors.push(format!("{what}: {fault}"));
         };
         match lease {
@@ -120,25 +148,29 @@ impl Discovery {
             Err(fault) => record_error("cannot get a token for the aggregators", &fault),
         }
         if discovery.token.is_some() {
-            let queries = join_all(discovery.aggregators.iter().map(|pod| {
-                let token = discovery.token.as_deref();
-                query::<v1::Status>(cluster, pod, token, "status")
-            }));
-            let responses = queries.await;
-            for (pod, response) in discovery.aggregators.iter_mut().zip(responses) {
-                match response {
-                    Ok(status) => pod.status = Some(status),
-                    Err(error) => {
-                        forbidden |= error.forbidden;
-                        pod.error = Some(error.why);
-                    }
-                }
-            }
+            discovery.query_statuses(cluster).await;
         }
-        if forbidden {
+        if discovery.is_forbidden || is_lease_forbidden {
             discovery.missing_rights = cluster.missing(required_access(cluster)).await;
         }
         discovery
+    }
+
+    async fn query_statuses(&mut self, cluster: &Cluster) {
+        let token = self.token.as_deref();
+        let pods = self.aggregators.iter();
+        let queries = pods.map(|pod| query::<v1::Status>(cluster, pod, token, "status"));
+        let responses = join_all(queries).await;
+        for (pod, response) in self.aggregators.iter_mut().zip(responses) {
+            match response {
+                Ok(status) => pod.status = Some(status),
+                Err(error) => {
+                    self.is_forbidden |= error.kind == ErrorKind::Forbidden;
+                    pod.is_refused = error.kind != ErrorKind::Failed;
+                    pod.error = Some(error.why);
+                }
+            }
+        }
     }
 
     /// Returns the most reliable status: the leader's, or else one with a fresh Node cache, or else
@@ -157,6 +189,27 @@ impl Discovery {
     /// Whether the aggregator pods were listed, and there are none.
     pub(super) fn found_no_pods(&self) -> bool {
         self.aggregators.is_empty() && !self.errors.iter().any(|it| it.starts_with(UNLISTED))
+    }
+
+    /// Whether no aggregator returned its status, and yet one may work, because it could not be queried.
+    pub(super) fn is_unknown(&self) -> bool {
+        let is_unlisted = self.aggregators.is_empty() && !self.found_no_pods();
+        let mut pods = self.aggregators.iter();
+        self.best().is_none() && (is_unlisted || pods.any(AggregatorPod::is_unknown))
+    }
+
+    /// Whether the state is [unknown](Self::is_unknown), and the Lease does not rule out a leader.
+    pub(super) fn may_have_leader(&self) -> bool {
+        self.is_unknown() && self.lease.as_ref().is_none_or(LeaseInfo::is_held)
+    }
+
+    /// Says why [`Self::best`] has no status.
+    pub(super) fn why_no_status(&self) -> &'static str {
+        match (self.is_unknown(), self.is_forbidden) {
+            (true, true) => "your account may not query the aggregators",
+            (true, false) => "the aggregators could not be queried",
+            (false, _) => "no aggregator responds",
+        }
     }
 
     /// Concurrently queries every aggregator that returned its status.
@@ -195,7 +248,7 @@ impl Discovery {
             .aggregators
             .iter()
             .find(|pod| pod.status.as_ref() == best && best.is_some());
-        let pod = pod.ok_or_else(|| "no aggregator responds".to_owned())?;
+        let pod = pod.ok_or_else(|| self.why_no_status().to_owned())?;
         let response = query_raw(cluster, pod, self.token.as_deref(), path, limit).await;
         response.map_err(|error| error.why)
     }
@@ -217,8 +270,17 @@ pub(super) fn pod_selectors(status: &v1::Status) -> PodSelectors {
 /// Why a query of an aggregator failed.
 struct QueryError {
     why: String,
-    /// Whether the user lacks the permission to use the pod proxy.
-    forbidden: bool,
+    kind: ErrorKind,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ErrorKind {
+    /// The aggregator did not respond, or not as a working one does.
+    Failed,
+    /// The user lacks the permission to use the pod proxy.
+    Forbidden,
+    /// The aggregator does not accept the token, or a rate limit applies.
+    Refused,
 }
 
 /// Returns the permissions that the user needs to query the aggregators.
@@ -272,7 +334,7 @@ async fn query<T: DeserializeOwned>(
 fn parse_response<T: DeserializeOwned>(response: &[u8]) -> Result<T, QueryError> {
     serde_json::from_slice(response).map_err(|error| QueryError {
         why: format!("cannot parse its response: {error}"),
-        forbidden: false,
+        kind: ErrorKind::Failed,
     })
 }
 
@@ -285,7 +347,7 @@ async fn query_raw(
 ) -> Result<Vec<u8>, QueryError> {
     let failed = |why: String| QueryError {
         why,
-        forbidden: false,
+        kind: ErrorKind::Failed,
     };
     if pod.node.is_empty() {
         return Err(failed(format!(
@@ -317,13 +379,19 @@ async fn query_raw(
     if from_aggregator && response.code == 404 {
         return Err(failed(format!("it is too old for /v1/{path}; upgrade it")));
     }
+    if response.code == 429 || (from_aggregator && matches!(response.code, 401 | 403)) {
+        return Err(QueryError {
+            why: format!("the query was refused: {message}"),
+            kind: ErrorKind::Refused,
+        });
+    }
     if from_aggregator {
         return Err(failed(format!("it rejected the request: {message}")));
     }
     if response.code == 403 && response.status().is_some() {
         return Err(QueryError {
             why: format!("the API server forbids proxying to it: {message}"),
-            forbidden: true,
+            kind: ErrorKind::Forbidden,
         });
     }
     if matches!(response.code, 200 | 403 | 404) {
@@ -375,9 +443,76 @@ fn describe_pod(pod: &Pod) -> AggregatorPod {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
+    use axum::http::Response;
+    use serde_json::{Value, json};
+
     use super::*;
     use crate::mock_server as server;
+
+    /// A cluster with one aggregator pod in this state. It answers the requests whose path contains
+    /// `part` with `answer`, and has no other objects.
+    pub(crate) fn cluster(
+        status: Value,
+        part: &'static str,
+        answer: impl Fn() -> Response<Vec<u8>> + Send + Sync + 'static,
+    ) -> Cluster {
+        let pod = json!({
+            "metadata": {"name": "a"}, "spec": {"nodeName": "n1", "containers": []}, "status": status,
+        });
+        let mut cluster = server::cluster(move |request, _| match request.uri.path() {
+            path if path.contains(part) => answer(),
+            path if path.ends_with("/pods") => server::ok(&json!({"metadata": {}, "items": [pod]})),
+            path if path.ends_with("/token") => server::ok(&json!({
+                "metadata": {}, "spec": {"audiences": []},
+                "status": {"token": "t", "expirationTimestamp": "2026-01-01T12:00:00Z"},
+            })),
+            _ => server::refusal(404, "not found"),
+        });
+        cluster.lease = "swimlet-aggregator".to_owned();
+        cluster
+    }
+
+    pub(crate) fn running() -> Value {
+        json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]})
+    }
+
+    /// The discovery of a user who may list pods, but gets no token.
+    pub(crate) async fn without_token() -> Discovery {
+        let cluster = cluster(running(), "/token", || server::refusal(403, "denied"));
+        Discovery::run(&cluster).await
+    }
+
+    #[tokio::test]
+    async fn only_an_aggregator_that_was_queried_can_fail_to_respond() {
+        let forbidden = "your account may not query the aggregators";
+        let unknown = "the aggregators could not be queried";
+        let failed = "no aggregator responds";
+        for (part, code, is_from_aggregator, expected) in [
+            ("/pods", 403, false, forbidden),
+            ("/token", 403, false, forbidden),
+            ("/proxy", 403, false, forbidden),
+            ("/pods", 500, false, unknown),
+            ("/token", 404, false, unknown),
+            ("/proxy", 429, false, unknown),
+            ("/proxy", 403, true, unknown),
+            ("/proxy", 503, true, failed),
+            ("/proxy", 503, false, failed),
+        ] {
+            let cluster = cluster(running(), part, move || {
+                let mut response = server::refusal(code, "no");
+                if is_from_aggregator {
+                    let headers = response.headers_mut();
+                    headers.insert(v1::VERSION_HEADER, "1".parse().unwrap());
+                }
+                response
+            });
+            let discovery = Discovery::run(&cluster).await;
+            let why = discovery.query_best::<Value>(&cluster, "history").await;
+            assert_eq!(why.unwrap_err(), expected, "{code} for {part}");
+            assert_eq!(discovery.is_unknown(), expected != failed);
+        }
+    }
 
     #[tokio::test]
     async fn only_a_scheduled_pod_gets_firewall_advice() {

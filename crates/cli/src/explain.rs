@@ -263,7 +263,13 @@ fn page(explanation: &Explanation) -> Page {
             verdict(&mut page, report);
             evidence(&mut page, report);
         }
-        None => page.row("Verdict", "unknown: no aggregator responds", Tone::Bad),
+        None => {
+            let why = match explanation.discovery.best() {
+                Some(_) => "no aggregator returned it",
+                None => explanation.discovery.why_no_status(),
+            };
+            page.row("Verdict", &format!("unknown: {why}"), Tone::Warning);
+        }
     }
     explanation.fencing.show_fence(&mut page);
     if let Some(connections) = &explanation.connections {

@@ -114,11 +114,21 @@ pub(super) async fn run(
         .await;
     let evidence = evidence(&verdicts.unwrap_or_default());
 
+    let why = discovery.why_no_status();
+    let unchecked = format!("swimlet did not set its Unknown, and {why}");
+
     let named = &options.nodes;
     unknown.retain(|it| named.is_empty() || named.contains(&it.node().name.to_string()));
     let reports = stream::iter(&unknown).map(|node| {
         let evidence = evidence.get(node.node().uid.as_str()).copied();
         let skip_reason = skip_reason(node.is_ours(), evidence.unwrap_or_default());
+        let skip_reason = skip_reason.map(|it| {
+            if discovery.is_unknown() {
+                unchecked.as_str()
+            } else {
+                it
+            }
+        });
         handle(cluster, node, skip_reason, options.dry_run)
     });
     let mut nodes: Vec<_> = reports.buffer_unordered(NODES_AT_ONCE).collect().await;

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 use swimlet_verdict::Verdict;
 
-use super::aggregators::{self, AggregatorPod, Discovery, LeaseInfo};
+use super::aggregators::{self, AggregatorPod, Discovery};
 use super::cluster::Cluster;
 use super::down::{Down, is_down, is_unchecked};
 use super::fencing::{self, Fence};
@@ -136,7 +136,7 @@ fn page(overview: &Overview) -> Page {
             "swimlet {} in cluster {}, as seen by aggregator {}",
             status.version, status.cluster, status.name
         )),
-        None => page.heading("swimlet: no aggregator responds"),
+        None => page.heading(&format!("swimlet: {}", discovery.why_no_status())),
     }
     let (state, tone) = state(overview);
     page.row("State", &state, tone);
@@ -158,6 +158,10 @@ fn state(overview: &Overview) -> (String, Tone) {
     let best = overview.discovery.best();
     let in_tree = remaining_detection(best);
     let Some(status) = best else {
+        if overview.discovery.may_have_leader() {
+            let text = "Unknown: swimlet may be working".to_owned();
+            return (text, Tone::Warning);
+        }
         return (format!("Unavailable. {in_tree}"), Tone::Bad);
     };
     let (nodes, tone) = count_down(overview, status);
@@ -267,16 +271,19 @@ fn leader(page: &mut Page, discovery: &Discovery) {
         .aggregators
         .iter()
         .find(|pod| pod.status.as_ref().is_some_and(|status| status.leads));
-    let (text, tone) = match (leads, &discovery.lease) {
-        (Some(leader), _) => (format!("{} (pod {})", leader.node, leader.pod), Tone::Good),
-        (None, Some(lease)) => (describe_missing_leader(lease), Tone::Bad),
-        (None, None) => ("unknown".to_owned(), Tone::Bad),
+    let (text, tone) = match leads {
+        Some(leader) => (format!("{} (pod {})", leader.node, leader.pod), Tone::Good),
+        None if discovery.may_have_leader() => (describe_lease(discovery), Tone::Plain),
+        None => (describe_lease(discovery), Tone::Bad),
     };
     page.row("Leader", &text, tone);
 }
 
 /// Describes the Lease when no aggregator responds as the leader.
-pub(super) fn describe_missing_leader(lease: &LeaseInfo) -> String {
+pub(super) fn describe_lease(discovery: &Discovery) -> String {
+    let Some(lease) = &discovery.lease else {
+        return "unknown".to_owned();
+    };
     let seconds = lease
         .renewed_s_ago
         .map(|s| u64::try_from(s).unwrap_or_default());
@@ -287,8 +294,9 @@ pub(super) fn describe_missing_leader(lease: &LeaseInfo) -> String {
     if lease.holder.is_empty() {
         return format!("none: the Lease was released ({renewed})");
     }
-    let expired = seconds.is_none_or(|s| s > u64::try_from(lease.duration_s).unwrap_or_default());
-    if expired {
+    if discovery.may_have_leader() {
+        format!("{} holds the Lease ({renewed})", lease.holder)
+    } else if !lease.is_held() {
         format!(
             "none: the Lease held by {} has expired ({renewed})",
             lease.holder
@@ -527,6 +535,7 @@ fn aggregators(page: &mut Page, aggregators: &[AggregatorPod]) {
                 (status.version.clone(), "yes (leader)".to_owned())
             }
             (Some(status), _) => (status.version.clone(), "yes".to_owned()),
+            (None, Some(why)) if pod.is_unknown() => (String::new(), format!("unknown: {why}")),
             (None, Some(why)) => (String::new(), format!("no: {why}")),
             (None, None) => (
                 String::new(),
@@ -553,7 +562,7 @@ pub(super) fn show_errors(page: &mut Page, discovery: &Discovery) {
         }
         page.paragraph(&format!("{GRANT_HINT}."));
     }
-    if discovery.best().is_none() {
+    if discovery.best().is_none() && !discovery.may_have_leader() {
         page.paragraph("Run `swimlet doctor` to diagnose the problem.");
     }
 }
@@ -565,6 +574,29 @@ pub(super) const GRANT_HINT: &str = "To grant access, an admin binds the Cluster
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn without_a_query_the_state_is_unknown_unless_the_lease_has_expired() {
+        for (renewed_s_ago, expected) in [
+            (None, "Unknown: swimlet may be working Leader unknown"),
+            (
+                Some(1),
+                "Leader a holds the Lease (last renewed 1.0 s ago) Aggregators",
+            ),
+            (Some(11), "State Unavailable."),
+        ] {
+            let mut discovery = aggregators::tests::without_token().await;
+            discovery.lease = renewed_s_ago.map(|_| aggregators::LeaseInfo {
+                holder: "a".to_owned(),
+                duration_s: 10,
+                renewed_s_ago,
+                ..Default::default()
+            });
+            let text = words(&Overview::new(discovery, Vec::new(), Vec::new(), None));
+            assert!(text.starts_with("swimlet: your account may not"), "{text}");
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 
     #[test]
     fn a_shared_cause_restricts_and_departed_agents_only_warn() {

@@ -16,7 +16,7 @@ use super::super::cluster::Cluster;
 use super::super::fencing::{self, Fence};
 use super::super::history;
 use super::super::network::overview::Overview;
-use super::super::status::describe_missing_leader;
+use super::super::status::describe_lease;
 use swimlet_api::v1::live::Head;
 
 /// An aggregator ends a long poll after 3 s.
@@ -40,6 +40,8 @@ pub(super) struct UpstreamError {
     why: String,
     /// The state of the leader's Lease, in words.
     leader: String,
+    /// Whether swimlet may be working, because the aggregators could not be queried.
+    unknown: bool,
     #[serde(rename = "troubles")]
     errors: Vec<String>,
     missing_rights: Vec<String>,
@@ -161,10 +163,10 @@ impl Upstream {
 }
 
 fn upstream_error(discovery: &Discovery, why: String) -> UpstreamError {
-    let lease = discovery.lease.as_ref();
     UpstreamError {
         why,
-        leader: lease.map_or_else(|| "unknown".to_owned(), describe_missing_leader),
+        leader: describe_lease(discovery),
+        unknown: discovery.may_have_leader(),
         errors: discovery.errors.clone(),
         missing_rights: discovery.missing_rights.clone(),
     }

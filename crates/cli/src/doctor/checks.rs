@@ -30,6 +30,7 @@ use super::super::status::GRANT_HINT;
 use super::super::text::{age, as_u64, count};
 use super::facts::{Facts, NodeFacts};
 use super::{Check, Health};
+use crate::aggregators::AggregatorPod;
 use swimlet_api::v1;
 
 /// The oldest minor version of Kubernetes that `.ci/compat` tests.
@@ -142,7 +143,7 @@ fn user_permissions(facts: &Facts) -> Option<Check> {
             "your account is not allowed to: {}. {GRANT_HINT}",
             missing.join("; ")
         );
-        Check::warning("your rights", reason)
+        Check::unknown("your rights", reason)
     })
 }
 
@@ -156,10 +157,7 @@ fn aggregators(facts: &Facts) -> Check {
     if facts.workloads.is_terminating {
         return unfinished_uninstall(&facts.namespace);
     }
-    if replicas.is_empty() {
-        if !facts.discovery.found_no_pods() {
-            return Check::unknown(name, facts.discovery.errors.join("; "));
-        }
+    if facts.discovery.found_no_pods() {
         return no_aggregators(facts);
     }
     let unresponsive: Vec<String> = replicas
@@ -175,6 +173,9 @@ fn aggregators(facts: &Facts) -> Check {
         })
         .collect();
     let responding = replicas.len() - unresponsive.len();
+    if facts.discovery.is_unknown() {
+        return unqueried_aggregators(facts, &unresponsive);
+    }
     if responding == 0 {
         let mut reason = format!(
             "0 of {} respond. {}",
@@ -211,6 +212,20 @@ fn aggregators(facts: &Facts) -> Check {
         return Check::warning(name, reason).next(scale);
     }
     check_spread(facts, responding)
+}
+
+/// Only a pod that is known to have failed is a finding.
+fn unqueried_aggregators(facts: &Facts, pods: &[String]) -> Check {
+    let discovery = &facts.discovery;
+    let mut parts = vec![discovery.why_no_status()];
+    parts.extend(pods.iter().chain(&discovery.errors).map(String::as_str));
+    let mut pods = discovery.aggregators.iter();
+    let health = if pods.all(AggregatorPod::is_unknown) {
+        Health::Unknown
+    } else {
+        Health::Warning
+    };
+    Check::new("aggregators", health, parts.join(". "))
 }
 
 fn unfinished_uninstall(namespace: &str) -> Check {

@@ -215,6 +215,27 @@ fn the_lease_pods_and_events_are_reported_when_no_aggregator_responds() {
     assert_eq!(of("the rest").1, Health::Unknown);
 }
 
+#[tokio::test]
+async fn without_a_query_the_leader_is_judged_by_its_lease() {
+    for (is_lease_unknown, renewed, expected) in [
+        (true, None, Health::Unknown),
+        (false, None, Health::Unknown),
+        (false, Some(true), Health::Ok),
+        (false, Some(false), Health::Failed),
+    ] {
+        let mut facts = healthy();
+        let lease = facts.discovery.lease.take();
+        facts.discovery = crate::aggregators::tests::without_token().await;
+        facts.discovery.lease = lease.filter(|_| !is_lease_unknown);
+        facts.discovery.is_lease_unknown = is_lease_unknown;
+        facts.renewed = renewed;
+        let checks = checks::all(&facts);
+        let health = |name| checks.iter().find(|it| it.name == name).unwrap().health;
+        assert_eq!(health("aggregators"), Health::Unknown);
+        assert_eq!(health("leader"), expected, "{renewed:?}");
+    }
+}
+
 #[test]
 fn an_unrenewed_lease_or_two_leaders_are_reported() {
     finds("leader", Health::Warning, &["was not renewed"], |facts| {
@@ -282,7 +303,7 @@ fn each_missing_permission_is_named() {
         status(facts, 0).edge.missing_rights = Some(vec!["patch nodes/status".to_owned()]);
     });
     let rights = ["get pods/proxy", "create serviceaccounts/token"];
-    finds("your rights", Health::Warning, &rights, |facts| {
+    finds("your rights", Health::Unknown, &rights, |facts| {
         facts.discovery.missing_rights = rights.map(str::to_owned).to_vec();
     });
 }

@@ -43,10 +43,13 @@ impl Overview {
             let why = aggregator.error.as_ref()?;
             Some(Err(format!("aggregator pod {}: {why}", aggregator.pod)))
         });
-        Self::merge(
-            super::is_enabled(discovery),
-            responses.chain(unresponsive).collect(),
-        )
+        let responses = responses.chain(unresponsive).collect();
+        let mut overview = Self::merge(super::is_enabled(discovery), responses);
+        if discovery.is_unknown() {
+            overview.pod_network_note = format!("Unknown: {}.", discovery.why_no_status());
+            overview.host_network_note = overview.pod_network_note.clone();
+        }
+        overview
     }
 
     /// `enabled` is the aggregators' setting `pod-network`.

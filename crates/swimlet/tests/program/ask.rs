@@ -289,6 +289,52 @@ async fn an_unmonitored_node_is_down_once_kubernetes_marks_it() {
     assert_eq!(place.json(&["status"])["down_unchecked"], json!(["node-1"]));
 }
 
+/// Kubernetes' role `view` lists pods, but gets no token, and reads neither Leases nor Nodes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_who_may_not_query_the_aggregators_is_not_told_that_they_are_down() {
+    let place = Place::new(5).await;
+    place.pod().await;
+    let node = json!({ "metadata": { "name": "node-2" }, "status": { "conditions": [
+        { "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown" },
+    ] } });
+    let client = place.standin.client().unwrap();
+    let (params, node) = (PostParams::default(), serde_json::from_value(node).unwrap());
+    let nodes: Api<Node> = Api::all(client.clone());
+    nodes.create(&params, &node).await.unwrap();
+    swimlet_fixtures::control_plane::make_pod(&client, "node-2", "web", Some("True")).await;
+    let forbid = |resource| {
+        let requests = Matcher::any().resource(resource);
+        place
+            .standin
+            .answer_all(requests, Answer::forbidden("denied"));
+    };
+    let is_told = |command: &[&str]| {
+        let output = place.ask(command);
+        let page = words(&output);
+        assert_eq!(output.status.code(), Some(1), "{page}");
+        assert!(
+            page.contains("your account may not query the aggregators"),
+            "{page}"
+        );
+        for wrong in ["no aggregator responds", "Unavailable", "FAILED"] {
+            assert!(!page.contains(wrong), "{page}");
+        }
+    };
+    forbid("serviceaccounts");
+    forbid("leases");
+    is_told(&["mark-pods"]);
+    forbid("nodes");
+    for command in [
+        &["status"][..],
+        &["explain", "node-1"],
+        &["network"],
+        &["doctor"],
+    ] {
+        is_told(command);
+    }
+    assert_eq!(place.json(&["doctor"])["health"], "unknown");
+}
+
 /// `/v1` opens for a token of the right audience and the right permission, and for nothing else,
 /// from the host's own loopback too.
 #[tokio::test(flavor = "multi_thread")]

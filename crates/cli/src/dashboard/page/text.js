@@ -72,6 +72,7 @@ export function state(cluster, error) {
   }
   if (error) {
     const details = [`Cause: ${error.why}.`, ...error.troubles.map(sentence), ...error.missing_rights.map((right) => `Your account is not allowed to ${right}.`)];
+    if (error.unknown) return message("odd", "Unknown", "swimlet may be working", `Leader: ${error.leader}.`, ...details);
     return message("bad", "Unavailable", "No aggregator responds", `Leader: ${error.leader}.`, ...details, IN_TREE, DOCTOR);
   }
   if (!head) return message("plain", "Loading", "Querying the aggregators…");

@@ -3,7 +3,7 @@
 use super::super::election::cure;
 use super::super::facts::Facts;
 use super::{APPLY, Check};
-use crate::status::{describe_missing_leader, remaining_detection};
+use crate::status::{describe_lease, remaining_detection};
 
 const NAME: &str = "leader";
 
@@ -22,11 +22,25 @@ pub(super) fn check(facts: &Facts) -> Check {
         facts.namespace, facts.lease_name
     );
     let Some(lease) = &facts.discovery.lease else {
+        // A standby that responds, or an error of the election, shows that there is no leader.
+        let may_lead = facts.discovery.best().is_none_or(|status| status.leads);
+        if facts.discovery.is_lease_unknown && may_lead && facts.election_errors.is_empty() {
+            return Check::unknown(NAME, "the leader election Lease cannot be read");
+        }
         let reason = "the leader election Lease is missing or cannot be read";
         return failure(facts, reason.to_owned(), inspect);
     };
     match (leaders.as_slice(), facts.renewed) {
         ([one], Some(true)) => Check::ok(NAME, format!("{one}; the Lease is being renewed")),
+        ([], Some(true)) if facts.discovery.is_unknown() => {
+            Check::ok(NAME, format!("{} is renewing the Lease", lease.holder))
+        }
+        (leaders, None) if leaders.len() == 1 || facts.discovery.may_have_leader() => {
+            Check::unknown(
+                NAME,
+                "cannot read the Lease again to see that it is renewed",
+            )
+        }
         ([one], _) => Check::warning(
             NAME,
             format!(
@@ -45,7 +59,7 @@ pub(super) fn check(facts: &Facts) -> Check {
         .next(inspect),
         ([], _) => {
             let remaining = remaining_detection(facts.discovery.best());
-            let reason = format!("{}. {remaining}", describe_missing_leader(lease));
+            let reason = format!("{}. {remaining}", describe_lease(&facts.discovery));
             failure(facts, reason, inspect)
         }
         (several, _) => Check::warning(
