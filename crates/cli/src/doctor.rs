@@ -13,6 +13,7 @@ mod facts;
 mod fencing;
 mod kueue;
 mod node_leases;
+pub(super) mod pod_fault;
 mod rollouts;
 mod workloads;
 

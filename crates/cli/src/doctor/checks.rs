@@ -29,6 +29,7 @@ use super::super::down::{is_cut_off, is_down};
 use super::super::status::GRANT_HINT;
 use super::super::text::{age, as_u64, count};
 use super::facts::{Facts, NodeFacts};
+use super::workloads::AGENTS;
 use super::{Check, Health};
 use crate::aggregators::AggregatorPod;
 use swimlet_api::v1;
@@ -60,6 +61,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     let mut checks = vec![api_server(facts)];
     checks.extend(user_permissions(facts));
     checks.extend(workloads::checks(facts));
+    checks.extend(workloads::startup(facts));
     checks.push(aggregators(facts));
     let is_installed = !facts.workloads.lacks_aggregators || !facts.discovery.found_no_pods();
     checks.extend(is_installed.then(|| leader::check(facts)));
@@ -392,11 +394,20 @@ fn agent_pods(facts: &Facts) -> Check {
     match facts.agents {
         None => Check::unknown(name, "cannot read DaemonSet swimlet-agent").next(inspect),
         Some((0, _)) => Check::warning(name, "the DaemonSet matches no Node").next(inspect),
-        Some((wanted, ready)) if ready < wanted => Check::warning(
-            name,
-            format!("{ready} of {wanted} pods are ready. {OPEN_MESH}"),
-        )
-        .next(inspect),
+        Some((wanted, ready)) if ready < wanted => {
+            let mut reason = format!("{ready} of {wanted} pods are ready");
+            let pods = facts.workloads.faulty_pods_of(AGENTS);
+            let faulty = pods.filter_map(|pod| pod.node.as_ref());
+            let known = BTreeSet::from_iter(faulty.chain(facts.down_nodes()));
+            let (known, _) = with_causes(facts, known);
+            if !known.is_empty() {
+                reason = format!("{reason}; none runs on {}", name_list(&known));
+            }
+            if usize::try_from(wanted - ready).is_ok_and(|missing| missing > known.len()) {
+                reason = format!("{reason}. {OPEN_MESH}");
+            }
+            Check::warning(name, reason).next(inspect)
+        }
         Some((wanted, _)) => Check::ok(name, format!("{wanted} pods are ready")),
     }
 }
@@ -422,16 +433,38 @@ fn agents(facts: &Facts, status: &v1::Status) -> Check {
         };
         return Check::ok(name, format!("every Ready node has an agent{exempt}"));
     }
-    let reason = format!(
-        "{} Ready without a responding agent: {}. The node lifecycle controller monitors them. \
-         {OPEN_MESH}",
+    let (names, are_all_explained) = with_causes(facts, names);
+    let mut reason = format!(
+        "{} Ready without a responding agent: {}. The node lifecycle controller monitors them",
         count(silent, "node"),
         name_list(&names)
     );
+    if !are_all_explained {
+        reason = format!("{reason}. {OPEN_MESH}");
+    }
     Check::warning(name, reason).next(format!(
         "kubectl -n {} get pods -l app.kubernetes.io/component=agent -o wide | grep -v 1/1",
         facts.namespace
     ))
+}
+
+/// Adds to each node's name why no agent runs there, and returns whether that is known for all.
+fn with_causes<'a>(
+    facts: &Facts,
+    nodes: impl IntoIterator<Item = &'a String>,
+) -> (Vec<String>, bool) {
+    let pods = facts.workloads.faulty_pods_of(AGENTS);
+    let pods = pods.filter_map(|pod| Some((pod.node.as_ref()?, pod.fault.reason.as_str())));
+    let down = facts.down_nodes().map(|node| (node, "down"));
+    let causes = BTreeMap::from_iter(pods.chain(down));
+    let mut are_all_explained = true;
+    let describe = |node: &String| {
+        let cause = causes.get(node);
+        are_all_explained &= cause.is_some();
+        cause.map_or_else(|| node.clone(), |cause| format!("{node} ({cause})"))
+    };
+    let names = nodes.into_iter().map(describe).collect();
+    (names, are_all_explained)
 }
 
 /// Checks that the mesh and the API server have the same nodes.

@@ -7,6 +7,7 @@ use swimlet_api::v1::connections::{Cleaner, Connections};
 
 use crate::aggregators::Discovery;
 use crate::cluster::Cluster;
+use crate::doctor::pod_fault::{PodFault, node_of};
 use crate::pages;
 
 /// How long a new pod may wait for its certificate: the kubelet mounts the CA within two minutes,
@@ -61,18 +62,9 @@ pub(super) fn describe(pod: Pod, now: Timestamp) -> Option<(String, PodState)> {
     if pod.labels().get("app.kubernetes.io/component")? != "connection-cleaner" {
         return None;
     }
-    let spec = pod.spec?;
-    // The DaemonSet controller names the node of an unscheduled pod in its affinity.
-    let node = spec.node_name.or_else(|| {
-        let affinity = spec.affinity?.node_affinity?;
-        let mut selector = affinity.required_during_scheduling_ignored_during_execution?;
-        let mut fields = selector.node_selector_terms.pop()?.match_fields?;
-        fields.pop()?.values?.pop()
-    })?;
+    let node = node_of(&pod)?.clone();
+    let cause = PodFault::of(&pod).map(|fault| fault.to_string());
     let status = pod.status.unwrap_or_default();
-    let mut containers = status.container_statuses.into_iter().flatten();
-    let waiting = containers.find_map(|it| it.state?.waiting);
-    let cause = waiting.and_then(|it| it.message.or(it.reason));
     let mut conditions = status.conditions.iter().flatten();
     let is_ready = conditions.any(|ready| ready.type_ == "Ready" && ready.status == "True");
     let created = pod.metadata.creation_timestamp;

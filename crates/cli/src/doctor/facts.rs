@@ -180,6 +180,13 @@ impl Facts {
         }
     }
 
+    /// The nodes that are `Ready=Unknown`, or that the aggregators count as down. Names can repeat.
+    pub(super) fn down_nodes(&self) -> impl Iterator<Item = &String> {
+        let unknown = self.nodes.iter().flatten().filter(|node| node.unknown);
+        let down = self.down.iter().flat_map(|down| &down.all);
+        unknown.map(|node| &node.name).chain(down)
+    }
+
     /// Whether the aggregators count the node as down.
     pub(super) fn is_down(&self, node: &str) -> bool {
         self.down.as_ref().is_some_and(|it| it.all.contains(node))

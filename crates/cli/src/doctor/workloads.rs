@@ -1,22 +1,30 @@
-//! Reads swimlet's workloads, and finds those whose pods the API server rejects.
+//! Reads swimlet's workloads, and finds those whose pods the API server rejects or that do not run.
 //!
 //! An Event outlives its cause by up to an hour, so a workload's status decides whether a rejection
 //! still holds.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment};
-use k8s_openapi::api::core::v1::{ConfigMap, Event, Namespace};
+use k8s_openapi::api::core::v1::{ConfigMap, Event, Namespace, Pod};
 use kube::{Api, ResourceExt};
 
 use crate::cluster::Cluster;
+use crate::doctor::pod_fault::{PodFault, Stage, node_of};
 use crate::pages;
 
 pub(super) const AGGREGATORS: &str = "swimlet-aggregator";
+pub(super) const AGENTS: &str = "swimlet-agent";
 const FAILED_CREATE: &str = "FailedCreate";
 
 #[derive(Debug, Default)]
 pub(super) struct Workloads {
     pub(super) rejections: Vec<Rejection>,
+    /// The pods that do not run, by the name of their workload.
+    pub(super) faulty_pods: BTreeMap<String, Vec<FaultyPod>>,
+    /// The workloads that still have pods of an earlier revision.
+    pub(super) rolling_out: BTreeSet<String>,
     /// Whether the aggregators' Deployment is known not to exist.
     pub(super) lacks_aggregators: bool,
     pub(super) deployments: Vec<Deployment>,
@@ -36,6 +44,14 @@ pub(super) struct Rejection {
     pub(super) has_pods: bool,
 }
 
+/// A pod that does not run.
+#[derive(Debug)]
+pub(super) struct FaultyPod {
+    pub(super) name: String,
+    pub(super) node: Option<String>,
+    pub(super) fault: PodFault,
+}
+
 impl Workloads {
     /// A list that cannot be read yields no finding. Other checks report the missing pods.
     pub(super) async fn gather(cluster: &Cluster) -> Self {
@@ -52,9 +68,18 @@ impl Workloads {
         let listed = pages::each(cluster, &path("deployments"), None, add).await;
 
         let mut sets = Vec::new();
-        let add = |set| sets.extend(Some(set).filter(lacks_pods));
+        let add = |set: DaemonSet| sets.push(set);
         drop(pages::each(cluster, &path("daemonsets"), None, add).await);
-        for set in sets {
+        let progress = deployments.iter().filter_map(Progress::of_deployment);
+        let progress = Vec::from_iter(progress.chain(sets.iter().filter_map(Progress::of_set)));
+        let mut faulty_pods = BTreeMap::new();
+        // The agents' pods are many, so they are listed only if a pod is missing.
+        if progress.iter().any(|it| it.lacks_ready_pods) {
+            faulty_pods = list_faulty_pods(cluster).await;
+        }
+        let rolling_out = progress.into_iter().filter(|it| it.has_old_pods);
+        let rolling_out = rolling_out.map(|it| it.name).collect();
+        for set in sets.into_iter().filter(lacks_pods) {
             rejections.extend(of_daemon_set(cluster, set).await);
         }
         rejections.retain(|rejection| rejection.name.starts_with("swimlet-"));
@@ -63,6 +88,8 @@ impl Workloads {
             deployments,
             config_map: cluster.call(maps.get("swimlet")).await.ok(),
             rejections,
+            faulty_pods,
+            rolling_out,
             lacks_aggregators: listed.is_ok() && !has_aggregators,
             is_terminating: !has_aggregators && is_terminating(cluster).await,
         }
@@ -72,6 +99,67 @@ impl Workloads {
         let mut rejections = self.rejections.iter();
         rejections.any(|rejection| rejection.name == AGGREGATORS)
     }
+
+    pub(super) fn faulty_pods_of(&self, workload: &str) -> impl Iterator<Item = &FaultyPod> {
+        self.faulty_pods.get(workload).into_iter().flatten()
+    }
+
+    /// Whether a rollout has reached pods whose containers fail. Speeding it up would spread them.
+    pub(super) fn has_failing_rollout(&self, workload: &str) -> bool {
+        let mut pods = self.faulty_pods_of(workload);
+        self.rolling_out.contains(workload) && pods.any(|pod| pod.fault.stage == Stage::Failing)
+    }
+}
+
+/// What the status of a Deployment or DaemonSet says about its pods.
+struct Progress {
+    name: String,
+    lacks_ready_pods: bool,
+    has_old_pods: bool,
+}
+
+impl Progress {
+    fn of_deployment(deployment: &Deployment) -> Option<Self> {
+        let status = deployment.status.as_ref()?;
+        Some(Self {
+            name: deployment.name_any(),
+            lacks_ready_pods: status.unavailable_replicas > Some(0),
+            has_old_pods: status.updated_replicas.unwrap_or(0) < status.replicas.unwrap_or(0),
+        })
+    }
+
+    fn of_set(set: &DaemonSet) -> Option<Self> {
+        let status = set.status.as_ref()?;
+        let updated = status.updated_number_scheduled.unwrap_or(0);
+        Some(Self {
+            name: set.name_any(),
+            lacks_ready_pods: status.number_ready < status.desired_number_scheduled,
+            has_old_pods: updated < status.current_number_scheduled,
+        })
+    }
+}
+
+async fn list_faulty_pods(cluster: &Cluster) -> BTreeMap<String, Vec<FaultyPod>> {
+    let mut faulty = BTreeMap::<_, Vec<_>>::new();
+    let add = |pod: Pod| {
+        let label = |key: &str| pod.labels().get(key).map(String::as_str);
+        if label("app.kubernetes.io/name") == Some("swimlet")
+            && pod.metadata.deletion_timestamp.is_none()
+            && let Some(component) = label("app.kubernetes.io/component")
+            && let Some(fault) = PodFault::of(&pod)
+        {
+            let pods = faulty.entry(format!("swimlet-{component}")).or_default();
+            pods.push(FaultyPod {
+                name: pod.name_any(),
+                node: node_of(&pod).cloned(),
+                fault,
+            });
+        }
+    };
+    let path = format!("/api/v1/namespaces/{}/pods", cluster.namespace);
+    let not_ended = "status.phase!=Failed,status.phase!=Succeeded";
+    drop(pages::each(cluster, &path, Some(not_ended), add).await);
+    faulty
 }
 
 async fn is_terminating(cluster: &Cluster) -> bool {

@@ -7,9 +7,11 @@ use super::super::facts::Facts;
 use super::name_list;
 use crate::text::{as_u64, count};
 
-/// Returns one warning for each blocked DaemonSet.
+/// Returns one warning for each blocked DaemonSet, unless its new pods fail: see `pod startup`.
 pub(super) fn checks(facts: &Facts) -> impl Iterator<Item = Check> {
-    facts.blocked_rollouts.iter().map(|rollout| {
+    let blocked = facts.blocked_rollouts.iter();
+    let blocked = blocked.filter(|it| !facts.workloads.has_failing_rollout(&it.daemon_set));
+    blocked.map(|rollout| {
         let reason = format!(
             "DaemonSet {} cannot update {}, because nodes that are not Ready use up its \
              maxUnavailable: {}. Bring them back, or raise the limit and set it back to {} afterwards",

@@ -171,7 +171,7 @@ fn stalled_rollout(facts: &Facts, deployment: &Deployment) -> Option<Check> {
     );
     let down = facts.nodes.iter().flatten().filter(|node| !node.ready);
     let down: Vec<_> = down.map(|node| node.name.as_str()).collect();
-    if !down.is_empty() {
+    if !down.is_empty() && !facts.workloads.has_failing_rollout(&name) {
         reason = format!(
             "{reason}. A new pod may need a node that is not Ready: {}",
             name_list(&down)

@@ -1,7 +1,10 @@
-//! The check for pods that the API server rejects.
+//! The checks for pods that the API server rejects, and for pods that do not run.
 
 use super::super::facts::Facts;
 use super::super::{Check, Health};
+use super::name_list;
+use crate::doctor::pod_fault::Stage;
+use crate::text::{as_u64, count};
 
 pub(super) const NAME: &str = "pod creation";
 /// A policy engine lists every rule that a pod violates.
@@ -22,5 +25,37 @@ pub(super) fn checks(facts: &Facts) -> impl Iterator<Item = Check> {
             rejection.kind, rejection.name
         );
         Check::new(NAME, health, reason).next("see docs/start.md#if-pods-are-rejected")
+    })
+}
+
+/// Returns one finding for each workload with pods that cannot be scheduled or whose containers fail.
+pub(super) fn startup(facts: &Facts) -> impl Iterator<Item = Check> {
+    let workloads = facts.workloads.faulty_pods.iter();
+    workloads.filter_map(|(workload, pods)| {
+        let pods = Vec::from_iter(pods.iter().filter(|it| it.fault.stage != Stage::Starting));
+        let worst = pods.iter().rev().max_by_key(|it| it.fault.stage)?;
+        let places = Vec::from_iter(pods.iter().map(|it| it.node.as_ref().unwrap_or(&it.name)));
+        let reason = format!(
+            "{} of {workload} cannot run: {}. {} has {}",
+            count(as_u64(pods.len()), "pod"),
+            name_list(&places),
+            worst.name,
+            worst.fault
+        );
+        let namespace = &facts.namespace;
+        let (advice, next) = if facts.workloads.has_failing_rollout(workload) {
+            (
+                ". A rollout is under way: roll it back, unless the cause is on those nodes",
+                format!(
+                    "helm rollback swimlet -n {namespace}   # or apply your previous kustomization"
+                ),
+            )
+        } else {
+            (
+                "",
+                format!("kubectl -n {namespace} describe pod {}", worst.name),
+            )
+        };
+        Some(Check::warning("pod startup", format!("{reason}{advice}")).next(next))
     })
 }

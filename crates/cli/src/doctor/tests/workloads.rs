@@ -1,9 +1,11 @@
-//! Pods that the API server rejects. The test target `doctor` has the real controllers' messages.
+//! Pods that are rejected or do not run. The test target `doctor` has the real controllers' messages.
 
 use serde_json::{Value, json};
 
+use super::super::rollouts::BlockedRollout;
 use super::super::workloads::Workloads;
 use super::*;
+use crate::doctor::pod_fault::tests::waiting;
 
 /// Agents that have `scheduled` of 6 pods, and two Events about them.
 async fn with_agents(scheduled: i32) -> Workloads {
@@ -96,4 +98,85 @@ async fn agents_that_wait_for_the_ca_do_not_hide_an_aggregators_warning() {
     ]);
     let warnings = facts::warnings(&cluster).await;
     assert_eq!(warnings, ["aggregator: Failed: ErrImagePull"]);
+}
+
+/// A cluster in which the agent of node-4 waits for `reason`, and `updated` of 6 agents are current.
+async fn with_waiting_agent(reason: &'static str, updated: i32) -> Facts {
+    let cluster = server::cluster(move |request, _| {
+        let labels =
+            json!({ "app.kubernetes.io/name": "swimlet", "app.kubernetes.io/component": "agent" });
+        let items = match request.uri.path().rsplit('/').next().unwrap() {
+            "daemonsets" => json!([{
+                "metadata": { "name": "swimlet-agent" },
+                "status": { "currentNumberScheduled": 6, "desiredNumberScheduled": 6,
+                    "numberReady": 5, "updatedNumberScheduled": updated },
+            }]),
+            "pods" => json!([{
+                "metadata": { "name": "agent-x", "labels": labels },
+                "spec": { "nodeName": "node-4" },
+                "status": waiting(reason),
+            }]),
+            _ => json!([]),
+        };
+        server::ok(&json!({ "metadata": {}, "items": items }))
+    });
+    let mut facts = healthy();
+    facts.workloads = Workloads::gather(&cluster).await;
+    facts.agents = Some((6, 5));
+    status(&mut facts, 0).nodes.without_agent = 1;
+    status(&mut facts, 0).nodes.without_agent_names = vec!["node-4".to_owned()];
+    facts
+}
+
+#[tokio::test]
+async fn a_rollout_of_failing_pods_is_to_be_rolled_back_and_not_sped_up() {
+    for (reason, updated, startup, is_sped_up) in [
+        ("ImagePullBackOff", 1, Some("helm rollback"), false),
+        ("CrashLoopBackOff", 1, Some("helm rollback"), false),
+        ("CrashLoopBackOff", 6, Some("describe pod agent-x"), true),
+        ("ContainerCreating", 1, None, true),
+    ] {
+        let mut facts = with_waiting_agent(reason, updated).await;
+        facts.blocked_rollouts.push(BlockedRollout {
+            daemon_set: "swimlet-agent".to_owned(),
+            nodes: vec!["node-6".to_owned()],
+            waiting: 4,
+            limit: "1".to_owned(),
+            needed: 2,
+        });
+        let checks = checks::all(&facts);
+        let named = |name| checks.iter().find(|check| check.name == name);
+        assert_eq!(named("rollout").is_some(), is_sped_up, "{reason}");
+        assert_eq!(named("pod startup").is_some(), startup.is_some());
+        if let Some((check, step)) = named("pod startup").zip(startup) {
+            let quoted = format!("cannot run: node-4. agent-x has {reason}: ");
+            assert!(check.reason.contains(&quoted), "{check:?}");
+            assert!(check.next.as_ref().unwrap().contains(step), "{check:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_firewall_is_blamed_only_for_an_agent_without_a_known_cause() {
+    for has_aggregators in [true, false] {
+        let mut facts = with_waiting_agent("ImagePullBackOff", 1).await;
+        let reason = |facts: &Facts| {
+            let mut checks = checks::all(facts).into_iter();
+            checks.find(|check| check.name == "agents").unwrap().reason
+        };
+        facts.agents = Some((6, 4));
+        let nodes = &mut status(&mut facts, 0).nodes;
+        nodes.without_agent_names.push("node-5".to_owned());
+        if !has_aggregators {
+            facts.discovery.aggregators.clear();
+        }
+        assert!(reason(&facts).contains("UDP 10270"), "{}", reason(&facts));
+        facts.nodes.as_mut().unwrap()[4].unknown = true;
+        let reason = reason(&facts);
+        let causes = "node-4 (ImagePullBackOff), node-5 (down)";
+        assert!(
+            reason.contains(causes) && !reason.contains("UDP"),
+            "{reason}"
+        );
+    }
 }
