@@ -4,6 +4,7 @@
 //! header (docs/adr/0019). All aggregators are queried concurrently. The leader's response is
 //! preferred, and a standby's serves while there is no leader.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -20,6 +21,7 @@ use swimlet_cluster::{Fault, pause_annotation};
 use swimlet_process::settings::NodeMarkDelay;
 
 use super::cluster::Cluster;
+use super::doctor::pod_fault::PodFault;
 use swimlet_api::v1;
 
 /// Short, because a failed host never responds and the operator is waiting.
@@ -78,7 +80,7 @@ pub(super) struct AggregatorPod {
     /// The pod's phase, or the reason why its container is waiting.
     pub(super) state: String,
     pub(super) status: Option<v1::Status>,
-    /// Why the status query failed.
+    /// Why it has no status: the cause that Kubernetes gives, or else the error of the query.
     #[serde(rename = "silence")]
     pub(super) error: Option<String>,
     /// Whether that error is a refusal of the query, which says nothing about the aggregator's health.
@@ -163,12 +165,27 @@ impl Discovery {
         let responses = join_all(queries).await;
         for (pod, response) in self.aggregators.iter_mut().zip(responses) {
             match response {
-                Ok(status) => pod.status = Some(status),
+                Ok(status) => {
+                    pod.status = Some(status);
+                    pod.error = None;
+                }
                 Err(error) => {
                     self.is_forbidden |= error.kind == ErrorKind::Forbidden;
-                    pod.is_refused = error.kind != ErrorKind::Failed;
-                    pod.error = Some(error.why);
+                    if pod.error.is_none() {
+                        pod.is_refused = error.kind != ErrorKind::Failed;
+                        pod.error = Some(error.why);
+                    }
                 }
+            }
+        }
+    }
+
+    /// Replaces the errors of the aggregators on these nodes, which can only guess at the cause.
+    pub(super) fn blame_down_nodes(&mut self, down: &BTreeSet<String>) {
+        for pod in &mut self.aggregators {
+            if pod.status.is_none() && down.contains(&pod.node) {
+                pod.error = Some("its node is down".to_owned());
+                pod.is_refused = false;
             }
         }
     }
@@ -363,9 +380,11 @@ async fn query_raw(
     let response = cluster.send(&url, token, limit).await;
     let blocked = |why: String| {
         let port = pod.port;
-        failed(format!(
-            "{why}; if it is running, allow TCP {port} from the API server to its node"
-        ))
+        failed(if pod.ready {
+            format!("{why}; if it is running, allow TCP {port} from the API server to its node")
+        } else {
+            format!("{why}; its pod is not Ready")
+        })
     };
     let response = response.map_err(|fault| match fault {
         Fault::Timeout(_) => blocked(fault.to_string()),
@@ -437,6 +456,7 @@ fn describe_pod(pod: &Pod) -> AggregatorPod {
             .iter()
             .any(|condition| condition.type_ == "Ready" && condition.status == "True"),
         state: waiting.or(status.phase).unwrap_or_default(),
+        error: PodFault::of(pod).map(|fault| format!("its pod does not run: {fault}")),
         port: admin.into_iter().next().unwrap_or(ADMIN_PORT),
         ..AggregatorPod::default()
     }
@@ -515,25 +535,38 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_scheduled_pod_gets_firewall_advice() {
-        for (node, code, message, advice) in [
-            ("", 400, "address not allowed", "describe pod a`"),
+    async fn the_firewall_is_blamed_only_without_a_known_cause() {
+        let pulling = || crate::doctor::pod_fault::tests::waiting("ImagePullBackOff");
+        let quoted = "its pod does not run: ImagePullBackOff: the message";
+        for (status, part, down, expected) in [
+            (running(), "/proxy", "n2", "from the API server to its node"),
+            (running(), "/proxy", "n1", "its node is down"),
             (
-                "n1",
-                503,
-                "error trying to reach service",
-                "from the API server to its node",
+                json!({"phase": "Running"}),
+                "/proxy",
+                "n2",
+                "its pod is not Ready",
             ),
+            (pulling(), "/proxy", "n2", quoted),
+            (pulling(), "/token", "n2", quoted),
         ] {
-            let cluster = server::cluster(move |_, _| server::refusal(code, message));
-            let pod = AggregatorPod {
-                pod: "a".to_owned(),
-                node: node.to_owned(),
-                ..AggregatorPod::default()
-            };
-            let response = query_raw(&cluster, &pod, None, "status", QUERY_TIMEOUT).await;
-            let why = response.unwrap_err().why;
-            assert!(why.ends_with(advice), "{why}");
+            let cluster = cluster(status, part, || server::refusal(503, "no route"));
+            let mut discovery = Discovery::run(&cluster).await;
+            discovery.blame_down_nodes(&[down.to_owned()].into());
+            let why = discovery.aggregators[0].error.as_ref().unwrap();
+            assert!(why.ends_with(expected) && !discovery.is_unknown(), "{why}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_unscheduled_pod_is_not_queried() {
+        let cluster = server::cluster(|_, _| server::refusal(400, "address not allowed"));
+        let pod = AggregatorPod {
+            pod: "a".to_owned(),
+            ..AggregatorPod::default()
+        };
+        let response = query_raw(&cluster, &pod, None, "status", QUERY_TIMEOUT).await;
+        let why = response.unwrap_err().why;
+        assert!(why.ends_with("describe pod a`"), "{why}");
     }
 }

@@ -47,12 +47,15 @@ struct Overview {
 
 impl Overview {
     fn new(
-        discovery: Discovery,
+        mut discovery: Discovery,
         mut nodes: Vec<v1::Standing>,
         fences: Vec<Fence>,
         down: Option<Down>,
     ) -> Self {
         let (down, unmarked) = down.map(|down| (down.all, down.unmarked)).unzip();
+        if let Some(down) = &down {
+            discovery.blame_down_nodes(down);
+        }
         let is_listed =
             |node: &v1::Standing| down.as_ref().is_some_and(|all| all.contains(&node.name));
         nodes.retain(|node| node.verdict != "Alive" || node.suspected || is_listed(node));

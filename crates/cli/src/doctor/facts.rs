@@ -146,7 +146,7 @@ impl Facts {
         let rollouts = rollouts::blocked(cluster, not_ready(nodes.as_deref().ok())).await;
         let history = crate::history::read(cluster, &discovery).await;
         let agents = agents.ok().and_then(|set| set.status);
-        Self {
+        let mut facts = Self {
             namespace: cluster.namespace.clone(),
             lease_name: cluster.lease.clone(),
             server: cluster.server.clone(),
@@ -177,7 +177,10 @@ impl Facts {
             workloads,
             brief_outages,
             admission: admission.transpose(),
-        }
+        };
+        let down = facts.down_nodes().cloned().collect();
+        facts.discovery.blame_down_nodes(&down);
+        facts
     }
 
     /// The nodes that are `Ready=Unknown`, or that the aggregators count as down. Names can repeat.

@@ -287,6 +287,10 @@ async fn an_unmonitored_node_is_down_once_kubernetes_marks_it() {
     prints("status", "Unmonitored (NoAgentEver); down: Ready=Unknown");
     prints("doctor", "warning nodes: 1 node down: node-1");
     assert_eq!(place.json(&["status"])["down_unchecked"], json!(["node-1"]));
+
+    place.kill_aggregator();
+    let page = words(&place.ask(&["doctor"]));
+    assert!(page.contains("(Running): its node is down"), "{page}");
 }
 
 /// Kubernetes' role `view` lists pods, but gets no token, and reads neither Leases nor Nodes.
