@@ -470,7 +470,8 @@ fn with_causes<'a>(
 /// Checks that the mesh and the API server have the same nodes.
 fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
     let name = "same nodes";
-    let config = "kubectl -n swimlet-system get configmap swimlet -o yaml   # cluster-id";
+    let namespace = &facts.namespace;
+    let config = format!("kubectl -n {namespace} get configmap swimlet -o yaml   # cluster-id");
     if let (Some(nodes), Some(verdicts)) = (&facts.nodes, &facts.verdicts) {
         let uids: BTreeSet<&str> = nodes.iter().map(|node| node.uid.as_str()).collect();
         let standings = &verdicts.nodes;
@@ -484,9 +485,9 @@ fn same_nodes(facts: &Facts, status: &v1::Status) -> Check {
                  they are connected to another cluster",
                 count(as_u64(standings.len()), "Node")
             );
-            return Check::broken(name, reason).next(
-                "kubectl -n swimlet-system get deployment swimlet-aggregator -o yaml   # SWIMLET_KUBECONFIG",
-            );
+            return Check::broken(name, reason).next(format!(
+                "kubectl -n {namespace} get deployment swimlet-aggregator -o yaml   # SWIMLET_KUBECONFIG"
+            ));
         }
     }
     if facts
@@ -584,7 +585,7 @@ fn nodes(facts: &Facts) -> Check {
         count(as_u64(down.len()), "node"),
         name_list(&down)
     );
-    Check::warning(name, reason).next(format!("swimlet explain {first}"))
+    Check::warning(name, reason).next(facts.explain_command(first))
 }
 
 fn name_list<T: AsRef<str>>(names: &[T]) -> String {

@@ -190,6 +190,10 @@ impl Facts {
         unknown.map(|node| &node.name).chain(down)
     }
 
+    pub(super) fn explain_command(&self, node: &str) -> String {
+        format!("swimlet explain {node} -n {}", self.namespace)
+    }
+
     /// Whether the aggregators count the node as down.
     pub(super) fn is_down(&self, node: &str) -> bool {
         self.down.as_ref().is_some_and(|it| it.all.contains(node))

@@ -122,12 +122,20 @@ fn healthy() -> Facts {
     facts
 }
 
-/// Applies `change` to a healthy cluster, and returns the checks that do not pass.
+/// Applies `change` to a healthy cluster, and returns the checks that do not pass. Asserts that every
+/// suggested command follows `-n`.
 fn findings(change: impl FnOnce(&mut Facts)) -> Vec<(&'static str, Health, String)> {
     let mut facts = healthy();
+    facts.namespace = "elsewhere".to_owned();
     change(&mut facts);
-    let checks = checks::all(&facts).into_iter();
-    let not_fine = checks.filter(|check| check.health != Health::Ok);
+    let checks = checks::all(&facts);
+    for next in checks.iter().filter_map(|check| check.next.as_ref()) {
+        let needs_namespace = next.starts_with("swimlet ") || next.contains(" -n ");
+        assert_eq!(next.contains(" -n elsewhere"), needs_namespace, "{next}");
+    }
+    let not_fine = checks
+        .into_iter()
+        .filter(|check| check.health != Health::Ok);
     not_fine
         .map(|check| (check.name, check.health, check.reason))
         .collect()
@@ -386,7 +394,10 @@ fn dead_nodes_are_a_warning_that_does_not_delay_enforce_mode() {
     let checks = checks::all(&facts);
     let found = checks.iter().find(|check| check.name == "nodes").unwrap();
     assert_eq!(found.reason, "2 nodes down: node-1, node-2");
-    assert_eq!(found.next.as_deref(), Some("swimlet explain node-1"));
+    assert_eq!(
+        found.next.as_deref(),
+        Some("swimlet explain node-1 -n swimlet-system")
+    );
     assert_eq!(
         (found.health, worst(&checks)),
         (Health::Warning, Health::Warning)

@@ -36,7 +36,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     checks.extend(fencing.clone().filter_map(|policy| devices(facts, policy)));
     checks.extend(fencing.clone().filter_map(forbidden_deletion));
     checks.extend(fencing.flat_map(method_limits));
-    checks.extend(open_fences(&fences));
+    checks.extend(open_fences(facts, &fences));
     checks.extend(stray_taints(tainted, &fences));
     checks.extend(stale_drains(facts, is_needed));
     checks
@@ -138,7 +138,7 @@ fn method_limits(policy: &NodeLivenessPolicy) -> impl Iterator<Item = Check> {
     })
 }
 
-fn open_fences(fences: &[Fence]) -> Option<Check> {
+fn open_fences(facts: &Facts, fences: &[Fence]) -> Option<Check> {
     const NAME: &str = "fences";
     let is_stuck = |fence: &&Fence| {
         // A fencer that is down does not set the condition.
@@ -153,7 +153,7 @@ fn open_fences(fences: &[Fence]) -> Option<Check> {
         (count(as_u64(names.len()), "fence"), name_list(&names))
     };
     let Some(first) = stuck.first() else {
-        let next = format!("swimlet explain {}", fences.first()?.node);
+        let next = facts.explain_command(&fences.first()?.node);
         let (number, names) = list(&Vec::from_iter(fences));
         return Some(Check::ok(NAME, format!("{number} open: {names}")).next(next));
     };
@@ -162,7 +162,7 @@ fn open_fences(fences: &[Fence]) -> Option<Check> {
         "{number} stalled: {names}. On {}: {}",
         first.node, first.message
     );
-    Some(Check::broken(NAME, reason).next(format!("swimlet explain {}", first.node)))
+    Some(Check::broken(NAME, reason).next(facts.explain_command(&first.node)))
 }
 
 /// Only a fencer removes its taint, so one that was uninstalled during a fence leaves it behind.

@@ -71,7 +71,7 @@ pub(super) fn mode(facts: &Facts, status: &v1::Status, may_enforce: bool) -> Che
         Action::Enforce => check("Fix the other findings before you switch to enforce"),
         Action::Keep => check(&text),
         Action::Investigate | Action::Tune | Action::Observe => {
-            check(&text).next("swimlet history")
+            check(&text).next(format!("swimlet history -n {}", facts.namespace))
         }
     }
 }

@@ -71,10 +71,10 @@ fn nodes(facts: &Facts, status: &v1::Status, proof: &v1::ProofOfLife) -> Check {
                 facts.namespace
             );
         }
-        return Check::warning(NAME, findings).next(
-            "kubectl -n swimlet-system logs -l app.kubernetes.io/component=agent --prefix | grep \
-             'proof check'",
-        );
+        return Check::warning(NAME, findings).next(format!(
+            "kubectl -n {} logs -l app.kubernetes.io/component=agent --prefix | grep 'proof check'",
+            facts.namespace
+        ));
     }
     Check::ok(NAME, findings)
 }

@@ -37,7 +37,11 @@ pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
             nodes.fell,
             nodes.unknown
         );
-        return Check::warning(name, reason).next("swimlet status   # shows the affected zones");
+        let next = format!(
+            "swimlet status -n {}   # shows the affected zones",
+            facts.namespace
+        );
+        return Check::warning(name, reason).next(next);
     }
     if agents_left(status) {
         let daemonset = format!("kubectl -n {} get daemonset swimlet-agent", facts.namespace);
@@ -54,7 +58,7 @@ pub(super) fn pause_and_breakers(facts: &Facts, status: &v1::Status) -> Check {
         count(as_u64(unmarked.len()), "node"),
         name_list(&unmarked)
     );
-    Check::warning(name, reason).next(format!("swimlet explain {first}"))
+    Check::warning(name, reason).next(facts.explain_command(first))
 }
 
 /// Returns the nodes that are down and not marked, unless observe mode or a node mark delay is why.
