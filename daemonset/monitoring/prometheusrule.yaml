@@ -111,7 +111,7 @@ spec:
             severity: critical
           annotations:
             summary: "The revision of etcd went back, so kubelets may not revert a mark"
-            description: "etcd was probably restored without a revision bump. Pause swimlet. Bump the revision, or restart every kubelet and then the aggregators. Then resume."
+            description: "etcd was probably restored without a revision bump. Pause swimlet. Restart any API server that ran through the restore. Bump the revision, or restart every kubelet and then the aggregators. Then resume."
             runbook_url: "https://repository.example/swimlet/blob/main/docs/operate/alerts.md#swimletetcdrolledback"
         - alert: SwimletFenceStalled
           expr: |-

@@ -176,6 +176,7 @@ impl Edge {
             holder: status.holder.subscribe(),
             api: status.api.subscribe(),
             election_error: status.error.subscribe(),
+            is_lease_rolled_back: status.is_rolled_back.subscribe(),
             pools: context.pools.subscribe(),
             pod_selectors: context.pod_selectors.subscribe(),
             decisions,

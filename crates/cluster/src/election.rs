@@ -94,6 +94,8 @@ pub(crate) struct ElectionStatus {
     pub(crate) api: watch::Sender<Option<ApiHealth>>,
     /// The latest failed call, until a candidate writes the Lease.
     pub(crate) error: watch::Sender<Option<String>>,
+    /// Whether the Lease's resourceVersion is lower than an earlier one.
+    pub(crate) is_rolled_back: watch::Sender<bool>,
 }
 
 impl ElectionStatus {
@@ -105,6 +107,7 @@ impl ElectionStatus {
             uid: watch::Sender::default(),
             api: watch::Sender::default(),
             error: watch::Sender::default(),
+            is_rolled_back: watch::Sender::default(),
         }
     }
 }
@@ -131,6 +134,8 @@ pub(crate) struct Candidate {
     /// The Lease as last returned by the API server. The next write starts from it, which preserves
     /// labels, annotations and other writers' fields.
     base: Option<Lease>,
+    /// The highest resourceVersion of the Lease so far.
+    highest_version: u64,
     pause: Option<KnownPause>,
     health: CallHealth,
     candidacy: watch::Receiver<Candidacy>,
@@ -177,6 +182,7 @@ impl Candidate {
             clock,
             election,
             base: None,
+            highest_version: 0,
             pause: None,
             health: CallHealth::new(),
             candidacy,
@@ -271,7 +277,21 @@ impl Candidate {
             }
         };
         self.publish_error(action, &result);
+        if let Ok(lease) = &result {
+            self.compare_version(lease);
+        }
         self.seen(action, result)
+    }
+
+    /// These calls reach etcd, so they show a restore even if the API server was not restarted, and
+    /// serves watches from its old cache. Versions that are not numbers cannot be compared.
+    fn compare_version(&mut self, lease: &Lease) {
+        let version = lease.metadata.resource_version.as_deref();
+        if let Some(version) = version.and_then(|it| it.parse::<u64>().ok()) {
+            let is_rolled_back = version < self.highest_version;
+            self.status.is_rolled_back.send_replace(is_rolled_back);
+            self.highest_version = self.highest_version.max(version);
+        }
     }
 
     /// A read of an unchanged Lease clears nothing, because one follows each rejected write.

@@ -47,6 +47,7 @@ pub struct EdgeHandle {
     pub(super) holder: watch::Receiver<Option<Arc<str>>>,
     pub(super) api: watch::Receiver<Option<ApiHealth>>,
     pub(super) election_error: watch::Receiver<Option<String>>,
+    pub(super) is_lease_rolled_back: watch::Receiver<bool>,
     pub(super) watch: watch::Receiver<WatchHealth>,
     pub(super) access: watch::Receiver<Option<Arc<[Access]>>>,
     pub(super) regime: watch::Receiver<Arc<RegimeReport>>,
@@ -355,7 +356,7 @@ impl EdgeHandle {
     /// after a restore of etcd without a revision bump.
     #[must_use]
     pub fn is_rolled_back(&self) -> bool {
-        self.is_rolled_back.load(Ordering::Relaxed)
+        self.is_rolled_back.load(Ordering::Relaxed) || *self.is_lease_rolled_back.borrow()
     }
 
     /// Returns the readiness of the Kubernetes client.

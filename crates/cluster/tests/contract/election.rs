@@ -3,7 +3,7 @@
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, DeleteParams};
 use swimlet_cluster::{Mode, pause_annotation};
-use swimlet_standin::{Answer, Verb};
+use swimlet_standin::{Answer, StatusCode, Verb};
 use swimlet_verdict::{ApiHealth, Input};
 
 use crate::pending_pods::pause;
@@ -158,4 +158,20 @@ pub(crate) async fn a_pause_outlasts_the_deletion_of_the_lease(server: Server) {
         first.handle.pause().or(second.handle.pause()).is_none()
     })
     .await;
+}
+
+/// An API server that runs through the restore keeps its watch cache, so the Node watch sees nothing.
+pub(crate) async fn an_older_lease_shows_a_restore_of_etcd_until_it_has_caught_up(server: Server) {
+    let edge = start(&server, Mode::Observe);
+    edge.leads().await;
+    assert!(!edge.handle.is_rolled_back());
+    let leases = Api::<Lease>::namespaced(server.client().unwrap(), "swimlet-system");
+    let mut ahead = leases.get("swimlet-aggregator").await.unwrap();
+    ahead.metadata.resource_version = Some("900000000".to_owned());
+    let ahead = Answer::json(StatusCode::OK, &serde_json::json!(ahead));
+    let renewals = || request_to(Verb::Update, "leases");
+    server.answer_next(1, renewals(), ahead.clone());
+    until("the rollback shows", async || edge.handle.is_rolled_back()).await;
+    server.answer_all(renewals(), ahead);
+    until("it has ended", async || !edge.handle.is_rolled_back()).await;
 }

@@ -102,6 +102,7 @@ const CASES: &[Case] = cases! {
     election {
         a_stopped_leader_is_replaced,
         a_pause_outlasts_the_deletion_of_the_lease,
+        an_older_lease_shows_a_restore_of_etcd_until_it_has_caught_up,
         a_leader_that_loses_the_api_server_stops_leading,
         one_failed_call_is_no_outage_and_two_are,
         the_time_before_the_first_response_is_no_outage,

@@ -10,8 +10,9 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     let responses = || facts.reverts.iter().flatten();
     if responses().any(|reverts| reverts.etcd_rolled_back) {
         let reason = "the revision went back, as after a restore, so kubelets may have stale caches and \
-                      not revert a mark. Pause swimlet. Bump etcd's revision, or restart every kubelet \
-                      and then the aggregators. Then resume";
+                      not revert a mark. Pause swimlet. Restart any API server that ran through the \
+                      restore. Bump etcd's revision, or restart every kubelet and then the \
+                      aggregators. Then resume";
         checks.push(Check::warning("etcd", reason).next(format!(
             "kubectl -n {} annotate lease {} swimlet.dev/pause=restore",
             facts.namespace, facts.lease_name
