@@ -16,6 +16,7 @@ use super::history::{Entry, History};
 use super::proof_view;
 use super::units::ms;
 use super::view::standing;
+use crate::request_view;
 use swimlet_api::v1;
 
 const AWAITS_OBJECTION: &str = "Its kubelet has had no chance to object. The node is marked once it \
@@ -35,8 +36,10 @@ pub(super) fn report(
             ..v1::NodeReport::default()
         };
     };
-    let mut changed_by = changed_by(&explanation, judge.request_status(name), |usual| {
-        judge.applicable_wait(name, usual)
+    let through_pod = judge.request_status(name);
+    let through_node = request_view::through_node(through_pod, judge.node_request_status(name));
+    let mut changed_by = changed_by(&explanation, through_node.unwrap_or(through_pod), |usual| {
+        judge.applicable_wait(name, through_node.map_or(usual, |_| Wait::Full))
     });
     if explanation.withheld.is_none() && judge.awaits_objection(name) {
         changed_by.push(AWAITS_OBJECTION.to_owned());

@@ -125,7 +125,7 @@ impl Sample {
             reached: state.standing.heard.max(answer.map(|check| check.asked)),
             missed: missed.map(|check| check.asked),
             heartbeat: state.heartbeat,
-            request: judge.request_status(&node.name),
+            request: crate::request_view::latest(judge, &node.name),
             zone: state.seen.zone,
         })
     }

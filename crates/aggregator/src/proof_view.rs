@@ -4,6 +4,7 @@ use swimlet_protocol::NodeName;
 use swimlet_telemetry::catalogue;
 use swimlet_verdict::{Judge, ProofStatus, RequestStatus, Standing, Verdict};
 
+use super::request_view;
 use super::units::NAMES_MAX;
 use swimlet_api::v1;
 
@@ -12,7 +13,7 @@ pub(super) fn count_nodes(judge: &Judge) -> v1::ProofOfLife {
     let mut counts = v1::ProofOfLife::default();
     for Standing { node, verdict, .. } in judge.standings() {
         let name = &node.name;
-        let (proof, request) = (judge.proof_status(name), judge.request_status(name));
+        let (proof, request) = (judge.proof_status(name), request_view::latest(judge, name));
         add(&mut counts, name, verdict, proof, request);
     }
     counts

@@ -2,12 +2,29 @@
 
 use serde_json::Value;
 use swimlet_cluster::Mode;
-use swimlet_protocol::Moment;
+use swimlet_protocol::{Moment, NodeName};
 use swimlet_telemetry::catalogue;
-use swimlet_verdict::{RequestStats, RequestStatus, Standing, Verdict};
+use swimlet_verdict::{Judge, RequestStats, RequestStatus, Standing, Verdict};
 
 use super::units::{NAMES_MAX, ms};
 use swimlet_api::v1;
+
+/// The state of a node's latest request, by the route that decides.
+pub(super) fn latest(judge: &Judge, node: &NodeName) -> RequestStatus {
+    let through_pod = judge.request_status(node);
+    through_node(through_pod, judge.node_request_status(node)).unwrap_or(through_pod)
+}
+
+/// Keeps the status of the route through the Node if a request is open there, or the kubelet has no other.
+pub(super) fn through_node(
+    through_pod: RequestStatus,
+    status: Option<RequestStatus>,
+) -> Option<RequestStatus> {
+    status.filter(|status| {
+        through_pod == RequestStatus::Unsupported
+            || matches!(status, RequestStatus::Unanswered { .. })
+    })
+}
 
 /// Counts nodes by the state of their heartbeat requests.
 #[derive(Debug, Default)]
@@ -170,6 +187,16 @@ mod tests {
             counts.add(&standing, *status);
         }
         counts.finish(&RequestStats::default())
+    }
+
+    #[test]
+    fn the_node_route_stands_in_for_an_old_kubelet_and_for_a_missing_pod_only_while_asked() {
+        let (at, counts) = (at(1), false);
+        let open = Some(RequestStatus::Unanswered { at, counts });
+        let idle = Some(RequestStatus::NotRequested);
+        assert_eq!(through_node(RequestStatus::Unsupported, idle), idle);
+        assert_eq!(through_node(RequestStatus::NoPod, idle), None);
+        assert_eq!(through_node(RequestStatus::NoPod, open), open);
     }
 
     /// `doctor` and the alert must ignore nodes that need no request.

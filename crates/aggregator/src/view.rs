@@ -77,7 +77,7 @@ pub(super) fn summary(aggregator: &Aggregator, now: Moment) -> Summary {
     let mut without_agent = BTreeSet::new();
     let mut requests = RequestCounts::default();
     for standing in judge.standings() {
-        requests.add(&standing, judge.request_status(&standing.node.name));
+        requests.add(&standing, request_view::latest(judge, &standing.node.name));
         let verdict = standing.verdict.as_str().to_owned();
         *summary.nodes.by_verdict.entry(verdict).or_default() += 1;
         match standing.verdict {
@@ -148,7 +148,7 @@ fn is_ready(node: &NodeSeen) -> bool {
 
 /// Returns one Node's verdict as `/v1` reports it.
 pub(super) fn standing(judge: &Judge, standing: Standing, now: Moment) -> v1::Standing {
-    let request = judge.request_status(&standing.node.name);
+    let request = request_view::latest(judge, &standing.node.name);
     let proof = judge.proof_status(&standing.node.name);
     v1::Standing {
         keep_lease: proof_view::needs_lease(standing.verdict, proof, request),
@@ -225,7 +225,7 @@ pub(crate) fn export_verdicts(judge: &Judge) {
     for standing in judge.standings() {
         pods_only += u32::from(standing.node_mark_in.is_some());
         *by_verdict.entry(verdict_label(&standing)).or_default() += 1;
-        requests.add(&standing, judge.request_status(&standing.node.name));
+        requests.add(&standing, request_view::latest(judge, &standing.node.name));
     }
     metrics::gauge!(catalogue::MARK_DELAYED).set(f64::from(pods_only));
     requests.export(&judge.request_stats());
