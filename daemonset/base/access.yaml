@@ -106,6 +106,11 @@ rules:
   - apiGroups: [admissionregistration.k8s.io]
     resources: [mutatingwebhookconfigurations, validatingwebhookconfigurations]
     verbs: [list]
+  # `doctor` checks that this policy admits heartbeat requests.
+  - apiGroups: [admissionregistration.k8s.io]
+    resources: [validatingadmissionpolicies]
+    resourceNames: [swimlet-nodes]
+    verbs: [get]
   # `doctor` checks that nodes which need their Lease have one.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

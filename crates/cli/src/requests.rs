@@ -8,13 +8,18 @@ pub(super) const UNASKED_S: u64 = 15;
 /// The same with a slow Lease, or none.
 pub(super) const UNASKED_SLOW_LEASE_S: u64 = 60;
 
-/// Describes what it costs that a kubelet cannot be asked.
+/// Describes what it costs that a kubelet cannot be asked through its pod.
 pub(super) fn cost_without_requests() -> String {
     format!(
-        "Without heartbeat requests, a crash takes up to {UNASKED_S} s to detect with default Leases. \
-         With slow ones it takes {UNASKED_SLOW_LEASE_S} s, and a live node without peers can be \
-         marked after 50 s"
+        "Without heartbeat requests through its pod, a node's crash takes up to {UNASKED_S} s to \
+         detect with default Leases, and {UNASKED_SLOW_LEASE_S} s with slow ones. If its Node cannot \
+         carry them either, a live node with a slow Lease and no peers can be marked after 50 s"
     )
+}
+
+/// Whether the aggregator may send heartbeat requests through Nodes. Older releases lack the setting.
+pub(super) fn asks_through_nodes(status: &v1::Status) -> bool {
+    status.settings["node-requests"]["value"] == "true"
 }
 
 /// Whether the node is shown as Suspect: its verdict is Alive, but it has an open case.

@@ -1,8 +1,8 @@
 //! Checks whether admission control can block heartbeat requests: lists the webhooks that match agent
-//! pods, and sends one request as a dry run.
+//! pods, sends one request as a dry run, and reads swimlet's policy for Nodes.
 
 use axum::http::{Request, header};
-use k8s_openapi::api::admissionregistration::v1::ValidatingWebhook;
+use k8s_openapi::api::admissionregistration::v1::{ValidatingAdmissionPolicy, ValidatingWebhook};
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::ResourceExt;
 use kube::api::{Api, ListParams};
@@ -13,6 +13,9 @@ use swimlet_cluster::heartbeats::{AGENTS, request_patch};
 use crate::cluster::Cluster;
 use crate::webhooks::{self, selects};
 
+/// The admission policy that confines the aggregators' writes to Nodes.
+pub(super) const NODE_POLICY: &str = "swimlet-nodes";
+
 /// The results for one running agent pod.
 #[derive(Debug)]
 pub(super) struct Admission {
@@ -20,6 +23,8 @@ pub(super) struct Admission {
     pub(super) pod: String,
     pub(super) webhooks: Result<Vec<Webhook>, Fault>,
     pub(super) dry_run: DryRun,
+    /// Whether [`NODE_POLICY`] could be read, and predates heartbeat requests through Nodes.
+    pub(super) has_old_node_policy: bool,
 }
 
 /// A webhook whose rules and selectors match agent pods.
@@ -64,6 +69,7 @@ impl Admission {
             pod: format!("{}/{}", cluster.namespace, pod.name_any()),
             webhooks,
             dry_run,
+            has_old_node_policy: has_old_node_policy(cluster).await,
         }))
     }
 }
@@ -113,6 +119,15 @@ async fn dry_run(cluster: &Cluster, pod: &Pod) -> DryRun {
         }
         Err(fault) => DryRun::Failed(fault),
     }
+}
+
+async fn has_old_node_policy(cluster: &Cluster) -> bool {
+    let policies: Api<ValidatingAdmissionPolicy> = Api::all(cluster.client.clone());
+    let policy = cluster.call(policies.get(NODE_POLICY)).await.ok();
+    policy.and_then(|policy| policy.spec).is_some_and(|spec| {
+        let mut variables = spec.variables.iter().flatten();
+        !variables.any(|variable| variable.name == "isHeartbeatRequest")
+    })
 }
 
 async fn webhooks(cluster: &Cluster, pod: &Pod) -> Result<Vec<Webhook>, Fault> {

@@ -627,6 +627,16 @@ fn leases_off_is_advised_step_by_step_and_only_if_every_kubelet_can_be_asked() {
     );
 }
 
+#[test]
+fn old_kubelets_may_turn_leases_off_if_their_nodes_can_be_asked() {
+    let old: Change = |status| {
+        (requests(status).askable, requests(status).unsupported) = (0, 6);
+        status.settings["node-requests"]["value"] = "true".into();
+    };
+    let check = check_in("regime", ("standard", "lengthen-leases", 600.0), old);
+    assert!(check.next.unwrap().contains("86400"));
+}
+
 /// The rollback changes the kubelets first, and then the controller managers.
 #[test]
 fn slow_leases_without_working_requests_get_rollback_advice() {
@@ -688,6 +698,7 @@ fn every_check_passes_on_a_new_installation() {
     facts.history.days[0].covered_ms = 5 * 60 * 1_000;
     facts.brief_outages.insert(BriefOutages::default()).pods = 42;
     facts.admission = Some(Ok(Admission {
+        has_old_node_policy: false,
         pod: "swimlet-system/swimlet-agent-x7k2p".to_owned(),
         webhooks: Ok(Vec::new()),
         dry_run: DryRun::Admitted,

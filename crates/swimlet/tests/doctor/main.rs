@@ -72,11 +72,8 @@ async fn doctor_reads_all_pods_and_tries_a_heartbeat_request_without_a_change() 
     let no_webhook = ("webhooks", "fine", "none matches");
     let evicted = "1 pod with an unreachable toleration under 60 s: default/osd.";
     let admitted = (DRY_RUN, "fine", "swimlet-system/agent is admitted");
-    finds(
-        &admin,
-        &[("brief outages", "odd", evicted), no_webhook, admitted],
-    )
-    .await;
+    let found = [("brief outages", "odd", evicted), no_webhook, admitted];
+    assert!(!finds(&admin, &found).await.contains("admission policy"));
     assert_eq!(agents.get("agent").await.unwrap(), before);
 
     let anna = User::service_account("default", "anna");
@@ -93,6 +90,13 @@ async fn doctor_reads_all_pods_and_tries_a_heartbeat_request_without_a_change() 
     }
     let not_allowed = (DRY_RUN, "unknown", "not allowed to impersonate");
     finds(&anna, &[unknown("brief outages"), no_webhook, not_allowed]).await;
+
+    // Like the policy of 0.2.0, this one has no variable for heartbeat requests.
+    let old = r#"{"spec":{"variables":null,"validations":[{"expression":"false"}]}}"#;
+    let patch = format!("patch validatingadmissionpolicy swimlet-nodes --type=merge -p {old}");
+    let arguments: Vec<_> = patch.split(' ').collect();
+    cluster.kubectl(&arguments).await.unwrap();
+    finds(&anna, &[("admission policy", "odd", "older release")]).await;
 
     // Its Service does not exist, and it applies to the aggregator alone.
     let by_aggregator = "request.userInfo.username.endsWith(':swimlet-aggregator')";

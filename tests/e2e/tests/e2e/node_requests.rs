@@ -13,6 +13,7 @@ use swimlet_rig::{Node, NodeSpec, Signal, eventually};
 use tokio::time::Instant;
 
 use crate::leases_off::setting;
+use crate::pending::swimlet;
 use crate::proof::{self, time_to_mark};
 
 const MARKED_WITHIN: Duration = Duration::from_secs(60);
@@ -66,7 +67,8 @@ pub(crate) async fn crash_in_a_stuck_rollout(world: World) -> World {
         wait_for_failed_pull(&world, &node).await;
         ledger.holds(&world, Duration::from_secs(20), &[]).await;
         assert_eq!(world.node_requests().len(), requests, "in a stuck rollout");
-        crash_is_marked(&world, &node, "it lost power in a stuck rollout").await;
+        let marked = crash_is_marked(&world, &node, "it lost power in a stuck rollout");
+        tokio::join!(marked, is_reported_before_its_mark(&world, &node));
         set_agent_image(&world, &Release::current().image).await;
         replace_agent(&world, &node).await;
         world.revive(&node).await;
@@ -142,6 +144,18 @@ async fn crash_is_marked(world: &World, node: &Node, after: &str) {
     let (ready, took) = time_to_mark(world, node, began, after).await;
     assert!(took <= MARKED_WITHIN, "{ready:?} after {took:?}");
     assert_eq!(requests_through(world, node), requests + 1);
+}
+
+async fn is_reported_before_its_mark(world: &World, node: &Node) {
+    eventually(SOON, "status to report the node", async || {
+        let (_, status) = swimlet(world, &["status"]).await;
+        anyhow::ensure!(status.contains("nodes down (1 not marked)"), "{status}");
+        Ok(Some(()))
+    })
+    .await
+    .unwrap();
+    let (is_healthy, findings) = swimlet(world, &["doctor"]).await;
+    assert!(!is_healthy && findings.contains(node.name()), "{findings}");
 }
 
 /// The number of accepted requests through the Node.

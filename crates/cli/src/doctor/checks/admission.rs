@@ -1,12 +1,12 @@
-//! The checks of the webhooks that match agent pods, and of the dry run of a heartbeat request.
+//! The checks of what admission does to heartbeat requests: webhooks, a dry run and swimlet's own policy.
 
 use swimlet_cluster::Fault;
 
 use super::super::Check;
-use super::super::admission::{Admission, DryRun, Webhook};
+use super::super::admission::{Admission, DryRun, NODE_POLICY, Webhook};
 use super::super::facts::Facts;
 use crate::enforcement::all_are_enforced;
-use crate::requests::cost_without_requests;
+use crate::requests::{asks_through_nodes, cost_without_requests};
 
 const WEBHOOKS: &str = "webhooks";
 const DRY_RUN: &str = "heartbeat dry run";
@@ -23,10 +23,25 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
                 .into()
         }
         Some(Ok(admission)) => {
-            let checks = [Some(webhooks(facts, admission)), dry_run(facts, admission)];
+            let checks = [
+                Some(webhooks(facts, admission)),
+                dry_run(facts, admission),
+                node_policy(facts, admission),
+            ];
             checks.into_iter().flatten().collect()
         }
     }
+}
+
+fn node_policy(facts: &Facts, admission: &Admission) -> Option<Check> {
+    let is_needed = facts.discovery.best().is_none_or(asks_through_nodes);
+    (is_needed && admission.has_old_node_policy).then(|| {
+        let reason = format!(
+            "{NODE_POLICY} is from an older release, and refuses heartbeat requests through Nodes. \
+             With slow Leases, some failures can take minutes to detect"
+        );
+        Check::warning("admission policy", reason).next(super::APPLY)
+    })
 }
 
 fn webhooks(facts: &Facts, admission: &Admission) -> Check {

@@ -1,6 +1,8 @@
 //! Whether heartbeat requests work, and the steps that turn node Leases off and on again.
 
-use super::super::super::requests::{cost_without_requests, coverage, with_agent};
+use super::super::super::requests::{
+    asks_through_nodes, cost_without_requests, coverage, with_agent,
+};
 use super::super::super::text::count;
 use super::super::{Check, Health};
 use super::name_list;
@@ -51,7 +53,7 @@ pub(super) fn heartbeat_requests(status: &v1::Status) -> Check {
         " and the mode is observe for some or all nodes"
     };
     let reason = format!(
-        "{}. Leases are slow or off{observes}, so some failures can take minutes to detect. Fix this \
+        "{}. Leases are slow or off{observes}, so some failures can take a minute or more to detect. Fix this \
          now, or restore the default Leases: {restore}",
         check.reason
     );
@@ -115,13 +117,16 @@ fn requests_work(requests: &v1::HeartbeatRequests) -> bool {
     requests.enabled && all && !requests.failing && requests.unanswered <= UNANSWERED_MAX
 }
 
-/// Whether swimlet can take the place of node Leases.
+/// Whether swimlet can take the place of node Leases. It then asks old kubelets through their Nodes.
 fn can_replace_leases(status: &v1::Status) -> bool {
-    all_are_enforced(status)
-        && status
-            .heartbeat_requests
-            .as_ref()
-            .is_some_and(requests_work)
+    let Some(mut requests) = status.heartbeat_requests.clone() else {
+        return false;
+    };
+    if asks_through_nodes(status) {
+        let old = std::mem::take(&mut requests.unsupported);
+        requests.askable = requests.askable.saturating_add(old);
+    }
+    all_are_enforced(status) && requests_work(&requests)
 }
 
 /// Returns the next step towards turning Leases off, or the advice not to take it.
