@@ -42,6 +42,9 @@ impl Advice {
                 count(week.live, "live node")
             );
             (Action::Investigate, text)
+        } else if status.is_none() {
+            let text = "None, because only an aggregator can report the mode and the profile";
+            (Action::Keep, text.into())
         } else if let Some((_, text)) = remedy(&week, status) {
             (Action::Tune, text)
         } else if status.is_some_and(all_are_enforced) {

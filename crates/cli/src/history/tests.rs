@@ -4,6 +4,7 @@ use serde_json::{Value, from_value, json};
 
 use super::advice::{Action, DAY_MS};
 use super::*;
+use crate::mock_server as server;
 
 /// 2026-01-01.
 const START_MS: u64 = 20_454 * DAY_MS;
@@ -21,10 +22,19 @@ pub(crate) fn incident(day: u64, outcome: &str, away_s: u64) -> Value {
     })
 }
 
+fn observing() -> v1::Status {
+    from_value(json!({ "mode": "observe", "profile": "default" })).unwrap()
+}
+
 fn overview(record: History, arguments: &[&str]) -> Overview {
     let flags = command().get_matches_from([&["history"], arguments].concat());
     let now = Timestamp::from_millisecond(record.until_ms.try_into().unwrap());
-    Overview::new(record, None, &Filter::parse(&flags), now.unwrap())
+    Overview::new(
+        record,
+        Some(&observing()),
+        &Filter::parse(&flags),
+        now.unwrap(),
+    )
 }
 
 #[test]
@@ -42,7 +52,7 @@ fn the_guide_shows_what_history_prints() {
 fn only_a_clean_week_and_a_detected_failure_advise_enforce() {
     let action = |days, outcomes: &[&str]| {
         let incidents = Vec::from_iter(outcomes.iter().map(|outcome| incident(1, outcome, 14)));
-        Advice::new(&record(days, &incidents), None).action
+        Advice::new(&record(days, &incidents), Some(&observing())).action
     };
     assert_eq!(action(7, &["failure"]), Action::Enforce);
     assert_eq!(action(6, &["failure"]), Action::Observe);
@@ -59,6 +69,34 @@ fn only_a_clean_week_and_a_detected_failure_advise_enforce() {
     let mut folded = record(9, &[incident(1, "failure", 60)]);
     (folded.days[1].live, folded.days[5].covered_ms) = (1, 0);
     assert_eq!(Advice::new(&folded, None).action, Action::Investigate);
+}
+
+#[tokio::test]
+async fn an_account_that_may_not_ask_the_aggregators_gets_no_advice_on_their_settings() {
+    for (days, outcome) in [(1, "failure"), (7, "failure"), (7, "brief"), (7, "unknown")] {
+        let stored = json!(record(days, &[incident(0, outcome, 14)])).to_string();
+        // The permissions of the role `view`.
+        let cluster = server::cluster(move |request, _| {
+            match request.uri.path().rsplit('/').next().unwrap() {
+                CONFIG_MAP => server::ok(&json!({ "data": { "v1.json": stored } })),
+                "pods" => server::ok(&json!({ "items": [
+                    { "metadata": { "name": "a" }, "spec": { "nodeName": "n", "containers": [] } },
+                ] })),
+                _ => server::refusal(403, "no"),
+            }
+        });
+        let discovery = Discovery::run(&cluster).await;
+        let overview = Overview::gather(&cluster, &discovery, &Filter::default()).await;
+        let Overview {
+            incidents,
+            advice,
+            warnings,
+            ..
+        } = overview.unwrap();
+        assert_eq!((incidents.len(), advice.action), (1, Action::Keep));
+        assert!(advice.text.starts_with("None, because"), "{advice:?}");
+        assert!(warnings[0].contains("may not"), "{warnings:?}");
+    }
 }
 
 #[test]
