@@ -69,7 +69,8 @@ pub struct Incident {
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Outcome {
-    /// The kubelet sent heartbeats while peers could not reach the node: a false positive.
+    /// The kubelet sent heartbeats while peers could not reach the node, or ran and reverted the
+    /// mark at once: a false positive.
     Live,
     /// The node stayed away for [`FAILURE_MS`], rebooted or was deleted.
     Failure,
