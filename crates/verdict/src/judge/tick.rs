@@ -27,7 +27,10 @@ impl Judge {
             self.sweep();
         }
         self.confirm_silences();
-        self.api_hosts.update(self.now, &self.world.nodes);
+        // Leaving an API server aborts slow writes. While it answers slowly, that would cost the lead.
+        if self.echoes.slowest(self.now).is_zero() {
+            self.api_hosts.update(self.now, &self.world.nodes);
+        }
         self.take_census();
         self.update_doubts();
         self.verify();
