@@ -17,6 +17,8 @@ use crate::pending::swimlet;
 use crate::proof::{self, time_to_mark};
 
 const MARKED_WITHIN: Duration = Duration::from_secs(60);
+/// A new agent pod first gets 12 s to report, and the crash comes early in that time.
+const NEW_NODE_MARKED_WITHIN: Duration = Duration::from_secs(65);
 const MISSING_IMAGE: &str = "localhost:1/swimlet:no-such-tag";
 /// Without heartbeat requests through Nodes, a live node was marked after 87 s.
 const BEYOND_A_FALSE_MARK: Duration = Duration::from_secs(100);
@@ -67,8 +69,9 @@ pub(crate) async fn crash_in_a_stuck_rollout(world: World) -> World {
         wait_for_failed_pull(&world, &node).await;
         ledger.holds(&world, Duration::from_secs(20), &[]).await;
         assert_eq!(world.node_requests().len(), requests, "in a stuck rollout");
-        let marked = crash_is_marked(&world, &node, "it lost power in a stuck rollout");
-        tokio::join!(marked, is_reported_before_its_mark(&world, &node));
+        let marked = crash_until_marked(&world, &node, "it lost power in a stuck rollout");
+        let (took, ()) = tokio::join!(marked, is_reported_before_its_mark(&world, &node));
+        assert!(took <= MARKED_WITHIN, "{took:?}");
         set_agent_image(&world, &Release::current().image).await;
         replace_agent(&world, &node).await;
         world.revive(&node).await;
@@ -88,7 +91,9 @@ pub(crate) async fn crash_of_a_new_node(world: World) -> World {
         );
         let node = world.control_plane.add_node(&spec).await.unwrap();
         wait_for_failed_pull(&world, &node).await;
-        crash_is_marked(&world, &node, "it lost power before its agent started").await;
+        let after = "it lost power before its agent started";
+        let took = crash_until_marked(&world, &node, after).await;
+        assert!(took <= NEW_NODE_MARKED_WITHIN, "{took:?}");
         ledger.check(&world, &[(node.name(), 1)]);
     }
     world
@@ -138,12 +143,12 @@ pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
     world
 }
 
-async fn crash_is_marked(world: &World, node: &Node, after: &str) {
+async fn crash_until_marked(world: &World, node: &Node, after: &str) -> Duration {
     let (requests, began) = (requests_through(world, node), Instant::now());
     world.kill(node);
-    let (ready, took) = time_to_mark(world, node, began, after).await;
-    assert!(took <= MARKED_WITHIN, "{ready:?} after {took:?}");
+    let (_, took) = time_to_mark(world, node, began, after).await;
     assert_eq!(requests_through(world, node), requests + 1);
+    took
 }
 
 async fn is_reported_before_its_mark(world: &World, node: &Node) {
