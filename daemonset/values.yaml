@@ -28,7 +28,7 @@ nodeMarkDelay: 0s
 # EDB's edition of it, mariadb-operator, Kubegres and Dragonfly. A list replaces those, and [] selects no pod.
 waitForNodeSelectors: null
 # When to ask a suspected node's kubelet for a heartbeat, by patching its agent pod: auto (in enforce mode), always or
-# never. With always, observe mode reports what enforce mode would do.
+# never. With always, observe mode reports what enforce mode would do, and also sends the requests below.
 heartbeatRequests: auto
 # Where Leases are slow and the agent pod cannot carry a heartbeat request, send it through the Node's
 # status.nodeInfo.kubeProxyVersion, which the kubelet resets.

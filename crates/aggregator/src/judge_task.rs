@@ -126,8 +126,9 @@ impl JudgeTask {
         let mut busy_before = clock::busy();
         loop {
             for node in self.edge.take_policy_changes() {
-                self.copy_policy(&node);
+                // The routes go first, because a change to enforce mode can cause a mark at once.
                 self.copy_routes(&node.name);
+                self.copy_policy(&node);
             }
             self.copy_waiting_pods();
             self.drain_outputs();

@@ -23,7 +23,7 @@ pub(crate) enum Chance {
 
 /// Protects a live node behind a firewall, which looks crashed to witnesses. Its kubelet must have left an
 /// *accepted* request unanswered or missed a renewal: a request that failed never reached it. With
-/// neither, it gets Kubernetes' grace period.
+/// neither, it gets Kubernetes' grace period, and the full wait for a request through its Node.
 pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> Chance {
     let kubelet = &facts.kubelet;
     if mark.verdict != Verdict::Unreachable || kubelet.is_silent {
@@ -36,12 +36,16 @@ pub(crate) fn chance_to_object(facts: &Facts, mark: Ruling) -> Chance {
     let may_still_echo = kubelet.is_request_in_transit
         && kubelet.request != Request::Impossible
         && facts.now.since(failed_at) < Wait::Full.duration();
+    // A hold, a pause or observe mode may have kept that request back.
+    let node_had_its_turn = kubelet
+        .node_try_age
+        .is_none_or(|age| age >= Wait::Full.duration());
     if may_still_echo || kubelet.request == Request::Pending {
         Chance::AwaitsEcho
     } else if kubelet.left_request_unanswered
         || kubelet.is_sample_unanswered
         || kubelet.missed_renewal
-        || facts.now.since(mark.began) >= IN_TREE_GRACE
+        || (facts.now.since(mark.began) >= IN_TREE_GRACE && node_had_its_turn)
         || announced_shutdown(facts)
         // Observe mode must not report less than enforce mode would mark with requests.
         || facts.is_observed_without_requests

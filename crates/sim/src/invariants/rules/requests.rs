@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swimlet_checker::{self as checker, GRACE, Held, NodeRequests, RENEWAL};
+use swimlet_verdict::constants::ASK_AGAIN_AFTER;
 
 use super::{Interval, Rules, port, runs};
 use crate::fault::{Fault, KubeletState};
@@ -107,7 +108,10 @@ impl Rules {
         let answers_within = RENEWAL + delays.api + delays.lag;
         let watches = facts.watches_since(node);
         let path_works = delays.are_bounded && sees_echoes;
-        requests.are_accepted = !interval.always(node, answers_only_tls);
+        // The leader learns that a denial has ended only when it asks again.
+        let last_try = interval.from.before(ASK_AGAIN_AFTER + TIMEOUT);
+        let was_denied = self.settings.denies_node_requests(node, last_try);
+        requests.are_accepted = !was_denied && !interval.always(node, answers_only_tls);
         requests.can_echo = path_works
             && watches.is_some_and(|since| since + answers_within <= interval.from)
             && self.settings.kubelet_lag(node, interval.from) <= LAG_MAX
