@@ -175,7 +175,12 @@ impl Judge {
         };
         let node = &mut self.world.nodes[slot];
         if let Some(echo) = self.requester.update_pod(self.now, node, pod) {
-            if echo.took() <= ECHO_WITHIN || !node.was_down_since(echo.asked_at) {
+            // An echo that waited for its own node or an image pull says nothing about the API server.
+            let was_bound = node
+                .requests
+                .bound_since()
+                .is_some_and(|since| since <= echo.asked_at);
+            if echo.took() <= ECHO_WITHIN || (was_bound && !node.was_down_since(echo.asked_at)) {
                 self.echoes.confirm(echo);
             }
             self.note_echo(slot);
