@@ -308,18 +308,18 @@ impl Judge {
         node.map_or(usual, |node| self.view().applicable_wait(node, usual))
     }
 
-    /// Returns the state of the latest heartbeat request through a node's pod, or through its Node if
-    /// the kubelet supports only those.
+    /// Returns the state of the latest heartbeat request through a node's pod. A pod that does not run
+    /// counts as none.
     #[must_use]
     pub fn request_status(&self, node: &NodeName) -> RequestStatus {
         let Some(known) = self.world.nodes.get(node) else {
             return RequestStatus::NoPod;
         };
         let counts = self.view().kubelet_is_silent(known, Wait::Witness);
-        match known.requests.status(counts) {
-            status @ RequestStatus::Unsupported => self.node_request_status(node).unwrap_or(status),
-            status => status,
+        if known.requests.is_askable() && !known.requests.is_bound() {
+            return RequestStatus::NoPod;
         }
+        known.requests.status(counts)
     }
 
     /// Returns the counters and gauges of heartbeat requests.
