@@ -23,8 +23,8 @@ pub(super) struct Admission {
     pub(super) pod: String,
     pub(super) webhooks: Result<Vec<Webhook>, Fault>,
     pub(super) dry_run: DryRun,
-    /// Whether [`NODE_POLICY`] could be read, and predates heartbeat requests through Nodes.
-    pub(super) has_old_node_policy: bool,
+    /// Whether [`NODE_POLICY`] predates heartbeat requests through Nodes.
+    pub(super) has_old_node_policy: Result<bool, Fault>,
 }
 
 /// A webhook whose rules and selectors match agent pods.
@@ -121,13 +121,13 @@ async fn dry_run(cluster: &Cluster, pod: &Pod) -> DryRun {
     }
 }
 
-async fn has_old_node_policy(cluster: &Cluster) -> bool {
+async fn has_old_node_policy(cluster: &Cluster) -> Result<bool, Fault> {
     let policies: Api<ValidatingAdmissionPolicy> = Api::all(cluster.client.clone());
-    let policy = cluster.call(policies.get(NODE_POLICY)).await.ok();
-    policy.and_then(|policy| policy.spec).is_some_and(|spec| {
+    let policy = cluster.call(policies.get_opt(NODE_POLICY)).await?;
+    Ok(policy.and_then(|policy| policy.spec).is_some_and(|spec| {
         let mut variables = spec.variables.iter().flatten();
         !variables.any(|variable| variable.name == "isHeartbeatRequest")
-    })
+    }))
 }
 
 async fn webhooks(cluster: &Cluster, pod: &Pod) -> Result<Vec<Webhook>, Fault> {

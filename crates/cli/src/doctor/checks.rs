@@ -92,7 +92,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
         pause_and_breakers(facts, status),
         holds(facts),
         history::profile(facts, status),
-        lease_settings(status),
+        lease_settings(facts, status),
     ]);
     checks.extend(history::storage(facts));
     checks.extend(policies::policies(status));
@@ -105,7 +105,7 @@ pub(super) fn all(facts: &Facts) -> Vec<Check> {
     };
     let may_enforce = checks.iter().all(allows_enforce);
     // Enforce mode does not depend on these checks, so they do not delay it.
-    checks.push(leases::heartbeat_requests(status));
+    checks.push(leases::heartbeat_requests(facts, status));
     checks.extend(admission::checks(facts));
     checks.extend(proof::checks(facts, status));
     checks.extend(super::endpoints::check(facts.endpoints.as_ref(), APPLY));

@@ -629,12 +629,25 @@ fn leases_off_is_advised_step_by_step_and_only_if_every_kubelet_can_be_asked() {
 
 #[test]
 fn old_kubelets_may_turn_leases_off_if_their_nodes_can_be_asked() {
-    let old: Change = |status| {
-        (requests(status).askable, requests(status).unsupported) = (0, 6);
-        status.settings["node-requests"]["value"] = "true".into();
-    };
-    let check = check_in("regime", ("standard", "lengthen-leases", 600.0), old);
-    assert!(check.next.unwrap().contains("86400"));
+    for (is_old_policy, advice) in [(false, "86400"), (true, "do not reduce")] {
+        let mut facts = healthy();
+        facts.admission = Some(Ok(Admission {
+            has_old_node_policy: Ok(is_old_policy),
+            pod: String::new(),
+            webhooks: Ok(Vec::new()),
+            dry_run: DryRun::Admitted,
+        }));
+        let leader = status(&mut facts, 0);
+        (requests(leader).askable, requests(leader).unsupported) = (0, 6);
+        leader.settings["node-requests"]["value"] = "true".into();
+        leader.regime.regime = Some("standard".to_owned());
+        leader.regime.next = "lengthen-leases".to_owned();
+        let checks = checks::all(&facts);
+        let find = |name| checks.iter().find(|check| check.name == name);
+        let next = find("regime").unwrap().next.as_ref().unwrap();
+        assert!(next.contains(advice), "{next}");
+        assert_eq!(find("admission policy").is_some(), is_old_policy);
+    }
 }
 
 /// The rollback changes the kubelets first, and then the controller managers.
@@ -698,7 +711,7 @@ fn every_check_passes_on_a_new_installation() {
     facts.history.days[0].covered_ms = 5 * 60 * 1_000;
     facts.brief_outages.insert(BriefOutages::default()).pods = 42;
     facts.admission = Some(Ok(Admission {
-        has_old_node_policy: false,
+        has_old_node_policy: Ok(false),
         pod: "swimlet-system/swimlet-agent-x7k2p".to_owned(),
         webhooks: Ok(Vec::new()),
         dry_run: DryRun::Admitted,

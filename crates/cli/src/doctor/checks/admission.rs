@@ -10,6 +10,7 @@ use crate::requests::{asks_through_nodes, cost_without_requests};
 
 const WEBHOOKS: &str = "webhooks";
 const DRY_RUN: &str = "heartbeat dry run";
+const POLICY: &str = "admission policy";
 const RUNBOOK: &str = "see docs/operate/alerts.md#swimletheartbeatrequestsunavailable";
 
 /// Returns no check if no agent pod runs, which the check `agents` reports.
@@ -33,15 +34,31 @@ pub(super) fn checks(facts: &Facts) -> Vec<Check> {
     }
 }
 
+/// Whether the admission policy refuses heartbeat requests through Nodes, or could not be read.
+pub(super) fn may_refuse_node_requests(facts: &Facts) -> bool {
+    matches!(&facts.admission, Some(Ok(admission)) if !matches!(admission.has_old_node_policy, Ok(false)))
+}
+
 fn node_policy(facts: &Facts, admission: &Admission) -> Option<Check> {
-    let is_needed = facts.discovery.best().is_none_or(asks_through_nodes);
-    (is_needed && admission.has_old_node_policy).then(|| {
-        let reason = format!(
-            "{NODE_POLICY} is from an older release, and refuses heartbeat requests through Nodes. \
-             With slow Leases, some failures can take minutes to detect"
-        );
-        Check::warning("admission policy", reason).next(super::APPLY)
-    })
+    let status = facts.discovery.best();
+    if !status.is_none_or(asks_through_nodes) {
+        return None;
+    }
+    let regime = status.and_then(|status| status.regime.regime.as_deref());
+    match &admission.has_old_node_policy {
+        Ok(true) => {
+            let reason = format!(
+                "{NODE_POLICY} is from an older release, and refuses heartbeat requests through \
+                 Nodes. With slow Leases, some failures can take minutes to detect"
+            );
+            Some(Check::warning(POLICY, reason).next(super::APPLY))
+        }
+        Err(fault) if matches!(regime, Some("relaxed" | "external")) => {
+            let reason = format!("cannot check {NODE_POLICY}: {fault}");
+            Some(Check::unknown(POLICY, reason).next(super::APPLY))
+        }
+        _ => None,
+    }
 }
 
 fn webhooks(facts: &Facts, admission: &Admission) -> Check {

@@ -4,7 +4,9 @@ use super::super::super::requests::{
     asks_through_nodes, cost_without_requests, coverage, with_agent,
 };
 use super::super::super::text::count;
+use super::super::facts::Facts;
 use super::super::{Check, Health};
+use super::admission::may_refuse_node_requests;
 use super::name_list;
 use crate::enforcement::{all_are_enforced, all_are_observed};
 use swimlet_api::v1;
@@ -28,14 +30,14 @@ const RUNBOOK: &str = "see docs/operate/alerts.md#swimletheartbeatrequestsunavai
 const NAME: &str = "heartbeat requests";
 
 /// Checks that the leader can ask the kubelet of every node with an agent for a heartbeat.
-pub(super) fn heartbeat_requests(status: &v1::Status) -> Check {
+pub(super) fn heartbeat_requests(facts: &Facts, status: &v1::Status) -> Check {
     let check = examine(status);
     let restore = match status.regime.regime.as_deref() {
         Some("relaxed") => RESTORE,
         Some("external") => RESTORE_EXTERNAL,
         _ => return check,
     };
-    if can_replace_leases(status) || check.health == Health::Unknown {
+    if can_replace_leases(facts, status) || check.health == Health::Unknown {
         return check;
     }
     // While requests work for some nodes, only the others are at risk.
@@ -118,11 +120,11 @@ fn requests_work(requests: &v1::HeartbeatRequests) -> bool {
 }
 
 /// Whether swimlet can take the place of node Leases. It then asks old kubelets through their Nodes.
-fn can_replace_leases(status: &v1::Status) -> bool {
+fn can_replace_leases(facts: &Facts, status: &v1::Status) -> bool {
     let Some(mut requests) = status.heartbeat_requests.clone() else {
         return false;
     };
-    if asks_through_nodes(status) {
+    if asks_through_nodes(status) && !may_refuse_node_requests(facts) {
         let old = std::mem::take(&mut requests.unsupported);
         requests.askable = requests.askable.saturating_add(old);
     }
@@ -130,7 +132,7 @@ fn can_replace_leases(status: &v1::Status) -> bool {
 }
 
 /// Returns the next step towards turning Leases off, or the advice not to take it.
-pub(super) fn next_step(status: &v1::Status) -> Option<String> {
+pub(super) fn next_step(facts: &Facts, status: &v1::Status) -> Option<String> {
     let regime = &status.regime;
     let slow = regime.regime.as_deref() == Some("relaxed") && regime.renewing_kubelets > 0;
     let step = match (regime.next.as_str(), regime.grace_s) {
@@ -146,7 +148,7 @@ pub(super) fn next_step(status: &v1::Status) -> Option<String> {
         _ => return None,
     };
     Some(
-        if can_replace_leases(status) {
+        if can_replace_leases(facts, status) {
             step
         } else {
             KEEP

@@ -108,7 +108,7 @@ pub(super) fn holds(facts: &Facts) -> Check {
 
 /// Checks that the kubelets' Lease period fits kube-controller-manager's grace period, and suggests
 /// the next safe step.
-pub(super) fn lease_settings(status: &v1::Status) -> Check {
+pub(super) fn lease_settings(facts: &Facts, status: &v1::Status) -> Check {
     let name = "regime";
     let report = &status.regime;
     if let Some(flaps) = report.unsafe_flaps {
@@ -150,7 +150,7 @@ pub(super) fn lease_settings(status: &v1::Status) -> Check {
         saved(report)
     );
     Check {
-        next: leases::next_step(status),
+        next: leases::next_step(facts, status),
         ..Check::ok(name, reason)
     }
 }
