@@ -119,21 +119,22 @@ pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
         });
         let pull = pull.await.unwrap();
         remove_agent_image(&node);
+        let requests = requests_through(&world, &node);
         world.signal(Role::Agent, &node, Signal::KILL);
 
         ledger.holds(&world, BEYOND_A_FALSE_MARK, &[]).await;
-        let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
-        let state = status.container_statuses.unwrap().remove(0).state.unwrap();
-        assert!(
-            state.terminated.is_some(),
-            "the restart was not blocked: {state:?}"
-        );
-        assert_eq!(requests_through(&world, &node), 0);
+        let pod = world.pod(Role::Agent, &node).await.unwrap();
+        let status = pod.status.unwrap();
+        let is_blocked = status.observed_generation < pod.metadata.generation;
+        assert!(is_blocked, "the kubelet echoed: {status:?}");
+        assert_eq!(requests_through(&world, &node), requests);
 
         world
             .control_plane
             .load_image(&Release::current().archive)
             .unwrap();
+        // The queued pull will fail, and a new pod does not inherit its back-off.
+        replace_agent(&world, &node).await;
         drop((pull, registry));
         run(&world, &format!("delete pod big-{trial} --wait=false")).await;
         world.settled().await;
