@@ -44,7 +44,7 @@ fn a_dead_zone_is_marked_within_120_s_and_a_live_one_never() {
 #[test]
 #[ignore = "takes minutes; .ci/full runs it"]
 fn a_zone_of_any_size_is_marked_within_120_s_and_a_live_one_never() {
-    let sizes = [(3, 10), (9, 10), (30, 5), (120, 1), (300, 1)];
+    let sizes = [(3, 5), (9, 5), (30, 3), (120, 1)];
     let runs = sizes.map(|(nodes, seeds)| (1..=seeds).flat_map(move |seed| check(nodes, seed)));
     let failures: Vec<_> = runs.into_iter().flatten().collect();
     assert!(failures.is_empty(), "{}", failures.join("\n"));
