@@ -113,6 +113,10 @@ impl Judge {
 
     pub(super) fn on_node_deleted(&mut self, gone: &NodeRef) {
         if let Some(slot) = self.world.nodes.slot(gone) {
+            // Its API server may end with it, and no peer will miss a deleted node.
+            if self.world.nodes[slot].control_plane {
+                self.echoes.lose_api_server(self.now);
+            }
             self.remove_node(slot);
         }
     }
