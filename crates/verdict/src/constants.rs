@@ -215,6 +215,8 @@ pub const REQUEST_BURST: u32 = 100;
 pub(crate) const NODE_REQUESTS_PER_SECOND: usize = 10;
 /// The minimum time between two accepted requests through one Node.
 pub(crate) const NODE_REQUEST_GAP: Duration = Duration::from_secs(30);
+/// For how long further Nodes of a zone are asked while none answers. With the full wait, that is within 85 s.
+pub(crate) const NODE_SAMPLING_MAX: Duration = Duration::from_secs(30);
 /// The interval between control requests through Nodes, until one is answered.
 pub(crate) const NODE_CONTROL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long before the end of a wait such a control request is made: one [`STATUS_LOOP`] for its

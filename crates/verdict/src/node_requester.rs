@@ -9,7 +9,8 @@ use std::time::Duration;
 use swimlet_protocol::Moment;
 
 use crate::constants::{
-    ECHO_WITHIN, HEARD_WITHIN, NODE_CONTROL_INTERVAL, NODE_REQUESTS_PER_SECOND, SHARED_CAUSE_AFTER,
+    ECHO_WITHIN, HEARD_WITHIN, NODE_CONTROL_INTERVAL, NODE_REQUESTS_PER_SECOND, NODE_SAMPLING_MAX,
+    SHARED_CAUSE_AFTER,
 };
 use crate::node::NodeRef;
 use crate::nodes::Slot;
@@ -102,7 +103,15 @@ fn is_due(view: &View<'_>, node: &Node) -> bool {
             && view.may_ask_through_node(node)
             && pod_had_its_turn(view, node, since)
             && mark_may_follow(view, node, since)
+            && !is_left_to_sample(view, node)
     })
+}
+
+/// Whether hundreds of its zone have been asked, and none has answered. A request of its own would
+/// only postpone the mark, because it gets the full wait.
+fn is_left_to_sample(view: &View<'_>, node: &Node) -> bool {
+    let asked_at = view.echoes.node_sample_unanswered(node);
+    asked_at.is_some_and(|at| view.now.since(at) >= NODE_SAMPLING_MAX)
 }
 
 /// Whether the agent pod cannot settle a doubt that began at `since`.
