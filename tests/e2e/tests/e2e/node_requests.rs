@@ -123,10 +123,12 @@ pub(crate) async fn restart_behind_a_slow_pull(world: World) -> World {
         world.signal(Role::Agent, &node, Signal::KILL);
 
         ledger.holds(&world, BEYOND_A_FALSE_MARK, &[]).await;
-        let pod = world.pod(Role::Agent, &node).await.unwrap();
-        let status = pod.status.unwrap();
-        let is_blocked = status.observed_generation < pod.metadata.generation;
-        assert!(is_blocked, "the kubelet echoed: {status:?}");
+        let status = world.pod(Role::Agent, &node).await.unwrap().status.unwrap();
+        let state = status.container_statuses.unwrap().remove(0).state.unwrap();
+        assert!(
+            state.terminated.is_some(),
+            "the restart was not blocked: {state:?}"
+        );
         assert_eq!(requests_through(&world, &node), requests);
 
         world
