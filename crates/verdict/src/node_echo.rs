@@ -14,7 +14,9 @@ pub(crate) struct NodeEchoTrack {
     is_allowed: bool,
     /// When this aggregator sent its latest request.
     sent_at: Option<Moment>,
-    /// Whether that request failed, or repeats one that did and has not been shown.
+    /// When it sent the first of the requests that have neither failed nor been echoed.
+    first_sent_at: Moment,
+    /// Whether the latest request failed, or repeats one that did and has not been shown.
     is_denied: bool,
     /// When the watch showed the unanswered request, which an earlier leader may have made.
     open_since: Option<Moment>,
@@ -44,6 +46,11 @@ impl NodeEchoTrack {
     pub(crate) fn unechoed(&self) -> Option<Moment> {
         let is_later = |sent_at: &Moment| self.echo.is_none_or(|echo| *sent_at >= echo.seen_at);
         self.sent_at.filter(is_later)
+    }
+
+    /// Like [`Self::unechoed`], but a repeat does not count. A stalled watch shows none of them.
+    pub(crate) fn unechoed_since(&self) -> Option<Moment> {
+        self.unechoed().map(|_| self.first_sent_at)
     }
 
     pub(crate) const fn is_allowed(&self) -> bool {
@@ -80,6 +87,9 @@ impl NodeEchoTrack {
     }
 
     pub(crate) fn request(&mut self, now: Moment) {
+        if self.is_denied || self.unechoed().is_none() {
+            self.first_sent_at = now;
+        }
         self.is_denied = self.is_denied(now);
         self.sent_at = Some(now);
     }

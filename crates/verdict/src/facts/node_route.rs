@@ -80,7 +80,7 @@ impl View<'_> {
         if !is_needed || !self.may_ask_through_node(node) || requests.is_denied(self.now) {
             return None;
         }
-        let asked_at = requests.open_since().or(requests.unechoed());
+        let asked_at = requests.open_since().or(requests.unechoed_since());
         let since = asked_at.and_then(|at| self.node_silence_start(node, at));
         Some(self.now.since(since.unwrap_or(self.now)))
     }
