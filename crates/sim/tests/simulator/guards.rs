@@ -33,8 +33,11 @@ fn without_echoes(mut scenario: Scenario) -> Scenario {
     scenario
 }
 
+/// Runs without requests through Nodes, which would prevent the false positive too.
 fn run_all_seeds(scenario: &Scenario) -> Vec<Outcome> {
-    let run = |seed| run(scenario, seed).unwrap();
+    let mut file = ScenarioFile::from(scenario.clone());
+    deny_node_requests(&mut file);
+    let run = |seed| run_file(&file, seed, |_| {}).unwrap().0;
     SEEDS.into_iter().map(run).collect()
 }
 
@@ -46,14 +49,12 @@ fn deny_node_requests(file: &mut ScenarioFile) {
 
 /// Asserts that the scenario passes with the guard and fails without it.
 fn assert_needs_guard(scenario: &Scenario, guard: Guard) {
-    let mut file = ScenarioFile::from(scenario.clone());
-    deny_node_requests(&mut file);
-    let outcomes = |file: &ScenarioFile| SEEDS.map(|seed| run_file(file, seed, |_| {}).unwrap().0);
-    for outcome in outcomes(&file) {
+    for outcome in run_all_seeds(scenario) {
         assert!(outcome.holds(), "with {guard:?}: {:?}", outcome.failures);
     }
-    file.scenario.topology.without = vec![guard];
-    let holds = outcomes(&file).iter().all(Outcome::holds);
+    let mut without = scenario.clone();
+    without.topology.without = vec![guard];
+    let holds = run_all_seeds(&without).iter().all(Outcome::holds);
     assert!(!holds, "without {guard:?} nothing failed");
 }
 
