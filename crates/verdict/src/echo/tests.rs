@@ -144,3 +144,11 @@ fn an_observed_generation_from_the_future_is_no_echo() {
     assert!(track.is_bound());
     assert_eq!(track.open_since(), Some(at(6)));
 }
+
+#[test]
+fn a_generation_that_was_observed_before_a_restore_of_etcd_proves_nothing() {
+    let mut track = EchoTrack::default();
+    track.update(at(0), agent_pod(1, 100));
+    assert!(track.update(at(1), agent_pod(2, 100)).is_none());
+    assert!(!track.is_bound());
+}
