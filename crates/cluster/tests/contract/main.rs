@@ -29,6 +29,7 @@ mod notices;
 mod pending_pods;
 mod pods;
 mod policies;
+mod public_paths;
 mod raw_api;
 mod regime;
 mod request_semantics;
