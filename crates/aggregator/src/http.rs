@@ -23,7 +23,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swimlet_cluster::pools::PoolSummary;
-use swimlet_cluster::{EdgeHandle, Mode, RegimeReport, access};
+use swimlet_cluster::{KubeClientHandle, Mode, RegimeReport, access};
 use swimlet_protocol::{Identity, NodeName, lock};
 use swimlet_telemetry::catalogue;
 use swimlet_transport::Transport;
@@ -50,7 +50,7 @@ pub(crate) struct Sources {
     pub(crate) profile: Profile,
     pub(crate) member: Handle,
     pub(crate) transport: Transport,
-    pub(crate) edge: EdgeHandle,
+    pub(crate) edge: KubeClientHandle,
     pub(crate) queries: mpsc::Sender<JudgeQuery>,
     /// The stage of a CA rotation in progress.
     pub(crate) ca_rotation: watch::Receiver<Option<String>>,
@@ -389,7 +389,7 @@ fn head(sources: &Sources) -> Head {
     }
 }
 
-fn edge_status(edge: &EdgeHandle) -> v1::EdgeStatus {
+fn edge_status(edge: &KubeClientHandle) -> v1::EdgeStatus {
     let readiness = edge.readiness();
     v1::EdgeStatus {
         api_answers: readiness.api == ApiHealth::Working,
@@ -400,7 +400,7 @@ fn edge_status(edge: &EdgeHandle) -> v1::EdgeStatus {
     }
 }
 
-fn writes(edge: &EdgeHandle) -> v1::Writes {
+fn writes(edge: &KubeClientHandle) -> v1::Writes {
     let stats = edge.stats();
     v1::Writes {
         written: stats.writer.written.load(Ordering::Relaxed),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_cluster::EdgeHandle;
+use swimlet_cluster::KubeClientHandle;
 use swimlet_protocol::{Moment, Zone};
 use swimlet_verdict::constants::NODES_MAX;
 use swimlet_verdict::table::Port;
@@ -60,7 +60,7 @@ pub(crate) struct Sample {
 
 impl Report {
     /// Queues a mark, unless its write had no effect.
-    pub(crate) fn push(&mut self, mark: Mark, edge: &EdgeHandle) {
+    pub(crate) fn push(&mut self, mark: Mark, edge: &KubeClientHandle) {
         use WriteOutcome::{Conflict, Failed, Gone, Superseded};
         if let Marker::Swimlet(_, Conflict | Failed | Gone | Superseded) = mark.by {
             return;
@@ -74,7 +74,12 @@ impl Report {
     }
 
     /// Takes the queued marks, and adds the state of `nodes`.
-    pub(crate) fn take(&mut self, nodes: Vec<NodeRef>, judge: &Judge, edge: &EdgeHandle) -> Self {
+    pub(crate) fn take(
+        &mut self,
+        nodes: Vec<NodeRef>,
+        judge: &Judge,
+        edge: &KubeClientHandle,
+    ) -> Self {
         let sample = |node: NodeRef| match edge.boot_id(&node) {
             Some(boot_id) => Sample::of(judge, &node, boot_id).map(|sample| (node, Some(sample))),
             None => Some((node, None)),

@@ -18,7 +18,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::{Api, Client};
 use swimlet_api::v1::history::CONFIG_MAP;
-use swimlet_cluster::EdgeHandle;
+use swimlet_cluster::KubeClientHandle;
 use swimlet_cluster::fault::timed;
 use swimlet_protocol::{Moment, lock};
 use swimlet_telemetry::Clock;
@@ -39,7 +39,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Task {
     pub(crate) recorder: Arc<Mutex<Recorder>>,
     pub(crate) clock: Clock,
-    pub(crate) edge: EdgeHandle,
+    pub(crate) edge: KubeClientHandle,
     pub(crate) queries: mpsc::Sender<JudgeQuery>,
     /// Not the client that marks nodes.
     pub(crate) client: Client,

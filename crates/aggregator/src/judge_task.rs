@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use swimlet_api::v1::delays;
 use swimlet_api::v1::reverts::Reverts;
-use swimlet_cluster::EdgeHandle;
+use swimlet_cluster::KubeClientHandle;
 use swimlet_cluster::writer::schedule::Submission;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;
@@ -51,7 +51,7 @@ pub(crate) struct Parts {
     pub(crate) config: Config,
     pub(crate) member: Handle,
     pub(crate) member_events: mpsc::Receiver<Event>,
-    pub(crate) edge: EdgeHandle,
+    pub(crate) edge: KubeClientHandle,
     pub(crate) edge_events: mpsc::Receiver<JudgeInput>,
     pub(crate) waiting_pods: watch::Receiver<Arc<WaitingPods>>,
     pub(crate) queries: mpsc::Receiver<JudgeQuery>,
@@ -62,7 +62,7 @@ pub(crate) struct JudgeTask {
     aggregator: Aggregator,
     member: Handle,
     member_events: mpsc::Receiver<Event>,
-    edge: EdgeHandle,
+    edge: KubeClientHandle,
     edge_events: mpsc::Receiver<JudgeInput>,
     waiting_pods: watch::Receiver<Arc<WaitingPods>>,
     queries: mpsc::Receiver<JudgeQuery>,

@@ -39,8 +39,8 @@ use swimlet_cluster::election::Timing;
 use swimlet_cluster::pod_network::PodNetwork;
 use swimlet_cluster::pods::PodSelectors;
 use swimlet_cluster::{
-    Clients, Edge, EdgeConfig, EdgeHandle, ElectionConfig, Fate, FateTeller, HeartbeatRequests,
-    Source, TrustStore, seeds,
+    Clients, ElectionConfig, HeartbeatRequests, KubeClient, KubeClientConfig, KubeClientHandle,
+    Presence, PresenceCallback, Source, TrustStore, seeds,
 };
 use swimlet_protocol::{NodeName, Role};
 use swimlet_roles::aggregator::Config as RoleConfig;
@@ -88,7 +88,7 @@ pub struct Spec {
     /// The default time from the start of a failure to the mark of its Node.
     pub node_mark_delay: Duration,
     /// The settings of its Kubernetes client.
-    pub edge: EdgeConfig,
+    pub edge: KubeClientConfig,
     /// When it sends heartbeat requests.
     pub heartbeat_requests: HeartbeatRequests,
     /// Its connections to the API server.
@@ -114,7 +114,7 @@ pub struct Aggregator {
     /// Its QUIC endpoint.
     pub transport: Transport,
     /// Its Kubernetes client.
-    pub edge: EdgeHandle,
+    pub edge: KubeClientHandle,
     /// Stops the Kubernetes client, which releases the Lease.
     edge_stop: CancellationToken,
     edge_done: CancellationToken,
@@ -310,12 +310,12 @@ async fn assemble_with(
     let member = started.handle;
     let always_asks = spec.heartbeat_requests == HeartbeatRequests::Always;
     let mode_without_requests = (!always_asks).then_some(spec.edge.mode);
-    let (edge, handle, edge_events) = Edge::new(spec.clients, spec.edge);
+    let (edge, handle, edge_events) = KubeClient::new(spec.clients, spec.edge);
     let mut edge = edge
         .with_policy_defaults(spec.profile, spec.node_mark_delay)
         .with_heartbeat_requests(spec.heartbeat_requests)
         .with_routes(optional.node_requests)
-        .telling(revoke_deleted(started.transport.revocations().clone()));
+        .with_presence_callback(revoke_deleted(started.transport.revocations().clone()));
     let pod_network = optional.pod_network.then(|| edge.monitor_pod_network());
     if optional.endpoints {
         edge.mark_endpoints();
@@ -393,12 +393,12 @@ impl Aggregator {
     }
 }
 
-fn edge_config(config: &AggregatorConfig) -> EdgeConfig {
+fn edge_config(config: &AggregatorConfig) -> KubeClientConfig {
     let ca = match &config.certificate {
         AggregatorCertificate::Files(_) => None,
         AggregatorCertificate::Authority { secret, .. } => Some(secret.clone()),
     };
-    EdgeConfig {
+    KubeClientConfig {
         ca,
         cluster: config.member.identity.cluster.clone(),
         mode: config.mode,
@@ -415,16 +415,16 @@ fn edge_config(config: &AggregatorConfig) -> EdgeConfig {
 
 /// Returns a callback that revokes the certificates of deleted Nodes. Revocations spread to all
 /// members.
-fn revoke_deleted(revocations: Revocations) -> FateTeller {
-    Arc::new(move |node, fate| match fate {
-        Fate::There => revocations.is_there(node.as_str()),
-        Fate::Deleted => revocations.revoke(node.as_str()),
-        Fate::OutOfSight => revocations.lost_sight(node.as_str()),
+fn revoke_deleted(revocations: Revocations) -> PresenceCallback {
+    Arc::new(move |node, presence| match presence {
+        Presence::There => revocations.is_there(node.as_str()),
+        Presence::Deleted => revocations.revoke(node.as_str()),
+        Presence::OutOfSight => revocations.lost_sight(node.as_str()),
     })
 }
 
 /// Runs the Kubernetes client until `stop`. Cancels `done` once it has released the Lease.
-async fn run_edge(edge: Edge, stop: CancellationToken, done: CancellationToken) {
+async fn run_edge(edge: KubeClient, stop: CancellationToken, done: CancellationToken) {
     if let Err(error) = edge.run(stop).await {
         error!(%error, "the Kubernetes client failed");
     }
@@ -432,7 +432,7 @@ async fn run_edge(edge: Edge, stop: CancellationToken, done: CancellationToken) 
 }
 
 /// Keeps `/readyz` up to date, and logs each change of the Kubernetes client's readiness.
-async fn update_readiness(mut edge: EdgeHandle, member: Handle, readiness: Readiness) {
+async fn update_readiness(mut edge: KubeClientHandle, member: Handle, readiness: Readiness) {
     let mut logged = None;
     loop {
         let state = edge.readiness();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use futures::FutureExt;
 use jiff::Timestamp;
-use swimlet_cluster::EdgeHandle;
+use swimlet_cluster::KubeClientHandle;
 use swimlet_cluster::pod_network::{PodNetwork, Problem};
 use swimlet_member::handle::Handle;
 use swimlet_netprobe::leader::{Change, Leader, Spec};
@@ -37,7 +37,7 @@ pub(crate) struct Monitor {
     pub(crate) bind: Vec<SocketAddr>,
     pub(crate) revocations: Revocations,
     pub(crate) member: Handle,
-    pub(crate) edge: EdgeHandle,
+    pub(crate) edge: KubeClientHandle,
     pub(crate) cluster: PodNetwork,
     pub(crate) publisher: Publisher,
 }

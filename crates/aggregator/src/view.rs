@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use swimlet_cluster::edge::EdgeStats;
-use swimlet_cluster::{EdgeHandle, RegimeReport};
+use swimlet_cluster::tasks::KubeClientStats;
+use swimlet_cluster::{KubeClientHandle, RegimeReport};
 use swimlet_protocol::member::ADDRESSES_MAX;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::Aggregator;
@@ -37,7 +37,7 @@ pub(crate) struct Summary {
 }
 
 /// Builds the response of `/v1/verdicts`.
-pub(super) fn verdicts(judge: &Judge, edge: &EdgeHandle, now: Moment) -> v1::Verdicts {
+pub(super) fn verdicts(judge: &Judge, edge: &KubeClientHandle, now: Moment) -> v1::Verdicts {
     let names = |nodes: Vec<NodeRef>| {
         let mut names: Vec<_> = nodes.iter().map(|node| node.name.to_string()).collect();
         names.sort_unstable();
@@ -253,7 +253,7 @@ pub(crate) fn export_unreported_and_transient(judge: &Judge) {
 }
 
 /// Exports the counters of the Kubernetes client.
-pub(crate) fn export_client_stats(stats: &EdgeStats) {
+pub(crate) fn export_client_stats(stats: &KubeClientStats) {
     let value = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     for (code, count) in stats.client.requests() {
         metrics::counter!(catalogue::API_REQUESTS, "code" => code).absolute(count);
@@ -284,13 +284,13 @@ pub(crate) fn export_client_stats(stats: &EdgeStats) {
 }
 
 /// Exports how many failed nodes still have Ready pods.
-pub(crate) fn export_pods_pending(edge: &EdgeHandle) {
+pub(crate) fn export_pods_pending(edge: &KubeClientHandle) {
     let nodes = edge.pods_pending().map_or(0, |nodes| nodes.len());
     metrics::gauge!(catalogue::PODS_PENDING).set(nodes as f64);
 }
 
 /// Exports the counters of the endpoint marker.
-pub(crate) fn export_endpoints(edge: &EdgeHandle) {
+pub(crate) fn export_endpoints(edge: &KubeClientHandle) {
     metrics::counter!(catalogue::ENDPOINTS_MARKED).absolute(edge.endpoints_marked());
     metrics::counter!(catalogue::QUEUE_DROPS, "queue" => "endpoints")
         .absolute(edge.endpoint_queue_drops());

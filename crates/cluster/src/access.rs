@@ -13,7 +13,7 @@ use k8s_openapi::api::authorization::v1::{
 use kube::api::{Api, PostParams};
 use tokio::sync::watch;
 
-use crate::config::EdgeConfig;
+use crate::config::KubeClientConfig;
 use crate::context::Context;
 use crate::fault::{self, Fault};
 use crate::lease::NODE_LEASE_NAMESPACE;
@@ -110,11 +110,11 @@ impl fmt::Display for Access {
 /// CA's Secret and ConfigMap, and to TokenReviews, is needed only if the aggregator manages the
 /// mesh CA. A policy in enforce mode adds the permissions of that mode.
 #[must_use]
-pub fn needed(config: &EdgeConfig) -> Vec<Access> {
+pub fn needed(config: &KubeClientConfig) -> Vec<Access> {
     needed_with(config, &None)
 }
 
-fn needed_with(config: &EdgeConfig, pools: &Summaries) -> Vec<Access> {
+fn needed_with(config: &KubeClientConfig, pools: &Summaries) -> Vec<Access> {
     let (namespace, lease) = (&config.election.namespace, &config.election.lease);
     let mut needed = vec![
         Access::cluster("get", "nodes", ""),
@@ -188,7 +188,7 @@ pub(crate) fn task(
 /// Checks again whenever the policies change which permissions are needed. Never returns.
 async fn follow(
     client: &kube::Client,
-    config: &EdgeConfig,
+    config: &KubeClientConfig,
     mut pools: watch::Receiver<Summaries>,
     seed: u64,
     result: &watch::Sender<Missing>,

@@ -7,7 +7,7 @@ use crate::mode::Mode;
 
 /// The configuration of the Kubernetes client tasks.
 #[derive(Clone, Debug)]
-pub struct EdgeConfig {
+pub struct KubeClientConfig {
     /// The cluster id, from which member keys are derived.
     pub cluster: ClusterId,
     /// Whether to mark nodes or only report, for nodes without a policy.

@@ -8,7 +8,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::authority::Authority;
 use crate::client::Clients;
-use crate::config::EdgeConfig;
+use crate::config::KubeClientConfig;
 use crate::endpoint_queue::EndpointQueue;
 use crate::events::EventSink;
 use crate::pod_selectors::PodSelectors;
@@ -19,7 +19,7 @@ use crate::store::NodeStore;
 pub(crate) struct Context {
     pub(crate) clients: Clients,
     /// Its mode is only the default. A Node's mode comes from `store`.
-    pub(crate) config: EdgeConfig,
+    pub(crate) config: KubeClientConfig,
     pub(crate) store: Arc<NodeStore>,
     pub(crate) authority: Authority,
     pub(crate) events: EventSink,

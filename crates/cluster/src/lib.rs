@@ -25,7 +25,7 @@
 //! | [`installation`] | the aggregators' pods, and changes of swimlet's own objects |
 //! | [`tokens`] | authenticating ServiceAccount tokens |
 //! | [`access`] | checking the aggregator's RBAC permissions |
-//! | [`edge`] | running all of these behind one `run()` |
+//! | [`tasks`] | running all of these behind one `run()` |
 //!
 //! Five parts do no I/O, so that code that models an API server can use them: the election
 //! ([`election::Election`]), API server health ([`health::CallHealth`]), regime detection
@@ -35,12 +35,12 @@
 //! swimlet never writes a node's Lease, a taint, `Ready=True` or `lastHeartbeatTime`.
 
 pub mod access;
+mod aliases;
 mod authority;
 pub mod client;
 mod clock;
 mod config;
 mod context;
-pub mod edge;
 pub mod election;
 mod endpoint_queue;
 pub mod endpoints;
@@ -72,22 +72,24 @@ pub mod pools;
 pub mod regime;
 pub mod seeds;
 mod store;
+pub mod tasks;
 pub mod tokens;
 pub mod trust;
 pub mod writer;
 
+pub use aliases::*;
 pub use client::{ClientError, Clients, Source, client_of};
-pub use edge::{Edge, EdgeConfig, EdgeError, EdgeHandle, Readiness};
 pub use election::{ElectionConfig, Leadership, PAUSE_ANNOTATION, pause_annotation};
 pub use fault::Fault;
 pub use heartbeats::HeartbeatRequests;
 pub use hold::{HOLD_ANNOTATION, Hold};
 pub use mode::Mode;
 pub use node::{AGENT_LABEL, AGENTLESS_LABELS, readable_time};
-pub use nodes::{Fate, FateTeller};
+pub use nodes::{Presence, PresenceCallback};
 pub use policy::PolicyResolver;
 pub use regime::RegimeReport;
 pub use swimlet_protocol::Backoff;
+pub use tasks::{KubeClient, KubeClientConfig, KubeClientError, KubeClientHandle, Readiness};
 pub use trust::{KeptCa, TrustError, TrustStore};
 #[cfg(feature = "test-hooks")]
 pub use writer::deadlines::Deadlines;

@@ -12,6 +12,9 @@ use swimlet_verdict::{Input, NodeRef, NodeUid, WatchHealth};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+#[doc(hidden)]
+#[allow(deprecated, reason = "former names")]
+pub use crate::aliases::{Fate, FateTeller};
 use crate::clock::sleep_until;
 use crate::context::{Closed, Context};
 use crate::fault::Fault;
@@ -19,8 +22,8 @@ pub use crate::limits::NODES_MAX;
 use crate::list_watch::{Collection, Event, Failure, ListWatch};
 pub use crate::list_watch::{RECONNECT_DELAYS, STALE_AFTER};
 use crate::node::{NodeError, NodeView};
-pub use crate::store::Fate;
 use crate::store::Full;
+pub use crate::store::Presence;
 
 /// The longest sleep before the wall clock is read again, since it may be set meanwhile.
 const WALL_CLOCK_POLL: Duration = Duration::from_secs(60);
@@ -45,7 +48,7 @@ pub struct WatchStats {
 }
 
 /// A callback for each Node that is seen or disappears. It must not block.
-pub type FateTeller = Arc<dyn Fn(&NodeUid, Fate) + Send + Sync>;
+pub type PresenceCallback = Arc<dyn Fn(&NodeUid, Presence) + Send + Sync>;
 
 struct NodeWatch {
     context: Arc<Context>,
@@ -135,7 +138,7 @@ impl NodeWatch {
             Event::Deleted(view) => {
                 count(&self.stats.events);
                 match view.node_ref() {
-                    Ok(node) => self.remove(node, Fate::Deleted).await?,
+                    Ok(node) => self.remove(node, Presence::Deleted).await?,
                     Err(error) => self.unusable(&error),
                 }
             }
@@ -158,11 +161,11 @@ impl NodeWatch {
         let List { before, listed } = std::mem::take(&mut self.list);
         for node in self.context.store.all() {
             if listed.get(&node.name) != Some(&node.uid) {
-                self.remove(node, Fate::OutOfSight).await?;
+                self.remove(node, Presence::OutOfSight).await?;
             }
         }
         for node in replaced(&before, &listed) {
-            self.context.store.remove(node, Fate::Deleted);
+            self.context.store.remove(node, Presence::Deleted);
         }
         count(&self.stats.lists);
         self.context.send(Input::NodesListed).await
@@ -201,8 +204,8 @@ impl NodeWatch {
         Ok(())
     }
 
-    async fn remove(&self, node: NodeRef, fate: Fate) -> Result<(), Closed> {
-        self.context.store.remove(&node, fate);
+    async fn remove(&self, node: NodeRef, presence: Presence) -> Result<(), Closed> {
+        self.context.store.remove(&node, presence);
         self.context.send(Input::NodeGone(node)).await
     }
 

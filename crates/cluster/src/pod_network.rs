@@ -47,7 +47,7 @@ pub struct Problem {
     pub message: String,
 }
 
-/// A handle to the tasks of [`Edge::monitor_pod_network`](crate::Edge::monitor_pod_network).
+/// A handle to the tasks of [`KubeClient::monitor_pod_network`](crate::KubeClient::monitor_pod_network).
 #[derive(Clone, Debug, Default)]
 pub struct PodNetwork(Arc<Mutex<State>>);
 

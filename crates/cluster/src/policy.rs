@@ -18,7 +18,7 @@ pub struct PolicyResolver(Option<Arc<Resolve>>);
 
 impl PolicyResolver {
     /// Wraps `resolve`, which must return equal policies for equal labels. It runs under the Node
-    /// store's lock, so it must be fast and must not call an [`EdgeHandle`](crate::EdgeHandle).
+    /// store's lock, so it must be fast and must not call a [`KubeClientHandle`](crate::KubeClientHandle).
     pub fn new(resolve: impl Fn(&Labels) -> Option<Policy> + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(resolve)))
     }

@@ -35,7 +35,7 @@ use crate::policy::{Labels, PolicyResolver};
 
 /// What the watch knows about the existence of the Node with a given UID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fate {
+pub enum Presence {
     /// The Node exists.
     There,
     /// The Node was deleted: the watch reported it, or a list shows another Node with its name.
@@ -53,7 +53,7 @@ pub(crate) enum Change<'a> {
         view: &'a NodeView,
     },
     /// The Node is no longer in the store. A later change may show that it was deleted.
-    Removed(&'a NodeRef, Fate),
+    Removed(&'a NodeRef, Presence),
 }
 
 type Subscriber = Box<dyn Fn(Change<'_>) + Send>;
@@ -131,7 +131,7 @@ impl NodeStore {
         let NodeRef { name, uid } = &seen.node;
         let replaced = self.find(name).filter(|known| known.uid != *uid);
         if let Some(old) = &replaced {
-            self.remove(old, Fate::OutOfSight);
+            self.remove(old, Presence::OutOfSight);
         }
         let mut guard = lock(&self.state);
         let state = &mut *guard;
@@ -163,7 +163,7 @@ impl NodeStore {
     }
 
     /// Removes a Node. A newer Node of the same name stays.
-    pub(crate) fn remove(&self, node: &NodeRef, fate: Fate) {
+    pub(crate) fn remove(&self, node: &NodeRef, presence: Presence) {
         let mut state = lock(&self.state);
         if state.get(node).is_some()
             && let Some(mut entry) = state.nodes.remove(&node.name)
@@ -176,7 +176,7 @@ impl NodeStore {
             }
         }
         drop(state);
-        self.publish(Change::Removed(node, fate));
+        self.publish(Change::Removed(node, presence));
     }
 
     fn publish(&self, change: Change<'_>) {

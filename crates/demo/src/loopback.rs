@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context;
 use kube::Config;
 use swimlet_cluster::election::Timing;
-use swimlet_cluster::{Clients, EdgeConfig, ElectionConfig, HeartbeatRequests, Mode};
+use swimlet_cluster::{Clients, ElectionConfig, HeartbeatRequests, KubeClientConfig, Mode};
 use swimlet_protocol::{ClusterId, Identity, NodeName, Role, Zone};
 use swimlet_standin::claim_subnet;
 use swimlet_telemetry::admin::Readiness;
@@ -150,7 +150,7 @@ impl Loopback {
             host: Some(node),
             profile: Profile::Default,
             node_mark_delay: Duration::ZERO,
-            edge: EdgeConfig {
+            edge: KubeClientConfig {
                 cluster: self.cluster.clone(),
                 mode: Mode::Enforce,
                 election: ElectionConfig {

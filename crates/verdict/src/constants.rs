@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub use crate::aliases::*;
 use crate::percent::Percent;
 
 // ---- failure thresholds and verification ---------------------------------------
@@ -182,23 +183,23 @@ pub const CONTROL_BURST: usize = 4;
 /// The number of unanswered control requests that is tolerated, since one kubelet may just be hung.
 pub const CONTROLS_UNANSWERED_MAX: usize = 1;
 /// How long an echo must be missing to complete weak evidence: twice [`ECHO_WITHIN`].
-pub const NO_ECHO_WEAK: Duration = Duration::from_secs(4);
-/// Like [`NO_ECHO_WEAK`], once the kubelet has refuted the witnesses. The echo is then the only
+pub const WITNESS_WAIT: Duration = Duration::from_secs(4);
+/// Like [`WITNESS_WAIT`], once the kubelet has refuted the witnesses. The echo is then the only
 /// evidence, and a busy kubelet has taken 6 s. With [`ASK_AGAIN_AFTER`] it stays within 25 s.
-pub const NO_ECHO_REFUTED: Duration = Duration::from_secs(12);
+pub const CUT_OFF_WAIT: Duration = Duration::from_secs(12);
 /// How long an echo must be missing to lift a circuit breaker. If a third of the kubelets have a
 /// deaf watch, the 28 control requests of this time miss them all once in 85,000 times.
-pub const NO_ECHO_BREAKER: Duration = Duration::from_secs(15);
+pub const BREAKER_WAIT: Duration = Duration::from_secs(15);
 /// How long an echo must be missing to mark a node without witnesses, while control requests show
 /// no deaf watch. With [`ASK_AGAIN_AFTER`] it stays within [`IN_TREE_GRACE`].
-pub const NO_ECHO_ALONE: Duration = Duration::from_secs(35);
+pub const NO_WITNESS_WAIT: Duration = Duration::from_secs(35);
 /// A silence that a deaf watch cannot explain: client-go pings an idle HTTP/2 connection after 30 s
 /// and closes it 15 s later.
-pub const NO_ECHO_LONG: Duration = Duration::from_secs(46);
-/// Like [`NO_ECHO_LONG`], for a suspect while deaf watches are likely. It outlasts
+pub const FULL_WAIT: Duration = Duration::from_secs(46);
+/// Like [`FULL_WAIT`], for a suspect while deaf watches are likely. It outlasts
 /// [`API_SERVER_LOST_FOR`] unless the request is much older than the loss, and with
 /// [`ASK_AGAIN_AFTER`] stays within 85 s.
-pub const NO_ECHO_DEAF: Duration = Duration::from_secs(70);
+pub const DEAF_WATCH_WAIT: Duration = Duration::from_secs(70);
 /// How long missing echoes lift no circuit breaker after an API server was lost.
 pub const API_SERVER_LOST_FOR: Duration = Duration::from_secs(50);
 /// The time in which a kubelet compares its Node's status with its own: the default
@@ -267,16 +268,16 @@ pub const GRADED_NODES_MIN: usize = 3;
 pub const GRADED_WITHIN: Duration = Duration::from_secs(60);
 /// The maximum number of agents polled in the quorum check before a node is marked. Larger clusters
 /// use a sample of this size.
-pub const ROLL_CALL_NODES: usize = 200;
+pub const QUORUM_CHECK_NODES: usize = 200;
 /// The number of standard errors by which a sample must exceed one half to count as a majority; 122
 /// of 200 suffice. Half of a cluster passes in one of 700 samples, and three sevenths in one of
 /// several million.
-pub const ROLL_CALL_ERRORS: usize = 3;
+pub const QUORUM_CHECK_ERRORS: usize = 3;
 /// The interval between quorum checks while a node is being verified.
-pub const ROLL_CALL_EVERY: Duration = Duration::from_millis(500);
+pub const QUORUM_CHECK_EVERY: Duration = Duration::from_millis(500);
 /// How long a reply to the quorum check stays valid, since a partition may have begun after it. Two
 /// of three replies may be lost.
-pub const ROLL_CALL_FRESH: Duration = Duration::from_millis(1_500);
+pub const QUORUM_CHECK_FRESH: Duration = Duration::from_millis(1_500);
 /// The maximum time that an unsolicited packet is assumed to have been in transit.
 pub const UNDER_WAY_MAX: Duration = Duration::from_millis(500);
 /// How long a node stays monitored after its agent was last heard. It is longer than a restart of

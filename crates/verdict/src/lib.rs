@@ -38,6 +38,7 @@
     reason = "the dev profile turns on this crate's debug assertions"
 )]
 
+mod aliases;
 mod api;
 mod api_hosts;
 mod breakers;

@@ -9,7 +9,7 @@ use swimlet_protocol::{MemberKey, Moment};
 
 use crate::constants::{
     ALL_LEFT_WITHIN, ANSWER_WITHIN, ASKS_MAX, CASES_PER_ROUND_MAX, DIRECT_CHECK_INTERVAL,
-    FAST_ROUNDS_FOR, FEW_CASES_MAX, HOST_MAY_FOLLOW_FOR, LEFT_CHECK_INTERVAL, ROLL_CALL_EVERY,
+    FAST_ROUNDS_FOR, FEW_CASES_MAX, HOST_MAY_FOLLOW_FOR, LEFT_CHECK_INTERVAL, QUORUM_CHECK_EVERY,
     ROUND_SLACK,
 };
 use crate::input::AnswerSeen;
@@ -179,7 +179,7 @@ impl Rounds {
         agents: &[MemberKey],
         outbox: &mut Outbox,
     ) {
-        self.next_quorum_check = now + ROLL_CALL_EVERY;
+        self.next_quorum_check = now + QUORUM_CHECK_EVERY;
         let round = self.next_id();
         let batch = agents.iter().map(|agent| (*agent, Vec::new())).collect();
         self.send(now, round, batch, outbox);

@@ -8,7 +8,7 @@ use swimlet_protocol::{MemberKey, Moment};
 
 use crate::constants::{
     ACCUSERS_MAX, AGGREGATORS_MAX, DIRECT_CHECK_INTERVAL, HEALTH_COUNTED_MAX, OBSERVERS_MAX,
-    ROLL_CALL_EVERY, ROUNDS_KEPT, ROUNDS_MIN,
+    QUORUM_CHECK_EVERY, ROUNDS_KEPT, ROUNDS_MIN,
 };
 use crate::input::AnswerSeen;
 use crate::switches::Switches;
@@ -252,7 +252,7 @@ impl Suspicion {
     /// rate.
     pub(crate) fn await_majority(&mut self, now: Moment) {
         self.awaited_majority_at = Some(now);
-        self.verify_by(now + ROLL_CALL_EVERY);
+        self.verify_by(now + QUORUM_CHECK_EVERY);
     }
 
     /// Whether a mark was recently waiting only for the quorum check.

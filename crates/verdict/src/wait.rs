@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::constants::{
-    API_SERVER_LOST_FOR, NO_ECHO_ALONE, NO_ECHO_BREAKER, NO_ECHO_DEAF, NO_ECHO_LONG,
-    NO_ECHO_REFUTED, NO_ECHO_WEAK,
+    API_SERVER_LOST_FOR, BREAKER_WAIT, CUT_OFF_WAIT, DEAF_WATCH_WAIT, FULL_WAIT, NO_WITNESS_WAIT,
+    WITNESS_WAIT,
 };
 
 /// How long a heartbeat request must stay unanswered until its kubelet counts as silent. The weaker
@@ -33,13 +33,13 @@ impl Wait {
     #[must_use]
     pub const fn duration(self) -> Duration {
         match self {
-            Self::Witness => NO_ECHO_WEAK,
-            Self::CutOff => NO_ECHO_REFUTED,
-            Self::Breaker => NO_ECHO_BREAKER,
-            Self::NoWitness => NO_ECHO_ALONE,
-            Self::Full => NO_ECHO_LONG,
+            Self::Witness => WITNESS_WAIT,
+            Self::CutOff => CUT_OFF_WAIT,
+            Self::Breaker => BREAKER_WAIT,
+            Self::NoWitness => NO_WITNESS_WAIT,
+            Self::Full => FULL_WAIT,
             Self::ApiLoss => API_SERVER_LOST_FOR,
-            Self::DeafWatch => NO_ECHO_DEAF,
+            Self::DeafWatch => DEAF_WATCH_WAIT,
         }
     }
 

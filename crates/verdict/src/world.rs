@@ -8,7 +8,7 @@ use swimlet_protocol::{MemberKey, Moment, NodeName, Zone};
 
 use crate::constants::{
     ALL_LEFT_SHARE, ALL_LEFT_WITHIN, GRADED_NODES_MIN, GRADED_SHARE, GRADED_WITHIN,
-    ROLL_CALL_ERRORS, ROLL_CALL_FRESH, ROLL_CALL_NODES, WITNESSES_MIN, WITNESSES_WANTED,
+    QUORUM_CHECK_ERRORS, QUORUM_CHECK_FRESH, QUORUM_CHECK_NODES, WITNESSES_MIN, WITNESSES_WANTED,
 };
 use crate::input::SeenShare;
 use crate::node::NodeSeen;
@@ -212,7 +212,7 @@ impl World {
     /// distributed, so the sample barely changes when nodes are added or removed.
     pub(crate) fn is_sampled(node: &Node, nodes: usize) -> bool {
         let rank = (u128::from(node.seen.key.0) * nodes as u128) >> u64::BITS;
-        rank < ROLL_CALL_NODES as u128
+        rank < QUORUM_CHECK_NODES as u128
     }
 
     /// Takes a census. `population` is [`Census::population`] of the previous one.
@@ -285,7 +285,7 @@ impl Census {
     }
 
     /// Whether most of the nodes that existed at `began` have answered since then, and within
-    /// [`ROLL_CALL_FRESH`].
+    /// [`QUORUM_CHECK_FRESH`].
     ///
     /// A large cluster polls only a sample. Its majority must be statistically significant, unless
     /// more than half of all nodes were also heard since `began`. Agents are heard every 10 s, and
@@ -294,14 +294,14 @@ impl Census {
     /// The absence of failure reports would not be enough: the small side of a partition has just
     /// heard the other nodes, and misses them only one by one.
     pub(crate) fn has_quorum(&self, began: Moment, now: Moment) -> bool {
-        let recently = began.max(now.before(ROLL_CALL_FRESH));
-        let all_are_asked = self.heard.total <= ROLL_CALL_NODES;
+        let recently = began.max(now.before(QUORUM_CHECK_FRESH));
+        let all_are_asked = self.heard.total <= QUORUM_CHECK_NODES;
         let since = if all_are_asked { recently } else { began };
         let (heard, of) = self.heard.after(began, since);
         let (found, sampled) = self.sampled.after(began, recently);
         let margin = (2 * found).saturating_sub(sampled);
         // The standard error of twice the count is the root of the sample's size.
-        let is_significant = margin.pow(2) > ROLL_CALL_ERRORS.pow(2) * sampled;
+        let is_significant = margin.pow(2) > QUORUM_CHECK_ERRORS.pow(2) * sampled;
         is_significant || (heard * 2 > of && margin > 0)
     }
 

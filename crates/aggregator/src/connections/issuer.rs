@@ -15,7 +15,7 @@ use kube::ResourceExt;
 use kube::api::{Api, ListParams, VersionMatch};
 use swimlet_cleaner::{Outage, SILENCE_MAX};
 use swimlet_cluster::fault::timed;
-use swimlet_cluster::{EdgeHandle, Fault, Mode};
+use swimlet_cluster::{Fault, KubeClientHandle, Mode};
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_telemetry::Clock;
 use swimlet_verdict::{NodeRef, NodeUid};
@@ -52,7 +52,7 @@ type ListResult = (NodeRef, Result<Listing, Fault>);
 
 pub(super) struct Issuer {
     queries: mpsc::Sender<JudgeQuery>,
-    edge: EdgeHandle,
+    edge: KubeClientHandle,
     clock: Clock,
     default_delay: Duration,
     client: kube::Client,

@@ -12,7 +12,7 @@ use kube::api::{Api, Patch, PatchParams, PostParams};
 use serde_json::json;
 use swimlet_cluster::election::Timing;
 use swimlet_cluster::{
-    Clients, EdgeConfig, ElectionConfig, HeartbeatRequests, Mode, TrustStore, trust,
+    Clients, ElectionConfig, HeartbeatRequests, KubeClientConfig, Mode, TrustStore, trust,
 };
 use swimlet_fixtures::wait::Poll;
 use swimlet_mesh::Event as MeshEvent;
@@ -165,7 +165,7 @@ impl Cluster {
             host: Some(format!("node-{index}").parse().unwrap()),
             profile: Profile::Default,
             node_mark_delay: Duration::ZERO,
-            edge: EdgeConfig {
+            edge: KubeClientConfig {
                 cluster,
                 mode: Mode::Enforce,
                 election: ElectionConfig {

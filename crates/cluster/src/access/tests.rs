@@ -30,7 +30,7 @@ fn one_policy(mode: &str) -> Summaries {
 
 #[tokio::test(start_paused = true)]
 async fn an_enforce_policy_needs_the_permissions_of_enforce_mode_while_it_exists() {
-    let config = EdgeConfig {
+    let config = KubeClientConfig {
         cluster: "test".parse().unwrap(),
         mode: Mode::Observe,
         election: ElectionConfig {

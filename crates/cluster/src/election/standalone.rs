@@ -1,4 +1,4 @@
-//! Leader election for a process that runs no [`Edge`](crate::Edge).
+//! Leader election for a process that runs no [`KubeClient`](crate::KubeClient).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -56,7 +56,7 @@ fn a_mark_is_kept_only_while_its_node_is_stored() {
     let node = apply(&store, "a", |_| {});
     store.marked(&node, Some(1));
     assert!(store.unfinished().contains_key(&node.uid));
-    store.remove(&node, Fate::Deleted);
+    store.remove(&node, Presence::Deleted);
     store.marked(&node, Some(1));
     assert!(store.unfinished().is_empty(), "its deletion was seen");
     apply(&store, "a", |node| node["metadata"]["uid"] = json!("new"));
@@ -72,13 +72,13 @@ fn a_recreated_node_starts_empty_and_survives_a_late_deletion() {
     store.subscribe(move |change| {
         lock(&subscriber).push(match change {
             Change::Applied { seen, .. } => format!("+{}", seen.node.uid.as_str()),
-            Change::Removed(node, fate) => format!("-{} {fate:?}", node.uid.as_str()),
+            Change::Removed(node, presence) => format!("-{} {presence:?}", node.uid.as_str()),
         });
     });
     let old = apply(&store, "a", |_| {});
     store.marked(&old, Some(1));
     let new = apply(&store, "a", |node| node["metadata"]["uid"] = json!("b"));
-    store.remove(&old, Fate::Deleted);
+    store.remove(&old, Presence::Deleted);
     assert_eq!((store.all(), store.pending()), (vec![new], vec![]));
     assert_eq!(*lock(&log), ["+a", "-a OutOfSight", "+b", "-a Deleted"]);
 }
@@ -153,7 +153,7 @@ fn nodes_share_labels_and_leave_none_behind() {
     }
     assert_eq!(labels(), 101);
     for node in store.all() {
-        store.remove(&node, Fate::Deleted);
+        store.remove(&node, Presence::Deleted);
     }
     assert_eq!(labels(), 0);
 }

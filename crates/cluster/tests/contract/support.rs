@@ -8,7 +8,7 @@ use kube::api::{Api, DynamicObject, ListParams, Patch, PatchParams};
 use kube::core::{ApiResource, GroupVersionKind};
 use serde_json::{Value, json};
 use swimlet_cluster::election::Timing;
-use swimlet_cluster::{Clients, Deadlines, EdgeConfig, Mode};
+use swimlet_cluster::{Clients, Deadlines, KubeClientConfig, Mode};
 use swimlet_standin::{
     Answer, Hold, HollowKubelet, HollowPod, KubeletSpec, Matcher, RequestRecord, Verb,
 };
@@ -57,13 +57,17 @@ pub(crate) fn start(server: &Server, mode: Mode) -> Running {
     Running::start(server.config(), config("agg-0", mode))
 }
 
-pub(crate) fn start_with(server: &Server, config: EdgeConfig, deadlines: Deadlines) -> Running {
+pub(crate) fn start_with(
+    server: &Server,
+    config: KubeClientConfig,
+    deadlines: Deadlines,
+) -> Running {
     let clients = Clients::from_config(server.config()).unwrap();
     Running::with_deadlines(clients, config, deadlines)
 }
 
 /// Enforce mode, with a leadership that a test can wait out and that survives a busy machine.
-pub(crate) fn short_lease() -> EdgeConfig {
+pub(crate) fn short_lease() -> KubeClientConfig {
     let mut config = config("agg-0", Mode::Enforce);
     config.election.timing = Timing {
         lease: Duration::from_secs(10),

@@ -9,7 +9,7 @@ use kube::Client;
 use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 use swimlet_cluster::tokens::{TokenError, is_there, node_of, review};
-use swimlet_cluster::{Clients, Edge, Fate, KeptCa, Mode, TrustError, TrustStore, trust};
+use swimlet_cluster::{Clients, KeptCa, KubeClient, Mode, Presence, TrustError, TrustStore, trust};
 use swimlet_verdict::{NodeRef, NodeUid};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -238,25 +238,25 @@ pub(crate) async fn a_deleted_node_is_reported_and_its_token_is_rejected(server:
     let clients = Clients::from_config(server.config()).unwrap();
     let client = clients.main.clone();
     let (reported, mut fates) = mpsc::channel(64);
-    let (edge, _handle, _inputs) = Edge::new(clients, config("agg-0", Mode::Observe));
-    let edge = edge.telling(Arc::new(move |uid, fate| {
+    let (edge, _handle, _inputs) = KubeClient::new(clients, config("agg-0", Mode::Observe));
+    let edge = edge.with_presence_callback(Arc::new(move |uid, fate| {
         reported.try_send((uid.clone(), fate)).unwrap();
     }));
     let mut tasks = JoinSet::new();
     tasks.spawn(edge.run(CancellationToken::new()));
-    let mut expect_fate = async |uid: &NodeUid, fate: Fate| {
+    let mut expect_fate = async |uid: &NodeUid, fate: Presence| {
         let reported = async { while fates.recv().await.unwrap() != (uid.clone(), fate) {} };
         within("the Node's creation or deletion", reported).await;
     };
 
     let pod = AgentPod::on(&server, "node-1").await;
     let old = pod.node(&client).await;
-    expect_fate(&old.uid, Fate::There).await;
+    expect_fate(&old.uid, Presence::There).await;
     nodes
         .delete("node-1", &DeleteParams::default())
         .await
         .unwrap();
-    expect_fate(&old.uid, Fate::Deleted).await;
+    expect_fate(&old.uid, Presence::Deleted).await;
     let refused = is_there(&client, &old).await;
     assert_eq!(refused, Err(TokenError::Deleted("node-1".to_owned())));
 
@@ -271,5 +271,5 @@ pub(crate) async fn a_deleted_node_is_reported_and_its_token_is_rejected(server:
     .await;
     let new = pod.node(&client).await;
     is_there(&client, &new).await.unwrap();
-    expect_fate(&new.uid, Fate::There).await;
+    expect_fate(&new.uid, Presence::There).await;
 }

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use kube::api::PostParams;
 use serde_json::json;
 use swimlet_cluster::writer::schedule::WRITES_AT_ONCE;
-use swimlet_cluster::{Deadlines, EdgeConfig, Mode};
+use swimlet_cluster::{Deadlines, KubeClientConfig, Mode};
 use swimlet_standin::{Answer, StatusCode, Verb};
 use swimlet_verdict::{Input, NodeSeen, WriteOutcome};
 use tokio::sync::oneshot;
@@ -234,7 +234,7 @@ struct FreezeRequest {
 }
 
 impl Freezable {
-    fn start(kube: kube::Config, config: EdgeConfig) -> Self {
+    fn start(kube: kube::Config, config: KubeClientConfig) -> Self {
         let (stop, freeze_request) = oneshot::channel();
         let (report, outcome) = oneshot::channel();
         std::thread::spawn(move || {

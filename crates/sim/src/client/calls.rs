@@ -151,7 +151,7 @@ impl KubeClient {
         Some(ended.call)
     }
 
-    /// Does what `EdgeHandle::leave_api_server` does.
+    /// Does what `KubeClientHandle::leave_api_server` does.
     pub(crate) fn leave_api_server(&mut self, env: &mut Env) -> Work {
         let now = self.now(env);
         self.connections.replace_all();

@@ -13,16 +13,16 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-pub use self::handle::{EdgeHandle, EdgeStats, Readiness};
+pub use self::handle::{KubeClientHandle, KubeClientStats, Readiness};
 use crate::authority::Authority;
 use crate::client::Clients;
 use crate::clock::sleep_until;
-pub use crate::config::EdgeConfig;
+pub use crate::config::KubeClientConfig;
 use crate::context::Context;
 use crate::election::{Candidacy, Candidate, ElectionStatus, Leadership};
 use crate::events::{EventSink, NoticeRecorder};
 use crate::heartbeats::{self, HeartbeatRequests, Routing};
-use crate::nodes::{self, Fate, FateTeller};
+use crate::nodes::{self, Presence, PresenceCallback};
 use crate::pod_network::{self, PodNetwork};
 use crate::pods::PodSelectors;
 use crate::pools::PolicyDefaults;
@@ -37,11 +37,11 @@ const INPUTS_MAX: usize = 1024;
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The aggregator's Kubernetes client tasks, built but not yet running.
-#[must_use = "the edge does nothing before `run`"]
-pub struct Edge {
+#[must_use = "the client does nothing before `run`"]
+pub struct KubeClient {
     /// The only task that has work to do after the stop: it releases the Lease.
     election: Candidate,
-    /// Never locked. The mutex only makes `Edge` `Sync`.
+    /// Never locked. The mutex only makes `KubeClient` `Sync`.
     tasks: Mutex<Vec<(&'static str, BoxFuture<'static, ()>)>>,
     context: Arc<Context>,
     heartbeat_requests: watch::Sender<heartbeats::Setting>,
@@ -50,7 +50,7 @@ pub struct Edge {
 
 /// The reason that the Kubernetes client tasks stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
-pub enum EdgeError {
+pub enum KubeClientError {
     /// A task ended unexpectedly, so the process must be restarted.
     #[error("the task {task:?} ended unexpectedly; restart the process")]
     TaskEnded {
@@ -62,10 +62,13 @@ pub enum EdgeError {
     Panicked(#[source] tokio::task::JoinError),
 }
 
-impl Edge {
-    /// Builds the tasks, which do nothing until [`Edge::run`]. The receiver yields the judge's
+impl KubeClient {
+    /// Builds the tasks, which do nothing until [`KubeClient::run`]. The receiver yields the judge's
     /// inputs, in order.
-    pub fn new(clients: Clients, config: EdgeConfig) -> (Self, EdgeHandle, mpsc::Receiver<Input>) {
+    pub fn new(
+        clients: Clients,
+        config: KubeClientConfig,
+    ) -> (Self, KubeClientHandle, mpsc::Receiver<Input>) {
         Self::build(clients, config, Deadlines::DEFAULT)
     }
 
@@ -73,21 +76,21 @@ impl Edge {
     #[cfg(feature = "test-hooks")]
     pub fn with_deadlines(
         clients: Clients,
-        config: EdgeConfig,
+        config: KubeClientConfig,
         deadlines: Deadlines,
-    ) -> (Self, EdgeHandle, mpsc::Receiver<Input>) {
+    ) -> (Self, KubeClientHandle, mpsc::Receiver<Input>) {
         Self::build(clients, config, deadlines)
     }
 
     fn build(
         clients: Clients,
-        config: EdgeConfig,
+        config: KubeClientConfig,
         deadlines: Deadlines,
-    ) -> (Self, EdgeHandle, mpsc::Receiver<Input>) {
+    ) -> (Self, KubeClientHandle, mpsc::Receiver<Input>) {
         let (out, inputs) = mpsc::channel(INPUTS_MAX);
-        let stats = EdgeStats {
+        let stats = KubeClientStats {
             client: Arc::clone(&clients.stats),
-            ..EdgeStats::default()
+            ..KubeClientStats::default()
         };
         let status = ElectionStatus::new();
         let backlog = watch::Sender::new(0);
@@ -112,7 +115,7 @@ impl Edge {
             out,
         });
         let candidacy = watch::Sender::new(Candidacy::INITIAL);
-        let mut edge = Self {
+        let mut client = Self {
             election: Candidate::new(
                 context.clients.election.clone(),
                 context.config.election.clone(),
@@ -129,9 +132,9 @@ impl Edge {
             }),
             policy_defaults: watch::Sender::new(None),
         };
-        edge.add("events", event_sender.run());
-        let handle = edge.add_tasks(&context, &status, candidacy, stats, deadlines);
-        (edge, handle, inputs)
+        client.add("events", event_sender.run());
+        let handle = client.add_tasks(&context, &status, candidacy, stats, deadlines);
+        (client, handle, inputs)
     }
 
     /// Adds the tasks that work on the context, and returns the handle to them.
@@ -140,9 +143,9 @@ impl Edge {
         context: &Arc<Context>,
         status: &ElectionStatus,
         candidacy: watch::Sender<Candidacy>,
-        stats: EdgeStats,
+        stats: KubeClientStats,
         deadlines: Deadlines,
-    ) -> EdgeHandle {
+    ) -> KubeClientHandle {
         let (health, watch) = watch::channel(WatchHealth::Stale);
         self.add("node watch", nodes::task(context, health, &stats.watch));
         let policies = policy_watch::run(Arc::clone(context), self.policy_defaults.subscribe());
@@ -165,7 +168,7 @@ impl Edge {
             &context.config.election,
             status.uid.subscribe(),
         );
-        let handle = EdgeHandle {
+        let handle = KubeClientHandle {
             store: Arc::clone(&context.store),
             connections: context.clients.generation.clone(),
             recorder: recorder.clone(),
@@ -203,10 +206,10 @@ impl Edge {
     }
 
     /// Registers a callback that learns, by UID, which Nodes exist and which were deleted.
-    pub fn telling(self, teller: FateTeller) -> Self {
+    pub fn with_presence_callback(self, callback: PresenceCallback) -> Self {
         self.context.store.subscribe(move |change| match change {
-            Change::Applied { seen, .. } => teller(&seen.node.uid, Fate::There),
-            Change::Removed(node, fate) => teller(&node.uid, fate),
+            Change::Applied { seen, .. } => callback(&seen.node.uid, Presence::There),
+            Change::Removed(node, presence) => callback(&node.uid, presence),
         });
         self
     }
@@ -220,7 +223,7 @@ impl Edge {
     }
 
     /// Also reports the agent pods that do not run, and with `through_nodes` allows heartbeat requests
-    /// through Nodes. The caller must then connect the judge to [`EdgeHandle::router`].
+    /// through Nodes. The caller must then connect the judge to [`KubeClientHandle::router`].
     pub fn with_routes(self, through_nodes: bool) -> Self {
         let routing = if through_nodes {
             Routing::PodsAndNodes
@@ -288,11 +291,11 @@ impl Edge {
     /// Runs every task until `stop`, then stops writing, releases the Lease, and returns.
     ///
     /// An unreachable API server is not an error: every task keeps retrying, and
-    /// [`EdgeHandle::readiness`] reports it.
+    /// [`KubeClientHandle::readiness`] reports it.
     ///
     /// # Errors
     /// If a task ends by itself or panics.
-    pub async fn run(self, stop: CancellationToken) -> Result<(), EdgeError> {
+    pub async fn run(self, stop: CancellationToken) -> Result<(), KubeClientError> {
         let mut tasks = JoinSet::new();
         tasks.spawn(self.election.run(stop.clone()).map(|()| "election"));
         for (name, task) in self
@@ -313,8 +316,8 @@ impl Edge {
             () = stop.cancelled() => {}
             Some(joined) = tasks.join_next() => {
                 ended = Err(match joined {
-                    Ok(task) => EdgeError::TaskEnded { task },
-                    Err(error) => EdgeError::Panicked(error),
+                    Ok(task) => KubeClientError::TaskEnded { task },
+                    Err(error) => KubeClientError::Panicked(error),
                 });
                 // The other tasks stop normally, so the Lease is still released.
                 stop.cancel();

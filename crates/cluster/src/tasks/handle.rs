@@ -31,7 +31,7 @@ use crate::writer::{Queue, WriterStats};
 
 /// A handle through which the rest of the process uses the Kubernetes client tasks. Cheap to clone.
 #[derive(Clone)]
-pub struct EdgeHandle {
+pub struct KubeClientHandle {
     pub(super) decisions: Arc<Queue>,
     pub(super) store: Arc<NodeStore>,
     pub(super) connections: Generation,
@@ -53,12 +53,12 @@ pub struct EdgeHandle {
     pub(super) regime: watch::Receiver<Arc<RegimeReport>>,
     pub(super) pools: watch::Receiver<Summaries>,
     pub(super) pod_selectors: watch::Receiver<PodSelectors>,
-    pub(super) stats: EdgeStats,
+    pub(super) stats: KubeClientStats,
 }
 
 /// The counters of all Kubernetes client tasks.
 #[derive(Clone, Debug, Default)]
-pub struct EdgeStats {
+pub struct KubeClientStats {
     /// The counters of API requests.
     pub client: Arc<ClientStats>,
     /// The counters of the leader election.
@@ -86,7 +86,7 @@ pub struct Readiness {
     pub missing: Option<Arc<[Access]>>,
 }
 
-impl EdgeHandle {
+impl KubeClientHandle {
     /// Like [`Self::submit`], for a decision that counts as made under the Node's current policy.
     ///
     /// # Errors
@@ -145,7 +145,7 @@ impl EdgeHandle {
     }
 
     /// Replaces the policy resolver, and resolves every Node again before it returns. Call it
-    /// before [`Edge::run`](crate::Edge::run) if no Node may ever be handled without its policy.
+    /// before [`KubeClient::run`](crate::KubeClient::run) if no Node may ever be handled without its policy.
     pub fn set_policy_resolver(&self, resolver: PolicyResolver) {
         self.store.set_resolver(resolver);
     }
@@ -180,7 +180,7 @@ impl EdgeHandle {
         self.store.default_mode()
     }
 
-    /// Returns whether [the ConfigMap](crate::Edge::follow_mode) has turned enforce mode off.
+    /// Returns whether [the ConfigMap](crate::KubeClient::follow_mode) has turned enforce mode off.
     #[must_use]
     pub fn is_mode_lowered(&self) -> bool {
         self.store.is_mode_lowered()
@@ -389,7 +389,7 @@ impl EdgeHandle {
 
     /// Returns the counters of all Kubernetes client tasks.
     #[must_use]
-    pub fn stats(&self) -> &EdgeStats {
+    pub fn stats(&self) -> &KubeClientStats {
         &self.stats
     }
 }
