@@ -11,6 +11,16 @@ pub use self::edge::{Edge, EdgeConfig, EdgeError, EdgeHandle};
 #[doc(hidden)]
 #[deprecated(note = "use `Presence`")]
 pub use crate::Presence as Fate;
+#[doc(hidden)]
+pub use crate::{
+    certificates::{tokens, trust},
+    connection::{access, client, fault, health, kubeconfig},
+    objects::{node_facts, policy, pools},
+    watches::{installation, leases, nodes, regime},
+    writes::{endpoints, events, pod_network, pods, seeds, writer},
+};
+#[doc(hidden)]
+pub use swimlet_verdict::mode;
 
 #[doc(hidden)]
 #[deprecated(note = "use `PresenceCallback`")]

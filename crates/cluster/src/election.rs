@@ -6,6 +6,7 @@
 //! The election alone does not exclude a second writer: a leader can be frozen between checking its
 //! clock and sending a write. The write's resourceVersion precondition covers that case.
 
+pub(crate) mod authority;
 mod pause;
 mod standalone;
 pub mod state;
@@ -26,9 +27,9 @@ use tokio_util::sync::CancellationToken;
 use self::pause::KnownPause;
 pub use self::standalone::run_for_leader;
 pub use self::state::{Action, Election, Record, Seen, Timing};
-use crate::clock::Clock;
-use crate::fault::{self, Fault};
-use crate::health::CallHealth;
+use crate::connection::fault::{self, Fault};
+use crate::connection::health::CallHealth;
+use crate::tasks::clock::Clock;
 
 /// The annotation on the leader Lease that stops all marking, whichever aggregator leads.
 ///

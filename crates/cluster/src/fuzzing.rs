@@ -7,9 +7,11 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::core::Status;
 use swimlet_protocol::ClusterId;
 
-use crate::fault::Fault;
-use crate::node::NodeView;
-use crate::{election, lease, tokens};
+use crate::certificates::tokens;
+use crate::connection::fault::Fault;
+use crate::election;
+use crate::objects::lease;
+use crate::objects::node::NodeView;
 
 /// Fuzzes the decoding of an API server response as each type that the client reads.
 ///

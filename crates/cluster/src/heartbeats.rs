@@ -26,9 +26,9 @@ pub(crate) use self::requester::RequestQueue;
 use self::requester::Requester;
 pub use self::requester::request_patch;
 use self::watch::PodWatch;
-use crate::context::Context;
 pub use crate::limits::REQUESTS_AT_ONCE;
-use crate::list_watch::Collection;
+use crate::tasks::context::Context;
+use crate::watches::list_watch::Collection;
 
 /// The selector of the agent DaemonSet.
 pub const AGENTS: &str = "app.kubernetes.io/name=swimlet,app.kubernetes.io/component=agent";

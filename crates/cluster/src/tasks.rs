@@ -1,5 +1,8 @@
 //! Runs all Kubernetes client tasks under one `run()`.
 
+pub(crate) mod clock;
+pub(crate) mod config;
+pub(crate) mod context;
 mod handle;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,21 +17,23 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 pub use self::handle::{KubeClientHandle, KubeClientStats, Readiness};
-use crate::authority::Authority;
-use crate::client::Clients;
-use crate::clock::sleep_until;
-pub use crate::config::KubeClientConfig;
-use crate::context::Context;
+use crate::connection::access;
+use crate::connection::client::Clients;
+use crate::election::authority::Authority;
 use crate::election::{Candidacy, Candidate, ElectionStatus, Leadership};
-use crate::events::{EventSink, NoticeRecorder};
 use crate::heartbeats::{self, HeartbeatRequests, Routing};
-use crate::nodes::{self, Presence, PresenceCallback};
-use crate::pod_network::{self, PodNetwork};
-use crate::pods::PodSelectors;
-use crate::pools::PolicyDefaults;
-use crate::store::{Change, NodeStore};
-use crate::writer::deadlines::Deadlines;
-use crate::{access, endpoints, leases, mode_switch, pods, policy_watch, regime, writer};
+use crate::objects::pools::PolicyDefaults;
+use crate::tasks::clock::sleep_until;
+pub use crate::tasks::config::KubeClientConfig;
+use crate::tasks::context::Context;
+use crate::watches::nodes::{self, Presence, PresenceCallback};
+use crate::watches::store::{Change, NodeStore};
+use crate::watches::{leases, mode_switch, policy_watch, regime};
+use crate::writes::events::{EventSink, NoticeRecorder};
+use crate::writes::pod_network::{self, PodNetwork};
+use crate::writes::pods::PodSelectors;
+use crate::writes::writer::deadlines::Deadlines;
+use crate::writes::{endpoints, pods, writer};
 
 /// The maximum number of inputs that wait for the judge. When the queue is full the watch waits, so
 /// nothing is lost, and a cache that lags far behind becomes stale.

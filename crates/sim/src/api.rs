@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swimlet_cluster::election::state::{Action, Seen, Timing};
-use swimlet_cluster::regime::Look;
+use swimlet_cluster::watches::regime::Look;
 use swimlet_protocol::Moment;
 use swimlet_verdict::{
     Decision, HeartbeatRequest, LeaseRead, NodeRef, NodeRoute, Routes, WriteOutcome,

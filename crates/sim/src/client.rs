@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swimlet_cluster::connection::fault::Fault;
 use swimlet_cluster::election::state::Action;
-use swimlet_cluster::fault::Fault;
-use swimlet_cluster::leases::{LEASE_READS_MAX, READS_AT_ONCE};
-use swimlet_cluster::regime::{self, Look, Observer};
-use swimlet_cluster::writer::machine::End;
-use swimlet_cluster::writer::schedule::{Begun, Ended, LOOK_EVERY, Schedule, Submission};
+use swimlet_cluster::watches::leases::{LEASE_READS_MAX, READS_AT_ONCE};
+use swimlet_cluster::watches::regime::{self, Look, Observer};
+use swimlet_cluster::writes::writer::machine::End;
+use swimlet_cluster::writes::writer::schedule::{Begun, Ended, LOOK_EVERY, Schedule, Submission};
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_roles::aggregator::Output;
 use swimlet_verdict::{

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use swimlet_cluster::election::state::{Action, Seen};
-use swimlet_cluster::regime::Look;
+use swimlet_cluster::watches::regime::Look;
 use swimlet_protocol::frame::PortAnswer;
 use swimlet_protocol::{Moment, NodeName};
 use swimlet_verdict::{

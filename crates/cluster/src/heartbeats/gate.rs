@@ -6,8 +6,8 @@ use std::sync::Arc;
 use swimlet_protocol::NodeName;
 use tokio::sync::watch;
 
-use crate::mode::Mode;
-use crate::store::NodeStore;
+use crate::Mode;
+use crate::watches::store::NodeStore;
 
 /// When the leader sends heartbeat requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

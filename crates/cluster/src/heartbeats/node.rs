@@ -17,11 +17,11 @@ use super::REQUESTS_AT_ONCE;
 use super::failure_log::FailureLog;
 use super::gate::Gate;
 use super::pod::PodCache;
-use crate::context::Context;
-use crate::fault::{self, Fault};
-use crate::list_watch::Watched;
-use crate::node::{NodeView, REQUEST_BUILD};
-use crate::writer::deadlines::CALL_TIMEOUT;
+use crate::connection::fault::{self, Fault};
+use crate::objects::node::{NodeView, REQUEST_BUILD};
+use crate::tasks::context::Context;
+use crate::watches::list_watch::Watched;
+use crate::writes::writer::deadlines::CALL_TIMEOUT;
 
 /// It tells these patches from marks, in managed fields and in the audit log.
 pub const NODE_FIELD_MANAGER: &str = "swimlet-heartbeat";

@@ -9,7 +9,7 @@ use swimlet_verdict::{AgentPod, HeartbeatRequest};
 use super::status::Status;
 use super::toleration::{Carrier, Toleration};
 use crate::limits::NODES_MAX;
-use crate::list_watch::Watched;
+use crate::watches::list_watch::Watched;
 
 /// The maximum number of cached pods. A node has two only briefly, during a replacement.
 const PODS_MAX: usize = 2 * NODES_MAX;

@@ -28,10 +28,10 @@ use super::gate::Gate;
 use super::pod::{PodCache, PodView, Target};
 use super::{HeartbeatStats, QUEUED_MAX, REQUESTS_AT_ONCE};
 use crate::FIELD_MANAGER;
-use crate::client::Aborted;
-use crate::context::Context;
-use crate::fault::Fault;
-use crate::list_watch::Collection;
+use crate::connection::client::Aborted;
+use crate::connection::fault::Fault;
+use crate::tasks::context::Context;
+use crate::watches::list_watch::Collection;
 
 /// The time limit of a request, including its wait in the queue.
 const TIMEOUT: Duration = Duration::from_secs(3);

@@ -13,9 +13,9 @@ use tokio::sync::watch;
 use super::HeartbeatStats;
 use super::gate::{Gate, Routing};
 use super::pod::{PodCache, PodView, Target};
-use crate::context::{Closed, Context};
-use crate::fault::Fault;
-use crate::list_watch::{Collection, Event, Failure, ListWatch};
+use crate::connection::fault::Fault;
+use crate::tasks::context::{Closed, Context};
+use crate::watches::list_watch::{Collection, Event, Failure, ListWatch};
 use swimlet_protocol::Backoff;
 
 /// The longest delay between retries while the list or the watch is forbidden.

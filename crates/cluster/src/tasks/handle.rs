@@ -13,21 +13,21 @@ use swimlet_verdict::{
 };
 use tokio::sync::watch;
 
-use crate::access::Access;
-use crate::client::{ClientStats, Generation};
+use crate::connection::access::Access;
+use crate::connection::client::{ClientStats, Generation};
 use crate::election::{Candidacy, ElectionStats, Leadership};
-use crate::endpoint_queue::EndpointQueue;
-use crate::events::{EventStats, NoticeRecorder};
 use crate::heartbeats::{HeartbeatStats, RequestQueue, Router};
-use crate::leases::{LeaseReadQueue, LeaseStats};
-use crate::nodes::WatchStats;
-use crate::pods::{PodSelectors, PodStats};
-use crate::policy::PolicyResolver;
-use crate::pools::{PoolSummary, Summaries};
-use crate::regime::RegimeReport;
-use crate::store::NodeStore;
-use crate::writer::schedule::Submission;
-use crate::writer::{Queue, WriterStats};
+use crate::objects::policy::PolicyResolver;
+use crate::objects::pools::{PoolSummary, Summaries};
+use crate::watches::leases::{LeaseReadQueue, LeaseStats};
+use crate::watches::nodes::WatchStats;
+use crate::watches::regime::RegimeReport;
+use crate::watches::store::NodeStore;
+use crate::writes::endpoint_queue::EndpointQueue;
+use crate::writes::events::{EventStats, NoticeRecorder};
+use crate::writes::pods::{PodSelectors, PodStats};
+use crate::writes::writer::schedule::Submission;
+use crate::writes::writer::{Queue, WriterStats};
 
 /// A handle through which the rest of the process uses the Kubernetes client tasks. Cheap to clone.
 #[derive(Clone)]
@@ -241,7 +241,7 @@ impl KubeClientHandle {
     /// 3 s.
     ///
     /// # Errors
-    /// If [too many](crate::leases::LEASE_READS_MAX) reads are pending; the error is the input to
+    /// If [too many](crate::watches::leases::LEASE_READS_MAX) reads are pending; the error is the input to
     /// pass to the judge.
     pub fn read_lease(&self, node: NodeRef) -> Result<(), Box<Input>> {
         self.lease_reads.push(node).map_err(|node| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod};
 use kube::api::{Api, DeleteParams, Patch, PatchParams};
 use serde_json::{Value, json};
-use swimlet_cluster::seeds::{self, SEEDS};
+use swimlet_cluster::writes::seeds::{self, SEEDS};
 use swimlet_fixtures::control_plane::{clients, control_plane, make_running};
 use swimlet_fixtures::edge::until;
 use swimlet_rig::User;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swimlet_cluster::Mode;
-use swimlet_cluster::leases::LEASE_READS_MAX;
+use swimlet_cluster::watches::leases::LEASE_READS_MAX;
 use swimlet_standin::{Answer, Matcher, Verb};
 use swimlet_verdict::{Input, LeaseRead, WriteOutcome};
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
-use swimlet_cluster::pods::PodSelectors;
+use swimlet_cluster::writes::pods::PodSelectors;
 use swimlet_cluster::{Clients, Mode};
 use swimlet_fixtures::edge::{RELAXED, Running, config, decision, until};
 use swimlet_standin::Verb;

@@ -6,7 +6,7 @@ use k8s_openapi::api::coordination::v1::Lease;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
-use swimlet_cluster::pods::manual::{Outcome, unknown_nodes};
+use swimlet_cluster::writes::pods::manual::{Outcome, unknown_nodes};
 use swimlet_cluster::{HOLD_ANNOTATION, Mode, PAUSE_ANNOTATION};
 use swimlet_standin::{Matcher, Verb};
 use swimlet_verdict::{Decision, Verdict};

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::Client;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
-use swimlet_cluster::writer::schedule::Submission;
+use swimlet_cluster::writes::writer::schedule::Submission;
 use swimlet_cluster::{Clients, HeartbeatRequests, Mode, PolicyResolver};
 use swimlet_standin::Verb;
 use swimlet_verdict::{AgentPod, HeartbeatRequest, NodeSeen, Policy, Profile, WriteOutcome};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use kube::api::PostParams;
 use serde_json::json;
-use swimlet_cluster::writer::schedule::WRITES_AT_ONCE;
+use swimlet_cluster::writes::writer::schedule::WRITES_AT_ONCE;
 use swimlet_cluster::{Deadlines, KubeClientConfig, Mode};
 use swimlet_standin::{Answer, StatusCode, Verb};
 use swimlet_verdict::{Input, NodeSeen, WriteOutcome};

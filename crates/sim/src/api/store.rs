@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use swimlet_cluster::election::state::{Action, Record, Seen, Timing};
-use swimlet_cluster::regime::Look;
+use swimlet_cluster::watches::regime::Look;
 use swimlet_protocol::{ClusterId, MemberKey, Moment, NodeName, Role, Zone};
 use swimlet_verdict::{
     Decision, LeaseRead, Lifecycle, NodeRef, NodeSeen, NodeUid, ReadyCondition, ReadyStatus,

@@ -1,9 +1,9 @@
 //! Connects the production write attempt to simulated API calls. The attempt makes every decision.
 
 use swimlet_cluster::Mode;
-use swimlet_cluster::fault::Fault;
-use swimlet_cluster::writer::machine::{End, Now, Step, Stored, Unknown};
-use swimlet_cluster::writer::schedule::Begun;
+use swimlet_cluster::connection::fault::Fault;
+use swimlet_cluster::writes::writer::machine::{End, Now, Step, Stored, Unknown};
+use swimlet_cluster::writes::writer::schedule::Begun;
 use swimlet_protocol::Moment;
 use swimlet_verdict::{Decision, NodeSeen, ReadyStatus, WriteOutcome};
 

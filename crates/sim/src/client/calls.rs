@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use swimlet_cluster::client::{FINISH_WITHIN, HUNG_AFTER};
+use swimlet_cluster::connection::client::{FINISH_WITHIN, HUNG_AFTER};
 use swimlet_cluster::election::state::Action;
 use swimlet_protocol::Moment;
 

@@ -1,7 +1,7 @@
 //! An aggregator's candidacy, and what its election calls reveal about the API server.
 
+use swimlet_cluster::connection::health::CallHealth;
 use swimlet_cluster::election::state::{Action, Election, Seen, Timing};
-use swimlet_cluster::health::CallHealth;
 use swimlet_protocol::Moment;
 use swimlet_verdict::ApiHealth;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use swimlet_cluster::nodes::{RECONNECT_DELAYS, STALE_AFTER};
+use swimlet_cluster::watches::nodes::{RECONNECT_DELAYS, STALE_AFTER};
 use swimlet_protocol::{Backoff, Moment};
 use swimlet_verdict::{AgentPod, NodeRef, NodeSeen, Routes, WatchHealth};
 

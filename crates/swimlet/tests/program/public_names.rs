@@ -332,8 +332,8 @@ fn kubernetes(names: &mut Names) {
         names.add("condition-reason", reason);
     }
     // Event reasons have no table: they are literals where the Events are built.
-    let events =
-        code("crates/cluster/src/events.rs") + &code("crates/cluster/src/events/notices.rs");
+    let events = code("crates/cluster/src/writes/events.rs")
+        + &code("crates/cluster/src/writes/events/notices.rs");
     for start in ["reason:\"", "warning(\"", "normal(\""] {
         for reason in between(&events, start, '"') {
             names.add("event-reason", reason);

@@ -1,0 +1,9 @@
+//! What Nodes, Leases, pod selectors and policies mean to swimlet. No I/O.
+
+pub(crate) mod hold;
+pub(crate) mod lease;
+pub(crate) mod node;
+pub mod node_facts;
+pub(crate) mod pod_selectors;
+pub mod policy;
+pub mod pools;

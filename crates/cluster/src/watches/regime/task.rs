@@ -1,0 +1,188 @@
+//! Makes the API calls of regime detection, and publishes the result.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::Pod;
+use kube::api::{Api, GetParams, ListParams};
+use swimlet_protocol::{Moment, lock};
+use swimlet_verdict::{Input, NodeRef, RegimeSeen};
+use tokio::sync::watch;
+
+use super::controller::Controller;
+use super::gauge;
+use super::kubelet::Look;
+use super::observer::{Action, Observer};
+use super::report::RegimeReport;
+use crate::connection::fault::{self, Fault};
+use crate::objects::lease::{NODE_LEASE_NAMESPACE, lease_duration};
+use crate::tasks::clock::Clock;
+use crate::tasks::context::{Closed, Context};
+use crate::watches::store::Change;
+
+/// The timeout for one read.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// How often the controller managers' flags are read. They change only with a restart.
+const CONTROLLER_EVERY: Duration = Duration::from_secs(600);
+/// More controller managers than any control plane has.
+const CONTROLLERS_MAX: u32 = 16;
+/// The namespace and label of kubeadm's controller manager pods.
+const CONTROLLER_NAMESPACE: &str = "kube-system";
+const CONTROLLER_LABEL: &str = "component=kube-controller-manager";
+
+struct RegimeTask {
+    context: Arc<Context>,
+    /// Shared with the subscription to the Node store.
+    observer: Arc<Mutex<Observer>>,
+    clock: Clock,
+    report: watch::Sender<Arc<RegimeReport>>,
+}
+
+/// What the judge was last sent; at first, what it assumes.
+struct Sent {
+    regime: RegimeSeen,
+    leases_suffice: bool,
+}
+
+/// Subscribes an observer to the Node store. Returns its report, and the task that samples Leases
+/// for it.
+pub(crate) fn task(
+    context: &Arc<Context>,
+) -> (
+    watch::Receiver<Arc<RegimeReport>>,
+    impl Future<Output = ()> + use<>,
+) {
+    let task = RegimeTask {
+        context: Arc::clone(context),
+        observer: Arc::default(),
+        clock: Clock::new(),
+        report: watch::Sender::default(),
+    };
+    let (observer, clock) = (Arc::clone(&task.observer), task.clock);
+    context.store.subscribe(move |change| match change {
+        Change::Applied { seen, view } => {
+            lock(&observer).see(clock.now(), seen, view.is_control_plane());
+        }
+        Change::Removed(node, _) => lock(&observer).forget(node),
+    });
+    (task.report.subscribe(), task.run())
+}
+
+impl RegimeTask {
+    async fn run(self) {
+        let leases: Api<Lease> =
+            Api::namespaced(self.context.clients.main.clone(), NODE_LEASE_NAMESPACE);
+        let mut controller_due = Moment::ORIGIN;
+        let mut sent = Sent {
+            regime: RegimeSeen::default(),
+            leases_suffice: true,
+        };
+        loop {
+            let now = self.clock.now();
+            if now >= controller_due {
+                controller_due = now + CONTROLLER_EVERY;
+                let controller = self.read_controller().await;
+                lock(&self.observer).controller(controller);
+            }
+            let next = lock(&self.observer).poll(self.clock.now());
+            match next {
+                Action::Look(node) => {
+                    // A slightly stale Lease is good enough, and the watch cache spares etcd.
+                    let cached = GetParams::any();
+                    let read = leases.get_with(node.name.as_str(), &cached);
+                    let read = fault::timed(TIMEOUT, read).await;
+                    let now = self.clock.now();
+                    lock(&self.observer).looked(now, &node, to_sample(&node, read));
+                }
+                Action::Sleep(until) => {
+                    if self.publish(&mut sent).await.is_err() {
+                        return;
+                    }
+                    tokio::time::sleep_until(self.clock.instant(until)).await;
+                }
+            }
+        }
+    }
+
+    /// Publishes the report, and sends the judge what has changed.
+    async fn publish(&self, sent: &mut Sent) -> Result<(), Closed> {
+        let now = self.clock.now();
+        let report = lock(&self.observer).report(now);
+        let seen = report.seen();
+        if seen != sent.regime {
+            tracing::info!(
+                regime = seen
+                    .regime
+                    .map_or("unknown", swimlet_verdict::Regime::as_str),
+                unsafe_leases = seen.unsafe_leases,
+                "{}",
+                report.because,
+            );
+            sent.regime = seen;
+            self.context.send(Input::Regime(seen)).await?;
+        }
+        let suffice = lock(&self.observer).leases_suffice(now, &report);
+        if suffice != sent.leases_suffice {
+            if suffice {
+                tracing::info!("node Leases suffice as proof of life; proof checks stop");
+            } else {
+                tracing::info!("node Leases are too slow as proof of life; proof checks start");
+            }
+            sent.leases_suffice = suffice;
+            self.context.send(Input::LeasesSuffice(suffice)).await?;
+        }
+        self.report.send_if_modified(|shown| {
+            let new = **shown != report;
+            if new {
+                *shown = Arc::new(report);
+            }
+            new
+        });
+        Ok(())
+    }
+
+    /// Reads the controller managers' settings. A failure only leaves them unknown: many control
+    /// planes have no such pods, and observe mode may lack the permission.
+    async fn read_controller(&self) -> Controller {
+        let pods: Api<Pod> =
+            Api::namespaced(self.context.clients.main.clone(), CONTROLLER_NAMESPACE);
+        let params = ListParams::default()
+            .labels(CONTROLLER_LABEL)
+            .limit(CONTROLLERS_MAX);
+        let by_flags = match fault::timed(TIMEOUT, pods.list(&params)).await {
+            Ok(pods) => Controller::of(&pods.items),
+            Err(fault) => {
+                tracing::debug!("cannot read the kube-controller-manager pods: {fault}");
+                Controller::default()
+            }
+        };
+        Controller {
+            // The metric takes precedence over the flag.
+            source: gauge::read(&self.context.clients.controllers)
+                .await
+                .or(by_flags.source),
+            ..by_flags
+        }
+    }
+}
+
+fn to_sample(node: &NodeRef, read: Result<Lease, Fault>) -> Look {
+    match read {
+        Ok(lease) => {
+            let renewed = lease
+                .spec
+                .as_ref()
+                .and_then(|spec| spec.renew_time.as_ref());
+            renewed.map_or(Look::None, |renewed| Look::Lease {
+                renewed: renewed.0.as_microsecond(),
+                duration: lease_duration(&lease),
+            })
+        }
+        Err(Fault::NotFound) => Look::None,
+        Err(fault) => {
+            tracing::debug!(%node, "cannot sample the node's Lease: {fault}");
+            Look::Failed
+        }
+    }
+}

@@ -1,0 +1,582 @@
+//! The Node store: what this aggregator knows about each Node.
+//!
+//! The Node watch writes it, and the other tasks read it or subscribe to its changes. The writer
+//! adds its own marks, so that pods need not wait for the watch. The pod marker works from the store
+//! and not from a queue of writes, so a new leader finishes what its predecessor left.
+//!
+//! The store does no I/O. It keeps a summary of each Node and not the object; policies, holds and
+//! outages, which many Nodes lack, are boxed.
+
+mod endpoints;
+mod hosts;
+mod labels;
+mod outage;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+
+use jiff::Timestamp;
+use swimlet_protocol::{NodeName, lock};
+use swimlet_verdict::{Decision, NodeRef, NodeSeen, NodeUid, Policy};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use self::labels::{InternedLabels, Interner};
+use self::outage::OutageState;
+pub use self::outage::SPARED_FOR;
+pub(crate) use self::outage::{Outage, Pods};
+use crate::Mode;
+use crate::limits::NODES_MAX;
+use crate::objects::hold::Hold;
+use crate::objects::node::NodeView;
+use crate::objects::policy::{Labels, PolicyResolver};
+
+/// What the watch knows about the existence of the Node with a given UID.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    /// The Node exists.
+    There,
+    /// The Node was deleted: the watch reported it, or a list shows another Node with its name.
+    Deleted,
+    /// The Node is no longer listed. It may be deleted, or the list may be from another cluster.
+    OutOfSight,
+}
+
+/// A change that the watch made to the store.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Change<'a> {
+    /// The Node was added or updated.
+    Applied {
+        seen: &'a NodeSeen,
+        view: &'a NodeView,
+    },
+    /// The Node is no longer in the store. A later change may show that it was deleted.
+    Removed(&'a NodeRef, Presence),
+}
+
+type Subscriber = Box<dyn Fn(Change<'_>) + Send>;
+
+/// The store already holds [`NODES_MAX`] other Nodes.
+#[derive(Debug)]
+pub(crate) struct Full;
+
+/// At most [`NODES_MAX`] Nodes, by name.
+pub(crate) struct NodeStore {
+    /// The mode that the process started with, which applies to Nodes without a policy.
+    initial_mode: Mode,
+    state: Mutex<State>,
+    subscribers: Mutex<Vec<Subscriber>>,
+    outages_changed: Notify,
+    modes: watch::Sender<Mode>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    nodes: BTreeMap<NodeName, Entry>,
+    interner: Interner,
+    resolver: PolicyResolver,
+    /// The policy of the Nodes for which the resolver has none; see [`crate::watches::mode_switch`].
+    fallback: Option<Policy>,
+    /// The stored Nodes whose policy changed since [`NodeStore::take_policy_changes`].
+    policy_changes: BTreeSet<NodeName>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    uid: NodeUid,
+    /// `lastHeartbeatTime` of the Ready condition, in µs by the node's clock.
+    heartbeat: Option<i64>,
+    boot_id: Box<str>,
+    /// Whether its status has a heartbeat request.
+    has_request: bool,
+    labels: InternedLabels,
+    /// Every IP address in its status.
+    addresses: Box<[IpAddr]>,
+    policy: Option<Box<Policy>>,
+    hold: Option<Box<HoldState>>,
+    outage: Option<Box<OutageState>>,
+}
+
+#[derive(Debug)]
+struct HoldState {
+    hold: Hold,
+    /// The Node, to be applied again when the hold expires: no watch event announces that.
+    view: NodeView,
+    /// Whether an invalid expiry was reported.
+    reported: bool,
+}
+
+/// Updates from the watch.
+impl NodeStore {
+    pub(crate) fn new(initial_mode: Mode) -> Self {
+        Self {
+            initial_mode,
+            state: Mutex::default(),
+            subscribers: Mutex::default(),
+            outages_changed: Notify::new(),
+            modes: watch::Sender::new(initial_mode),
+        }
+    }
+
+    /// Calls `subscriber` after each change, in order and on the watch's task. It must not block.
+    pub(crate) fn subscribe(&self, subscriber: impl Fn(Change<'_>) + Send + 'static) {
+        lock(&self.subscribers).push(Box::new(subscriber));
+    }
+
+    /// Adds or updates a Node; `seen` is the summary of `view`. Returns the Node of the same name
+    /// that it replaced.
+    pub(crate) fn apply(&self, seen: &NodeSeen, view: &NodeView) -> Result<Option<NodeRef>, Full> {
+        let NodeRef { name, uid } = &seen.node;
+        let replaced = self.find(name).filter(|known| known.uid != *uid);
+        if let Some(old) = &replaced {
+            self.remove(old, Presence::OutOfSight);
+        }
+        let mut guard = lock(&self.state);
+        let state = &mut *guard;
+        if state.nodes.len() >= NODES_MAX && !state.nodes.contains_key(name) {
+            return Err(Full);
+        }
+        let policy = state.resolve(view.labels());
+        let entry = state.nodes.entry(name.clone());
+        let entry = entry.or_insert_with(|| Entry::new(uid.clone()));
+        let ready = seen.ready.as_ref();
+        entry.heartbeat = ready.and_then(|ready| ready.heartbeat);
+        entry.boot_id = view.boot_id();
+        entry.has_request = view.has_request();
+        let hold_changed = entry.set_hold(seen, view);
+        let outage = ready.and_then(|ready| Outage::new(&seen.node, ready));
+        // The judge ends an outage that rests on its decision, unless the Node becomes Unknown.
+        let keeps = outage.is_none() && entry.outage.as_ref().is_some_and(|it| it.is_pods_only());
+        if (!keeps && entry.set_outage(outage)) || (hold_changed && entry.outage.is_some()) {
+            self.outages_changed.notify_one();
+        }
+        state.interner.assign(&mut entry.labels, view.labels());
+        entry.addresses = view.listed_addresses().into_iter().collect();
+        if self.set_policy(entry, policy) {
+            state.policy_changes.insert(name.clone());
+        }
+        drop(guard);
+        self.publish(Change::Applied { seen, view });
+        Ok(replaced)
+    }
+
+    /// Removes a Node. A newer Node of the same name stays.
+    pub(crate) fn remove(&self, node: &NodeRef, presence: Presence) {
+        let mut state = lock(&self.state);
+        if state.get(node).is_some()
+            && let Some(mut entry) = state.nodes.remove(&node.name)
+        {
+            state.interner.assign(&mut entry.labels, &Labels::new());
+            state.policy_changes.remove(&node.name);
+            self.set_policy(&mut entry, None);
+            if entry.outage.is_some() {
+                self.outages_changed.notify_one();
+            }
+        }
+        drop(state);
+        self.publish(Change::Removed(node, presence));
+    }
+
+    fn publish(&self, change: Change<'_>) {
+        for subscriber in lock(&self.subscribers).iter() {
+            subscriber(change);
+        }
+    }
+}
+
+/// Identities, heartbeats and holds.
+impl NodeStore {
+    /// Returns the Node that has this name now.
+    pub(crate) fn find(&self, name: &NodeName) -> Option<NodeRef> {
+        Some(lock(&self.state).nodes.get(name)?.node_ref(name))
+    }
+
+    /// Returns every Node, sorted by name.
+    pub(crate) fn all(&self) -> Vec<NodeRef> {
+        self.collect(|name, entry| Some(entry.node_ref(name)))
+    }
+
+    /// Returns when the kubelet last wrote the Ready condition, in µs by the node's clock.
+    pub(crate) fn heartbeat(&self, node: &NodeRef) -> Option<i64> {
+        lock(&self.state).get(node)?.heartbeat
+    }
+
+    pub(crate) fn boot_id(&self, node: &NodeRef) -> Option<String> {
+        Some(lock(&self.state).get(node)?.boot_id.to_string())
+    }
+
+    pub(crate) fn has_request(&self, name: &NodeName) -> bool {
+        let state = lock(&self.state);
+        state.nodes.get(name).is_some_and(|entry| entry.has_request)
+    }
+
+    pub(crate) fn hold(&self, name: &NodeName) -> Option<Hold> {
+        let state = lock(&self.state);
+        Some(state.nodes.get(name)?.hold.as_ref()?.hold.clone())
+    }
+
+    /// Returns the earliest expiry of a hold. This visits every Node.
+    pub(crate) fn next_hold_expiry(&self) -> Option<Timestamp> {
+        let state = lock(&self.state);
+        let holds = state.nodes.values().filter_map(|it| it.hold.as_ref());
+        holds.filter_map(|held| held.hold.until).min()
+    }
+
+    /// Returns the Nodes whose hold has expired since they were applied.
+    pub(crate) fn expired_holds(&self, now: Timestamp) -> Vec<NodeView> {
+        self.collect(|_, entry| {
+            let held = entry.hold.as_ref()?;
+            (!held.hold.stands(now)).then(|| held.view.clone())
+        })
+    }
+
+    /// Returns each hold with an invalid expiry once, with the text of that expiry.
+    pub(crate) fn take_invalid_holds(&self) -> Vec<(NodeRef, String)> {
+        self.collect(|name, entry| {
+            let held = entry.hold.as_mut().filter(|held| !held.reported)?;
+            let expiry = held.hold.unreadable.clone()?;
+            held.reported = true;
+            Some((entry.node_ref(name), expiry))
+        })
+    }
+
+    fn collect<T>(&self, mut pick: impl FnMut(&NodeName, &mut Entry) -> Option<T>) -> Vec<T> {
+        let mut state = lock(&self.state);
+        let nodes = state.nodes.iter_mut();
+        nodes.filter_map(|(name, it)| pick(name, it)).collect()
+    }
+}
+
+/// Policies.
+impl NodeStore {
+    /// Replaces the resolver, and resolves every Node again.
+    pub(crate) fn set_resolver(&self, resolver: PolicyResolver) {
+        lock(&self.state).resolver = resolver;
+        self.resolve_all();
+    }
+
+    /// Sets the policy of the Nodes for which the resolver has none.
+    pub(crate) fn set_fallback(&self, policy: Option<Policy>) {
+        lock(&self.state).fallback = policy;
+        self.resolve_all();
+    }
+
+    /// Returns the current mode of the Nodes that no `NodeLivenessPolicy` selects.
+    pub(crate) fn default_mode(&self) -> Mode {
+        self.mode_of(lock(&self.state).fallback.as_ref())
+    }
+
+    pub(crate) fn is_mode_lowered(&self) -> bool {
+        self.default_mode() != self.initial_mode
+    }
+
+    fn resolve_all(&self) {
+        // The lock is released between Nodes, so that a large cluster does not stall the judge.
+        for NodeRef { name, .. } in self.all() {
+            let state = &mut *lock(&self.state);
+            if let Some(entry) = state.nodes.get_mut(&name) {
+                let policy = state.resolver.resolve(&entry.labels.to_map());
+                let policy = policy.or_else(|| state.fallback.clone());
+                if self.set_policy(entry, policy) {
+                    state.policy_changes.insert(name);
+                }
+            }
+        }
+    }
+
+    /// Yields each Node's labels, and whether swimlet has marked it. The lock is taken for each Node.
+    pub(crate) fn labels_and_marks(&self) -> impl Iterator<Item = (Labels, bool)> {
+        let nodes = std::iter::once_with(|| self.all()).flatten();
+        nodes.filter_map(|node| {
+            let mut state = lock(&self.state);
+            let entry = state.get(&node)?;
+            let is_marked = entry
+                .outage
+                .as_ref()
+                .is_some_and(|it| it.outage.set_by_swimlet);
+            Some((entry.labels.to_map(), is_marked))
+        })
+    }
+
+    /// Resolves the policy of a Node that was read live, and may be newer than the stored one.
+    pub(crate) fn resolve(&self, labels: &Labels) -> Option<Policy> {
+        lock(&self.state).resolve(labels)
+    }
+
+    /// Returns a Node's policy; `None` if it has none or is not stored.
+    pub(crate) fn policy(&self, node: &NodeRef) -> Option<Policy> {
+        lock(&self.state).get(node)?.policy.as_deref().cloned()
+    }
+
+    /// Returns the Nodes whose policy changed since the last call.
+    pub(crate) fn take_policy_changes(&self) -> Vec<NodeRef> {
+        let mut state = lock(&self.state);
+        let names = std::mem::take(&mut state.policy_changes).into_iter();
+        let nodes = names.filter_map(|name| Some(state.nodes.get(&name)?.node_ref(&name)));
+        nodes.collect()
+    }
+
+    /// Returns the mode that applies under `policy`.
+    pub(crate) fn mode_of(&self, policy: Option<&Policy>) -> Mode {
+        policy.map_or(self.initial_mode, |policy| policy.mode)
+    }
+
+    /// Returns the mode of the Node that has this name now.
+    pub(crate) fn mode(&self, name: &NodeName) -> Mode {
+        let state = lock(&self.state);
+        let policy = state
+            .nodes
+            .get(name)
+            .and_then(|entry| entry.policy.as_deref());
+        self.mode_of(policy.or(state.fallback.as_ref()))
+    }
+
+    /// Returns a channel that changes whenever a Node's mode does. Its value is `Enforce` if that
+    /// is the default or has ever been a Node's mode.
+    pub(crate) fn modes(&self) -> watch::Receiver<Mode> {
+        self.modes.subscribe()
+    }
+
+    /// Returns whether the policy changed.
+    fn set_policy(&self, entry: &mut Entry, policy: Option<Policy>) -> bool {
+        let old = std::mem::replace(&mut entry.policy, policy.map(Box::new));
+        let mode = self.mode_of(entry.policy.as_deref());
+        if mode != self.mode_of(old.as_deref()) {
+            // There are two modes, so one of these is `Enforce`.
+            self.modes.send_replace(Mode::Enforce);
+            self.outages_changed.notify_one();
+        }
+        old != entry.policy
+    }
+}
+
+/// Outages.
+impl NodeStore {
+    /// Records that swimlet has just marked this Node, unless the watch has seen it go.
+    pub(crate) fn marked(&self, node: &NodeRef, transition: Option<i64>) {
+        let outage = Outage {
+            node: node.clone(),
+            transition,
+            set_by_swimlet: true,
+            decision: None,
+        };
+        let mut state = lock(&self.state);
+        if state
+            .get(node)
+            .is_some_and(|it| it.set_outage(Some(outage)))
+        {
+            self.outages_changed.notify_one();
+        }
+    }
+
+    /// Starts marking pods on a decision, unless the Node has become Unknown.
+    pub(crate) fn begin_pod_mark(&self, decision: &Decision) {
+        let outage = Outage {
+            node: decision.node.clone(),
+            transition: None,
+            set_by_swimlet: false,
+            decision: Some(Arc::new(decision.clone())),
+        };
+        if let Some(entry) = lock(&self.state).get(&decision.node)
+            && entry.outage.as_ref().is_none_or(|it| it.is_pods_only())
+            && entry.set_outage(Some(outage))
+        {
+            self.outages_changed.notify_one();
+        }
+    }
+
+    /// Ends what [`Self::begin_pod_mark`] started.
+    pub(crate) fn end_pod_mark(&self, node: &NodeRef) {
+        if let Some(entry) = lock(&self.state).get(node)
+            && entry.outage.take_if(|it| it.is_pods_only()).is_some()
+        {
+            self.outages_changed.notify_one();
+        }
+    }
+
+    /// Renews each decision to mark pods that `is_current`, and ends the others.
+    pub(crate) fn confirm_pod_marks(&self, mut is_current: impl FnMut(&NodeRef) -> bool) {
+        // The callback runs without the lock.
+        for node in self.select(OutageState::is_pods_only, |it| it.node.clone()) {
+            if !is_current(&node) {
+                self.end_pod_mark(&node);
+            } else if let Some(state) = lock(&self.state).outage(&node) {
+                state.confirmed = Instant::now();
+            }
+        }
+    }
+
+    /// Asks `is_unreachable` about each unfinished Node with another writer's Unknown.
+    pub(crate) fn confirm(&self, is_unreachable: impl FnMut(&NodeRef) -> bool) {
+        // The callback runs without the lock.
+        let mut nodes = self.select(OutageState::awaits_verdict, |it| it.node.clone());
+        nodes.retain(is_unreachable);
+        let confirmed: BTreeSet<NodeUid> = nodes.into_iter().map(|node| node.uid).collect();
+        for entry in lock(&self.state).nodes.values_mut() {
+            if let Some(state) = &mut entry.outage {
+                self.set_unreachable(state, confirmed.contains(&entry.uid));
+            }
+        }
+    }
+
+    /// Records that the node's verdict is no longer `Unreachable`. This ends the marking under
+    /// another writer's Unknown, without waiting for the next [`Self::confirm`].
+    pub(crate) fn refute(&self, node: &NodeRef) {
+        if let Some(state) = lock(&self.state).outage(node) {
+            self.set_unreachable(state, false);
+        }
+    }
+
+    /// Leaves the Node's pods alone for [`SPARED_FOR`], once per outage, because the judge finds the
+    /// node alive although it is still Unknown.
+    pub(crate) fn spare(&self, node: &NodeRef) {
+        let wait_begins = lock(&self.state)
+            .outage(node)
+            .is_some_and(OutageState::spare);
+        if wait_begins {
+            tracing::info!(
+                node = %node.name,
+                wait_s = SPARED_FOR.as_secs(),
+                "the node's agent answers again; waiting for its kubelet before marking more pods",
+            );
+        }
+    }
+
+    /// Returns the end of the wait that [`Self::spare`] began, unless it is over.
+    pub(crate) fn spared_until(&self, node: &NodeRef) -> Option<Instant> {
+        lock(&self.state).outage(node)?.spared_until()
+    }
+
+    /// Records what a pass over the pods has found, unless the outage has ended since.
+    pub(crate) fn set_pods(&self, outage: &Outage, pods: Pods) {
+        if let Some(state) = lock(&self.state).outage(&outage.node)
+            && state.outage == *outage
+        {
+            state.pods = pods;
+        }
+    }
+
+    /// Returns the outages of failed Nodes that may still have Ready pods.
+    pub(crate) fn unfinished(&self) -> BTreeMap<NodeUid, Outage> {
+        let wanted = |state: &OutageState| state.is_failed() && state.pods != Pods::Done;
+        BTreeMap::from_iter(self.select(wanted, |it| (it.node.uid.clone(), it.clone())))
+    }
+
+    /// Returns the failed Nodes that are Unknown and whose pods are pending.
+    pub(crate) fn pending(&self) -> Vec<NodeRef> {
+        let wanted = |state: &OutageState| {
+            state.is_failed() && !state.is_pods_only() && state.pods == Pods::Pending
+        };
+        self.select(wanted, |it| it.node.clone())
+    }
+
+    /// Returns whether the Node is still failed with this outage, is in enforce mode, and is
+    /// neither held nor spared.
+    pub(crate) fn may_mark_pods(&self, outage: &Outage) -> bool {
+        lock(&self.state).get(&outage.node).is_some_and(|entry| {
+            let is_due = |it: &OutageState| {
+                it.outage == *outage && it.is_failed() && !it.is_spared() && !it.is_stale()
+            };
+            entry.outage.as_deref().is_some_and(is_due)
+                && entry.hold.is_none()
+                && self.mode_of(entry.policy.as_deref()) == Mode::Enforce
+        })
+    }
+
+    /// Returns when an outage, or the permission to mark its pods, may have changed since the last
+    /// call. One waiter at most.
+    pub(crate) async fn outages_changed(&self) {
+        self.outages_changed.notified().await;
+    }
+
+    fn set_unreachable(&self, state: &mut OutageState, unreachable: bool) {
+        if std::mem::replace(&mut state.unreachable, unreachable) != unreachable {
+            self.outages_changed.notify_one();
+        }
+    }
+
+    fn select<T>(&self, wanted: fn(&OutageState) -> bool, pick: fn(&Outage) -> T) -> Vec<T> {
+        self.collect(|_, entry| {
+            let state = entry.outage.as_deref().filter(|state| wanted(state))?;
+            Some(pick(&state.outage))
+        })
+    }
+}
+
+impl fmt::Debug for NodeStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeStore").finish_non_exhaustive()
+    }
+}
+
+impl State {
+    fn resolve(&self, labels: &Labels) -> Option<Policy> {
+        self.resolver
+            .resolve(labels)
+            .or_else(|| self.fallback.clone())
+    }
+
+    /// Returns the entry of this very Node, and not that of another with the same name.
+    fn get(&mut self, node: &NodeRef) -> Option<&mut Entry> {
+        let entry = self.nodes.get_mut(&node.name);
+        entry.filter(|entry| entry.uid == node.uid)
+    }
+
+    fn outage(&mut self, node: &NodeRef) -> Option<&mut OutageState> {
+        self.get(node)?.outage.as_deref_mut()
+    }
+}
+
+impl Entry {
+    fn new(uid: NodeUid) -> Self {
+        Self {
+            uid,
+            heartbeat: None,
+            boot_id: Box::default(),
+            has_request: false,
+            labels: InternedLabels::default(),
+            addresses: Box::default(),
+            policy: None,
+            hold: None,
+            outage: None,
+        }
+    }
+
+    fn node_ref(&self, name: &NodeName) -> NodeRef {
+        NodeRef {
+            name: name.clone(),
+            uid: self.uid.clone(),
+        }
+    }
+
+    /// Returns whether the hold began or ended. `seen` decides that, so the store agrees with the
+    /// judge about a hold that expires at this instant.
+    fn set_hold(&mut self, seen: &NodeSeen, view: &NodeView) -> bool {
+        let old = self.hold.take();
+        let hold = view.annotated_hold().filter(|_| seen.hold);
+        self.hold = hold.map(|hold| {
+            Box::new(HoldState {
+                reported: old
+                    .as_ref()
+                    .is_some_and(|it| it.reported && it.hold == hold),
+                view: view.clone(),
+                hold,
+            })
+        });
+        old.is_some() != self.hold.is_some()
+    }
+
+    /// Returns whether the outage began, ended or was followed by another.
+    fn set_outage(&mut self, outage: Option<Outage>) -> bool {
+        let changed = self.outage.as_ref().map(|state| &state.outage) != outage.as_ref();
+        if changed {
+            self.outage = outage.map(|outage| Box::new(OutageState::new(outage)));
+        }
+        changed
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,189 @@
+use std::sync::Arc;
+
+use futures::FutureExt;
+use serde_json::{Value, json};
+use swimlet_verdict::Profile;
+
+use super::*;
+use crate::objects::hold::HOLD_ANNOTATION;
+
+/// Applies a Ready Node in the pool `blue`, after `change` has edited it.
+fn apply(store: &NodeStore, name: &str, change: impl FnOnce(&mut Value)) -> NodeRef {
+    let mut node = json!({
+        "metadata": {"name": name, "uid": name, "labels": {"pool": "blue", "host": name}},
+        "status": {"conditions": [{"type": "Ready", "status": "True"}]},
+    });
+    change(&mut node);
+    let view: NodeView = serde_json::from_value(node).unwrap();
+    let seen = view.seen(&"c".parse().unwrap()).unwrap();
+    store.apply(&seen, &view).unwrap();
+    seen.node
+}
+
+fn green(node: &mut Value) {
+    node["metadata"]["labels"]["pool"] = json!("green");
+}
+
+fn enforce(pool: &'static str) -> PolicyResolver {
+    let policy = Policy::new(Mode::Enforce, Profile::Default);
+    PolicyResolver::new(move |labels| (labels["pool"] == pool).then(|| policy.clone()))
+}
+
+fn was_notified(store: &NodeStore) -> bool {
+    store.outages_changed().now_or_never().is_some()
+}
+
+#[test]
+fn addresses_of_every_type_count_once_for_each_node() {
+    let store = NodeStore::new(Mode::Enforce);
+    for (name, external) in [("a", "192.0.2.1"), ("b", "10.0.0.1")] {
+        apply(&store, name, |node| {
+            node["status"]["addresses"] = json!([
+                {"type": "InternalIP", "address": "10.0.0.1"},
+                {"type": "ExternalIP", "address": external},
+                {"type": "Hostname", "address": name},
+            ]);
+        });
+    }
+    let counts = BTreeMap::from_iter(store.addresses());
+    assert_eq!(format!("{counts:?}"), "{10.0.0.1: 2, 192.0.2.1: 1}");
+}
+
+/// The response to a patch may arrive after the watch has seen the Node's deletion.
+#[test]
+fn a_mark_is_kept_only_while_its_node_is_stored() {
+    let store = NodeStore::new(Mode::Enforce);
+    let node = apply(&store, "a", |_| {});
+    store.marked(&node, Some(1));
+    assert!(store.unfinished().contains_key(&node.uid));
+    store.remove(&node, Presence::Deleted);
+    store.marked(&node, Some(1));
+    assert!(store.unfinished().is_empty(), "its deletion was seen");
+    apply(&store, "a", |node| node["metadata"]["uid"] = json!("new"));
+    store.marked(&node, Some(1));
+    assert!(store.unfinished().is_empty(), "another Node has the name");
+}
+
+#[test]
+fn a_recreated_node_starts_empty_and_survives_a_late_deletion() {
+    let store = NodeStore::new(Mode::Enforce);
+    let log = Arc::new(Mutex::new(Vec::new()));
+    let subscriber = Arc::clone(&log);
+    store.subscribe(move |change| {
+        lock(&subscriber).push(match change {
+            Change::Applied { seen, .. } => format!("+{}", seen.node.uid.as_str()),
+            Change::Removed(node, presence) => format!("-{} {presence:?}", node.uid.as_str()),
+        });
+    });
+    let old = apply(&store, "a", |_| {});
+    store.marked(&old, Some(1));
+    let new = apply(&store, "a", |node| node["metadata"]["uid"] = json!("b"));
+    store.remove(&old, Presence::Deleted);
+    assert_eq!((store.all(), store.pending()), (vec![new], vec![]));
+    assert_eq!(*lock(&log), ["+a", "-a OutOfSight", "+b", "-a Deleted"]);
+}
+
+#[test]
+fn a_hold_is_reported_once_and_returned_when_it_expires() {
+    let store = NodeStore::new(Mode::Enforce);
+    let held = |text: &'static str| {
+        move |node: &mut Value| node["metadata"]["annotations"] = json!({HOLD_ANNOTATION: text})
+    };
+    let invalid = apply(&store, "a", held("until Monday"));
+    apply(&store, "b", held("2999-01-01T00:00:00Z"));
+    assert_eq!(store.take_invalid_holds(), [(invalid, "Monday".to_owned())]);
+    apply(&store, "a", held("until Monday"));
+    assert_eq!(store.take_invalid_holds(), []);
+    let expiry = store.next_hold_expiry().unwrap();
+    assert_eq!(store.expired_holds(Timestamp::now()).len(), 0);
+    assert_eq!(store.expired_holds(expiry).len(), 1);
+}
+
+#[test]
+fn a_policy_follows_the_labels_and_the_resolver() {
+    let store = NodeStore::new(Mode::Observe);
+    let (a, b) = (apply(&store, "a", |_| {}), apply(&store, "b", green));
+    let modes = || [&a, &b].map(|node| store.mode(&node.name));
+    assert_eq!(
+        (store.policy(&a), store.take_policy_changes()),
+        (None, vec![])
+    );
+    assert_eq!(*store.modes().borrow(), Mode::Observe);
+
+    store.set_resolver(enforce("blue"));
+    assert_eq!(modes(), [Mode::Enforce, Mode::Observe]);
+    assert_eq!(store.take_policy_changes(), std::slice::from_ref(&a));
+    assert_eq!(*store.modes().borrow(), Mode::Enforce);
+
+    apply(&store, "b", |_| {});
+    apply(&store, "a", |_| {});
+    assert_eq!(modes(), [Mode::Enforce; 2]);
+    assert_eq!(store.take_policy_changes(), std::slice::from_ref(&b));
+
+    store.set_resolver(PolicyResolver::default());
+    assert_eq!(modes(), [Mode::Observe; 2]);
+    assert_eq!(store.take_policy_changes(), [a, b]);
+}
+
+#[test]
+fn a_change_of_mode_starts_and_stops_the_marking_of_pods() {
+    let store = NodeStore::new(Mode::Observe);
+    let node = apply(&store, "a", |_| {});
+    store.marked(&node, Some(1));
+    let outage = store.unfinished().remove(&node.uid).unwrap();
+    assert!(was_notified(&store) && !store.may_mark_pods(&outage));
+    store.set_resolver(enforce("blue"));
+    assert!(was_notified(&store) && store.may_mark_pods(&outage));
+    store.set_resolver(enforce("green"));
+    assert!(!store.may_mark_pods(&outage));
+}
+
+/// Bounds the memory use of a large cluster, and of one whose Nodes are often replaced.
+#[test]
+fn nodes_share_labels_and_leave_none_behind() {
+    assert!(size_of::<Entry>() <= 112, "{}", size_of::<Entry>());
+    let store = NodeStore::new(Mode::Observe);
+    let labels = || lock(&store.state).interner.len();
+    for index in 0..100 {
+        apply(&store, &format!("n{index}"), |_| {});
+    }
+    assert_eq!(labels(), 101);
+    for index in 0..100 {
+        apply(&store, &format!("n{index}"), green);
+    }
+    assert_eq!(labels(), 101);
+    for node in store.all() {
+        store.remove(&node, Presence::Deleted);
+    }
+    assert_eq!(labels(), 0);
+}
+
+/// No pod may be marked while the judge is stalled.
+#[tokio::test(start_paused = true)]
+async fn a_decision_permits_pod_writes_only_while_it_is_confirmed() {
+    let store = NodeStore::new(Mode::Enforce);
+    let mut decision = crate::writes::writer::fixtures::decision();
+    decision.node = apply(&store, "a", |_| {});
+    store.begin_pod_mark(&decision);
+    apply(&store, "a", green);
+    let outage = store.unfinished().remove(&decision.node.uid).unwrap();
+    assert!(store.may_mark_pods(&outage), "a new label ends nothing");
+    tokio::time::advance(std::time::Duration::from_secs(4)).await;
+    assert!(!store.may_mark_pods(&outage));
+    store.confirm_pod_marks(|_| true);
+    assert!(store.may_mark_pods(&outage));
+    store.confirm_pod_marks(|_| false);
+    assert!(store.unfinished().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_alive_verdict_delays_pods_but_ends_the_marking_of_endpoints() {
+    let store = NodeStore::new(Mode::Enforce);
+    let node = apply(&store, "a", |_| {});
+    store.marked(&node, Some(1));
+    let outage = &store.unfinished()[&node.uid];
+    assert!(store.may_mark_endpoints(outage));
+    store.spare(&node);
+    tokio::time::advance(SPARED_FOR).await;
+    assert!(store.may_mark_pods(outage) && !store.may_mark_endpoints(outage));
+}

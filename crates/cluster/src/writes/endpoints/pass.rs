@@ -1,0 +1,314 @@
+//! One pass over the endpoints of one Node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use http::header::CONTENT_TYPE;
+use kube::api::{GetParams, ListParams, VersionMatch};
+use kube::core::Request;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+use tokio::time::Instant;
+
+use super::rules::{Action, MANAGED_BY_THE_CONTROLLER, Service, Slice};
+use crate::FIELD_MANAGER;
+use crate::connection::fault::{self, Fault};
+use crate::limits::ENDPOINT_REQUESTS_AT_ONCE;
+use crate::tasks::context::Context;
+use crate::watches::store::Outage;
+use crate::writes::pods::{self, NODE_READ_AGE_MAX};
+
+/// The timeout for one call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The slices per response: at most 10 MB with the controller's default of 100 endpoints in each.
+const SLICES_PER_PAGE: u32 = 250;
+/// The pages per namespace: enough for the 5,000 Services that Kubernetes supports in one, with two
+/// address families. A namespace with more is logged, and left to the controller.
+const PAGES_MAX: usize = 40;
+
+/// How a pass ended.
+#[derive(Debug)]
+pub(super) enum PassResult {
+    /// No endpoint is left that may be marked.
+    Done,
+    /// A slice changed, the reads grew too old, or a pause, a hold or a heartbeat intervened.
+    Repeat,
+    /// A request failed. The other Services were still handled.
+    Failed(Fault),
+}
+
+/// One pass over the endpoints of one Node.
+pub(super) struct Pass<'a> {
+    pub(super) context: &'a Context,
+    pub(super) outage: &'a Outage,
+}
+
+/// A Service that still sends traffic to the failed Node.
+struct Affected {
+    namespace: String,
+    service: String,
+    slices: Vec<Slice>,
+    /// The names of its pods on that Node, by UID.
+    pods: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+struct List<T> {
+    #[serde(default)]
+    metadata: ListMetadata,
+    items: Vec<T>,
+}
+
+#[derive(Default, Deserialize)]
+struct ListMetadata {
+    #[serde(default, rename = "continue")]
+    next_page: String,
+}
+
+/// A pod with the fields that are used.
+#[derive(Deserialize)]
+struct Pod {
+    metadata: PodMetadata,
+    #[serde(default)]
+    status: PodStatus,
+}
+
+#[derive(Deserialize)]
+struct PodMetadata {
+    namespace: String,
+    name: String,
+    uid: String,
+}
+
+#[derive(Default, Deserialize)]
+struct PodStatus {
+    #[serde(default)]
+    conditions: Vec<PodCondition>,
+}
+
+#[derive(Deserialize)]
+struct PodCondition {
+    #[serde(rename = "type")]
+    kind: String,
+    #[serde(default)]
+    status: String,
+}
+
+/// Returns whether this aggregator may patch the Node's endpoints right now.
+pub(super) fn may_mark(context: &Context, outage: &Outage) -> bool {
+    context.authority.may_act() && context.store.may_mark_endpoints(outage)
+}
+
+impl Pass<'_> {
+    /// Marks the endpoints of the Node's marked pods.
+    pub(super) async fn run(&self) -> PassResult {
+        self.try_run().await.unwrap_or_else(PassResult::Failed)
+    }
+
+    async fn try_run(&self) -> Result<PassResult, Fault> {
+        let mut result = PassResult::Done;
+        let mut affected = Vec::new();
+        let mut namespaces = stream::iter(self.pods_by_namespace().await?)
+            .map(|(namespace, pods)| self.affected_in(namespace, pods))
+            .buffer_unordered(ENDPOINT_REQUESTS_AT_ONCE);
+        while let Some(found) = namespaces.next().await {
+            match found {
+                Ok(services) => affected.extend(services),
+                Err(fault) if fault.retry_after().is_some() => return Err(fault),
+                Err(fault) => result = result.and(PassResult::Failed(fault)),
+            }
+        }
+        if affected.is_empty() {
+            return Ok(result);
+        }
+        let Some(checked) = pods::still_failed(self.context, self.outage).await? else {
+            return Ok(PassResult::Repeat);
+        };
+        let mut services = stream::iter(affected)
+            .map(|service| self.mark_service(service, checked))
+            .buffer_unordered(ENDPOINT_REQUESTS_AT_ONCE);
+        while let Some(marked) = services.next().await {
+            result = result.and(match marked {
+                Ok(result) => result,
+                Err(Fault::Conflict) => PassResult::Repeat,
+                Err(fault) if fault.retry_after().is_some() => return Err(fault),
+                Err(fault) => PassResult::Failed(fault),
+            });
+        }
+        Ok(result)
+    }
+
+    /// Returns the names of the Node's pods by namespace and UID. The list comes from the watch
+    /// cache, as the pod marker's does, so it does not show which pods are marked.
+    async fn pods_by_namespace(&self) -> Result<BTreeMap<String, BTreeMap<String, String>>, Fault> {
+        let params = ListParams::default()
+            .fields(&format!(
+                "spec.nodeName={},status.phase!=Succeeded,status.phase!=Failed",
+                self.outage.node.name
+            ))
+            .at("0")
+            .matching(VersionMatch::NotOlderThan);
+        let pods: List<Pod> = self
+            .send(Request::new("/api/v1/pods").list(&params))
+            .await?;
+        let mut namespaces = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for Pod { metadata: pod, .. } in pods.items {
+            let pods = namespaces.entry(pod.namespace).or_default();
+            pods.insert(pod.uid, pod.name);
+        }
+        Ok(namespaces)
+    }
+
+    /// Returns the namespace's Services in which one of `pods` is ready or serving.
+    async fn affected_in(
+        &self,
+        namespace: String,
+        pods: BTreeMap<String, String>,
+    ) -> Result<Vec<Affected>, Fault> {
+        let mut services = BTreeMap::<String, Vec<Slice>>::new();
+        for slice in self.slices(&namespace).await? {
+            if let Some(service) = slice.service() {
+                services.entry(service.to_owned()).or_default().push(slice);
+            }
+        }
+        let affected = services.into_iter().filter_map(|(service, slices)| {
+            let pods: BTreeMap<_, _> = slices
+                .iter()
+                .flat_map(Slice::in_use)
+                .filter_map(|(_, uid)| Some((uid.to_owned(), pods.get(uid)?.clone())))
+                .collect();
+            (!pods.is_empty()).then(|| Affected {
+                namespace: namespace.clone(),
+                service,
+                slices,
+                pods,
+            })
+        });
+        Ok(affected.collect())
+    }
+
+    /// Lists the controller's slices. The read is consistent, because a patch's precondition does
+    /// not cover the Service's other slices.
+    async fn slices(&self, namespace: &str) -> Result<Vec<Slice>, Fault> {
+        let request = Request::new(slices_path(namespace));
+        let mut params = ListParams::default()
+            .labels(MANAGED_BY_THE_CONTROLLER)
+            .limit(SLICES_PER_PAGE);
+        let mut slices = Vec::new();
+        for _ in 0..PAGES_MAX {
+            let page: List<Slice> = self.send(request.list(&params)).await?;
+            slices.extend(page.items);
+            if page.metadata.next_page.is_empty() {
+                return Ok(slices);
+            }
+            params = params.continue_token(&page.metadata.next_page);
+        }
+        tracing::warn!(
+            namespace,
+            "too many EndpointSlices to mark; they wait for the controller manager"
+        );
+        Ok(Vec::new())
+    }
+
+    /// Marks one Service's endpoints, within [`NODE_READ_AGE_MAX`] of the live read of the Node at
+    /// `checked`, and so also of the reads of their pods.
+    async fn mark_service(&self, found: Affected, checked: Instant) -> Result<PassResult, Fault> {
+        let may_write =
+            || checked.elapsed() <= NODE_READ_AGE_MAX && may_mark(self.context, self.outage);
+        if !may_write() {
+            return Ok(PassResult::Repeat);
+        }
+        let (node, namespace, service) = (&self.outage.node, &found.namespace, &found.service);
+        let spec: Option<Service> = self.get(namespace, "services", service).await?;
+        if !spec.is_some_and(|spec| spec.allows_marking()) {
+            return Ok(PassResult::Done);
+        }
+        let mut marked_pods = BTreeSet::new();
+        for (uid, name) in &found.pods {
+            let pod: Option<Pod> = self.get(namespace, "pods", name).await?;
+            if pod.is_some_and(|pod| pod.metadata.uid == *uid && pod.is_marked()) {
+                marked_pods.insert(uid.as_str());
+            }
+        }
+        let is_up = |name: &str| name != node.name.as_str() && self.context.store.is_up(name);
+        for slice in &found.slices {
+            match slice.decide(&found.slices, &marked_pods, is_up) {
+                Action::Nothing => {}
+                Action::KeepLast => {
+                    tracing::info!(%node, namespace, service, "left a Service's last ready endpoints to the controller manager");
+                }
+                Action::Mark { .. } if !may_write() => return Ok(PassResult::Repeat),
+                Action::Mark { patch, endpoints } => {
+                    self.patch(namespace, slice, &patch).await?;
+                    let marked = &self.context.endpoints.marked;
+                    marked.fetch_add(endpoints as u64, Ordering::Relaxed);
+                    tracing::info!(%node, namespace, service, endpoints, "marked endpoints not ready");
+                }
+            }
+        }
+        Ok(PassResult::Done)
+    }
+
+    async fn patch(&self, namespace: &str, slice: &Slice, patch: &Value) -> Result<(), Fault> {
+        let (path, name) = (slices_path(namespace), &slice.metadata.name);
+        let request = http::Request::patch(format!("{path}/{name}?fieldManager={FIELD_MANAGER}"))
+            .header(CONTENT_TYPE, "application/json-patch+json")
+            .body(patch.to_string().into_bytes());
+        match self.send(request).await {
+            Ok(IgnoredAny) => Ok(()),
+            // The controller may have moved the endpoints to another slice.
+            Err(Fault::NotFound) => Err(Fault::Conflict),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    /// Reads an object of the core group live; `None` if it does not exist.
+    async fn get<T: DeserializeOwned>(
+        &self,
+        namespace: &str,
+        resource: &str,
+        name: &str,
+    ) -> Result<Option<T>, Fault> {
+        let request = Request::new(format!("/api/v1/namespaces/{namespace}/{resource}"));
+        match self.send(request.get(name, &GetParams::default())).await {
+            Err(Fault::NotFound) => Ok(None),
+            read => read.map(Some),
+        }
+    }
+
+    async fn send<T: DeserializeOwned>(
+        &self,
+        request: Result<http::Request<Vec<u8>>, impl ToString>,
+    ) -> Result<T, Fault> {
+        let request = request.map_err(|error| Fault::Unusable(error.to_string()))?;
+        fault::timed(CALL_TIMEOUT, self.context.clients.main.request(request)).await
+    }
+}
+
+impl PassResult {
+    /// Combines the results of two parts of a pass. A denial is not retried, so it must not hide a
+    /// part that needs another pass.
+    fn and(self, other: Self) -> Self {
+        let rank = |result: &Self| match result {
+            Self::Done => 0,
+            Self::Failed(Fault::Forbidden { .. }) => 1,
+            Self::Repeat => 2,
+            Self::Failed(_) => 3,
+        };
+        std::cmp::max_by_key(self, other, rank)
+    }
+}
+
+impl Pod {
+    fn is_marked(&self) -> bool {
+        let mut conditions = self.status.conditions.iter();
+        conditions.any(|condition| condition.kind == "Ready" && condition.status == "False")
+    }
+}
+
+fn slices_path(namespace: &str) -> String {
+    format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices")
+}

@@ -1,0 +1,374 @@
+//! One pass over the pods of one Node.
+
+use std::borrow::Cow;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::{StreamExt, stream};
+use jiff::Timestamp;
+use k8s_openapi::NamespaceResourceScope;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use kube::api::{Api, ListParams, Patch, PatchParams, VersionMatch};
+use kube::{Client, Resource, ResourceExt};
+use serde::Deserialize;
+use serde_json::json;
+use swimlet_verdict::Decision;
+use tokio::time::Instant;
+
+use super::{PODS_AT_ONCE, PodStats};
+use crate::FIELD_MANAGER;
+use crate::Mode;
+use crate::connection::fault::{self, Fault};
+use crate::objects::lease::{self, NODE_LEASE_NAMESPACE};
+use crate::objects::node::{NodeView, slim_metadata};
+use crate::tasks::context::Context;
+use crate::watches::store::{Outage, Pods};
+use crate::writes::events::EventContent;
+use crate::writes::writer::{overtaken, renewed};
+
+/// The maximum age of the live Node read on which a pod's patch relies. If the kubelet reverts the
+/// mark, patches stop within this time even if the watch lags.
+pub(crate) const NODE_READ_AGE_MAX: Duration = Duration::from_secs(2);
+/// The timeout for one call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Attempts per pod and pass, for conflicts and timeouts.
+const TRIES: u32 = 4;
+
+/// How a pass ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PassResult {
+    /// Every pod was handled.
+    All {
+        /// How many were marked.
+        pods: usize,
+    },
+    /// The Node no longer has this Unknown, or the aggregator may not write now.
+    Interrupted,
+    /// The aggregator may not write, and found Ready pods.
+    Blocked,
+}
+
+/// One pass over the pods of one Node.
+pub(super) struct Pass<'a> {
+    pub(super) client: &'a Client,
+    pub(super) outage: &'a Outage,
+    pub(super) stats: &'a PodStats,
+    /// The aggregator that runs the pass; `None` for an operator, whom no pause or hold stops.
+    pub(super) aggregator: Option<&'a Context>,
+    /// [`NODE_READ_AGE_MAX`], except in tests.
+    pub(super) node_read_age_max: Duration,
+}
+
+/// A pod with the fields that are used.
+#[derive(Clone, Debug, Default, Deserialize)]
+pub(super) struct PodView {
+    #[serde(default, deserialize_with = "slim_metadata")]
+    metadata: ObjectMeta,
+    #[serde(default)]
+    spec: PodSpecView,
+    #[serde(default)]
+    status: PodStatusView,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PodSpecView {
+    #[serde(default)]
+    node_name: String,
+}
+
+#[derive(Clone, Debug, Default, Deserialize)]
+struct PodStatusView {
+    #[serde(default)]
+    conditions: Vec<PodConditionView>,
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct PodConditionView {
+    #[serde(rename = "type")]
+    kind: String,
+    #[serde(default)]
+    status: String,
+}
+
+/// The result of marking one pod.
+enum PodResult {
+    Marked,
+    NothingToMark,
+    Interrupted,
+    /// The read of the Node is too old, and must be repeated before this pod is patched.
+    NeedsNodeRead(Box<PodView>),
+}
+
+/// Returns whether this aggregator may patch the Node's pods right now.
+pub(super) fn may_mark(context: &Context, outage: &Outage) -> bool {
+    context.authority.may_act() && context.store.may_mark_pods(outage)
+}
+
+/// Lists the Node's pods that have a Ready condition that is not False.
+pub(super) async fn ready_pods(
+    client: &Client,
+    outage: &Outage,
+    stats: &PodStats,
+) -> Result<Vec<PodView>, Fault> {
+    // One unpaged list from the watch cache. For a consistent or paged list, Kubernetes 1.30 and
+    // servers with an older etcd read every pod of the cluster. A stale list is safe: its pods were
+    // Ready before the node failed, and each patch has a resourceVersion precondition. Finished
+    // pods are excluded because they can be many and are never Ready.
+    let params = ListParams::default()
+        .fields(&format!(
+            "spec.nodeName={},status.phase!=Succeeded,status.phase!=Failed",
+            outage.node.name
+        ))
+        .at("0")
+        .matching(VersionMatch::NotOlderThan);
+    let pods: Api<PodView> = Api::all(client.clone());
+    let mut pods = fault::timed(CALL_TIMEOUT, pods.list(&params)).await?.items;
+    let listed = pods.len();
+    pods.retain(|pod| pod.needs_mark(outage));
+    let unmarked = (listed - pods.len()) as u64;
+    stats.unmarked.fetch_add(unmarked, Ordering::Relaxed);
+    Ok(pods)
+}
+
+impl Pass<'_> {
+    /// Marks the pods. An aggregator that may not write only checks whether any is Ready.
+    pub(super) async fn run(&self) -> Result<PassResult, Fault> {
+        let may_write = self.may_write();
+        let mut pods = ready_pods(self.client, self.outage, self.stats).await?;
+        pods.retain(|pod| !self.waits(pod));
+        if pods.is_empty() {
+            return Ok(PassResult::All { pods: 0 });
+        }
+        if let Some(aggregator) = self.aggregator {
+            aggregator.store.set_pods(self.outage, Pods::Pending);
+        }
+        if may_write {
+            self.mark_all(pods).await
+        } else {
+            Ok(PassResult::Blocked)
+        }
+    }
+
+    fn may_write(&self) -> bool {
+        self.aggregator.is_none_or(|it| may_mark(it, self.outage))
+    }
+
+    /// Returns whether the pod is left for the pass that follows the Node's mark.
+    fn waits(&self, pod: &PodView) -> bool {
+        let waits = |aggregator: &Context| {
+            let selectors = aggregator.pod_selectors.borrow();
+            selectors.waits(pod.labels(), pod.annotations())
+        };
+        self.outage.decision.is_some() && self.aggregator.is_some_and(waits)
+    }
+
+    /// Marks these pods, each within [`NODE_READ_AGE_MAX`] of a live read of the Node.
+    async fn mark_all(&self, mut pods: Vec<PodView>) -> Result<PassResult, Fault> {
+        let mut marked = 0;
+        let mut failed = None;
+        while !pods.is_empty() {
+            let Some(checked) = self.still_failed().await? else {
+                return Ok(PassResult::Interrupted);
+            };
+            let before = pods.len();
+            let mut late = Vec::new();
+            let mut results = stream::iter(pods)
+                .map(|pod| self.mark_pod(checked, pod))
+                .buffer_unordered(PODS_AT_ONCE);
+            while let Some(result) = results.next().await {
+                match result {
+                    Ok(PodResult::Marked) => marked += 1,
+                    Ok(PodResult::NothingToMark) => {}
+                    Ok(PodResult::Interrupted) => return Ok(PassResult::Interrupted),
+                    Ok(PodResult::NeedsNodeRead(pod)) => late.push(*pod),
+                    Err(fault) if fault.retry_after().is_some() => return Err(fault),
+                    // Continue with the other pods.
+                    Err(fault) => failed = Some(fault),
+                }
+            }
+            drop(results);
+            if late.len() == before {
+                // The read of the Node was too old on arrival.
+                return Err(Fault::Timeout(self.node_read_age_max));
+            }
+            if !late.is_empty() {
+                self.stats.rechecked.fetch_add(1, Ordering::Relaxed);
+            }
+            pods = late;
+        }
+        failed.map_or(Ok(PassResult::All { pods: marked }), Err)
+    }
+
+    /// Reads the Node live. Returns when the read began, if the same Node has the same Unknown, or
+    /// has sent no heartbeat since the decision, and neither a hold nor observe mode applies.
+    pub(super) async fn still_failed(&self) -> Result<Option<Instant>, Fault> {
+        let nodes: Api<NodeView> = Api::all(self.client.clone());
+        let name = self.outage.node.name.as_str();
+        let began = Instant::now();
+        let view = match fault::timed(CALL_TIMEOUT, nodes.get(name)).await {
+            Ok(view) => view,
+            Err(Fault::NotFound) => return Ok(None),
+            Err(fault) => return Err(fault),
+        };
+        let blocked = self.aggregator.is_some_and(|Context { store, .. }| {
+            let policy = store.resolve(view.labels());
+            view.is_held() || store.mode_of(policy.as_ref()) != Mode::Enforce
+        });
+        let same = match &self.outage.decision {
+            Some(decision) => self.is_still_valid(&view, decision).await?,
+            None => Outage::of(&view).as_ref() == Some(self.outage),
+        };
+        Ok((same && !blocked).then_some(began))
+    }
+
+    /// Makes the checks that precede a Node's mark: against the live Node, then its live Lease.
+    async fn is_still_valid(&self, view: &NodeView, decision: &Decision) -> Result<bool, Fault> {
+        let seen = self.aggregator.map(|it| view.seen(&it.config.cluster));
+        if !matches!(seen, Some(Ok(seen)) if overtaken(&seen, decision).is_none()) {
+            return Ok(false);
+        }
+        if decision.evidence.lease.is_none() {
+            return Ok(true);
+        }
+        let leases: Api<Lease> = Api::namespaced(self.client.clone(), NODE_LEASE_NAMESPACE);
+        match fault::timed(CALL_TIMEOUT, leases.get(decision.node.name.as_str())).await {
+            Ok(lease) => Ok(!renewed(&lease::renewed(&lease, None), decision)),
+            Err(Fault::NotFound) => Ok(true),
+            Err(fault) => Err(fault),
+        }
+    }
+
+    async fn mark_pod(&self, checked: Instant, mut pod: PodView) -> Result<PodResult, Fault> {
+        let namespace = pod.namespace().unwrap_or_default();
+        let api: Api<PodView> = Api::namespaced(self.client.clone(), &namespace);
+        let name = pod.name_any();
+        let uid = pod.uid();
+        let mut last = Fault::Conflict;
+        for _ in 0..TRIES {
+            if uid.is_none() || pod.uid() != uid || !pod.needs_mark(self.outage) || self.waits(&pod)
+            {
+                self.stats.unmarked.fetch_add(1, Ordering::Relaxed);
+                return Ok(PodResult::NothingToMark);
+            }
+            if !self.may_write() {
+                return Ok(PodResult::Interrupted);
+            }
+            if checked.elapsed() > self.node_read_age_max {
+                return match last {
+                    // A retry would time out too, and block the other pods.
+                    Fault::Timeout(_) => Err(last),
+                    _ => Ok(PodResult::NeedsNodeRead(Box::new(pod))),
+                };
+            }
+            if pod.metadata.resource_version.is_none() {
+                // Without it the patch would have no precondition.
+                return Err(Fault::Unusable(format!(
+                    "the pod {name} has no resourceVersion"
+                )));
+            }
+            let params = PatchParams {
+                field_manager: Some(FIELD_MANAGER.to_owned()),
+                ..PatchParams::default()
+            };
+            let patch = Patch::Strategic(pod.patch());
+            match fault::timed(CALL_TIMEOUT, api.patch_status(&name, &params, &patch)).await {
+                Ok(_) => {
+                    self.stats.marked.fetch_add(1, Ordering::Relaxed);
+                    if let Some(aggregator) = self.aggregator {
+                        aggregator
+                            .events
+                            .pod(pod.reference(), EventContent::pod_marked());
+                    }
+                    return Ok(PodResult::Marked);
+                }
+                Err(Fault::NotFound) => return Ok(PodResult::NothingToMark),
+                Err(fault @ Fault::Conflict) => {
+                    self.stats.conflicts.fetch_add(1, Ordering::Relaxed);
+                    last = fault;
+                }
+                // The patch may have been applied; the read below finds out.
+                Err(fault @ (Fault::Timeout(_) | Fault::Transport(_))) => last = fault,
+                Err(fault) => return Err(fault),
+            }
+            pod = match fault::timed(CALL_TIMEOUT, api.get(&name)).await {
+                Ok(pod) => pod,
+                Err(Fault::NotFound) => return Ok(PodResult::NothingToMark),
+                Err(fault) => return Err(fault),
+            };
+        }
+        Err(last)
+    }
+}
+
+impl PodView {
+    /// Returns whether the pod is on the failed Node, and has a Ready condition that is not False.
+    fn needs_mark(&self, outage: &Outage) -> bool {
+        self.spec.node_name == outage.node.name.as_str()
+            && self
+                .status
+                .conditions
+                .iter()
+                .any(|condition| condition.kind == "Ready" && condition.status != "False")
+    }
+
+    /// The condition is merged by `type`, so its reason and message are kept, as by the in-tree
+    /// controller.
+    fn patch(&self) -> serde_json::Value {
+        json!({
+            "metadata": {
+                "uid": self.metadata.uid,
+                "resourceVersion": self.metadata.resource_version,
+            },
+            "status": {
+                "conditions": [{
+                    "type": "Ready",
+                    "status": "False",
+                    "lastTransitionTime": Time(Timestamp::now()),
+                }],
+            },
+        })
+    }
+
+    fn reference(&self) -> ObjectReference {
+        ObjectReference {
+            api_version: Some("v1".to_owned()),
+            kind: Some("Pod".to_owned()),
+            name: self.metadata.name.clone(),
+            namespace: self.metadata.namespace.clone(),
+            uid: self.metadata.uid.clone(),
+            ..ObjectReference::default()
+        }
+    }
+}
+
+impl Resource for PodView {
+    type DynamicType = ();
+    type Scope = NamespaceResourceScope;
+
+    fn kind((): &()) -> Cow<'_, str> {
+        "Pod".into()
+    }
+
+    fn group((): &()) -> Cow<'_, str> {
+        "".into()
+    }
+
+    fn version((): &()) -> Cow<'_, str> {
+        "v1".into()
+    }
+
+    fn plural((): &()) -> Cow<'_, str> {
+        "pods".into()
+    }
+
+    fn meta(&self) -> &ObjectMeta {
+        &self.metadata
+    }
+
+    fn meta_mut(&mut self) -> &mut ObjectMeta {
+        &mut self.metadata
+    }
+}

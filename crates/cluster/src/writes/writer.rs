@@ -1,0 +1,201 @@
+//! The condition writer, which marks Nodes `Ready=Unknown` according to KEP-6371.
+//!
+//! The newest decision per Node wins. The writer never replays a request or acts on an old
+//! decision. It returns a decision that could not start within a few seconds, or could not be
+//! written, and the judge decides again with current evidence. That includes decisions that were
+//! queued while the server asked for a back-off.
+//!
+//! A decision carries the policy under which it was made, and that policy's mode applies to it. Just
+//! before the patch, the policy is resolved again from the live Node's labels. If it differs, the
+//! decision is returned. The patch's resourceVersion precondition covers a later change of labels.
+//!
+//! The rules do no I/O: [`schedule`] decides what to write and when, [`machine`] runs one attempt,
+//! and [`overtaken`] checks a decision against a live read of its Node.
+
+mod attempt;
+pub(crate) mod deadlines;
+#[cfg(test)]
+pub(crate) mod fixtures;
+pub mod machine;
+mod queue;
+pub mod schedule;
+mod staleness;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use swimlet_verdict::{Decision, Input, WriteOutcome};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior};
+
+use self::attempt::attempt;
+pub use self::deadlines::CALL_TIMEOUT;
+use self::deadlines::Deadlines;
+pub(crate) use self::queue::Queue;
+use self::schedule::{Ended, LOOK_EVERY};
+pub use self::staleness::{overtaken, renewed};
+use crate::connection::fault::Fault;
+use crate::tasks::clock::sleep_until;
+use crate::tasks::context::Context;
+
+/// The counters of the condition writer.
+#[derive(Debug, Default)]
+pub struct WriterStats {
+    /// Decisions submitted.
+    pub decisions: AtomicU64,
+    /// Decisions replaced by a newer one while they were queued.
+    pub replaced: AtomicU64,
+    /// Decisions refused because the queue already held the maximum number of Nodes.
+    pub overflow: AtomicU64,
+    /// Nodes marked.
+    pub written: AtomicU64,
+    /// Nodes that enforce mode would have marked.
+    pub would_write: AtomicU64,
+    /// Decisions passed to the pod marker, because the Node's mark is delayed.
+    pub pods_only: AtomicU64,
+    /// Decisions that `observe` would have passed to the pod marker.
+    pub would_mark_pods: AtomicU64,
+    /// Decisions returned unwritten because they had been queued too long.
+    pub aged: AtomicU64,
+    /// Decisions that a live read showed to be superseded.
+    pub superseded: AtomicU64,
+    /// Patches that the API server refused because the Node had changed.
+    pub conflicts: AtomicU64,
+    /// Decisions whose Node was deleted or re-created.
+    pub gone: AtomicU64,
+    /// Attempts that failed, or whose outcome is unknown.
+    pub failed: AtomicU64,
+    /// Decisions dropped because leadership was lost or marking was paused.
+    pub unauthorized: AtomicU64,
+    /// Decisions returned unwritten after the writer had backed off.
+    pub asked_anew: AtomicU64,
+}
+
+/// The writer's task.
+struct Writer {
+    context: Arc<Context>,
+    queue: Arc<Queue>,
+    attempts: JoinSet<Finished>,
+}
+
+/// How an attempt ended.
+struct Finished {
+    decision: Decision,
+    result: Result<WriteOutcome, Fault>,
+}
+
+/// Returns the queue of decisions, and the task that writes them. Dropping the task abandons its
+/// attempts; a patch that was already sent is guarded by its resourceVersion.
+pub(crate) fn task(
+    context: &Arc<Context>,
+    stats: &Arc<WriterStats>,
+    deadlines: Deadlines,
+) -> (Arc<Queue>, impl Future<Output = ()> + use<>) {
+    let queue = Arc::new(Queue::new(stats, context.seed(2), deadlines));
+    let writer = Writer {
+        context: Arc::clone(context),
+        queue: Arc::clone(&queue),
+        attempts: JoinSet::new(),
+    };
+    (queue, writer.run())
+}
+
+impl Writer {
+    async fn run(mut self) {
+        let queue = Arc::clone(&self.queue);
+        let mut authority = self.context.authority.clone();
+        let mut ticker = tokio::time::interval(LOOK_EVERY);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            let rests_until = self.begin().await;
+            tokio::select! {
+                () = queue.changed() => {}
+                () = authority.changed() => {}
+                Some(joined) = self.attempts.join_next() => match joined {
+                    Ok(finished) => self.finish(finished).await,
+                    // Attempts are never aborted, so this one panicked. Returning ends the process.
+                    Err(error) => {
+                        tracing::error!("the task that updates a Node condition failed: {error}");
+                        return;
+                    }
+                },
+                () = sleep_until(rests_until) => {}
+                _ = ticker.tick() => {}
+            }
+        }
+    }
+
+    /// Starts the attempts that are due and returns dropped decisions to the judge. Returns the end
+    /// of the back-off, if any.
+    async fn begin(&mut self) -> Option<Instant> {
+        let clock = self.queue.clock();
+        let (due, rests_until, backlog) = {
+            let mut schedule = self.queue.schedule();
+            // Read under the lock, so that it is no older than any queued decision.
+            let may_act = self.context.authority.may_act();
+            let due = schedule.due(clock.now(), may_act);
+            (due, schedule.rests_until(), schedule.len())
+        };
+        for begun in due.begin {
+            let context = Arc::clone(&self.context);
+            self.attempts.spawn(async move {
+                let result = attempt(&context, &begun, clock).await;
+                Finished {
+                    decision: begun.decision,
+                    result,
+                }
+            });
+        }
+        self.context
+            .backlog
+            .send_if_modified(|before| std::mem::replace(before, backlog) != backlog);
+        for (decision, outcome) in due.back {
+            self.report(&decision, outcome).await;
+        }
+        rests_until.map(|until| clock.instant(until))
+    }
+
+    async fn finish(&mut self, finished: Finished) {
+        let Finished { decision, result } = finished;
+        if let Err(fault) = &result {
+            log_fault(&decision, fault);
+        }
+        let now = self.queue.clock().now();
+        let ended = self
+            .queue
+            .schedule()
+            .ended(now, decision, result.as_ref().copied());
+        match ended {
+            Ended::Tell(decision, outcome) => self.report(&decision, outcome).await,
+            Ended::Rests(until) => {
+                tracing::warn!(
+                    "backing off: no Node condition is updated for {:.1?}",
+                    until.since(now)
+                );
+            }
+        }
+    }
+
+    async fn report(&self, decision: &Decision, outcome: WriteOutcome) {
+        let written = Input::Written {
+            node: decision.node.clone(),
+            episode: decision.episode,
+            outcome,
+        };
+        // The channel closes only at shutdown.
+        let _ = self.context.send(written).await;
+    }
+}
+
+fn log_fault(decision: &Decision, fault: &Fault) {
+    let node = &decision.node;
+    if let Fault::Forbidden { message } = fault {
+        tracing::error!(
+            %node,
+            "updating the Node condition is forbidden; grant the aggregator get on nodes and patch \
+             on nodes/status, and check that no admission policy denies it: {message}",
+        );
+    } else {
+        tracing::warn!(%node, "cannot mark the node Ready=Unknown: {fault}");
+    }
+}
