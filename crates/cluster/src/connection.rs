@@ -3,5 +3,6 @@
 pub mod access;
 pub mod client;
 pub mod fault;
+mod handle;
 pub mod health;
 pub mod kubeconfig;

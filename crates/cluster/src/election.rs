@@ -7,6 +7,7 @@
 //! clock and sending a write. The write's resourceVersion precondition covers that case.
 
 pub(crate) mod authority;
+mod handle;
 mod pause;
 mod standalone;
 pub mod state;
@@ -81,7 +82,7 @@ impl Candidacy {
 }
 
 /// The channels on which the election publishes its state.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ElectionStatus {
     pub(crate) leadership: watch::Sender<Leadership>,
     /// The reason for the pause, if marking is paused.
@@ -97,20 +98,6 @@ pub(crate) struct ElectionStatus {
     pub(crate) error: watch::Sender<Option<String>>,
     /// Whether the Lease's resourceVersion is lower than an earlier one.
     pub(crate) is_rolled_back: watch::Sender<bool>,
-}
-
-impl ElectionStatus {
-    pub(crate) fn new() -> Self {
-        Self {
-            leadership: watch::Sender::default(),
-            pause: watch::Sender::default(),
-            holder: watch::Sender::default(),
-            uid: watch::Sender::default(),
-            api: watch::Sender::default(),
-            error: watch::Sender::default(),
-            is_rolled_back: watch::Sender::default(),
-        }
-    }
 }
 
 /// The counters of the leader election.

@@ -6,6 +6,7 @@
 mod backlog;
 mod failure_log;
 mod gate;
+mod handle;
 mod node;
 mod pod;
 mod requester;

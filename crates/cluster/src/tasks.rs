@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use swimlet_verdict::{ApiHealth, Input, Mode, Policy, Profile, WaitingPods, WatchHealth};
+use swimlet_verdict::{Input, Mode, Policy, Profile, WaitingPods, WatchHealth};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ pub use self::handle::{KubeClientHandle, KubeClientStats, Readiness};
 use crate::connection::access;
 use crate::connection::client::Clients;
 use crate::election::authority::Authority;
-use crate::election::{Candidacy, Candidate, ElectionStatus, Leadership};
+use crate::election::{Candidacy, Candidate, ElectionStatus};
 use crate::heartbeats::{self, HeartbeatRequests, Routing};
 use crate::objects::pools::PolicyDefaults;
 use crate::tasks::clock::sleep_until;
@@ -97,7 +97,7 @@ impl KubeClient {
             client: Arc::clone(&clients.stats),
             ..KubeClientStats::default()
         };
-        let status = ElectionStatus::new();
+        let status = ElectionStatus::default();
         let backlog = watch::Sender::new(0);
         let (events, event_sender) = EventSink::new(
             clients.main.clone(),
@@ -173,18 +173,19 @@ impl KubeClient {
             &context.config.election,
             status.uid.subscribe(),
         );
-        let handle = KubeClientHandle {
+        let holds = recorder
+            .clone()
+            .report_invalid_holds(status.leadership.subscribe());
+        self.add("holds", holds);
+        self.add("relay", relay(context.out.clone(), status.clone()));
+        KubeClientHandle {
             store: Arc::clone(&context.store),
             connections: context.clients.generation.clone(),
-            recorder: recorder.clone(),
+            recorder,
             is_rolled_back: Arc::clone(&context.is_rolled_back),
             endpoints: Arc::clone(&context.endpoints),
-            leadership: status.leadership.subscribe(),
-            pause: status.pause.subscribe(),
-            holder: status.holder.subscribe(),
+            election: status.clone(),
             api: status.api.subscribe(),
-            election_error: status.error.subscribe(),
-            is_lease_rolled_back: status.is_rolled_back.subscribe(),
             pools: context.pools.subscribe(),
             pod_selectors: context.pod_selectors.subscribe(),
             decisions,
@@ -196,13 +197,7 @@ impl KubeClient {
             access,
             regime,
             stats,
-        };
-        let leadership = &handle.leadership;
-        self.add("holds", recorder.report_invalid_holds(leadership.clone()));
-        let (pause, api) = (handle.pause.clone(), handle.api.clone());
-        let out = context.out.clone();
-        self.add("relay", relay(out, leadership.clone(), pause, api));
-        handle
+        }
     }
 
     fn add(&mut self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
@@ -337,12 +332,10 @@ impl KubeClient {
 }
 
 /// Sends each change of leadership, pause and API server health to the judge.
-async fn relay(
-    out: mpsc::Sender<Input>,
-    mut leadership: watch::Receiver<Leadership>,
-    mut pause: watch::Receiver<Option<Arc<str>>>,
-    mut api: watch::Receiver<Option<ApiHealth>>,
-) {
+async fn relay(out: mpsc::Sender<Input>, status: ElectionStatus) {
+    let mut leadership = status.leadership.subscribe();
+    let mut pause = status.pause.subscribe();
+    let mut api = status.api.subscribe();
     let mut sent = [None, None, None];
     loop {
         let now = *leadership.borrow_and_update();

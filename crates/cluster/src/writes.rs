@@ -3,6 +3,7 @@
 pub(crate) mod endpoint_queue;
 pub mod endpoints;
 pub mod events;
+mod handle;
 pub(crate) mod node_condition;
 pub mod pod_network;
 pub mod pods;

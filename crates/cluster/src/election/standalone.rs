@@ -24,7 +24,7 @@ pub async fn run_for_leader(
     let (candidacy, requests) = watch::channel(Candidacy::INITIAL);
     let status = ElectionStatus {
         leadership,
-        ..ElectionStatus::new()
+        ..ElectionStatus::default()
     };
     let candidate = Candidate::new(client, config, requests, status, Arc::default(), seed);
     let poll = async {

@@ -1,24 +1,18 @@
-//! The interface between the Kubernetes client tasks and the rest of the process.
+//! The interface between the Kubernetes client tasks and the rest of the process. Each part of the crate
+//! adds its methods in its own `handle.rs`.
 
-use std::collections::HashMap;
 use std::fmt;
-use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
-use swimlet_protocol::NodeName;
-use swimlet_verdict::{
-    ApiHealth, Decision, HeartbeatRequest, Input, LeaseRead, Mode, NodeRef, Notice, Policy,
-    Verdict, WatchHealth, WriteOutcome,
-};
+use swimlet_verdict::{ApiHealth, WatchHealth};
 use tokio::sync::watch;
 
 use crate::connection::access::Access;
 use crate::connection::client::{ClientStats, Generation};
-use crate::election::{Candidacy, ElectionStats, Leadership};
-use crate::heartbeats::{HeartbeatStats, RequestQueue, Router};
-use crate::objects::policy::PolicyResolver;
-use crate::objects::pools::{PoolSummary, Summaries};
+use crate::election::{Candidacy, ElectionStats, ElectionStatus};
+use crate::heartbeats::{RequestQueue, Router};
+use crate::objects::pools::Summaries;
 use crate::watches::leases::{LeaseReadQueue, LeaseStats};
 use crate::watches::nodes::WatchStats;
 use crate::watches::regime::RegimeReport;
@@ -26,34 +20,29 @@ use crate::watches::store::NodeStore;
 use crate::writes::endpoint_queue::EndpointQueue;
 use crate::writes::events::{EventStats, NoticeRecorder};
 use crate::writes::pods::{PodSelectors, PodStats};
-use crate::writes::writer::schedule::Submission;
 use crate::writes::writer::{Queue, WriterStats};
 
 /// A handle through which the rest of the process uses the Kubernetes client tasks. Cheap to clone.
 #[derive(Clone)]
 pub struct KubeClientHandle {
-    pub(super) decisions: Arc<Queue>,
-    pub(super) store: Arc<NodeStore>,
-    pub(super) connections: Generation,
-    pub(super) lease_reads: LeaseReadQueue,
-    pub(super) requests: RequestQueue,
-    pub(super) router: Router,
-    pub(super) recorder: NoticeRecorder,
-    pub(super) is_rolled_back: Arc<AtomicBool>,
-    pub(super) endpoints: Arc<EndpointQueue>,
-    pub(super) candidacy: watch::Sender<Candidacy>,
-    pub(super) leadership: watch::Receiver<Leadership>,
-    pub(super) pause: watch::Receiver<Option<Arc<str>>>,
-    pub(super) holder: watch::Receiver<Option<Arc<str>>>,
-    pub(super) api: watch::Receiver<Option<ApiHealth>>,
-    pub(super) election_error: watch::Receiver<Option<String>>,
-    pub(super) is_lease_rolled_back: watch::Receiver<bool>,
-    pub(super) watch: watch::Receiver<WatchHealth>,
-    pub(super) access: watch::Receiver<Option<Arc<[Access]>>>,
-    pub(super) regime: watch::Receiver<Arc<RegimeReport>>,
-    pub(super) pools: watch::Receiver<Summaries>,
-    pub(super) pod_selectors: watch::Receiver<PodSelectors>,
-    pub(super) stats: KubeClientStats,
+    pub(crate) decisions: Arc<Queue>,
+    pub(crate) store: Arc<NodeStore>,
+    pub(crate) connections: Generation,
+    pub(crate) lease_reads: LeaseReadQueue,
+    pub(crate) requests: RequestQueue,
+    pub(crate) router: Router,
+    pub(crate) recorder: NoticeRecorder,
+    pub(crate) is_rolled_back: Arc<AtomicBool>,
+    pub(crate) endpoints: Arc<EndpointQueue>,
+    pub(crate) candidacy: watch::Sender<Candidacy>,
+    pub(crate) election: ElectionStatus,
+    pub(crate) api: watch::Receiver<Option<ApiHealth>>,
+    pub(crate) watch: watch::Receiver<WatchHealth>,
+    pub(crate) access: watch::Receiver<Option<Arc<[Access]>>>,
+    pub(crate) regime: watch::Receiver<Arc<RegimeReport>>,
+    pub(crate) pools: watch::Receiver<Summaries>,
+    pub(crate) pod_selectors: watch::Receiver<PodSelectors>,
+    pub(crate) stats: KubeClientStats,
 }
 
 /// The counters of all Kubernetes client tasks.
@@ -87,278 +76,6 @@ pub struct Readiness {
 }
 
 impl KubeClientHandle {
-    /// Like [`Self::submit`], for a decision that counts as made under the Node's current policy.
-    ///
-    /// # Errors
-    /// As for [`Self::submit`].
-    #[deprecated(note = "use `submit` with `Submission::of`, which keeps the decision's policy")]
-    pub fn decide(&self, decision: Decision) -> Result<(), Box<Input>> {
-        let policy = self.policy(&decision.node);
-        self.submit(Submission::new(decision, policy))
-    }
-
-    /// Like [`Self::submit`], for a decision that was made under `policy`.
-    ///
-    /// # Errors
-    /// As for [`Self::submit`].
-    #[deprecated(note = "use `submit` with `Submission::of` or `Submission::new`")]
-    pub fn decide_with_policy(
-        &self,
-        decision: Decision,
-        policy: Option<Policy>,
-    ) -> Result<(), Box<Input>> {
-        self.submit(Submission::new(decision, policy))
-    }
-
-    /// Submits a decision to the writer; the newest per Node wins. A decision that does not mark
-    /// the node withdraws an older one at once, even during its attempt, unless the patch was
-    /// already sent. An `Alive` verdict also stops the marking of the Node's pods.
-    ///
-    /// If the Node's policy is not the submission's when its patch is due, the outcome is
-    /// [`WriteOutcome::Superseded`].
-    ///
-    /// # Errors
-    /// If the queue already holds the maximum number of Nodes; the error is the input to pass to
-    /// the judge.
-    pub fn submit(&self, submission: Submission) -> Result<(), Box<Input>> {
-        let decision = &submission.decision;
-        if decision.verdict != Verdict::Unreachable {
-            self.store.refute(&decision.node);
-        }
-        let is_alive = decision.verdict == Verdict::Alive;
-        let withdrawn = (decision.verdict.reason().is_none()).then(|| decision.node.clone());
-        let queued = self.decisions.put(submission);
-        // After the withdrawal, so that an attempt in progress cannot start the marking again.
-        if let Some(node) = withdrawn {
-            self.store.end_pod_mark(&node);
-            if is_alive {
-                self.store.spare(&node);
-            }
-        }
-        queued.map_err(|decision| {
-            Box::new(Input::Written {
-                node: decision.node,
-                episode: decision.episode,
-                outcome: WriteOutcome::Failed,
-            })
-        })
-    }
-
-    /// Replaces the policy resolver, and resolves every Node again before it returns. Call it
-    /// before [`KubeClient::run`](crate::KubeClient::run) if no Node may ever be handled without its policy.
-    pub fn set_policy_resolver(&self, resolver: PolicyResolver) {
-        self.store.set_resolver(resolver);
-    }
-
-    /// Returns a Node's policy; `None` if the installation's mode and profile apply.
-    #[must_use]
-    pub fn policy(&self, node: &NodeRef) -> Option<Policy> {
-        self.store.policy(node)
-    }
-
-    /// Returns the selectors of the pods that wait for their Node.
-    #[must_use]
-    pub fn pod_selectors(&self) -> PodSelectors {
-        self.pod_selectors.borrow().clone()
-    }
-
-    /// Returns the node counts of every `NodeLivenessPolicy`, sorted by name.
-    #[must_use]
-    pub fn pools(&self) -> Arc<[PoolSummary]> {
-        self.pools.borrow().clone().unwrap_or_default()
-    }
-
-    /// Returns the mode of the Node with this name: its policy's, or else the aggregator's.
-    #[must_use]
-    pub fn mode(&self, node: &NodeName) -> Mode {
-        self.store.mode(node)
-    }
-
-    /// Returns the current mode of the Nodes that no `NodeLivenessPolicy` selects.
-    #[must_use]
-    pub fn default_mode(&self) -> Mode {
-        self.store.default_mode()
-    }
-
-    /// Returns whether [the ConfigMap](crate::KubeClient::follow_mode) has turned enforce mode off.
-    #[must_use]
-    pub fn is_mode_lowered(&self) -> bool {
-        self.store.is_mode_lowered()
-    }
-
-    /// Returns the Node that has this name now.
-    #[must_use]
-    pub fn find_node(&self, name: &NodeName) -> Option<NodeRef> {
-        self.store.find(name)
-    }
-
-    /// Returns a Node's boot ID, which is empty if it reports none; `None` if the Node does not exist.
-    #[must_use]
-    pub fn boot_id(&self, node: &NodeRef) -> Option<String> {
-        self.store.boot_id(node)
-    }
-
-    /// Returns whether the Node has a control-plane label.
-    #[must_use]
-    pub fn is_control_plane(&self, node: &NodeRef) -> bool {
-        self.store.has_control_plane_label(node)
-    }
-
-    /// Returns every IP address in a Node's status, and how many Nodes list it.
-    #[must_use]
-    pub fn node_addresses(&self) -> HashMap<IpAddr, usize> {
-        self.store.addresses()
-    }
-
-    /// Returns the Nodes whose policy changed since the last call on any handle. A Node may appear
-    /// here before its first [`Input::Node`], so read its policy after that input too.
-    #[must_use]
-    pub fn take_policy_changes(&self) -> Vec<NodeRef> {
-        self.store.take_policy_changes()
-    }
-
-    /// Calls `is_unreachable` for each Node that another writer set to `Ready=Unknown` and that may
-    /// have Ready pods. Its pods are marked only while the latest answer is `true`, so call this
-    /// regularly.
-    pub fn confirm_unreachable(&self, is_unreachable: impl FnMut(&NodeRef) -> bool) {
-        self.store.confirm(is_unreachable);
-    }
-
-    /// Calls `is_current` for each Node with a decision to mark only its pods. A `false` ends the
-    /// marking, and it stops 3 s after the last `true`, so call this regularly.
-    pub fn confirm_pod_marks(&self, is_current: impl FnMut(&NodeRef) -> bool) {
-        self.store.confirm_pod_marks(is_current);
-    }
-
-    /// Returns the failed Nodes whose pods are still Ready; `None` unless this aggregator leads,
-    /// because only the leader lists pods.
-    #[must_use]
-    pub fn pods_pending(&self) -> Option<Vec<NodeRef>> {
-        self.leadership().leads().then(|| self.store.pending())
-    }
-
-    /// Requests a live read of a node's Lease. The result arrives as an [`Input::Lease`] within
-    /// 3 s.
-    ///
-    /// # Errors
-    /// If [too many](crate::watches::leases::LEASE_READS_MAX) reads are pending; the error is the input to
-    /// pass to the judge.
-    pub fn read_lease(&self, node: NodeRef) -> Result<(), Box<Input>> {
-        self.lease_reads.push(node).map_err(|node| {
-            Box::new(Input::Lease {
-                node,
-                read: LeaseRead::Failed,
-            })
-        })
-    }
-
-    /// Queues a heartbeat request. Success shows as an [`Input::AgentPod`]; a failure arrives as an
-    /// [`Input::RequestFailed`] within 3 s.
-    ///
-    /// # Errors
-    /// If requests to the node are off or [too many](crate::heartbeats::QUEUED_MAX) are queued; the error is
-    /// the input to pass to the judge.
-    pub fn request_heartbeat(&self, request: HeartbeatRequest) -> Result<(), Box<Input>> {
-        let queued = self.requests.push(request);
-        queued.map_err(|node| Box::new(Input::RequestFailed(node)))
-    }
-
-    /// Returns the routes of heartbeat requests, and the sender of those through Nodes.
-    #[must_use]
-    pub const fn router(&self) -> &Router {
-        &self.router
-    }
-
-    /// Returns the counters of the agent pod watch and the heartbeat request queue.
-    #[must_use]
-    pub fn heartbeat_stats(&self) -> &HeartbeatStats {
-        &self.requests.stats
-    }
-
-    /// Returns how many endpoints this aggregator has marked.
-    #[must_use]
-    pub fn endpoints_marked(&self) -> u64 {
-        self.endpoints.marked.load(Ordering::Relaxed)
-    }
-
-    /// Returns how often a Node did not fit into the endpoint marker's queue.
-    #[must_use]
-    pub fn endpoint_queue_drops(&self) -> u64 {
-        self.endpoints.overflow.load(Ordering::Relaxed)
-    }
-
-    /// Returns whether any Node has a control-plane label. This visits every Node.
-    #[must_use]
-    pub fn has_control_plane_node(&self) -> bool {
-        self.store.has_control_plane_node()
-    }
-
-    /// Records a notice as an Event on its Node, or on the leader Lease if it concerns the whole
-    /// cluster. Events are deduplicated and rate-limited; this never blocks.
-    pub fn notice(&self, notice: &Notice) {
-        self.recorder.record(notice);
-    }
-
-    /// Releases the Lease if we hold it, and gives the other candidates time to take it.
-    pub fn step_down(&self) {
-        self.candidacy
-            .send_modify(|candidacy| candidacy.step_downs += 1);
-    }
-
-    /// Sets whether to run for leader. A leader that stops running releases the Lease.
-    pub fn stand(&self, is_candidate: bool) {
-        self.candidacy.send_if_modified(|candidacy| {
-            std::mem::replace(&mut candidacy.is_candidate, is_candidate) != is_candidate
-        });
-    }
-
-    /// Names the aggregators whose hosts a quorum finds silent; see
-    /// [`Election::suspect`](crate::election::Election::suspect).
-    pub fn suspect(&self, aggregators: Vec<String>) {
-        self.candidacy
-            .send_modify(|candidacy| candidacy.suspects = aggregators);
-    }
-
-    /// Leaves the API server that may have failed with this control-plane node. Watches resume and
-    /// reads are repeated on new connections, and a write that gets no response fails early.
-    pub fn leave_api_server(&self, host: &NodeName) {
-        tracing::info!(node = %host, "a control-plane node is silent; replacing API connections");
-        self.connections.server_lost();
-        self.candidacy
-            .send_modify(|candidacy| candidacy.servers_lost += 1);
-    }
-
-    /// Returns the current leadership, which expires by the clock.
-    #[must_use]
-    pub fn leadership(&self) -> Leadership {
-        *self.leadership.borrow()
-    }
-
-    /// Returns the reason for the pause, if marking is paused.
-    #[must_use]
-    pub fn pause(&self) -> Option<Arc<str>> {
-        self.pause.borrow().clone()
-    }
-
-    /// Returns the Lease holder as of the last read; empty after a release.
-    #[must_use]
-    pub fn holder(&self) -> Option<Arc<str>> {
-        self.holder.borrow().clone()
-    }
-
-    /// Returns the election's latest failed request; `None` if a candidate has written the Lease since.
-    #[must_use]
-    pub fn election_error(&self) -> Option<String> {
-        self.election_error.borrow().clone()
-    }
-
-    /// Returns whether the API server's revision is lower than one that this process saw earlier, as
-    /// after a restore of etcd without a revision bump.
-    #[must_use]
-    pub fn is_rolled_back(&self) -> bool {
-        self.is_rolled_back.load(Ordering::Relaxed) || *self.is_lease_rolled_back.borrow()
-    }
-
     /// Returns the readiness of the Kubernetes client.
     #[must_use]
     pub fn readiness(&self) -> Readiness {
@@ -378,13 +95,6 @@ impl KubeClientHandle {
             Ok(()) = self.access.changed() => {}
             else => std::future::pending().await,
         }
-    }
-
-    /// Returns a channel with the detected heartbeat configuration. Followers update it too. It
-    /// stays open while the tasks run.
-    #[must_use]
-    pub fn regime(&self) -> watch::Receiver<Arc<RegimeReport>> {
-        self.regime.clone()
     }
 
     /// Returns the counters of all Kubernetes client tasks.
